@@ -116,7 +116,7 @@ def test_duplicate_schedule_name_is_an_error_that_names_both_declarations(known:
 
 
 @pytest.mark.parametrize(
-    ("words", "told"),
+    ("options", "expected"),
     [
         ({"job": "tests.checks.unknown"}, "tests.checks.unknown"),
         ({"arguments": {"colour": "red"}}, "colour"),
@@ -126,16 +126,16 @@ def test_duplicate_schedule_name_is_an_error_that_names_both_declarations(known:
     ],
 )
 def test_schedule_with_invalid_job_is_a_warning(
-    words: dict[str, Any], told: str, known: None, settings: Settings
+    options: dict[str, Any], expected: str, known: None, settings: Settings
 ) -> None:
     """An error would stop ``migrate``."""
-    settings.PGBROKER = {"QUEUES": ["default"], "SCHEDULES": {"good": HOURLY, "odd": {**HOURLY, **words}}}
+    settings.PGBROKER = {"QUEUES": ["default"], "SCHEDULES": {"good": HOURLY, "odd": {**HOURLY, **options}}}
 
-    [concern] = check_settings(None)
+    [warning] = check_settings(None)
 
-    assert concern.id == "django_pgbroker.W004"
-    assert "SCHEDULES']['odd']" in concern.msg
-    assert told in concern.msg
+    assert warning.id == "django_pgbroker.W004"
+    assert "SCHEDULES']['odd']" in warning.msg
+    assert expected in warning.msg
 
 
 @pytest.mark.parametrize("name", ["smtplib.SMTPExeption", "smtplip.SMTPException", "smtplib.SMTP"])
@@ -144,9 +144,9 @@ def test_invalid_exception_name_is_a_warning_in_every_option(name: str, settings
     policy = ByError({OSError: ByError({name: Constant(1)})})
     job("tests.checks.typo", retry_on=(name, OSError), retry=policy)(lambda: None)
     try:
-        concerns = check_settings(None)
+        messages = check_settings(None)
     finally:
         registry.forget("tests.checks.typo")
 
-    assert [each.msg.split()[0] for each in concerns] == ["PGBROKER['NO_RETRY_ON']", "retry_on", "ByError"]
-    assert all(each.id == "django_pgbroker.W005" and repr(name) in each.msg for each in concerns)
+    assert [each.msg.split()[0] for each in messages] == ["PGBROKER['NO_RETRY_ON']", "retry_on", "ByError"]
+    assert all(each.id == "django_pgbroker.W005" and repr(name) in each.msg for each in messages)

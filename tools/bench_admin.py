@@ -33,12 +33,12 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.maintenance.stat_summarizer import StatSummarizer
 from django_pgbroker.models import ArchivedJob, Job
-from tests.admin.screens import MODELS
+from tests.admin.pages import MODELS
 from tests.factories import ScheduleFactory
 
 RUNS = 7
-MOST_MILLISECONDS = 100
-MOST_QUERIES = 15
+MAX_MILLISECONDS = 100
+MAX_QUERIES = 15
 
 FILTERS = ["queue=3", "queue=20", "job_type=50", "tenant=100", "since=1h", "since=7d&queue=20"]
 SEARCHES = ["42", "tag:order:420", "tag:billing"]
@@ -95,7 +95,7 @@ def load(client: Client, url: str) -> tuple[float, float, int]:
 def measure(client: Client, url: str) -> bool:
     """Print the page's medians, and return whether it is within the budget."""
     database, total, queries = map(median, zip(*[load(client, url) for _ in range(RUNS)], strict=True))
-    is_fast = database < MOST_MILLISECONDS and queries <= MOST_QUERIES
+    is_fast = database < MAX_MILLISECONDS and queries <= MAX_QUERIES
     print(f"{database:11.1f} {total:8.0f} {queries:7} {'' if is_fast else 'OVER':4} {url}", flush=True)
     return is_fast
 

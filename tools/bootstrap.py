@@ -96,7 +96,7 @@ def build(venv: Path, requirements: Path, named: str) -> None:
         raise PermissionError(errno.EACCES, "Cannot rebuild a read-only environment", str(venv))
     uv = find_uv() or install_uv()
     interpreter = named_interpreter(named) if named else find_interpreter(uv)
-    say("building {} with Python {}.{}.{}".format(venv.relative_to(ROOT), *interpreter.version))
+    log("building {} with Python {}.{}.{}".format(venv.relative_to(ROOT), *interpreter.version))
     if (venv / "bootstrap.json").exists():
         (venv / "bootstrap.json").unlink()
     run_uv(uv, "venv", "--quiet", "--no-config", "--clear", "--python", interpreter.path, str(venv))
@@ -129,7 +129,7 @@ def install_uv() -> str:
     Raises:
         BootstrapError: Neither venv nor pip is available, or the package index is unreachable.
     """
-    say("installing uv into .tools/")
+    log("installing uv into .tools/")
     folder = TOOLS / "uv"
     made = run([sys.executable, "-m", "venv", "--clear", str(folder)])
     if made.returncode == 0:
@@ -184,10 +184,10 @@ def named_interpreter(named: str) -> Interpreter:
     Raises:
         BootstrapError: The interpreter doesn't run or is too old.
     """
-    found, complaint = probe(named)
+    found, error_output = probe(named)
     if found is None:
         raise BootstrapError(
-            "Could not run PYTHON={}.\n{}\nChoose another interpreter or unset PYTHON.".format(named, complaint)
+            "Could not run PYTHON={}.\n{}\nChoose another interpreter or unset PYTHON.".format(named, error_output)
         )
     if found.version < OLDEST_PYTHON:
         raise BootstrapError(
@@ -227,7 +227,7 @@ def candidates() -> Iterator[str]:
 
 
 def downloaded_interpreter(uv: str, seen: list[str]) -> Interpreter:
-    say("Python 3.12 or newer not found; downloading it with uv (fails after about ten seconds if offline)")
+    log("Python 3.12 or newer not found; downloading it with uv (fails after about ten seconds if offline)")
     done = run([uv, "python", "install", "3.13"], seconds=600)
     place = run([uv, "python", "find", "3.13"]).stdout.strip()
     found = probe(place)[0] if place else None
@@ -302,7 +302,7 @@ def owner_of(path: Path) -> str:
         return "user {}".format(uid)
 
 
-def say(text: str) -> None:
+def log(text: str) -> None:
     print("bootstrap: {}".format(text), file=sys.stderr, flush=True)
 
 

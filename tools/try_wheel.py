@@ -20,18 +20,18 @@ from example_project import embedded
 def main() -> None:
     """Run all checks, and stop at the first failure."""
     with tempfile.TemporaryDirectory(prefix="pgbroker wheel ") as folder:
-        workshop = Path(folder)
-        wheel = build_wheel(workshop)
+        work_dir = Path(folder)
+        wheel = build_wheel(work_dir)
         check_contents(wheel)
-        python = install(wheel, workshop)
-        try_tutorial(python, workshop)
+        python = install(wheel, work_dir)
+        try_tutorial(python, work_dir)
         try_outbox_extras(wheel, python)
 
 
-def build_wheel(workshop: Path) -> Path:
-    command = [sys.executable, "-m", "build", "--wheel", "--no-isolation", "--outdir", str(workshop)]
+def build_wheel(work_dir: Path) -> Path:
+    command = [sys.executable, "-m", "build", "--wheel", "--no-isolation", "--outdir", str(work_dir)]
     subprocess.run(command, cwd=bootstrap.ROOT, check=True)
-    (wheel,) = workshop.glob("*.whl")
+    (wheel,) = work_dir.glob("*.whl")
     return wheel
 
 
@@ -47,9 +47,9 @@ def check_contents(wheel: Path) -> None:
     print(f"{wheel.name}: {len(packed)} files, those of the package and no others")
 
 
-def install(wheel: Path, workshop: Path) -> Path:
+def install(wheel: Path, work_dir: Path) -> Path:
     uv = bootstrap.find_uv() or bootstrap.install_uv()
-    environment = workshop / "clean"
+    environment = work_dir / "clean"
     bootstrap.run_uv(uv, "venv", "--quiet", "--no-config", "--python", sys.executable, str(environment))
     python = environment / "bin" / "python"
     bootstrap.run_uv(uv, "pip", "install", "--quiet", "--python", str(python), str(wheel), "psycopg[binary]")
@@ -68,11 +68,11 @@ def try_outbox_extras(wheel: Path, python: Path) -> None:
         subprocess.run([python, "-c", f"import {modules}"], check=True)
 
 
-def try_tutorial(python: Path, workshop: Path) -> None:
+def try_tutorial(python: Path, work_dir: Path) -> None:
     """Follow the tutorial with a temporary database on the embedded server."""
     address = embedded.attach()
     name = f"pgbroker_wheel_{os.getpid()}"
-    project = workshop / "project"
+    project = work_dir / "project"
     project.mkdir()
     environment = {
         **{key: value for key, value in os.environ.items() if key not in {"PYTHONPATH", "DJANGO_SETTINGS_MODULE"}},

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 #: The encoding that an operator sets for a file whose declared one is wrong. It can decode any byte.
-GIVEN_ENCODING = "latin-1"
+FALLBACK_ENCODING = "latin-1"
 
 
 class Analysis(NamedTuple):

@@ -5,7 +5,7 @@ from django.db.models import F
 from example_project.documents.models import CatalogueEntry
 
 #: The catalogue's terms of use allow this many requests at the same time.
-MOST_CALLERS = 2
+MAX_CONCURRENT_REQUESTS = 2
 
 
 class CatalogueBusy(Exception):

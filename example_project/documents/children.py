@@ -27,7 +27,7 @@ class Child:
         # An anonymous file leaves nothing to delete if this process is killed.
         self._output = tempfile.TemporaryFile()  # noqa: SIM115
         self._process = subprocess.Popen(
-            [sys.executable, "-m", "example_project.documents.leash", *arguments],
+            [sys.executable, "-m", "example_project.documents.child_command", *arguments],
             cwd=settings.BASE_DIR,
             env={**os.environ, "PYTHONUNBUFFERED": "1"},
             stdin=subprocess.PIPE,
@@ -55,7 +55,7 @@ class Child:
         written = os.pread(self._output.fileno(), _TAIL_BYTES, max(0, size - _TAIL_BYTES))
         return written.decode(errors="replace").strip() or "(no output)"
 
-    def let_go(self) -> None:
+    def request_stop(self) -> None:
         """Ask the process to stop."""
         if self._process.stdin:
             self._process.stdin.close()
@@ -82,11 +82,11 @@ class Children:
         self._started.append(child)
         return child
 
-    def forget(self, child: Child) -> None:
+    def remove(self, child: Child) -> None:
         """Stop tracking a child that has exited."""
         self._started.remove(child)
 
-    def hurry(self) -> None:
+    def shorten_shutdown(self) -> None:
         """Shorten the shutdown timeout, because the children can't finish their work without a database."""
         self._stop_seconds = HURRIED_SECONDS
 
@@ -108,7 +108,7 @@ class Children:
 
     def _stop(self) -> None:
         for child in self._started:
-            child.let_go()
+            child.request_stop()
         deadline = time.monotonic() + self._stop_seconds
         for child in self._started:
             child.wait(deadline - time.monotonic())

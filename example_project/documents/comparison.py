@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from django_pgbroker import JobState
 from django_pgbroker.models import ArchivedJob, Execution
-from example_project.documents.analysis import GIVEN_ENCODING, Analysis, analyse_file
+from example_project.documents.analysis import FALLBACK_ENCODING, Analysis, analyse_file
 from example_project.documents.models import Batch, CatalogueEntry, Document
 
 _IDS_PER_QUERY = 1000
@@ -22,7 +22,7 @@ class Totals(NamedTuple):
 
 
 class Report(NamedTuple):
-    """The outcome of a batch. ``complaints`` lists each mismatch with the plain loop."""
+    """The outcome of a batch. ``mismatches`` lists each mismatch with the plain loop."""
 
     completed: int
     dead: int
@@ -31,10 +31,10 @@ class Report(NamedTuple):
     broken: int
     by_jobs: Totals
     by_plain_loop: Totals
-    complaints: list[str]
+    mismatches: list[str]
 
 
-class Plain(NamedTuple):
+class PlainLoopResult(NamedTuple):
     """The plain loop's analysis of each readable file, and the exception name for each other file."""
 
     analyses: dict[str, Analysis]
@@ -47,18 +47,18 @@ def compare(batch: Batch, paths: Sequence[Path]) -> Report:
     Repaired files are read in their corrected encoding.
     """
     documents = list(Document.objects.filter(batch=batch))
-    plain = run_plain_loop(paths, {document.path for document in documents if document.encoding == GIVEN_ENCODING})
+    plain = run_plain_loop(paths, {document.path for document in documents if document.encoding == FALLBACK_ENCODING})
     entries = list(CatalogueEntry.objects.filter(document__batch=batch))
     rows: list[Document | CatalogueEntry] = [*documents, *entries]
     job_ids = [row.job_id for row in rows if row.job_id is not None]
     archived = {job.id: job for job in archived_jobs(job_ids)}
     states = [job.state for job in archived.values()]
-    complaints = [
-        *complain_about_files(documents, paths),
-        *complain_about_results(documents, plain),
-        *complain_about_ends(documents, plain, archived),
-        *complain_about_tracebacks(documents, plain),
-        *complain_about_entries(entries, archived),
+    mismatches = [
+        *check_files(documents, paths),
+        *check_results(documents, plain),
+        *check_final_states(documents, plain, archived),
+        *check_tracebacks(documents, plain),
+        *check_entries(entries, archived),
     ]
     analysed = [document for document in documents if document.analysed_at]
     return Report(
@@ -77,16 +77,16 @@ def compare(batch: Batch, paths: Sequence[Path]) -> Report:
             sum(analysis.line_count for analysis in plain.analyses.values()),
             sum(analysis.token_count for analysis in plain.analyses.values()),
         ),
-        complaints=complaints,
+        mismatches=mismatches,
     )
 
 
-def run_plain_loop(paths: Iterable[Path], repaired: Collection[str] = ()) -> Plain:
+def run_plain_loop(paths: Iterable[Path], repaired: Collection[str] = ()) -> PlainLoopResult:
     """Analyse ``paths`` sequentially in this process. Files in ``repaired`` are read with the fallback encoding."""
-    plain = Plain({}, {})
+    plain = PlainLoopResult({}, {})
     for path in paths:
         try:
-            plain.analyses[str(path)] = analyse_file(path, GIVEN_ENCODING if str(path) in repaired else "")
+            plain.analyses[str(path)] = analyse_file(path, FALLBACK_ENCODING if str(path) in repaired else "")
         except Exception as error:
             plain.errors[str(path)] = type(error).__name__
     return plain
@@ -98,14 +98,14 @@ def archived_jobs(job_ids: Iterable[int]) -> Iterator[ArchivedJob]:
         yield from ArchivedJob.objects.filter(id__in=some).only("id", "state", "attempt")
 
 
-def complain_about_files(documents: Iterable[Document], paths: Iterable[Path]) -> Iterator[str]:
+def check_files(documents: Iterable[Document], paths: Iterable[Path]) -> Iterator[str]:
     """Check that files and documents match one to one."""
     known, given = {document.path for document in documents}, {str(path) for path in paths}
     yield from (f"{path}: the file has no document" for path in sorted(given - known))
     yield from (f"{path}: unexpected document" for path in sorted(known - given))
 
 
-def complain_about_results(documents: Iterable[Document], plain: Plain) -> Iterator[str]:
+def check_results(documents: Iterable[Document], plain: PlainLoopResult) -> Iterator[str]:
     """Check that each job saved the plain loop's result, and saved nothing for an unreadable file."""
     for document in documents:
         saved = Analysis(document.encoding, document.line_count or 0, document.token_count or 0, document.sha256)
@@ -116,7 +116,9 @@ def complain_about_results(documents: Iterable[Document], plain: Plain) -> Itera
             yield f"{document.path}: the job saved {saved}, but the plain loop found {expected}"
 
 
-def complain_about_ends(documents: Iterable[Document], plain: Plain, archived: dict[int, ArchivedJob]) -> Iterator[str]:
+def check_final_states(
+    documents: Iterable[Document], plain: PlainLoopResult, archived: dict[int, ArchivedJob]
+) -> Iterator[str]:
     """Check that the jobs of readable files completed, and that the others are dead letters."""
     for document in documents:
         expected = JobState.DEAD if document.path in plain.errors else JobState.COMPLETED
@@ -127,7 +129,7 @@ def complain_about_ends(documents: Iterable[Document], plain: Plain, archived: d
             yield f"{document.path}: job {job.id} is {JobState(job.state).label}, not {expected.label}"
 
 
-def complain_about_tracebacks(documents: Iterable[Document], plain: Plain) -> Iterator[str]:
+def check_tracebacks(documents: Iterable[Document], plain: PlainLoopResult) -> Iterator[str]:
     """Check that every attempt on a broken file recorded the same exception as the plain loop."""
     for document in documents:
         if document.path not in plain.errors:
@@ -138,7 +140,7 @@ def complain_about_tracebacks(documents: Iterable[Document], plain: Plain) -> It
             yield f"{document.path}: job {document.job_id} is missing a traceback for {error}"
 
 
-def complain_about_entries(entries: Iterable[CatalogueEntry], archived: dict[int, ArchivedJob]) -> Iterator[str]:
+def check_entries(entries: Iterable[CatalogueEntry], archived: dict[int, ArchivedJob]) -> Iterator[str]:
     """Check that every entry was rejected once, and then listed by a retry of the same job."""
     for entry in entries:
         job = archived.get(entry.job_id or 0)

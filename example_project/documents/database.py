@@ -33,7 +33,7 @@ def migrate() -> None:
         raise DatabaseUnusable(_explain("migrate", error)) from error
 
 
-def database_answers() -> bool:
+def is_database_reachable() -> bool:
     """Return whether the database is reachable, reconnecting if the connection was lost."""
     try:
         if not connection.is_usable():

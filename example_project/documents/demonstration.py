@@ -12,13 +12,13 @@ from django_pgbroker import JobHandle, JobState
 from example_project.documents.account import USERNAME, open_account
 from example_project.documents.children import ChildEnded, Children
 from example_project.documents.comparison import Report, compare
-from example_project.documents.database import DatabaseStopped, database_answers, migrate
+from example_project.documents.database import DatabaseStopped, is_database_reachable, migrate
 from example_project.documents.ingest import broken_sources, find_sources, ingest, jobs_for
 from example_project.documents.listings import count_listings
 from example_project.documents.models import Batch
 from example_project.documents.progress import Count, Display, count, display, live_jobs
 from example_project.documents.repair import Repair, describe_groups, repair, wait_for_groups, wait_until
-from example_project.documents.stopping import Starter
+from example_project.documents.stopping import ParentWatcher
 from example_project.documents.summary import check_summary, open_folders, seal_folders
 from example_project.documents.web import choose_port, start_web_server
 
@@ -54,7 +54,7 @@ class Demonstration:
         self.paths = [*find_sources(folder, limit), *broken_sources()]
         self.concurrency = concurrency
         self.write = write
-        self.starter = Starter()
+        self.parent = ParentWatcher()
 
     def run(self, after: Callable[[Result], None]) -> Result:
         """Run the demo, and call ``after`` with the result while the web server and the worker are still running.
@@ -72,10 +72,10 @@ class Demonstration:
             try:
                 return self.work(after)
             except (Error, ChildEnded, DatabaseStopped):
-                if database_answers():
+                if is_database_reachable():
                     raise
                 # The stopped database is the root cause, so hide the errors that follow from it.
-                self.children.hurry()
+                self.children.shorten_shutdown()
                 raise DatabaseStopped from None
 
     def work(self, after: Callable[[Result], None]) -> Result:
@@ -85,13 +85,13 @@ class Demonstration:
         address = start_web_server(self.children, self.pause)
         self.write(f"Admin: {address}  {account}")
         started = time.monotonic()
-        batch, summary = self.feed_and_wait()
+        batch, summary = self.enqueue_and_wait()
         seconds = time.monotonic() - started
         report = compare(batch, self.paths)
-        report.complaints.extend(check_summary(summary, report.by_jobs))
+        report.mismatches.extend(check_summary(summary, report.by_jobs))
         self.write(f"Summary job for all folders: {describe(summary)}")
         listings = count_listings(batch)
-        report.complaints.extend(listings.complain())
+        report.mismatches.extend(listings.find_mismatches())
         self.write(str(listings))
         result = Result(report, seconds, self.repair())
         after(result)
@@ -104,7 +104,7 @@ class Demonstration:
             self.write(line)
         return repair(self.pause)
 
-    def feed_and_wait(self) -> tuple[Batch, JobHandle]:
+    def enqueue_and_wait(self) -> tuple[Batch, JobHandle]:
         """Enqueue the jobs, show their progress, and wait until they and the summary job have finished."""
         batch = Batch.objects.create(folder=str(self.folder))
         self.write(f"Enqueueing {len(self.paths):,} files from {self.folder} as {batch}, 100 per transaction.")
@@ -137,7 +137,7 @@ class Demonstration:
                 return
             self.pause()
 
-    def run_on(self) -> None:
+    def run_forever(self) -> None:
         """Keep the processes running until the demo is stopped."""
         while True:
             self.pause()
@@ -149,10 +149,10 @@ class Demonstration:
 
     def check(self) -> None:
         """Raise an exception if the database has stopped, a child has failed, or the parent ``make`` has exited."""
-        if not database_answers():
+        if not is_database_reachable():
             raise DatabaseStopped
         self.children.check_alive()
-        self.starter.check_alive()
+        self.parent.check_alive()
 
 
 def describe(summary: JobHandle) -> str:

@@ -9,7 +9,7 @@ from django.utils import timezone
 from django_pgbroker import Exponential, JobContext, cron, every, job
 from example_project.documents import upkeep
 from example_project.documents.analysis import analyse_file
-from example_project.documents.catalogue import MOST_CALLERS, ask_catalogue
+from example_project.documents.catalogue import MAX_CONCURRENT_REQUESTS, ask_catalogue
 from example_project.documents.models import CatalogueEntry, Document
 
 SOON = Exponential(base_seconds=0.2, cap_seconds=2)
@@ -27,7 +27,7 @@ def analyse_document(document_id: int) -> dict[str, Any]:
     return analysis._asdict()
 
 
-@job("documents.list_in_catalogue", max_attempts=5, retry=SOON, concurrency=MOST_CALLERS, unique=True)
+@job("documents.list_in_catalogue", max_attempts=5, retry=SOON, concurrency=MAX_CONCURRENT_REQUESTS, unique=True)
 def list_in_catalogue(document_id: int) -> dict[str, Any]:
     """List a document in the catalogue. The first attempt always fails, and the retry succeeds."""
     contacts = ask_catalogue(document_id)

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from django_pgbroker import JobFilter, JobState, redrive_jobs
 from django_pgbroker.models import ArchivedJob, ErrorDelta, ErrorGroup
-from example_project.documents.analysis import GIVEN_ENCODING, Analysis, analyse_file
+from example_project.documents.analysis import FALLBACK_ENCODING, Analysis, analyse_file
 from example_project.documents.models import Document
 from example_project.documents.progress import live_jobs
 
@@ -21,7 +21,7 @@ class Repair(NamedTuple):
 
     redriven: int
     completed: int
-    complaints: list[str]
+    mismatches: list[str]
 
 
 def describe_groups() -> Iterator[str]:
@@ -45,12 +45,12 @@ def repair(pause: Callable[[], None]) -> Repair:
             continue
         dead = ArchivedJob.objects.filter(state=JobState.DEAD, fingerprint=group.fingerprint)
         ids = list(dead.values_list("id", flat=True))
-        Document.objects.filter(job_id__in=ids).update(encoding=GIVEN_ENCODING)
+        Document.objects.filter(job_id__in=ids).update(encoding=FALLBACK_ENCODING)
         chosen = JobFilter(fingerprint=f"{group.fingerprint:016x}")
         job_ids += redrive_jobs(chosen, actor=ACTOR, reason="set the correct encoding").ids
     wait_until(lambda: not live_jobs(job_ids), pause)
     documents = list(Document.objects.filter(job_id__in=job_ids))
-    return Repair(len(job_ids), sum(is_done(document) for document in documents), list(complain(documents)))
+    return Repair(len(job_ids), sum(is_done(document) for document in documents), list(find_mismatches(documents)))
 
 
 def wait_for_groups(pause: Callable[[], None]) -> None:
@@ -68,10 +68,10 @@ def wait_until(is_over: Callable[[], bool], pause: Callable[[], None]) -> None:
 def is_done(document: Document) -> bool:
     """Return whether the document matches a direct analysis of its file."""
     found = Analysis(document.encoding, document.line_count or 0, document.token_count or 0, document.sha256)
-    return bool(document.analysed_at) and found == analyse_file(Path(document.path), GIVEN_ENCODING)
+    return bool(document.analysed_at) and found == analyse_file(Path(document.path), FALLBACK_ENCODING)
 
 
-def complain(documents: list[Document]) -> Iterator[str]:
+def find_mismatches(documents: list[Document]) -> Iterator[str]:
     """Yield a message for each file that the repair did not fix."""
     for document in documents:
         if not is_done(document):

@@ -38,7 +38,7 @@ def stop_on_signals() -> Iterator[None]:
             signal.signal(number, handler)
 
 
-class Starter:
+class ParentWatcher:
     """Watches the parent process if it is ``make``, which can't pass on a signal when it is killed with SIGKILL."""
 
     def __init__(self) -> None:

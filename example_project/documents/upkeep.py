@@ -7,17 +7,17 @@ from pathlib import Path
 from example_project.documents.models import Batch, Document
 
 #: The number of recent documents that are compared with their files.
-LOOKED_AT = 100
+COMPARED_DOCUMENTS = 100
 
 #: The number of recent batches that are kept.
 KEPT = 10
 
 
-def compare_with_files(most: int = LOOKED_AT) -> dict[str, int]:
+def compare_with_files(limit: int = COMPARED_DOCUMENTS) -> dict[str, int]:
     """Count the newest analysed documents by whether their files are unchanged, changed or gone."""
-    newest = Document.objects.filter(analysed_at__isnull=False).order_by("-pk").values_list("path", "sha256")[:most]
-    found = Counter(_judge(Path(path), sha256) for path, sha256 in newest)
-    return {word: found[word] for word in ("unchanged", "changed", "gone")}
+    newest = Document.objects.filter(analysed_at__isnull=False).order_by("-pk").values_list("path", "sha256")[:limit]
+    found = Counter(_file_status(Path(path), sha256) for path, sha256 in newest)
+    return {status: found[status] for status in ("unchanged", "changed", "gone")}
 
 
 def forget_old_batches(kept: int = KEPT) -> int:
@@ -27,7 +27,7 @@ def forget_old_batches(kept: int = KEPT) -> int:
     return len(old)
 
 
-def _judge(path: Path, sha256: str) -> str:
+def _file_status(path: Path, sha256: str) -> str:
     try:
         content = path.read_bytes()
     except OSError:

@@ -47,7 +47,7 @@ def is_free(port: int) -> bool:
     return True
 
 
-def answers(address: str) -> bool:
+def responds(address: str) -> bool:
     """Return whether a request to ``address`` succeeds."""
     try:
         with urllib.request.urlopen(address, timeout=5) as response:  # noqa: S310 (our own http address)
@@ -72,7 +72,7 @@ def start_web_server(children: Children, pause: Callable[[], None]) -> str:
     deadline = time.monotonic() + START_SECONDS
     while True:
         address = served_at(server.tail())
-        if address and answers(f"{address}admin/"):
+        if address and responds(f"{address}admin/"):
             return f"{address}admin/"
         if time.monotonic() > deadline:
             raise ChildEnded(f"The web server is not responding on port {port}. Last output:\n{server.tail()}")
@@ -82,7 +82,7 @@ def start_web_server(children: Children, pause: Callable[[], None]) -> str:
             # Another process may have taken the port between the check and the server's start.
             if not server.has_ended() or choose_port(port) == port:
                 raise
-            children.forget(server)
+            children.remove(server)
             port = ANY
             server = run_server(children, port)
 

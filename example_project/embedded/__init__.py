@@ -5,7 +5,7 @@ Stopping the server must work without the virtual environment, so this package u
 compatible with Python 3.9.
 """
 
-from example_project.embedded.place import EmbeddedServerError
+from example_project.embedded.directory import EmbeddedServerError
 from example_project.embedded.users import Address, attach
 from example_project.embedded.wheel import psql
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-from example_project.embedded.place import CLONE, EmbeddedServerError, Place, place_of
+from example_project.embedded.directory import CLONE, EmbeddedServerError, ServerDirectory, server_directory
 from example_project.embedded.users import remove, stop, stop_after_the_last_user
 
 
@@ -13,11 +13,11 @@ def main(arguments: list[str]) -> int:
     """Run the command and return its exit status."""
     try:
         if arguments == ["stop"]:
-            say("was stopped" if stop(place_of(CLONE)) else "is not running")
+            say("was stopped" if stop(server_directory(CLONE)) else "is not running")
         elif arguments == ["remove"]:
-            say("was stopped and its data deleted" if remove(place_of(CLONE)) else "has no data to delete")
+            say("was stopped and its data deleted" if remove(server_directory(CLONE)) else "has no data to delete")
         elif len(arguments) == 3 and arguments[0] == "keep":
-            stop_after_the_last_user(Place(Path(arguments[1])), int(arguments[2]))
+            stop_after_the_last_user(ServerDirectory(Path(arguments[1])), int(arguments[2]))
         else:
             print("usage: python3 -m example_project.embedded stop | remove", file=sys.stderr)
             return 2

@@ -14,7 +14,15 @@ from pathlib import Path
 from typing import IO, NamedTuple
 
 from example_project.embedded import server
-from example_project.embedded.place import CLONE, EmbeddedServerError, Place, delete, gate, make_home, place_of
+from example_project.embedded.directory import (
+    CLONE,
+    EmbeddedServerError,
+    ServerDirectory,
+    delete,
+    make_home,
+    server_directory,
+    server_lock,
+)
 
 _held_locks: dict[Path, IO[str]] = {}
 
@@ -34,33 +42,33 @@ def attach() -> Address:
     Raises:
         EmbeddedServerError: The binaries are missing, or the server did not start.
     """
-    place = place_of(CLONE)
+    directory = server_directory(CLONE)
     try:
-        hold(place)
-        with gate(place):
-            keep(place)
-            if server.postmaster(place) is None:
-                server.start(place)
+        hold(directory)
+        with server_lock(directory):
+            keep(directory)
+            if server.postmaster(directory) is None:
+                server.start(directory)
     except PermissionError as error:
         raise EmbeddedServerError(
             f"{error}\nAnother user created it. Switch to that user, then repeat the command or run `make clean`."
         ) from error
-    return Address(str(place.sockets), server.PORT, server.SUPERUSER, server.DATABASE)
+    return Address(str(directory.sockets), server.PORT, server.SUPERUSER, server.DATABASE)
 
 
-def hold(place: Place) -> None:
+def hold(directory: ServerDirectory) -> None:
     """Register this process as a client until it exits. Block while the keeper is stopping the server."""
-    if place.home in _held_locks:
+    if directory.home in _held_locks:
         return
-    make_home(place)
-    lock = place.open_lock("users")
+    make_home(directory)
+    lock = directory.open_lock("users")
     fcntl.flock(lock, fcntl.LOCK_SH)
-    _held_locks[place.home] = lock
+    _held_locks[directory.home] = lock
 
 
-def keep(place: Place) -> None:
+def keep(directory: ServerDirectory) -> None:
     """Start a keeper process unless one is running. The caller must hold the server lock."""
-    with place.open_lock("keeper") as lock:
+    with directory.open_lock("keeper") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -68,7 +76,7 @@ def keep(place: Place) -> None:
         environment = {key: value for key, value in os.environ.items() if not key.startswith("PYTHON")}
         # The keeper inherits the lock with the open file, so the lock is never released in between.
         subprocess.Popen(
-            [sys.executable, "-S", "-m", "example_project.embedded", "keep", str(place.home), str(lock.fileno())],
+            [sys.executable, "-S", "-m", "example_project.embedded", "keep", str(directory.home), str(lock.fileno())],
             cwd="/",
             env={**environment, "PYTHONPATH": str(CLONE)},
             pass_fds=[lock.fileno()],
@@ -79,37 +87,37 @@ def keep(place: Place) -> None:
         )
 
 
-def stop_after_the_last_user(place: Place, keeper_lock: int) -> None:
+def stop_after_the_last_user(directory: ServerDirectory, keeper_lock: int) -> None:
     """Block until no process uses the server, then stop it. This is the keeper's main function."""
-    with place.open_lock("users") as users:
+    with directory.open_lock("users") as users:
         fcntl.flock(users, fcntl.LOCK_EX)
-        if is_still(users, place):
-            server.stop(place)
+        if is_current_lock(users, directory):
+            server.stop(directory)
         # Release this lock before the users' lock, so that a process waiting for that one starts a new keeper.
         os.close(keeper_lock)
 
 
-def is_still(lock: IO[str], place: Place) -> bool:
+def is_current_lock(lock: IO[str], directory: ServerDirectory) -> bool:
     """Return whether ``lock`` is still the current lock file. `make clean` may have deleted the directory since."""
     try:
-        return os.path.samestat(os.fstat(lock.fileno()), (place.home / "users.lock").stat())
+        return os.path.samestat(os.fstat(lock.fileno()), (directory.home / "users.lock").stat())
     except FileNotFoundError:
         return False
 
 
-def stop(place: Place) -> bool:
+def stop(directory: ServerDirectory) -> bool:
     """Stop the server, even if it has clients. Return whether it was running."""
-    if not place.home.exists():
+    if not directory.home.exists():
         return False
-    with gate(place):
-        return server.stop(place)
+    with server_lock(directory):
+        return server.stop(directory)
 
 
-def remove(place: Place) -> bool:
+def remove(directory: ServerDirectory) -> bool:
     """Stop the server and delete all its data. Return whether there was anything to delete."""
-    if not place.home.exists():
+    if not directory.home.exists():
         return False
-    with gate(place):
-        server.stop(place)
-        delete(place)
+    with server_lock(directory):
+        server.stop(directory)
+        delete(directory)
     return True

@@ -6,8 +6,8 @@ from django.test import Client
 
 from django_pgbroker.models import Schedule
 from django_pgbroker.operations.schedules.schedule_verbs import create_schedule
-from tests.admin.addresses import SCHEDULE
-from tests.admin.screens import list_url
+from tests.admin.action_urls import SCHEDULE
+from tests.admin.pages import list_url
 
 NEW = {**SCHEDULE, "name": "receipts", "tenant": "default", "is_enabled": "on", "reason": "asked for"}
 CREATE = "create/"
@@ -21,19 +21,19 @@ GROUP = """{"jobs": {
 }}"""
 
 
-def send(browser: Client, place: str = CREATE, button: str = "confirmed", **changes: str) -> Any:
+def send(browser: Client, path: str = CREATE, button: str = "confirmed", **changes: str) -> Any:
     """Submit the schedule form."""
     given = NEW | changes
-    return browser.post(f"{list_url('schedule')}{place}", {**given, button: "1"}, follow=True)
+    return browser.post(f"{list_url('schedule')}{path}", {**given, button: "1"}, follow=True)
 
 
-def make(name: str = "receipts", **words: Any) -> Schedule:
+def make(name: str = "receipts", **options: Any) -> Schedule:
     """Create a schedule through the Python API."""
     given = {"job": "shop.send_receipt", "arguments": {"order_id": 7}, "cron": "0 7 * * *", "tz": "Europe/Berlin"}
-    return Schedule.objects.get(pk=create_schedule(name, given | words, actor="ada"))
+    return Schedule.objects.get(pk=create_schedule(name, given | options, actor="ada"))
 
 
-def wrong_fields(response: Any) -> dict[str, list[str]]:
+def form_errors(response: Any) -> dict[str, list[str]]:
     """Return the form's errors by field name."""
     return {name: list(errors) for name, errors in response.context["form"].errors.items()}
 

@@ -11,7 +11,7 @@ from django_pgbroker import job
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobPayload
 from django_pgbroker.registry import registry
 from tests import factories
-from tests.admin.screens import detail_url, levels_of, list_url, notices_in
+from tests.admin.pages import detail_url, levels_of, list_url, notices_in
 from tests.messages import mentions
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("receipts")]

@@ -12,7 +12,7 @@ from django_pgbroker import (
     send_signal,
 )
 from tests import factories
-from tests.admin.screens import list_url
+from tests.admin.pages import list_url
 
 pytestmark = pytest.mark.django_db
 

@@ -11,7 +11,7 @@ from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.models import AuditEntry, Breaker
 from tests import factories
-from tests.admin.screens import detail_url, list_url, sections_of
+from tests.admin.pages import detail_url, list_url, sections_of
 from tests.messages import numbers_in
 
 pytestmark = pytest.mark.django_db

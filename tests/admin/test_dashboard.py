@@ -15,7 +15,7 @@ from django_pgbroker.domain.activity import RANGES
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Job, Queue, StatMinute
 from tests import factories
-from tests.admin.screens import MODELS, detail_url, list_url
+from tests.admin.pages import MODELS, detail_url, list_url
 
 pytestmark = [pytest.mark.django_db, pytest.mark.slow, pytest.mark.oldest]
 

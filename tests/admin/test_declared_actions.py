@@ -21,7 +21,7 @@ from django_pgbroker.operations.action_results import load_function
 from django_pgbroker.operations.action_runner import performing
 from django_pgbroker.operations.actors import read_actor
 from tests import factories
-from tests.admin.screens import heading_of, list_url, notices_in
+from tests.admin.pages import heading_of, list_url, notices_in
 from tests.management.commands import jobs, make_user, run
 
 pytestmark = pytest.mark.django_db

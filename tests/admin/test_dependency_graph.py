@@ -13,7 +13,7 @@ from django_pgbroker.models import RunGroup
 from django_pgbroker.operations.workflows import graph_sample
 from django_pgbroker.registry import registry
 from tests import factories
-from tests.admin.screens import detail_url, sections_of
+from tests.admin.pages import detail_url, sections_of
 
 pytestmark = pytest.mark.django_db
 

@@ -17,14 +17,14 @@ from django_pgbroker.domain.own_headers import RETRY_HEADER
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution, JobPayload, Queue
 from tests import factories
-from tests.admin.screens import MODELS, address_of, detail_url, list_url, make_row, sections_of
+from tests.admin.pages import MODELS, detail_url, list_url, make_row, sections_of, url_of
 from tests.messages import mentions
 
 pytestmark = pytest.mark.django_db
 
 
 def read(browser: Client, model: str, row: Any) -> str:
-    response = browser.get(address_of(model, row))
+    response = browser.get(url_of(model, row))
     assert response.status_code == 200
     return response.content.decode()
 
@@ -39,9 +39,9 @@ def test_a_job_shows_its_payload_its_lease_and_its_executions(operator: Client):
     assert "{\n  &quot;note&quot;: &quot;Grüße&quot;,\n  &quot;order_id&quot;: 7\n}" in page
     assert "abc-1" in page
     assert str(job.lease_token) in page
-    assert address_of("execution", execution) in page
-    assert address_of("worker", job.worker) in page
-    assert address_of("queue", job.queue) in page
+    assert url_of("execution", execution) in page
+    assert url_of("worker", job.worker) in page
+    assert url_of("queue", job.queue) in page
     assert re.search(r"<pre[^>]*>Traceback \(most recent call last\):\nValueError: no such order</pre>", page)
 
 
@@ -162,7 +162,7 @@ def test_queues_are_sorted_by_longest_wait_and_show_sample_age(operator: Client)
     assert "100,000+" in page
     assert "2 h" in page
     brisk = response.context["cl"].result_list[1]
-    assert re.search(r'pgb-warning"><time[^>]*>3 h', operator.get(address_of("queue", brisk)).text)
+    assert re.search(r'pgb-warning"><time[^>]*>3 h', operator.get(url_of("queue", brisk)).text)
 
 
 def test_queue_links_to_its_jobs_by_state(operator: Client):
@@ -195,8 +195,8 @@ def test_worker_lists_its_in_flight_jobs(operator: Client):
 
     page = read(operator, "worker", job.worker)
 
-    assert address_of("job", job) in page
-    assert address_of("job", other) not in page
+    assert url_of("job", job) in page
+    assert url_of("job", other) not in page
 
 
 def test_ages_use_the_database_clock(operator: Client):
@@ -241,7 +241,7 @@ def test_detail_page_makes_few_queries_and_no_unbounded_count(operator: Client, 
     row = make_row(model)
     if model in {"archivedjob", "deadletter"}:
         factories.ExecutionFactory.create_batch(60, failed=True, job_id=row.pk)
-    operator.get(address_of(model, row))
+    operator.get(url_of(model, row))
 
     with CaptureQueriesContext(connection) as captured:
         read(operator, model, row)
@@ -259,7 +259,7 @@ def test_long_execution_history_is_truncated_with_a_note(operator: Client):
     page = read(operator, "archivedjob", job)
 
     assert page.count(f"/execution/{job.pk}-") == 50
-    assert any(mentions(section.remark, 50) for section in sections_of(operator, address_of("archivedjob", job)))
+    assert any(mentions(section.remark, 50) for section in sections_of(operator, url_of("archivedjob", job)))
     assert ArchivedJob.objects.count() == 1
     assert Execution.objects.count() == 60
     assert Queue.objects.count() == 1
@@ -271,6 +271,6 @@ def test_long_execution_history_is_truncated_with_a_note(operator: Client):
 )
 def test_heading_names_the_object(operator: Client, model: str, heading: str):
     row = make_row(model)
-    page = operator.get(address_of(model, row)).content.decode()
+    page = operator.get(url_of(model, row)).content.decode()
     name = row.name if model in {"queue", "worker"} else row.pk
     assert f"<h1>{heading.format(name)}</h1>" in page

@@ -13,7 +13,7 @@ from django.utils import timezone
 from django_pgbroker.admin.failures.error_group import ErrorGroupChangeList
 from django_pgbroker.models import ArchivedJob, AuditEntry, ErrorGroup, Job
 from tests import factories
-from tests.admin.screens import address_of, detail_url, list_url, notices_in
+from tests.admin.pages import detail_url, list_url, notices_in, url_of
 from tests.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db
@@ -95,7 +95,7 @@ def test_error_page_links_to_dead_letters_and_latest_job(operator: Client):
     dead = make_dead()
     make_dead(42)
     group = make(dead_count=1, last_job_id=dead.pk, note="ask the bank", noted_by="ada")
-    page = operator.get(address_of("errorgroup", group)).content.decode()
+    page = operator.get(url_of("errorgroup", group)).content.decode()
     assert f'{list_url("deadletter")}?fingerprint={HEX}"' in page
     for words in ("ask the bank", "in charge", "shop.<wbr>send_<wbr>receipt", detail_url("deadletter", dead.pk)):
         assert words in page
@@ -109,13 +109,13 @@ def test_failures_link_to_their_error_group(operator: Client):
     execution = factories.ExecutionFactory(failed=True, fingerprint=LARGEST, job_id=dead.pk)
     rows = {"deadletter": dead, "archivedjob": dead, "execution": execution}
     for model, row in rows.items():
-        assert detail_url("errorgroup", LARGEST) in operator.get(address_of(model, row)).content.decode(), model
+        assert detail_url("errorgroup", LARGEST) in operator.get(url_of(model, row)).content.decode(), model
 
 
 def test_dead_letters_are_hidden_without_view_permission(staff_with: Callable[..., Client]):
     dead = make_dead()
     group = make(dead_count=1)
-    page = staff_with("view_errorgroup").get(address_of("errorgroup", group)).content.decode()
+    page = staff_with("view_errorgroup").get(url_of("errorgroup", group)).content.decode()
     assert f"job {dead.pk}" not in page
 
 
@@ -153,7 +153,7 @@ def test_mute_unmute_and_note(operator: Client):
     group = make()
     press(operator, "mute", reason="known")
     assert ErrorGroup.objects.get().mute_reason == "known"
-    page = operator.get(address_of("errorgroup", group)).content.decode()
+    page = operator.get(url_of("errorgroup", group)).content.decode()
     assert f"{LARGEST}/unmute/" in page
     assert f"{LARGEST}/mute/" not in page
     press(operator, "unmute")
@@ -164,7 +164,7 @@ def test_mute_unmute_and_note(operator: Client):
 
 
 def test_redrive_and_discard_are_hidden_without_dead_letters(operator: Client):
-    page = operator.get(address_of("errorgroup", make())).content.decode()
+    page = operator.get(url_of("errorgroup", make())).content.decode()
     assert f"{LARGEST}/redrive/" not in page
     assert f"{LARGEST}/discard/" not in page
 
@@ -182,13 +182,13 @@ def test_query_count_is_independent_of_the_number_of_dead_letters(operator: Clie
     group = make(dead_count=1)
     make_dead()
     with CaptureQueriesContext(connection) as with_one:
-        operator.get(address_of("errorgroup", group))
+        operator.get(url_of("errorgroup", group))
     for _ in range(60):
         make_dead()
     for n in range(60):
         factories.ErrorGroupMemberFactory(fingerprint=LARGEST, tenant__name=f"tenant-{n}")
     with CaptureQueriesContext(connection) as with_many:
-        page = operator.get(address_of("errorgroup", group)).content.decode()
+        page = operator.get(url_of("errorgroup", group)).content.decode()
     assert len(with_many) == len(with_one) <= 12
     assert page.count("tenant-") == 49
     for query in with_many:

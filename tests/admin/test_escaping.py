@@ -12,13 +12,13 @@ from django_pgbroker.domain.schedules.schedule_spec import read_schedule
 from django_pgbroker.models import ArchivedJob, BreakerChange, Execution, Job, LimitKey, Worker
 from django_pgbroker.models import JobType as Type
 from tests import factories
-from tests.admin.addresses import ADDRESSES
-from tests.admin.screens import address_of, list_url
+from tests.admin.action_urls import ACTION_URLS
+from tests.admin.pages import list_url, url_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db]
 
 #: Markup is dangerous anywhere in a text, so those cases share one. A URL scheme only matters at the start.
-HOSTILE = [
+MALICIOUS_TEXTS = [
     '"><svg/onload=alert(1)></pre></textarea><script>alert(1)</script>',
     "javascript:alert(1)<img src=x onerror=alert(1)>",
     "https://evil.example/now {{7*7}}{% now 'Y' %} a'b %s %(x)s",
@@ -26,9 +26,9 @@ HOSTILE = [
 
 
 #: The actions that have a confirmation page.
-QUESTIONS = {
+CONFIRMATION_PAGES = {
     f"question of {each}"
-    for each in ADDRESSES
+    for each in ACTION_URLS
     if each.verb.needs_reason
     or each.verb.name
     in {
@@ -62,7 +62,7 @@ class Markup(HTMLParser):
         self.targets += [value or "" for name, value in attrs if name in {"href", "src", "action"}]
 
 
-def make_hostile_rows(text: str) -> dict[str, Any]:
+def make_rows_with_text(text: str) -> dict[str, Any]:
     queue = factories.QueueFactory(
         name=text, paused_at=factories.timezone.now(), paused_by=text, pause_reason=text, pending_count=1
     )
@@ -98,7 +98,7 @@ def make_hostile_rows(text: str) -> dict[str, Any]:
     factories.AuditEntryFactory(
         actor=text, source=text, action=text, reason=text, target={"jobs": [job.pk]}, before={text: text}, after=[text]
     )
-    act = factories.AuditEntryFactory(
+    audit_entry = factories.AuditEntryFactory(
         actor=text, source=text, action=text, reason=text, target={"queue": text}, before={text: text}, after=[text]
     )
     Type.objects.filter(name=text).update(
@@ -123,9 +123,9 @@ def make_hostile_rows(text: str) -> dict[str, Any]:
         factories.JobDependencyFactory(job_id=job_id, depends_on_group=run_group, reason=text)
         factories.JobDependencyFactory(job_id=job_id, is_deferred=True, wanted={"kind": "job", "key": text})
     factories.JobDependencyFactory(job_id=dead.pk, depends_on_job_id=job.pk, is_deferred=True, reason=text)
-    words = {"job": "shop.send_receipt", "arguments": {text: text}, "cron": "0 7 * * *", "tz": "Europe/Berlin"}
+    definition = {"job": "shop.send_receipt", "arguments": {text: text}, "cron": "0 7 * * *", "tz": "Europe/Berlin"}
     schedule = factories.ScheduleFactory(
-        name=text, tenant=names["tenant"], definition=read_schedule(words).as_json(), failure=text, failures=1,
+        name=text, tenant=names["tenant"], definition=read_schedule(definition).as_json(), failure=text, failures=1,
         created_by=text,
     )  # fmt: skip
     removed = factories.ScheduleFactory(
@@ -145,7 +145,7 @@ def make_hostile_rows(text: str) -> dict[str, Any]:
         "schedulerun": occurrence,
         "signal": factories.SignalFactory(name=text, sent_by=text, payload={text: text}, tenant=names["tenant"]),
         "jobtype": names["job_type"],
-        "auditentry": act,
+        "auditentry": audit_entry,
         "errorgroup": group,
         "job": job,
         "archivedjob": dead,
@@ -159,15 +159,15 @@ def make_hostile_rows(text: str) -> dict[str, Any]:
 def read_all_pages(browser: Client, text: str) -> dict[str, str]:
     """Render every page for rows whose text fields contain ``text``, then roll the rows back."""
     with transaction.atomic():
-        rows = make_hostile_rows(text)
+        rows = make_rows_with_text(text)
         removed = rows.pop("removed")
-        urls = {"page of a removed schedule": address_of("schedule", removed)}
+        urls = {"page of a removed schedule": url_of("schedule", removed)}
         urls |= {f"list of {model}": list_url(model) for model in rows}
-        urls |= {f"page of {model}": address_of(model, row) for model, row in rows.items()}
+        urls |= {f"page of {model}": url_of(model, row) for model, row in rows.items()}
         urls["filtered list"] = f"{list_url('job')}?queue={rows['queue'].pk}"
         pages = {name: browser.get(url).content.decode() for name, url in urls.items()}
-        asked = {f"question of {each}": each.of(rows[each.model]) for each in ADDRESSES if each.is_for_one}
-        pages |= {name: browser.post(url).content.decode() for name, url in asked.items() if name in QUESTIONS}
+        asked = {f"question of {each}": each.of(rows[each.model]) for each in ACTION_URLS if each.is_for_row}
+        pages |= {name: browser.post(url).content.decode() for name, url in asked.items() if name in CONFIRMATION_PAGES}
         selected = {"action": "move", "index": "0", "_selected_action": [rows["job"].pk]}
         pages["question of an action"] = browser.post(list_url("job"), selected).content.decode()
         refused = {
@@ -187,7 +187,7 @@ def read_all_pages(browser: Client, text: str) -> dict[str, str]:
 def test_malicious_text_adds_no_element_attribute_or_link(operator: Client):
     harmless = {name: Markup(page) for name, page in read_all_pages(operator, "plain words").items()}
 
-    for text in HOSTILE:
+    for text in MALICIOUS_TEXTS:
         for name, page in read_all_pages(operator, text).items():
             markup = Markup(page)
             assert markup.elements == harmless[name].elements, (name, text)
@@ -199,12 +199,12 @@ def test_malicious_text_adds_no_element_attribute_or_link(operator: Client):
 
 def test_stored_text_appears_escaped_on_every_page(operator: Client):
     """Otherwise the test above would pass on pages that show nothing."""
-    rows = make_hostile_rows("<b>shop&co</b>")
+    rows = make_rows_with_text("<b>shop&co</b>")
     del rows["removed"]
 
     for model, row in rows.items():
         assert "&lt;b&gt;shop&amp;co&lt;/b&gt;" in operator.get(list_url(model)).content.decode(), model
-        assert "&lt;b&gt;shop&amp;co&lt;/b&gt;" in operator.get(address_of(model, row)).content.decode(), model
+        assert "&lt;b&gt;shop&amp;co&lt;/b&gt;" in operator.get(url_of(model, row)).content.decode(), model
 
 
 def test_search_term_is_escaped(operator: Client):
@@ -217,7 +217,7 @@ def test_search_term_is_escaped(operator: Client):
 def test_page_renders_with_control_characters_in_a_name(operator: Client):
     worker = factories.WorkerFactory(name="\x1b[31m\u202egnp\u202c\x7f")
 
-    assert operator.get(address_of("worker", worker)).status_code == 200
+    assert operator.get(url_of("worker", worker)).status_code == 200
     assert Worker.objects.count() == 1
     assert not Job.objects.exists()
     assert not Execution.objects.exists()

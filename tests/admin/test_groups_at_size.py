@@ -11,13 +11,13 @@ from django_pgbroker.operations.workflows.graph_sample import MAX_EDGES
 from django_pgbroker.operations.workflows.group_overview import MOST_COUNTED, MOST_UNFOLDED
 from django_pgbroker.runtime.connections import open_gateway
 from tests import factories
-from tests.admin.screens import detail_url, list_url
+from tests.admin.pages import detail_url, list_url
 from tests.cases.test_b085_admin_at_size import count_rows
 from tests.fixtures.database import empty_broker_tables
 from tests.fixtures.statistics import analyse_broker_tables
 from tests.maintenance.rows import Rows
 from tests.messages import Mentions
-from tests.store.scene import PATIENT
+from tests.store.plan_environment import BULK_LOAD
 
 pytestmark = [pytest.mark.drill, pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
@@ -32,7 +32,7 @@ select (select min(id) from pgbroker.tenant), %s, %s, %s, case when n = 1 then 0
        now(), 0, 0, 3
 from generate_series(1, %s) as n
 """
-ENDED = """
+FINISHED_MEMBERS = """
 insert into pgbroker.archived_job (
     id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at, finished_at, state, priority, attempt,
     max_attempts, deaths, interruptions, version, arguments
@@ -55,19 +55,19 @@ def without_declared_names():
 
 
 @pytest.fixture(scope="module", params=[1_000_000])
-def crowd(request, django_db_setup, django_db_blocker):
+def large_group(request, django_db_setup, django_db_blocker):
     """A run group with ``request.param`` each of waiting members, finished members and unaggregated deltas."""
     count = request.param
     with django_db_blocker.unblock():
         empty_broker_tables()
         group = factories.RunGroupFactory(name="crowd", member_count=2 * count)
         factories.RunGroupFactory.create_batch(150)
-        rows = Rows(open_gateway("default", "test crowd", **PATIENT))
+        rows = Rows(open_gateway("default", "test crowd", **BULK_LOAD))
         queue, job_type = rows.queue(), rows.job_type()
         # The newer jobs have no group, so a query that used only the primary key would scan them all.
         for run_group, first in ((group.pk, 10_000_000), (None, 20_000_000)):
             rows.run(MEMBERS, queue, job_type, run_group, count)
-            rows.run(ENDED, first, queue, job_type, run_group, count)
+            rows.run(FINISHED_MEMBERS, first, queue, job_type, run_group, count)
         rows.run(EDGES)
         rows.run(DELTAS, group.pk, count)
         analyse_broker_tables()
@@ -78,42 +78,42 @@ def crowd(request, django_db_setup, django_db_blocker):
             rows.gateway.connection.close()
 
 
-def _bare(query):
+def _strip_savepoint(query):
     """Strip the savepoint statements around a query."""
     return re.sub(r"^savepoint \w+; |; release savepoint \w+$", "", query)
 
 
-def look(browser, address, most_rows, most_queries):
+def get_with_row_limit(browser, address, max_rows, max_queries):
     """Request a page and check the number of queries and the rows that each of them reads."""
     with CaptureQueriesContext(connection) as captured:
         page = browser.get(address)
     assert page.status_code == 200
-    assert len(captured) <= most_queries
-    queries = [_bare(query["sql"]) for query in captured if re.search(r'"?pgbroker"?\.', query["sql"])]
+    assert len(captured) <= max_queries
+    queries = [_strip_savepoint(query["sql"]) for query in captured if re.search(r'"?pgbroker"?\.', query["sql"])]
     assert len(queries) >= 2
     for query in queries:
         # The job list counts its tabs in one query with limits of its own.
-        assert count_rows(query) <= (30_000 if "AS scanned" in query else most_rows), query
+        assert count_rows(query) <= (30_000 if "AS scanned" in query else max_rows), query
     return page.content.decode()
 
 
-def test_group_list_reads_one_page_of_rows(crowd, operator):
-    look(operator, list_url("rungroup"), MOST_UNFOLDED + 4 * PAGE, 9)
+def test_group_list_reads_one_page_of_rows(large_group, operator):
+    get_with_row_limit(operator, list_url("rungroup"), MOST_UNFOLDED + 4 * PAGE, 9)
 
 
-def test_group_page_reads_bounded_rows_and_shows_the_limit(crowd, operator):
-    page = look(operator, detail_url("rungroup", crowd.pk), 4 * MAX_EDGES, 26)
+def test_group_page_reads_bounded_rows_and_shows_the_limit(large_group, operator):
+    page = get_with_row_limit(operator, detail_url("rungroup", large_group.pk), 4 * MAX_EDGES, 26)
 
     assert f"{MOST_COUNTED:,}" in page
 
 
-def test_job_with_many_dependents_reads_one_page_of_edges(crowd, operator):
-    page = look(operator, detail_url("job", Job.objects.order_by("pk").first().pk), 10 * PAGE, 20)
+def test_job_with_many_dependents_reads_one_page_of_edges(large_group, operator):
+    page = get_with_row_limit(operator, detail_url("job", Job.objects.order_by("pk").first().pk), 10 * PAGE, 20)
 
     assert page == Mentions(50)
 
 
 @pytest.mark.parametrize("model", ["job", "archivedjob", "deadletter"])
-def test_group_members_are_paged_with_the_group_index(crowd, operator, model):
-    look(operator, f"{list_url(model)}?run_group={crowd.pk}", 6 * PAGE, 11)
-    assert RunGroup.objects.get(pk=crowd.pk).member_count > 0
+def test_group_members_are_paged_with_the_group_index(large_group, operator, model):
+    get_with_row_limit(operator, f"{list_url(model)}?run_group={large_group.pk}", 6 * PAGE, 11)
+    assert RunGroup.objects.get(pk=large_group.pk).member_count > 0

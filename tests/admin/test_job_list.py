@@ -25,7 +25,7 @@ from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobTag
 from django_pgbroker.presenters.jobs import tag_search
 from django_pgbroker.registry import registry
 from tests import factories
-from tests.admin.screens import detail_url, levels_of, list_url
+from tests.admin.pages import detail_url, levels_of, list_url
 from tests.factories import ArchivedJobFactory, ExecutionFactory, JobFactory
 
 pytestmark = [pytest.mark.django_db, pytest.mark.slow, pytest.mark.oldest]

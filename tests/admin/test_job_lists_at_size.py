@@ -5,8 +5,8 @@ from django.db import connection
 
 from django_pgbroker.admin.keyset import KeysetChangeList
 from tests import factories
-from tests.admin.screens import detail_url, list_url
-from tests.admin.test_lists_at_size import A_PAGE, PAGE, WINDOW, look
+from tests.admin.pages import detail_url, list_url
+from tests.admin.test_lists_at_size import PAGE, ROWS_PER_PAGE, WINDOW, get_with_row_limit
 from tests.fixtures.database import empty_broker_tables
 from tests.fixtures.statistics import STATISTICS
 
@@ -86,18 +86,18 @@ HISTORY = [("archivedjob", ""), ("archivedjob", "run_group=1"), ("execution", ""
     indirect=["jobs"],
 )
 def test_first_next_and_previous_pages_read_one_page_of_rows(jobs, operator, model, chosen):
-    first = look(operator, f"{list_url(model)}?{chosen}", A_PAGE).context["cl"]
-    second = look(operator, list_url(model) + first.older_query, A_PAGE).context["cl"]
-    back = look(operator, list_url(model) + second.newer_query, A_PAGE).context["cl"]
+    first = get_with_row_limit(operator, f"{list_url(model)}?{chosen}", ROWS_PER_PAGE).context["cl"]
+    second = get_with_row_limit(operator, list_url(model) + first.older_query, ROWS_PER_PAGE).context["cl"]
+    back = get_with_row_limit(operator, list_url(model) + second.newer_query, ROWS_PER_PAGE).context["cl"]
     assert len(first.result_list) == len(second.result_list) == PAGE
     assert back.result_list == first.result_list
 
 
 def test_queue_without_blocked_jobs_reads_at_most_one_window(jobs, operator, monkeypatch):
     monkeypatch.setattr(KeysetChangeList, "window_rows", WINDOW)
-    look(operator, f"{list_url('job')}?state=3&queue=2", WINDOW + A_PAGE)
+    get_with_row_limit(operator, f"{list_url('job')}?state=3&queue=2", WINDOW + ROWS_PER_PAGE)
 
 
 @pytest.mark.parametrize(("model", "key"), [("job", 19_990), ("archivedjob", 119_990), ("errorgroup", 1)])
 def test_detail_page_reads_a_bounded_number_of_rows(jobs, operator, model, key):
-    look(operator, detail_url(model, key), A_PAGE)
+    get_with_row_limit(operator, detail_url(model, key), ROWS_PER_PAGE)

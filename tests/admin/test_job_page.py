@@ -13,8 +13,8 @@ from django_pgbroker.admin import JobAdmin, jobs_link
 from django_pgbroker.models import Job
 from tests import factories
 from tests.admin import schedules
+from tests.admin.pages import detail_url, list_url
 from tests.admin.schedules import text_of
-from tests.admin.screens import detail_url, list_url
 
 site = admin.AdminSite(name="shop")
 site.register(Job, JobAdmin)

@@ -8,7 +8,7 @@ from django_pgbroker.admin.job_list import changelist, finder
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.operations import job_sampling
 from tests import factories
-from tests.admin.screens import list_url
+from tests.admin.pages import list_url
 from tests.admin.test_lists_at_size import count_rows
 from tests.fixtures.database import empty_broker_tables
 from tests.fixtures.statistics import STATISTICS

@@ -7,7 +7,7 @@ import pytest
 
 from django_pgbroker.domain.schedules.schedule_spec import read_schedule
 from tests import factories
-from tests.admin.screens import address_of, list_url
+from tests.admin.pages import list_url, url_of
 
 pytestmark = pytest.mark.django_db
 
@@ -37,14 +37,14 @@ def find_downloads(response):
 
 def test_pages_stay_small_and_each_long_value_can_be_downloaded_in_full(operator):
     for model, row, count in make_long_rows():
-        page = operator.get(address_of(model, row))
+        page = operator.get(url_of(model, row))
 
         assert len(page.content) < 150_000, model
         assert len(operator.get(list_url(model)).content) < 50_000, model
         assert b"<b>" not in page.content
         assert len(set(find_downloads(page))) == count, model
         for query in find_downloads(page):
-            download = operator.get(address_of(model, row) + query)
+            download = operator.get(url_of(model, row) + query)
             assert download["Content-Type"].startswith("text/plain")
             assert download["Content-Disposition"].startswith("attachment")
             text = download.content.decode()
@@ -52,7 +52,7 @@ def test_pages_stay_small_and_each_long_value_can_be_downloaded_in_full(operator
 
 
 def test_short_values_have_no_download(operator):
-    url = address_of("archivedjob", factories.ArchivedJobFactory(result={"a": 1}))
+    url = url_of("archivedjob", factories.ArchivedJobFactory(result={"a": 1}))
 
     assert find_downloads(operator.get(url)) == []
     assert operator.get(url, {"download": "result"}).status_code == 404
@@ -61,7 +61,7 @@ def test_short_values_have_no_download(operator):
 def test_a_download_needs_the_permissions_of_its_page_and_its_section(operator, staff_with):
     dead = factories.ArchivedJobFactory(dead=True)
     factories.ExecutionFactory(failed=True, job_id=dead.pk, traceback=LONG["text"])
-    url = address_of("archivedjob", dead)
+    url = url_of("archivedjob", dead)
     [query] = find_downloads(operator.get(url))
 
     assert staff_with("view_archivedjob", "view_execution").get(url + query).status_code == 200

@@ -10,7 +10,7 @@ from django.urls import path
 from django_pgbroker.admin import register_all
 from django_pgbroker.models import Queue, Tenant
 from tests import factories
-from tests.admin.screens import MODELS, list_url
+from tests.admin.pages import MODELS, list_url
 
 pytestmark = pytest.mark.django_db
 

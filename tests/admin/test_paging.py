@@ -14,8 +14,8 @@ from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, Execution, Job
 from tests import factories
-from tests.admin.screens import MODELS, list_url
-from tests.fixtures.statistics import forget_statistics
+from tests.admin.pages import MODELS, list_url
+from tests.fixtures.statistics import reset_statistics
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
@@ -205,7 +205,7 @@ def test_search_finds_a_job_by_id(operator: Client):
 
 @pytest.mark.drill
 def test_search_uses_the_primary_key_index(operator: Client):
-    forget_statistics()
+    reset_statistics()
     archive(5)
 
     with CaptureQueriesContext(

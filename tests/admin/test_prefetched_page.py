@@ -3,8 +3,8 @@
 from django_pgbroker.models import Job
 from django_pgbroker.models.job import PREFETCHED, PREFETCHED_HELP
 from tests import factories
+from tests.admin.pages import detail_url
 from tests.admin.schedules import text_of
-from tests.admin.screens import detail_url
 from tests.maintenance.waiting import wait_until
 from tests.worker.handlers import declare, gate
 from tests.worker.workers import quick_settings, start

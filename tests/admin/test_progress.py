@@ -9,7 +9,7 @@ from django.test.utils import CaptureQueriesContext
 
 from django_pgbroker.admin.display import NOTHING
 from tests import factories
-from tests.admin.screens import address_of, list_url, sections_of
+from tests.admin.pages import list_url, sections_of, url_of
 from tests.messages import numbers_in
 
 pytestmark = pytest.mark.django_db
@@ -26,7 +26,7 @@ def read(browser: Client, url: str) -> str:
 def test_a_running_job_shows_bar_percent_counts_stage_and_age(operator: Client):
     progress = factories.JobProgressFactory(done=1_234_567, total=2_000_000, stage="load rows")
 
-    page = read(operator, address_of("job", progress.job))
+    page = read(operator, url_of("job", progress.job))
 
     assert "bars 61.7" in page
     assert re.search(r"61 %\D+1,234,567\D+2,000,000\D+load rows\D+\d{4}-\S+ \S+ UTC", page)
@@ -35,7 +35,7 @@ def test_a_running_job_shows_bar_percent_counts_stage_and_age(operator: Client):
 def test_progress_without_a_total_shows_a_count_but_no_bar(operator: Client):
     progress = factories.JobProgressFactory(done=12.5, total=None, stage=None)
 
-    for url in (address_of("job", progress.job), list_url("job")):
+    for url in (url_of("job", progress.job), list_url("job")):
         page = read(operator, url)
         assert "12.5" in page
         assert page.endswith("bars ")
@@ -43,13 +43,13 @@ def test_progress_without_a_total_shows_a_count_but_no_bar(operator: Client):
 
 def test_job_without_progress_has_no_progress_section(operator: Client):
     job = factories.JobFactory(running=True)
-    without = sections_of(operator, address_of("job", job))
+    without = sections_of(operator, url_of("job", job))
 
     factories.JobProgressFactory(job=job)
     factories.JobStepFactory(job_id=job.pk)
     type(job).objects.update(is_tracked=True)
 
-    assert len(sections_of(operator, address_of("job", job))) == len(without) + 2
+    assert len(sections_of(operator, url_of("job", job))) == len(without) + 2
 
 
 def test_the_list_shows_percent_and_stage_beside_each_job(operator: Client):
@@ -60,7 +60,7 @@ def test_the_list_shows_percent_and_stage_beside_each_job(operator: Client):
     page = read(operator, list_url("job"))
 
     assert "33 % read" in page
-    assert "99 % send" in page, "only what is done is at 100"
+    assert "99 % send" in page, "only a complete job shows 100 %"
     assert page.endswith("bars 100.0,33.3")
 
 
@@ -82,7 +82,7 @@ def test_job_shows_its_completed_steps_and_cursor(operator: Client):
     factories.JobStepFactory(job_id=job.pk, name="", result=[4711, "row"])
     factories.JobStepFactory(job_id=job.pk + 1, name="other job's")
 
-    page = read(operator, address_of("job", job))
+    page = read(operator, url_of("job", job))
 
     assert re.search(r"download \d+ min\D+{&quot;file&quot;: &quot;a.csv&quot;}", page)
     assert f"{'x' * 119}…" in page
@@ -96,7 +96,7 @@ def test_long_step_list_is_truncated_with_a_note(operator: Client):
     factories.JobStepFactory.create_batch(60, job_id=job.pk)
 
     with CaptureQueriesContext(connection) as captured:
-        sections = sections_of(operator, address_of("job", job))
+        sections = sections_of(operator, url_of("job", job))
 
     [steps] = [section for section in sections if section.table and section.table.rows]
     assert len(steps.table.rows) == 50
@@ -115,14 +115,14 @@ def test_long_step_list_is_truncated_with_a_note(operator: Client):
 def test_a_finished_job_shows_its_last_progress(operator: Client, state, progress, shown):
     job = factories.ArchivedJobFactory(progress=progress, **state)
 
-    assert shown in read(operator, address_of("archivedjob", job))
+    assert shown in read(operator, url_of("archivedjob", job))
 
 
 def test_dead_letter_shows_its_completed_steps(operator: Client):
     dead = factories.ArchivedJobFactory(dead=True)
     factories.JobStepFactory(job_id=dead.pk, name="download")
 
-    assert "download" in read(operator, address_of("deadletter", dead))
+    assert "download" in read(operator, url_of("deadletter", dead))
 
 
 def test_progress_column_is_hidden_when_no_job_reports_progress(operator: Client):

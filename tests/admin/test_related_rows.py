@@ -11,8 +11,8 @@ from django.utils import timezone
 from django_pgbroker import mute_error
 from django_pgbroker.models import Worker
 from tests import factories
-from tests.admin.screens import detail_url, heading_of, list_url, make_row, sections_of
-from tests.admin.test_same_fields import run
+from tests.admin.pages import detail_url, heading_of, list_url, make_row, sections_of
+from tests.admin.test_admin_matches_show_command import run
 
 pytestmark = [pytest.mark.django_db, pytest.mark.slow, pytest.mark.oldest]
 

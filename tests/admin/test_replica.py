@@ -10,7 +10,7 @@ from django_pgbroker.conf import read_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.models import Queue
 from tests import factories
-from tests.admin.screens import MODELS, detail_url, list_url, make_row
+from tests.admin.pages import MODELS, detail_url, list_url, make_row
 
 pytestmark = pytest.mark.django_db
 

@@ -14,7 +14,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState, OnFailure
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, RunGroup, RunGroupDelta
 from tests import factories
-from tests.admin.screens import detail_url, list_url, notices_in, sections_of
+from tests.admin.pages import detail_url, list_url, notices_in, sections_of
 from tests.messages import mentions, numbers_in
 
 pytestmark = [pytest.mark.django_db, pytest.mark.slow, pytest.mark.oldest]
@@ -31,7 +31,7 @@ def read(browser: Client, address: str) -> str:
     return response.content.decode()
 
 
-def words(page: str) -> str:
+def page_text(page: str) -> str:
     """Return the text of a page on one line."""
     return " ".join(re.sub(r"<[^>]+>", " ", page).split())
 
@@ -53,7 +53,7 @@ def test_list_progress_includes_unaggregated_deltas(operator: Client, group):
     late = timezone.now() - timedelta(minutes=1)
     factories.RunGroupFactory(name="hourly", unsealed=True, seal_by=late, culprit_id=4711)
 
-    text = words(read(operator, list_url("rungroup")))
+    text = page_text(read(operator, list_url("rungroup")))
 
     assert "2 of 4" in text
     assert "50 %" in text
@@ -92,18 +92,18 @@ def test_the_page_has_members_edges_nested_groups_and_a_drawing(operator: Client
     extract, load = factories.JobFactory(run_group=group, running=True), blocked(run_group=group)
     factories.JobNameFactory(job_id=load.pk, run_group=group, name="load")
     dead = factories.ArchivedJobFactory(run_group=group, dead=True)
-    told, child = blocked(), blocked()
+    callback, child = blocked(), blocked()
     wait_for(load, depends_on_job_id=extract.pk)
-    wait_for(told, depends_on_group=group, callback=Callback.FAILED)
+    wait_for(callback, depends_on_group=group, callback=Callback.FAILED)
     wait_for(child, depends_on_group=group, on_failure=OnFailure.HOLD, failed_at=timezone.now(), reason="it failed")
 
     page = read(operator, detail_url("rungroup", group.pk))
 
-    text = words(page)
+    text = page_text(page)
     tables = [str(each.table.rows) for each in sections_of(operator, detail_url("rungroup", group.pk)) if each.table]
     for listed in (
         detail_url("deadletter", dead.pk),
-        *(detail_url("job", job.pk) for job in (load, told, child)),
+        *(detail_url("job", job.pk) for job in (load, callback, child)),
         "inner",
     ):
         assert any(listed in table for table in tables), listed
@@ -153,13 +153,13 @@ def test_job_lists_filter_by_group_without_a_scan_window(operator: Client, group
 @pytest.mark.parametrize("query", ["run_group={}", "run_group={}&state=0"])
 def test_action_on_all_matches_rejects_the_run_group_filter(operator: Client, group, query):
     factories.JobFactory(run_group=group)
-    stranger = factories.JobFactory()
+    non_member = factories.JobFactory()
     address = f"{list_url('job')}cancel/?{query.format(group.pk)}"
 
     page = operator.post(address, {"confirmed": "1", "reason": "wrong"}, follow=True).content.decode()
 
     assert "group" in notices_in(page, "error")[0]
-    assert Job.objects.filter(pk=stranger.pk).exists()
+    assert Job.objects.filter(pk=non_member.pk).exists()
     assert not AuditEntry.objects.exists()
     assert "pgb-menu" not in read(operator, f"{list_url('job')}?{query.format(group.pk)}")
 
@@ -179,7 +179,7 @@ def test_job_page_shows_dependencies_and_dependents(operator: Client, group):
 
     page = read(operator, detail_url("job", job.pk))
 
-    text = words(page)
+    text = page_text(page)
     assert "<dd>load</dd>" in page
     assert "<dd>load of monday</dd>" in page
     assert f"job {parent.pk} pending waiting hold in 2 h" in text
@@ -218,11 +218,11 @@ def test_cancel_reports_the_number_of_cancelled_members(operator: Client, group)
     jobs = factories.JobFactory.create_batch(2, run_group=group)
     address = detail_url("rungroup", group.pk).replace("change/", "cancel/")
 
-    question = operator.post(address).context
+    confirmation = operator.post(address).context
     page = operator.post(address, {"confirmed": "1", "reason": "wrong data"}, follow=True).content.decode()
 
-    assert "daily" in question["title"]
-    assert numbers_in(question["choice"].remark) == [1, 4, 3]
+    assert "daily" in confirmation["title"]
+    assert numbers_in(confirmation["choice"].remark) == [1, 4, 3]
     assert numbers_in(notices_in(page, "success")) == [2]
     assert ArchivedJob.objects.filter(pk__in=[job.pk for job in jobs], state=JobState.CANCELLED).count() == 2
     assert "run_group.cancel" in read(operator, detail_url("rungroup", group.pk))

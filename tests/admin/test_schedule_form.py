@@ -8,8 +8,8 @@ from django.test import Client
 from django_pgbroker.domain.schedules.schedule_spec import read_schedule
 from django_pgbroker.models import AuditEntry, Schedule
 from tests import factories
-from tests.admin.schedules import GROUP, ONLY_GROUP, make, send, text_of, wrong_fields
-from tests.admin.screens import detail_url, list_url, notices_in
+from tests.admin.pages import detail_url, list_url, notices_in
+from tests.admin.schedules import GROUP, ONLY_GROUP, form_errors, make, send, text_of
 from tests.messages import mentions
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("receipts")]
@@ -93,7 +93,7 @@ def test_preview_explains_daylight_saving_changes(operator: Client):
 def test_invalid_input_is_a_field_error_and_saves_nothing(
     operator: Client, changes: dict[str, str], field: str, words: str
 ):
-    wrong = wrong_fields(send(operator, **changes))
+    wrong = form_errors(send(operator, **changes))
 
     assert list(wrong) == [field]
     assert words in wrong[field][0]
@@ -103,7 +103,7 @@ def test_invalid_input_is_a_field_error_and_saves_nothing(
 
 def test_duplicate_name_is_a_field_error(operator: Client):
     make()
-    assert "already" in wrong_fields(send(operator))["name"][0]
+    assert "already" in form_errors(send(operator))["name"][0]
     assert Schedule.objects.count() == 1
 
 

@@ -11,8 +11,8 @@ from django.test.utils import CaptureQueriesContext
 
 from django_pgbroker.models import AuditEntry, Job, Schedule, ScheduleRun
 from tests import factories
+from tests.admin.pages import detail_url, heading_of, list_url, notices_in, sections_of
 from tests.admin.schedules import CREATE, act, make, send, text_of
-from tests.admin.screens import detail_url, heading_of, list_url, notices_in, sections_of
 from tests.messages import mentions, numbers_in
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("receipts"), pytest.mark.slow, pytest.mark.oldest]

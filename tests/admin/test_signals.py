@@ -6,7 +6,7 @@ from django.test import Client
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import AuditEntry, Job, Signal, Tenant
 from tests import factories
-from tests.admin.screens import detail_url, list_url, notices_in
+from tests.admin.pages import detail_url, list_url, notices_in
 from tests.management.commands import make_user
 
 pytestmark = pytest.mark.django_db

@@ -12,10 +12,10 @@ from django_pgbroker.maintenance.reorderer import Reorderer
 from django_pgbroker.models import Job, Queue, Worker
 from django_pgbroker.operations import databases, reordering
 from tests import factories
-from tests.admin.screens import levels_of, list_url
+from tests.admin.pages import levels_of, list_url
 from tests.maintenance.connections import gateway, rows
 from tests.maintenance.waiting import wait_until
-from tests.operations.verbs.crowd import add_waiting_jobs
+from tests.operations.verbs.bulk_rows import add_waiting_jobs
 from tests.worker.handlers import gate
 from tests.worker.workers import quick_settings, start
 

@@ -20,7 +20,7 @@ from django_pgbroker.domain.workflows.edges import Standing
 from django_pgbroker.models import ArchivedJob, AuditEntry
 from django_pgbroker.models.state_labels import _LABELS
 from tests import factories
-from tests.admin.screens import detail_url, heading_of, list_url, notices_in
+from tests.admin.pages import detail_url, heading_of, list_url, notices_in
 from tests.management.commands import run
 
 pytestmark = pytest.mark.django_db

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.admission.claimers import Claimer
-from tests.maintenance.connections import gateway, rival, rows
+from tests.maintenance.connections import gateway, other_gateway, rows
 from tests.store.conftest import move_clock
 from tests.worker.handlers import declare, gate
 from tests.worker.timing import tolerate_late_heartbeats
@@ -14,8 +14,8 @@ __all__ = [
     "gate",
     "gateway",
     "move_clock",
+    "other_gateway",
     "quick_settings",
-    "rival",
     "rows",
     "run_until_empty",
     "start",

@@ -62,7 +62,10 @@ def test_an_acknowledgement_wakes_a_job_that_is_being_parked(declare, connect, r
         with second.session.gateway.transaction():
             assert poll_without_commit(second, 1).status.parked == 1
             woken = pool.submit(first.finish, claim)
-            wait_until(lambda: woken.done() or rows.one(is_waiting, first.session.process_id), "it waits for the key")
+            wait_until(
+                lambda: woken.done() or rows.one(is_waiting, first.session.process_id),
+                "the acknowledgement waits for the key",
+            )
         assert woken.result(60) == ["default"]
 
     assert later.status() is JobState.PENDING

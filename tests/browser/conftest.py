@@ -84,17 +84,17 @@ def page(chromium: Browser, site: str, broker_database: None) -> Iterator[Page]:
     context.add_cookies([session])
     context.set_default_timeout(60_000)
     expect.set_options(timeout=60_000)
-    complaints: list[str] = []
+    errors: list[str] = []
 
-    def hear(message: ConsoleMessage) -> None:
+    def record_console_error(message: ConsoleMessage) -> None:
         if message.type == "error" and not message.location["url"].endswith("/favicon.ico"):
-            complaints.append(message.text)
+            errors.append(message.text)
 
     found = context.new_page()
-    found.on("pageerror", lambda error: complaints.append(str(error)))
-    found.on("dialog", lambda dialog: (complaints.append(f"dialog: {dialog.message}"), dialog.dismiss()))
-    found.on("console", hear)
+    found.on("pageerror", lambda error: errors.append(str(error)))
+    found.on("dialog", lambda dialog: (errors.append(f"dialog: {dialog.message}"), dialog.dismiss()))
+    found.on("console", record_console_error)
     yield found
     context.close()
     connections.close_all()
-    assert complaints == []
+    assert errors == []

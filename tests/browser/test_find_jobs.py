@@ -5,7 +5,7 @@ from django.db import connection
 from playwright.sync_api import Page, expect
 
 from tests import factories
-from tests.browser.test_layout import DESK, PHONE, width_beyond
+from tests.browser.test_layout import DESKTOP, PHONE, overflow_width
 
 pytestmark = [pytest.mark.extended, pytest.mark.browser, pytest.mark.django_db(transaction=True)]
 
@@ -45,10 +45,10 @@ def test_long_values_fit_the_screen(theme: str, page: Page):
     factories.ExecutionFactory(job_id=job.pk, failed=True, error_message="y" * 500, finished_at=job.leased_at)
     factories.ArchivedJobFactory(job_type=kind, dead=True, arguments=arguments, error_message="y" * 500)
 
-    for size in (DESK, PHONE):
+    for size in (DESKTOP, PHONE):
         page.set_viewport_size(size)
         for url in ("job/", "job/?q=report", "deadletter/"):
             page.goto(url)
             page.locator(".pgb-job-filters summary").last.click()
-            assert width_beyond(page, "html") == 0, (size, url)
-            assert width_beyond(page, ":has(> #result_list)") == 0, (size, url)
+            assert overflow_width(page, "html") == 0, (size, url)
+            assert overflow_width(page, ":has(> #result_list)") == 0, (size, url)

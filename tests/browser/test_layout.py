@@ -12,10 +12,10 @@ from tests import factories
 
 pytestmark = [pytest.mark.extended, pytest.mark.browser, pytest.mark.django_db(transaction=True)]
 
-DESK, PHONE = {"width": 1280, "height": 900}, {"width": 390, "height": 844}
+DESKTOP, PHONE = {"width": 1280, "height": 900}, {"width": 390, "height": 844}
 
 
-def width_beyond(page: Page, selector: str) -> int:
+def overflow_width(page: Page, selector: str) -> int:
     """Return the element's horizontal overflow in pixels."""
     return int(page.locator(selector).first.evaluate("each => each.scrollWidth - each.clientWidth"))
 
@@ -45,7 +45,7 @@ def make_jobs() -> None:
 
 def test_lists_fit_a_desktop_with_all_columns(page: Page):
     make_jobs()
-    page.set_viewport_size(DESK)
+    page.set_viewport_size(DESKTOP)
     for model in (
         "job",
         "archivedjob",
@@ -59,7 +59,7 @@ def test_lists_fit_a_desktop_with_all_columns(page: Page):
     ):
         page.goto(f"{model}/")
         expect(page.locator("#result_list")).to_be_visible()
-        assert width_beyond(page, ".results") == 0, model
+        assert overflow_width(page, ".results") == 0, model
 
 
 def test_deep_dependency_graph_fits_a_phone(page: Page):
@@ -72,8 +72,8 @@ def test_deep_dependency_graph_fits_a_phone(page: Page):
     page.set_viewport_size(PHONE)
     page.goto(f"rungroup/{group.pk}/change/")
     expect(page.locator(".pgb-graph").first).to_be_visible()
-    assert width_beyond(page, "html") == 0
-    assert width_beyond(page, ".pgb-drawing") == 0
+    assert overflow_width(page, "html") == 0
+    assert overflow_width(page, ".pgb-drawing") == 0
 
 
 def test_arrows_avoid_nodes_and_the_keyboard_reaches_every_node(page: Page, theme: str):
@@ -108,8 +108,8 @@ def test_schedule_page_with_calendar_fits_a_phone(page: Page):
     page.set_viewport_size(PHONE)
     page.goto(f"schedule/{schedule.pk}/change/")
     expect(page.locator(".pgb-strip")).to_be_visible()
-    assert width_beyond(page, "html") == 0
-    assert width_beyond(page, ".pgb-drawing") == 0
+    assert overflow_width(page, "html") == 0
+    assert overflow_width(page, ".pgb-drawing") == 0
 
 
 def test_confirmation_page_with_a_long_name_fits_a_phone(page: Page):
@@ -119,13 +119,13 @@ def test_confirmation_page_with_a_long_name_fits_a_phone(page: Page):
     page.locator("form[action*='/purge/'] button").click()
     page.wait_for_url("**/purge/**")
     expect(page.locator("#content h1")).to_contain_text(queue.name)
-    assert width_beyond(page, "html") == 0
+    assert overflow_width(page, "html") == 0
     assert page.locator(".pgb-main").bounding_box()["height"] >= 44  # type: ignore[index]
 
 
 def test_column_headings_align_with_their_cells(page: Page):
     make_jobs()
-    page.set_viewport_size(DESK)
+    page.set_viewport_size(DESKTOP)
     page.goto("job/")
     starts = page.evaluate("""() => ["thead th.column-queue .text > *", "tbody td.field-queue"].map(selector => {
         const range = document.createRange();

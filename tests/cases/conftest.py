@@ -8,11 +8,11 @@ from django.db import connection, connections
 
 from tests.admin.conftest import operator
 from tests.cases.proxy import Proxy, proxied
-from tests.maintenance.connections import gateway, rival, rows
+from tests.maintenance.connections import gateway, other_gateway, rows
 from tests.scenarios.conftest import start as start_process
-from tests.scenarios.conftest import story
+from tests.scenarios.conftest import tracker
 from tests.scenarios.executor_jobs import executor_jobs
-from tests.store.conftest import move_clock, rivals, shop
+from tests.store.conftest import gateways, job_rows, move_clock
 from tests.worker.handlers import declare, gate
 from tests.worker.workers import quick_settings, run_until_empty, start
 
@@ -21,17 +21,17 @@ __all__ = [
     "executor_jobs",
     "gate",
     "gateway",
+    "gateways",
+    "job_rows",
     "move_clock",
     "operator",
+    "other_gateway",
     "quick_settings",
-    "rival",
-    "rivals",
     "rows",
     "run_until_empty",
-    "shop",
     "start",
     "start_process",
-    "story",
+    "tracker",
 ]
 
 

@@ -4,10 +4,10 @@ import asyncio
 import threading
 
 from django_pgbroker import Constant, job
-from tests.scenarios.jobs import tell
+from tests.scenarios.jobs import record_effect
 
 
-class Unusual(BaseException):
+class CustomBaseException(BaseException):
     """A custom exception that does not derive from ``Exception``."""
 
 
@@ -17,23 +17,23 @@ EXITS = {
     "GeneratorExit()": GeneratorExit(),
     "CancelledError()": asyncio.CancelledError(),
     "KeyboardInterrupt()": KeyboardInterrupt(),
-    "Unusual()": Unusual("odd"),
+    "CustomBaseException()": CustomBaseException("odd"),
 }
 
 
 @job("cases.leave", retry=Constant(0), max_attempts=2)
 def leave(how: str):
     """Raise an exception that normally ends a process, thread or generator."""
-    tell("begun")
+    record_effect("begun")
     raise EXITS[how]
 
 
 @job("cases.known_here", retry=Constant(0))
 def known_here():
-    tell("done")
+    record_effect("done")
 
 
 @job("cases.hang_uniquely", unique=True, max_attempts=1)
 def hang_uniquely():
-    tell("begun")
+    record_effect("begun")
     threading.Event().wait()

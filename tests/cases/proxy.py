@@ -23,7 +23,7 @@ _QUIET_SECONDS = 0.1
 _FLUSH = b"H\x00\x00\x00\x04"
 
 
-class Flow:
+class ProxiedConnection:
     """One connection through the proxy. Its first packet contains the application name."""
 
     def __init__(self, client: socket.socket, server: socket.socket) -> None:
@@ -35,12 +35,12 @@ class Flow:
         self._answered_at: float | None = None
 
     @property
-    def is_quiet(self) -> bool:
+    def is_idle(self) -> bool:
         """Whether no statement is in flight."""
         return self._answered_at is not None and time.monotonic() - self._answered_at > _QUIET_SECONDS
 
-    def note(self, *, is_answer: bool) -> None:
-        self._answered_at = time.monotonic() if is_answer else None
+    def note(self, *, is_response: bool) -> None:
+        self._answered_at = time.monotonic() if is_response else None
 
     def close(self) -> None:
         self.is_open = False
@@ -59,7 +59,7 @@ class Proxy:
         self._listening = socket.create_server(("127.0.0.1", self.port))
         params = connections["default"].get_connection_params()
         self._host, self._server_port = params.get("host") or "localhost", int(params.get("port") or 5432)
-        self.flows: list[Flow] = []
+        self.flows: list[ProxiedConnection] = []
         threading.Thread(target=self._accept, daemon=True).start()
 
     @property
@@ -72,15 +72,15 @@ class Proxy:
             "OPTIONS": {"sslmode": "disable"},
         }
 
-    def hold_answers(self, role: str) -> list[Flow]:
+    def withhold_responses(self, role: str) -> list[ProxiedConnection]:
         """Wait until the connections for ``role`` are idle, then withhold the server's responses on them."""
-        wait_until(lambda: self._find(role) and all(flow.is_quiet for flow in self._find(role)), f"{role} is idle")
+        wait_until(lambda: self._find(role) and all(flow.is_idle for flow in self._find(role)), f"{role} is idle")
         held = self._find(role)
         for flow in held:
             flow.passes.clear()
         return held
 
-    def _find(self, role: str) -> list[Flow]:
+    def _find(self, role: str) -> list[ProxiedConnection]:
         free = [flow for flow in self.flows if flow.is_open and flow.passes.is_set()]
         return [flow for flow in free if f"pgbroker {role}".encode() in flow.begin]
 
@@ -102,35 +102,35 @@ class Proxy:
         with contextlib.suppress(OSError):
             while True:
                 client, _ = self._listening.accept()
-                flow = Flow(client, self._reach())
+                flow = ProxiedConnection(client, self._connect_to_server())
                 self.flows.append(flow)
-                for pump in (self._ask, self._answer):
+                for pump in (self._forward_requests, self._forward_responses):
                     threading.Thread(target=pump, args=(flow,), daemon=True).start()
 
-    def _reach(self) -> socket.socket:
+    def _connect_to_server(self) -> socket.socket:
         if self._host.startswith("/"):
             server = socket.socket(socket.AF_UNIX)
             server.connect(f"{self._host}/.s.PGSQL.{self._server_port}")
             return server
         return socket.create_connection((self._host, self._server_port))
 
-    def _ask(self, flow: Flow) -> None:
+    def _forward_requests(self, flow: ProxiedConnection) -> None:
         client, server = flow.ends
         with contextlib.suppress(OSError):
             while data := client.recv(_SIZE):
                 flow.begin = flow.begin or data
                 if data != _FLUSH:
-                    flow.note(is_answer=False)
+                    flow.note(is_response=False)
                 server.sendall(data)
         flow.close()
 
-    def _answer(self, flow: Flow) -> None:
+    def _forward_responses(self, flow: ProxiedConnection) -> None:
         client, server = flow.ends
         with contextlib.suppress(OSError):
             while data := server.recv(_SIZE):
                 flow.passes.wait()
                 client.sendall(data)
-                flow.note(is_answer=True)
+                flow.note(is_response=True)
         flow.close()
 
 

@@ -18,7 +18,7 @@ _ODD_ARGUMENTS = (
 )
 _ODD_RESULTS = "cases/test_b066_values.py::test_b066_b067_b068_b069_invalid_result_completes_the_job_with_a_reason"
 
-_TIME_OUTS = "worker/test_b063_time_outs.py::test_b063_pool_keeps_its_capacity_after_100_mixed_timeouts"
+_TIME_OUTS = "worker/test_b063_mixed_timeouts.py::test_b063_pool_keeps_its_capacity_after_100_mixed_timeouts"
 _LATE_FINISH = "worker/test_cancel.py::test_b094_cancelled_job_is_not_retried_whatever_the_handler_outcome"
 
 CASES: dict[str, Case] = {
@@ -29,7 +29,7 @@ CASES: dict[str, Case] = {
             "cases/test_b037_signal_in_commit.py::test_b037_committed_claim_is_run_or_released_and_the_worker_exits_cleanly",
             "cases/test_b037_signal_in_commit.py::"
             "test_b037_job_is_reclaimed_if_the_worker_exits_while_the_database_is_unreachable",
-            "store/test_doubt.py::test_unconfirmed_commit_is_detected_and_its_claims_are_released",
+            "store/test_commit_recovery.py::test_unconfirmed_commit_is_detected_and_its_claims_are_released",
         ),
     ),
     "B038": Case(
@@ -69,23 +69,23 @@ CASES: dict[str, Case] = {
         "an idle connection is dropped",
         (
             "scenarios/test_cut_connections.py::test_idle_worker_recovers_after_all_connections_are_cut",
-            "worker/test_hygiene.py::test_connection_killed_between_jobs_is_reopened",
+            "worker/test_connection_hygiene.py::test_connection_killed_between_jobs_is_reopened",
         ),
     ),
     "B044": Case(
         "an aborted transaction poisons the next job",
         (
-            "worker/test_hygiene.py::test_open_transaction_is_rolled_back_and_fails_only_its_job",
-            "worker/test_hygiene.py::test_swallowed_error_in_autocommit_does_not_fail_job",
-            "worker/test_hygiene.py::test_exception_in_transaction_is_recorded_and_writes_roll_back",
-            "worker/test_hygiene.py::test_no_backend_stays_idle_in_transaction",
+            "worker/test_connection_hygiene.py::test_open_transaction_is_rolled_back_and_fails_only_its_job",
+            "worker/test_connection_hygiene.py::test_swallowed_error_in_autocommit_does_not_fail_job",
+            "worker/test_connection_hygiene.py::test_exception_in_transaction_is_recorded_and_writes_roll_back",
+            "worker/test_connection_hygiene.py::test_no_backend_stays_idle_in_transaction",
         ),
     ),
     "B045": Case(
         "failure at the handler's commit",
         (
-            "worker/test_hygiene.py::test_deferred_constraint_violation_fails_job",
-            "worker/test_hygiene.py::test_on_commit_exception_fails_job_but_keeps_writes",
+            "worker/test_connection_hygiene.py::test_deferred_constraint_violation_fails_job",
+            "worker/test_connection_hygiene.py::test_on_commit_exception_fails_job_but_keeps_writes",
         ),
     ),
     "B046": Case(
@@ -126,7 +126,7 @@ CASES: dict[str, Case] = {
         "a database outage stops the worker",
         (
             "scenarios/test_outage.py::test_workers_survive_an_outage_and_handle_signals_during_it",
-            "cases/test_b051_b060_away.py::test_b051_minute_long_outage_uses_little_cpu_logs_little_and_recovers",
+            "cases/test_b051_b060_outages.py::test_b051_minute_long_outage_uses_little_cpu_logs_little_and_recovers",
         ),
     ),
     "B052": Case(
@@ -187,7 +187,7 @@ CASES: dict[str, Case] = {
         "a listener error causes a busy loop",
         (
             "scenarios/test_cut_connections.py::test_worker_polls_without_a_busy_loop_until_it_can_listen_again",
-            "cases/test_b051_b060_away.py::test_b060_minute_without_a_listener_causes_no_busy_polling",
+            "cases/test_b051_b060_outages.py::test_b060_minute_without_a_listener_causes_no_busy_polling",
         ),
     ),
     "B061": Case(
@@ -252,7 +252,7 @@ CASES: dict[str, Case] = {
             "cases/test_b070_b071_times.py::test_b070_job_dead_after_1000_attempts_can_be_listed_and_redriven",
             "domain/test_backoff.py::test_delay_for_large_attempt_number_equals_cap",
             "domain/test_backoff.py::test_every_delay_is_within_policy_bounds_and_at_most_a_year",
-            "domain/test_verdicts.py::test_snooze_delay_is_capped_at_one_year",
+            "domain/test_outcomes.py::test_snooze_delay_is_capped_at_one_year",
         ),
     ),
     "B071": Case(
@@ -321,7 +321,7 @@ CASES: dict[str, Case] = {
         (
             "admin/test_escaping.py::test_malicious_text_adds_no_element_attribute_or_link",
             "admin/test_argument_pages.py::test_arguments_are_escaped_in_form_fields",
-            "browser/test_verbs.py::test_stored_markup_is_displayed_as_text",
+            "browser/test_admin_actions.py::test_stored_markup_is_displayed_as_text",
         ),
     ),
     "B082": Case(
@@ -329,8 +329,8 @@ CASES: dict[str, Case] = {
         (
             "admin/test_permissions.py::test_view_permission_grants_list_and_detail_pages",
             "admin/test_permissions.py::test_model_permissions_do_not_allow_direct_writes",
-            "admin/test_verb_permissions.py::test_other_permissions_do_not_allow_the_action",
-            "admin/test_verb_permissions.py::test_bulk_action_by_view_only_staff_changes_nothing",
+            "admin/test_action_permissions.py::test_other_permissions_do_not_allow_the_action",
+            "admin/test_action_permissions.py::test_bulk_action_by_view_only_staff_changes_nothing",
             "tenancy/test_limited_staff.py::test_actions_change_only_their_own_tenants",
         ),
     ),
@@ -379,9 +379,9 @@ CASES: dict[str, Case] = {
         "raw fields are edited in the admin",
         (
             "admin/test_permissions.py::test_superuser_cannot_write_directly",
-            "admin/test_verb_pages.py::test_extra_post_fields_cannot_change_columns",
-            "admin/test_verb_pages.py::test_action_in_the_wrong_state_shows_a_warning",
-            "admin/test_verb_pages.py::test_job_page_shows_its_audit_history",
+            "admin/test_action_pages.py::test_extra_post_fields_cannot_change_columns",
+            "admin/test_action_pages.py::test_action_in_the_wrong_state_shows_a_warning",
+            "admin/test_action_pages.py::test_job_page_shows_its_audit_history",
             "tenancy/test_limited_staff.py::test_actions_change_only_their_own_tenants",
         ),
     ),
@@ -421,8 +421,8 @@ CASES: dict[str, Case] = {
             "worker/test_claiming.py::test_job_starts_after_commit_and_sees_rows_from_same_transaction",
             "operations/test_transactions.py::test_a_rollback_leaves_no_job",
             "operations/test_transactions.py::test_savepoint_rollback_removes_only_its_own_jobs",
-            "runtime/test_announcer.py::test_rollback_sends_no_notification",
-            "runtime/test_announcer.py::test_savepoint_rollback_sends_no_notification",
+            "runtime/test_notifier.py::test_rollback_sends_no_notification",
+            "runtime/test_notifier.py::test_savepoint_rollback_sends_no_notification",
             f"{_KEYS}test_b093_a_debounced_job_sees_every_change_that_was_committed_with_a_repeat",
         ),
     ),

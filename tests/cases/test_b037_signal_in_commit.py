@@ -16,7 +16,7 @@ from tests.scenarios.processes import SHORT_LEASE
 pytestmark = pytest.mark.slow
 
 #: Poll so rarely that the worker sends nothing between jobs and relies on notifications.
-SELDOM = {"POLL_MIN_SECONDS": 60, "POLL_MAX_SECONDS": 60}
+RARE_POLLS = {"POLL_MIN_SECONDS": 60, "POLL_MAX_SECONDS": 60}
 
 
 def is_pending(pid: int, number: signal.Signals) -> bool:
@@ -27,13 +27,13 @@ def is_pending(pid: int, number: signal.Signals) -> bool:
 
 @pytest.mark.parametrize("rounds", [1, pytest.param(25, marks=pytest.mark.drill)])
 @pytest.mark.parametrize("answer", ["comes late", "never comes"])
-def test_b037_committed_claim_is_run_or_released_and_the_worker_exits_cleanly(story, proxy, rounds, answer):
+def test_b037_committed_claim_is_run_or_released_and_the_worker_exits_cleanly(tracker, proxy, rounds, answer):
     for _ in range(rounds):
-        with start_through(proxy, **SELDOM) as worker:
-            first = story.enqueue(jobs.quick)
+        with start_through(proxy, **RARE_POLLS) as worker:
+            first = tracker.enqueue(jobs.quick)
             wait_until(lambda first=first: first.status() is JobState.COMPLETED, "it works")
-            held = proxy.hold_answers("worker")
-            story.enqueue(jobs.quick)
+            held = proxy.withhold_responses("worker")
+            tracker.enqueue(jobs.quick)
             wait_until(Job.objects.filter(state=JobState.RUNNING).exists, "the server has committed the claim")
 
             worker.send(signal.SIGTERM)
@@ -49,17 +49,17 @@ def test_b037_committed_claim_is_run_or_released_and_the_worker_exits_cleanly(st
         assert not Job.objects.filter(state=JobState.RUNNING).exists()
         assert not Execution.objects.filter(attempt__gt=1).exists()
         assert set(Job.objects.values_list("attempt", flat=True)) <= {0}
-        check_history(story.job_ids)
-        assert story.count("done") == Execution.objects.count()
+        check_history(tracker.job_ids)
+        assert tracker.count("done") == Execution.objects.count()
 
 
 @pytest.mark.extended
-def test_b037_job_is_reclaimed_if_the_worker_exits_while_the_database_is_unreachable(story, proxy, start_process):
+def test_b037_job_is_reclaimed_if_the_worker_exits_while_the_database_is_unreachable(tracker, proxy, start_process):
     """The worker can't reconnect to find out what was committed, so another worker runs the job."""
-    with start_through(proxy, **SELDOM, **SHORT_LEASE, DRAIN_SECONDS=0.2) as worker:
-        proxy.hold_answers("worker")
+    with start_through(proxy, **RARE_POLLS, **SHORT_LEASE, DRAIN_SECONDS=0.2) as worker:
+        proxy.withhold_responses("worker")
         proxy.refuse()
-        handle = story.enqueue(jobs.quick)
+        handle = tracker.enqueue(jobs.quick)
         wait_until(Job.objects.filter(state=JobState.RUNNING).exists, "the server has committed the claim")
         worker.send(signal.SIGTERM)
         wait_until(lambda: not is_pending(worker.pid, signal.SIGTERM), "the signal has arrived")
@@ -70,4 +70,4 @@ def test_b037_job_is_reclaimed_if_the_worker_exits_while_the_database_is_unreach
 
     start_process("--concurrency", "1")
     wait_until(lambda: handle.status() is JobState.COMPLETED, "it comes back when its lease is over")
-    assert story.count("done") == 1
+    assert tracker.count("done") == 1

@@ -14,14 +14,14 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.extended
-def test_b038_job_is_reclaimed_although_its_dead_worker_appears_alive(start_process, story, rows):
+def test_b038_job_is_reclaimed_although_its_dead_worker_appears_alive(start_process, tracker, rows):
     """The dead worker's row even has a fresh heartbeat, but recovery depends only on the job's lease."""
     first = start_process("--concurrency", "1", "--no-maintenance", settings=SHORT_LEASE)
-    handle = story.enqueue(jobs.gated, gate="open")
-    wait_until(lambda: story.count("begun") == 1, "it runs")
+    handle = tracker.enqueue(jobs.gated, gate="open")
+    wait_until(lambda: tracker.count("begun") == 1, "it runs")
     second = start_process("--concurrency", "1")
     first.kill()
-    story.open("open")
+    tracker.open("open")
     rows.run(
         "update pgbroker.worker set heartbeat_at = now() + interval '1 hour', (name, hostname, process_id) ="
         " (select name, hostname, process_id from pgbroker.worker order by id desc limit 1)"
@@ -39,7 +39,7 @@ def test_b038_job_is_reclaimed_although_its_dead_worker_appears_alive(start_proc
     ("lease", "job", "workers"),
     [(5, 11, 2), pytest.param(5, 60, 4, marks=pytest.mark.drill)],
 )
-def test_b040_jobs_that_outlast_several_leases_run_once(start_process, story, lease, job, workers):
+def test_b040_jobs_that_outlast_several_leases_run_once(start_process, tracker, lease, job, workers):
     """The heartbeat interval is half a lease, the longest that the settings accept."""
     settings = {"LEASE_SECONDS": lease, "HEARTBEAT_SECONDS": lease / 2}
     with pytest.raises(ConfigurationError, match="HEARTBEAT_SECONDS"):
@@ -49,11 +49,11 @@ def test_b040_jobs_that_outlast_several_leases_run_once(start_process, story, le
     ]
     for worker in running:
         worker.wait_until_ready()
-    handles = [story.enqueue(jobs.sleepy, seconds=job) for _ in range(20)]
+    handles = [tracker.enqueue(jobs.sleepy, seconds=job) for _ in range(20)]
 
     wait_until(lambda: all(handle.status().is_finished for handle in handles), "all are done", seconds=3 * job + 60)
 
     assert {handle.status() for handle in handles} == {JobState.COMPLETED}
     assert set(Execution.objects.values_list("attempt", "outcome")) == {(1, Outcome.COMPLETED)}
-    assert story.count("begun") == story.count("done") == Execution.objects.count() == 20
-    assert not any(worker.says("lease.lost") for worker in running)
+    assert tracker.count("begun") == tracker.count("done") == Execution.objects.count() == 20
+    assert not any(worker.has_logged("lease.lost") for worker in running)

@@ -13,7 +13,7 @@ from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.promote import promote_jobs
 from django_pgbroker.store.reclaim import reclaim_jobs
 from django_pgbroker.store.unknown_types import park_unknown_jobs, wake_known_jobs
-from tests.store.jobs import Shop
+from tests.store.jobs import JobRows
 
 COUNT = 60
 PLANNERS = {
@@ -23,55 +23,55 @@ PLANNERS = {
 }
 
 
-def fill(shop: Shop, state: JobState, what: str = "") -> None:
-    shop.rows.run("analyze pgbroker.job")  # Analyse the empty table, so that the statistics are stale.
+def fill(job_rows: JobRows, state: JobState, what: str = "") -> None:
+    job_rows.rows.run("analyze pgbroker.job")  # Analyse the empty table, so that the statistics are stale.
     for _ in range(COUNT):
-        shop.job(state, lease_in=-1)
+        job_rows.job(state, lease_in=-1)
     if what:
-        shop.rows.run(f"update pgbroker.job set {what}")
+        job_rows.rows.run(f"update pgbroker.job set {what}")
 
 
-def promote(gateway: Gateway, shop: Shop, limit: int) -> int:
-    return promote_jobs(gateway, shop.queue, limit).moved
+def promote(gateway: Gateway, job_rows: JobRows, limit: int) -> int:
+    return promote_jobs(gateway, job_rows.queue, limit).moved
 
 
-def expire(gateway: Gateway, shop: Shop, limit: int) -> int:
+def expire(gateway: Gateway, job_rows: JobRows, limit: int) -> int:
     return len(expire_jobs(gateway, limit))
 
 
-def reclaim(gateway: Gateway, shop: Shop, limit: int) -> int:
+def reclaim(gateway: Gateway, job_rows: JobRows, limit: int) -> int:
     return len(reclaim_jobs(gateway, limit))
 
 
-def park(gateway: Gateway, shop: Shop, limit: int) -> int:
+def park(gateway: Gateway, job_rows: JobRows, limit: int) -> int:
     return sum(moved.jobs for moved in park_unknown_jobs(gateway, limit))
 
 
-def wake(gateway: Gateway, shop: Shop, limit: int) -> int:
+def wake(gateway: Gateway, job_rows: JobRows, limit: int) -> int:
     return sum(moved.jobs for moved in wake_known_jobs(gateway, limit))
 
 
-def prepare_promote(shop: Shop) -> None:
-    fill(shop, JobState.SCHEDULED)
+def prepare_promote(job_rows: JobRows) -> None:
+    fill(job_rows, JobState.SCHEDULED)
 
 
-def prepare_expire(shop: Shop) -> None:
-    fill(shop, JobState.PENDING, "expires_at = now() - interval '1 s'")
+def prepare_expire(job_rows: JobRows) -> None:
+    fill(job_rows, JobState.PENDING, "expires_at = now() - interval '1 s'")
 
 
-def prepare_reclaim(shop: Shop) -> None:
-    fill(shop, JobState.RUNNING)
+def prepare_reclaim(job_rows: JobRows) -> None:
+    fill(job_rows, JobState.RUNNING)
 
 
-def prepare_park(shop: Shop) -> None:
-    shop.rows.worker(knows=[])
-    fill(shop, JobState.PENDING)
+def prepare_park(job_rows: JobRows) -> None:
+    job_rows.rows.worker(knows=[])
+    fill(job_rows, JobState.PENDING)
 
 
-def prepare_wake(shop: Shop) -> None:
-    prepare_park(shop)
-    park_unknown_jobs(shop.rows.gateway, COUNT)
-    shop.rows.worker(knows=[shop.job_type])
+def prepare_wake(job_rows: JobRows) -> None:
+    prepare_park(job_rows)
+    park_unknown_jobs(job_rows.rows.gateway, COUNT)
+    job_rows.rows.worker(knows=[job_rows.job_type])
 
 
 @pytest.mark.parametrize("planner", PLANNERS)
@@ -84,10 +84,10 @@ def prepare_wake(shop: Shop) -> None:
     ids=["promote", "expire", "reclaim", "park", "wake"],
 )  # fmt: skip
 def test_b041_batch_never_exceeds_its_limit_or_takes_a_job_twice(
-    gateway: Gateway, shop: Shop, planner: str, prepare: Callable[[Shop], None], take: Callable[..., int]
+    gateway: Gateway, job_rows: JobRows, planner: str, prepare: Callable[[JobRows], None], take: Callable[..., int]
 ) -> None:
-    prepare(shop)
+    prepare(job_rows)
     for setting in PLANNERS[planner]:
         gateway.connection.execute(f"set enable_{setting}")
-    assert [take(gateway, shop, 1) for _ in range(10)] == [1] * 10
-    assert [take(gateway, shop, 7) for _ in range(9)] == [7] * 7 + [1, 0]
+    assert [take(gateway, job_rows, 1) for _ in range(10)] == [1] * 10
+    assert [take(gateway, job_rows, 7) for _ in range(9)] == [7] * 7 + [1, 0]

@@ -24,6 +24,6 @@ def test_b046_jobs_start_promptly_after_the_listener_reconnects(declare, start, 
         settings.PGBROKER = rarely
         wait_until(lambda: rows.one(LISTENER), "it listens")
         rows.run(f"select pg_terminate_backend(pid) from ({LISTENER}) as victim")
-        wait_until(lambda handle=unheard: handle.status() is JobState.COMPLETED, "it looks when it is back", 45)
+        wait_until(lambda handle=unheard: handle.status() is JobState.COMPLETED, "it polls on reconnect", 45)
         later = noop.enqueue()
-        wait_until(lambda handle=later: handle.status() is JobState.COMPLETED, "it hears", 45)
+        wait_until(lambda handle=later: handle.status() is JobState.COMPLETED, "a notification starts the job", 45)

@@ -11,11 +11,11 @@ from tests.scenarios import jobs as scenario
 pytestmark = pytest.mark.slow
 
 
-def test_b049_base_exceptions_are_recorded_and_retried_as_failures(start_process, story, rows):
+def test_b049_base_exceptions_are_recorded_and_retried_as_failures(start_process, tracker, rows):
     worker = start_process("--concurrency", "2", "--settings", "tests.cases.settings")
-    handles = {how: story.enqueue(jobs.leave, how=how) for how in jobs.EXITS}
+    handles = {how: tracker.enqueue(jobs.leave, how=how) for how in jobs.EXITS}
     wait_until(lambda: all(handle.status().is_finished for handle in handles.values()), "all are dead letters")
-    last = story.enqueue(scenario.quick)
+    last = tracker.enqueue(scenario.quick)
     wait_until(lambda: last.status() is JobState.COMPLETED, "the worker goes on")
 
     for how, handle in handles.items():

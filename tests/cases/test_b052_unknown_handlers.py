@@ -48,31 +48,31 @@ def hostile(tmp_path):
 
 
 def test_b052_b084_unknown_job_types_are_parked_and_do_not_block_other_jobs(
-    start_process, story, rows, hostile, monkeypatch
+    start_process, tracker, rows, hostile, monkeypatch
 ):
     mark, names = hostile
     monkeypatch.setenv("PYTHONPATH", f"{mark.parent}")
     ids = {name: store(rows, name, arguments) for name, arguments in names.items()}
-    good = story.enqueue(scenario.quick)
+    good = tracker.enqueue(scenario.quick)
     worker = start_process("--concurrency", "1")
 
     wait_until(lambda: good.status() is JobState.COMPLETED, "the good one runs")
-    wait_until(lambda: {rows.state_of(each) for each in ids.values()} == {JobState.PARKED}, "the others stand aside")
+    wait_until(lambda: {rows.state_of(each) for each in ids.values()} == {JobState.PARKED}, "the others are parked")
 
     assert set(Job.objects.values_list("parked_reason", "attempt")) == {(ParkedReason.UNKNOWN_TYPE, 0)}
     assert not Execution.objects.exclude(job_id=good.id).exists()
     for name in names:
-        wait_until(lambda name=name: worker.says(name), "people are told, after the commit")
+        wait_until(lambda name=name: worker.has_logged(name), "the type is logged")
     assert not mark.exists()
     assert worker.lives
 
 
-def test_b058_a_job_of_a_newer_release_waits_for_a_worker_that_knows_it(start_process, story, rows):
+def test_b058_a_job_of_a_newer_release_waits_for_a_worker_that_knows_it(start_process, tracker, rows):
     older = start_process("--concurrency", "1")
-    handle = story.enqueue(jobs.known_here)
-    wait_until(lambda: handle.status() is JobState.PARKED, "the older release lets it stand aside")
-    beside = story.enqueue(scenario.quick)
-    wait_until(lambda: beside.status() is JobState.COMPLETED, "and goes on")
+    handle = tracker.enqueue(jobs.known_here)
+    wait_until(lambda: handle.status() is JobState.PARKED, "the older release parks the job")
+    beside = tracker.enqueue(scenario.quick)
+    wait_until(lambda: beside.status() is JobState.COMPLETED, "the older release runs other jobs")
 
     newer = start_process("--concurrency", "1", "--settings", "tests.cases.settings")
     wait_until(lambda: handle.status() is JobState.COMPLETED, "the newer one takes it")
@@ -82,7 +82,7 @@ def test_b058_a_job_of_a_newer_release_waits_for_a_worker_that_knows_it(start_pr
     assert older.lives
 
 
-def offences(text):
+def find_unsafe_code(text):
     """Yield the imports and calls in this source that could turn stored text into code or objects."""
     for node in ast.walk(ast.parse(text)):
         if isinstance(node, ast.Import):
@@ -99,7 +99,7 @@ def offences(text):
 
 
 #: The allowed uses. They load names from the project's settings or from the program, never from the database.
-NAMED_BY_THE_PROJECT = {
+ALLOWED_USES = {
     "plugins.py": {"import_string"},  # middleware and functions in PGBROKER
     "runtime/encryption.py": {"import_module"},  # cryptography
     "runtime/discovery.py": {"import_module"},  # PGBROKER["JOB_MODULES"]
@@ -119,8 +119,8 @@ NAMED_BY_THE_PROJECT = {
 
 def test_b084_package_never_evaluates_stored_text():
     for path in sorted(PACKAGE.rglob("*.py")):
-        allowed = NAMED_BY_THE_PROJECT.get(str(path.relative_to(PACKAGE)), set())
-        assert set(offences(path.read_text())) == allowed, path
+        allowed = ALLOWED_USES.get(str(path.relative_to(PACKAGE)), set())
+        assert set(find_unsafe_code(path.read_text())) == allowed, path
 
 
 @pytest.mark.parametrize(
@@ -131,4 +131,4 @@ def test_b084_package_never_evaluates_stored_text():
     ],
 )  # fmt: skip
 def test_b084_source_check_detects_unsafe_code(text):
-    assert list(offences(text))
+    assert list(find_unsafe_code(text))

@@ -20,8 +20,8 @@ from tests.cases import jobs
 from tests.cases.test_b072_other_languages import TEXTS, failing_clock
 from tests.enqueue.jobs import move_to
 from tests.maintenance.waiting import wait_until
-from tests.operations.beside import beside
 from tests.operations.conftest import second_alias
+from tests.operations.threads import in_thread
 
 __all__ = ["second_alias"]
 
@@ -32,7 +32,7 @@ def together(*operations):
     """Run each operation on its own connection, and return the results."""
     if not operations:
         return []
-    with beside(operations[0]) as (thread, answers):
+    with in_thread(operations[0]) as (thread, answers):
         thread.start()
         others = together(*operations[1:])
     return [answers[0], *others]
@@ -103,10 +103,10 @@ def test_b078_a_dead_or_discarded_job_frees_its_key(declare, run_until_empty):
 
 
 @pytest.mark.slow
-def test_b078_a_job_that_dies_with_its_worker_frees_its_key(start_process, story, rows):
+def test_b078_a_job_that_dies_with_its_worker_frees_its_key(start_process, tracker, rows):
     arguments = ("--concurrency", "1", "--settings", "tests.cases.settings")
     worker = start_process(*arguments)
-    first = story.enqueue(jobs.hang_uniquely)
+    first = tracker.enqueue(jobs.hang_uniquely)
     wait_until(lambda: rows.one("select count(*) from effect"), "the handler runs")
     assert jobs.hang_uniquely.enqueue() == first
 

@@ -21,10 +21,10 @@ BATCH = 100
 
 
 @contextmanager
-def old_snapshot(rival):
-    with rival.transaction():
-        rival.connection.execute("set transaction isolation level repeatable read")
-        rival.connection.execute("select 1")
+def old_snapshot(other_gateway):
+    with other_gateway.transaction():
+        other_gateway.connection.execute("set transaction isolation level repeatable read")
+        other_gateway.connection.execute("select 1")
         yield
 
 
@@ -36,44 +36,44 @@ class Explainer(Gateway):
         return self.connection.execute(text, params, prepare=False)
 
 
-def count_blocks(gateway, shop, floor):
+def count_blocks(gateway, job_rows, floor):
     """Return the number of pages that a claim of one job touches when it starts at the given lower bound."""
     with gateway.connection.transaction(force_rollback=True):
         sent = send_claim_jobs(
-            Explainer(gateway.connection), queue_id=shop.queue, job_type_ids=f"{{{shop.job_type}}}", floor=floor,
-            batch=1, begin=1, lease_seconds=60, worker_id=1,
+            Explainer(gateway.connection), queue_id=job_rows.queue, job_type_ids=f"{{{job_rows.job_type}}}",
+            floor=floor, batch=1, begin=1, lease_seconds=60, worker_id=1,
         )  # fmt: skip
         [[plan]] = sent.fetchall()
     return plan[0]["Plan"]["Shared Hit Blocks"] + plan[0]["Plan"]["Shared Read Blocks"]
 
 
-def test_b054_claim_with_a_lower_bound_skips_dead_rows(gateway, rival, shop):
+def test_b054_claim_with_a_lower_bound_skips_dead_rows(gateway, other_gateway, job_rows):
     """A worker's queue pollers use a lower bound once claims become expensive (tests/worker/test_poller.py)."""
-    shop.fill(6_000)
-    first = count_blocks(gateway, shop, NO_FLOOR)
-    with old_snapshot(rival):
+    job_rows.fill(6_000)
+    first = count_blocks(gateway, job_rows, NO_FLOOR)
+    with old_snapshot(other_gateway):
         for _ in range(50):
-            claims = shop.claim(gateway, BATCH)
+            claims = job_rows.claim(gateway, BATCH)
             acknowledge_jobs(gateway, [completed(claim) for claim in claims])
-        last = count_blocks(gateway, shop, claims[-1].claim_order)
-        from_the_head = count_blocks(gateway, shop, NO_FLOOR)
+        last = count_blocks(gateway, job_rows, claims[-1].claim_order)
+        from_the_head = count_blocks(gateway, job_rows, NO_FLOOR)
 
     assert from_the_head > first + 50, "the dead rows are there"
     assert last <= first + 10
 
 
-def test_b054_the_retry_budget_skips_the_dead_rows_too(gateway, rival, shop):
+def test_b054_the_retry_budget_skips_the_dead_rows_too(gateway, other_gateway, job_rows):
     def count(claim_floor):
         with gateway.connection.transaction(force_rollback=True):
             sent = send_promote_jobs(
-                Explainer(gateway.connection), shop.queue, 1, NO_FLOOR, 0.0, claim_floor=claim_floor
+                Explainer(gateway.connection), job_rows.queue, 1, NO_FLOOR, 0.0, claim_floor=claim_floor
             )
             [[[plan]]] = sent.fetchall()
         return plan["Plan"]["Shared Hit Blocks"] + plan["Plan"]["Shared Read Blocks"]
 
-    shop.fill(1, JobState.SCHEDULED)
-    shop.rows.run("update pgbroker.job set attempt = 1")
-    shop.fill(6_000)
-    with old_snapshot(rival):
-        floor = shop.claim(gateway, 5_000)[-1].claim_order
+    job_rows.fill(1, JobState.SCHEDULED)
+    job_rows.rows.run("update pgbroker.job set attempt = 1")
+    job_rows.fill(6_000)
+    with old_snapshot(other_gateway):
+        floor = job_rows.claim(gateway, 5_000)[-1].claim_order
         assert count(floor) + 50 < count(NO_FLOOR)

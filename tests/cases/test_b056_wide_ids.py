@@ -6,7 +6,7 @@ import pytest
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, Execution, Job, Worker
-from tests.admin.screens import address_of, list_url
+from tests.admin.pages import list_url, url_of
 from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs
 from tests.scenarios.processes import SHORT_LEASE
@@ -26,17 +26,17 @@ def wide(rows):
 
 
 @pytest.mark.extended
-def test_b056_workers_and_admin_pages_handle_64_bit_ids(wide, start_process, story, rows, operator):
+def test_b056_workers_and_admin_pages_handle_64_bit_ids(wide, start_process, tracker, rows, operator):
     workers = [start_process("--concurrency", "1", settings=SHORT_LEASE, wait=False) for _ in range(3)]
     for worker in workers:
         worker.wait_until_ready()
-    quick = [story.enqueue(jobs.quick) for _ in range(4)]
-    killed = story.enqueue(jobs.kill_the_first_time)
-    snagged = story.enqueue(jobs.sleepy.using(max_attempts=2), seconds=-1)
+    quick = [tracker.enqueue(jobs.quick) for _ in range(4)]
+    killed = tracker.enqueue(jobs.kill_the_first_time)
+    snagged = tracker.enqueue(jobs.sleepy.using(max_attempts=2), seconds=-1)
     wait_until(lambda: killed.status() is JobState.COMPLETED, "it was killed once and ran again")
     wait_until(lambda: snagged.status() is JobState.DEAD, "it failed twice")
     wait_until(lambda: {handle.status() for handle in quick} == {JobState.COMPLETED}, "the others ran")
-    held = story.enqueue(jobs.gated, gate="open")
+    held = tracker.enqueue(jobs.gated, gate="open")
     wait_until(lambda: held.status() is JobState.RUNNING, "it runs")
 
     assert max(Worker.objects.values_list("pk", flat=True)) > LAST_NARROW
@@ -51,11 +51,11 @@ def test_b056_workers_and_admin_pages_handle_64_bit_ids(wide, start_process, sto
     }
     for model, row in seen.items():
         assert operator.get(list_url(model)).status_code == 200, model
-        page = operator.get(address_of(model, row))
+        page = operator.get(url_of(model, row))
         assert page.status_code == 200, model
         shown = {"execution": "job_id", "worker": "name", "queue": "name"}.get(model, "pk")
         assert str(getattr(row, shown)) in page.content.decode(), model
-    story.open("open")
+    tracker.open("open")
     for worker in workers:
         if worker.lives:
             worker.send(signal.SIGTERM)

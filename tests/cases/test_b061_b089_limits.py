@@ -19,7 +19,7 @@ def are_completed(handles):
     return {handle.status() for handle in handles} == {JobState.COMPLETED}
 
 
-def test_b061_the_job_of_a_killed_worker_runs_again_and_the_next_one_follows(limited, start_limited, story):
+def test_b061_the_job_of_a_killed_worker_runs_again_and_the_next_one_follows(limited, start_limited, tracker):
     settings = {"QUEUES": {"default": {}, "narrow": {"concurrency": 1}}, "TENANTS": {"acme": {"concurrency": 1}}}
     victim = start_limited("--queues", "default,narrow", **settings, **SHORT_LEASE).wait_until_ready()
     kinds = (
@@ -28,11 +28,11 @@ def test_b061_the_job_of_a_killed_worker_runs_again_and_the_next_one_follows(lim
         jobs.gated.using(tenant="acme"),
         limited.one_per_key,
     )
-    pairs = [[story.enqueue(kind, gate="open") for _ in range(2)] for kind in kinds]
-    wait_until(lambda: all(story.count("begun", first.id) for first, _ in pairs), "the first of each pair runs")
+    pairs = [[tracker.enqueue(kind, gate="open") for _ in range(2)] for kind in kinds]
+    wait_until(lambda: all(tracker.count("begun", first.id) for first, _ in pairs), "the first of each pair runs")
 
     victim.kill()
-    story.open("open")
+    tracker.open("open")
     start_limited("--queues", "default,narrow", **settings)
 
     wait_until(lambda: all(map(are_completed, pairs)), "all have completed", seconds=60)
@@ -45,15 +45,15 @@ def test_b061_the_job_of_a_killed_worker_runs_again_and_the_next_one_follows(lim
         assert earlier.finished_at <= later.leased_at
 
 
-def test_b089_a_lone_tenant_uses_every_slot_and_a_small_one_overtakes_its_backlog(start_limited, story):
+def test_b089_a_lone_tenant_uses_every_slot_and_a_small_one_overtakes_its_backlog(start_limited, tracker):
     for worker in [start_limited("--concurrency", "2", QUEUES={"default": {"fair": True}}) for _ in range(4)]:
         worker.wait_until_ready()
     jobs.gated.using(tenant="large").enqueue_many([{"gate": "open"}] * 20_000)
-    wait_until(lambda: story.count("begun") == 8, "the large tenant has every slot")
+    wait_until(lambda: tracker.count("begun") == 8, "the large tenant has every slot")
 
-    small = [story.enqueue(jobs.quick.using(tenant="small")) for _ in range(10)]
-    story.open("open")
+    small = [tracker.enqueue(jobs.quick.using(tenant="small")) for _ in range(10)]
+    tracker.open("open")
 
     wait_until(lambda: are_completed(small), "the small tenant's jobs have completed")
-    last = Execution.objects.filter(job_id__in=story.job_ids).latest("lease_token")
+    last = Execution.objects.filter(job_id__in=tracker.job_ids).latest("lease_token")
     assert Execution.objects.filter(lease_token__lt=last.lease_token).count() < 2_000

@@ -14,7 +14,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job
 
 #: A value, and the path to its invalid part.
-ODD = {
+INVALID_VALUES = {
     "B065 NUL": ("x\x00y", ""),
     "B065 NUL in a list": ([1, {"deep": ["x\x00y"]}], "[1].deep[0]"),
     "B065 NUL in a key": ({"a\x00": 1}, ""),
@@ -28,9 +28,9 @@ ODD = {
 }
 
 
-@pytest.mark.parametrize("case", ODD)
+@pytest.mark.parametrize("case", INVALID_VALUES)
 def test_b065_b067_b068_b069_invalid_argument_is_rejected_with_its_path_before_sql(declare, broker_database, case):
-    value, path = ODD[case]
+    value, path = INVALID_VALUES[case]
     declare("tests.take")(lambda given: None)
     with transaction.atomic():
         with CaptureQueriesContext(connection) as captured, pytest.raises(InvalidPayload) as raised:
@@ -42,8 +42,10 @@ def test_b065_b067_b068_b069_invalid_argument_is_rejected_with_its_path_before_s
 
 
 def test_b066_b067_b068_b069_invalid_result_completes_the_job_with_a_reason(declare, run_until_empty):
-    values = iter(ODD.values())
-    handles = {case: declare(f"tests.answer{n}")(lambda: next(values)[0]).enqueue() for n, case in enumerate(ODD)}
+    values = iter(INVALID_VALUES.values())
+    handles = {
+        case: declare(f"tests.answer{n}")(lambda: next(values)[0]).enqueue() for n, case in enumerate(INVALID_VALUES)
+    }
     after = declare("tests.after")(lambda: "fine").enqueue()
 
     assert run_until_empty(concurrency=1) == 0

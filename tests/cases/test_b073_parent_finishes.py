@@ -14,10 +14,10 @@ from tests.store.jobs import completed
 ROUNDS = 300
 
 
-def test_b073_children_enqueued_while_their_parents_finish_are_released(declare, gateway, shop):
+def test_b073_children_enqueued_while_their_parents_finish_are_released(declare, gateway, job_rows):
     noop = declare("tests.noop", queue="children")(lambda: None)
-    shop.fill(ROUNDS)
-    claims = shop.claim(gateway, ROUNDS)
+    job_rows.fill(ROUNDS)
+    claims = job_rows.claim(gateway, ROUNDS)
     assert len(claims) == ROUNDS
     together = Barrier(2)
 

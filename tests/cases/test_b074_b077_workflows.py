@@ -7,12 +7,12 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState
 from django_pgbroker.maintenance.group_folder import GroupFolder
 from tests.maintenance.waiting import wait_until
-from tests.store.workflow_scene import Workflow
+from tests.store.workflow_rows import WorkflowRows
 
 
 @pytest.fixture
-def flow(rows) -> Workflow:
-    return Workflow(rows)
+def flow(rows) -> WorkflowRows:
+    return WorkflowRows(rows)
 
 
 @pytest.fixture
@@ -52,7 +52,7 @@ def test_b074_dead_parent_cancels_its_descendants_and_redrive_restores_them(star
     pause(flow, False)
 
     worker = start()
-    wait_until(lambda: flow.states(second, third) == [JobState.CANCELLED] * 2, "both are cancelled, no duty about")
+    wait_until(lambda: flow.states(second, third) == [JobState.CANCELLED] * 2, "both are cancelled without maintenance")
     assert (flow.state(first), ran.names) == (JobState.DEAD, ["A"] * 3)
     assert flow.archived(second)["reason"] == f"job {first} (cases.shaky) is dead"
     assert flow.archived(third)["culprit_id"] == first

@@ -9,7 +9,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, Job, Queue, Tenant
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
 from django_pgbroker.worker.worker import Worker
-from tests.admin.screens import list_url
+from tests.admin.pages import list_url
 from tests.maintenance.waiting import wait_until
 
 pytestmark = pytest.mark.slow

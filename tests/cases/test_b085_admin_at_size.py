@@ -8,14 +8,14 @@ from django.test.utils import CaptureQueriesContext
 
 from django_pgbroker.admin.keyset import WINDOW_ROWS, KeysetChangeList
 from django_pgbroker.runtime.connections import open_gateway
-from tests.admin.screens import detail_url, list_url
+from tests.admin.pages import detail_url, list_url
 from tests.admin.test_lists_at_size import count_rows as count_table_rows
-from tests.admin.test_lists_at_size import most_scanned
+from tests.admin.test_lists_at_size import tab_query_limit
 from tests.fixtures.database import empty_broker_tables
 from tests.fixtures.statistics import analyse_broker_tables
 from tests.maintenance.rows import Rows
-from tests.plans.years import Years
-from tests.store.scene import PATIENT
+from tests.plans.large_history import LargeHistory
+from tests.store.plan_environment import BULK_LOAD
 
 pytestmark = [pytest.mark.drill, pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
@@ -29,7 +29,7 @@ NAMES = [
 ]
 
 
-class Numbered(Years):
+class Numbered(LargeHistory):
     """A history with realistic job IDs."""
 
     oldest_id = 1_000
@@ -40,7 +40,7 @@ def years(request, django_db_setup, django_db_blocker):
     """``request.param`` archived jobs in thirteen weekly partitions."""
     with django_db_blocker.unblock():
         empty_broker_tables()
-        rows = Rows(open_gateway("default", "test years", **PATIENT))
+        rows = Rows(open_gateway("default", "test years", **BULK_LOAD))
         for name in NAMES:
             rows.run(f"insert into pgbroker.{name}")
         made = Numbered(rows, request.param)
@@ -70,16 +70,16 @@ def _rows_of(node):
         yield from _rows_of(child)
 
 
-def look(browser, address):
+def get_with_queries(browser, address):
     """Request a page, and return the response and its queries on django_pgbroker's tables."""
     with CaptureQueriesContext(connection) as captured:
         page = browser.get(address)
     assert page.status_code == 200
     assert len(captured) <= 12
     queries = [query["sql"] for query in captured if '"pgbroker".' in query["sql"]]
-    for query in filter(most_scanned, queries):
-        assert count_table_rows(query) <= most_scanned(query), query
-    queries = [query for query in queries if not most_scanned(query)]
+    for query in filter(tab_query_limit, queries):
+        assert count_table_rows(query) <= tab_query_limit(query), query
+    queries = [query for query in queries if not tab_query_limit(query)]
     for query in queries:
         assert not re.search(r"count\(|\soffset\s", query, re.IGNORECASE), query
     return page, queries
@@ -91,9 +91,9 @@ def rows_of(page):
 
 @pytest.mark.parametrize("model", ["archivedjob", "execution"])
 def test_b085_first_and_second_pages_read_one_page_of_rows(years, operator, model):
-    first, queries = look(operator, list_url(model))
+    first, queries = get_with_queries(operator, list_url(model))
     assert len(rows_of(first)) == PAGE
-    second, more = look(operator, list_url(model) + first.context["cl"].older_query)
+    second, more = get_with_queries(operator, list_url(model) + first.context["cl"].older_query)
     assert len(rows_of(second)) == PAGE
     assert len(more) == len(queries)
     for query in [*queries, *more]:
@@ -101,9 +101,9 @@ def test_b085_first_and_second_pages_read_one_page_of_rows(years, operator, mode
 
 
 def test_b085_job_page_and_id_search_read_only_that_jobs_rows(years, operator):
-    page, queries = look(operator, detail_url("archivedjob", years.oldest_id + 7))
+    page, queries = get_with_queries(operator, detail_url("archivedjob", years.oldest_id + 7))
     assert str(years.oldest_id + 7) in page.content.decode()
-    found, more = look(operator, f"{list_url('archivedjob')}?q={years.oldest_id + 7}")
+    found, more = get_with_queries(operator, f"{list_url('archivedjob')}?q={years.oldest_id + 7}")
     assert [row.pk for row in rows_of(found)] == [years.oldest_id + 7]
     for query in [*queries, *more]:
         assert count_rows(query) <= 4 * PAGE, query
@@ -114,6 +114,6 @@ def test_b085_filter_reads_a_bounded_number_of_rows(years, operator, monkeypatch
     """The scan window is scaled to cover the same share of the table as at full size."""
     window = WINDOW_ROWS * years.count // FULL_SIZE
     monkeypatch.setattr(KeysetChangeList, "window_rows", window)
-    _, queries = look(operator, f"{list_url('archivedjob')}?{query}")
+    _, queries = get_with_queries(operator, f"{list_url('archivedjob')}?{query}")
     for each in queries:
         assert count_rows(each) <= window + 4 * PAGE, each

@@ -7,11 +7,11 @@ import pytest
 from django.db import connection
 
 from django_pgbroker.models import ArchivedJob, Job
-from tests.pooler.conftest import bounce, moved_behind
+from tests.pooler.conftest import routed_through, start_bouncer
 from tests.tenancy.roles import applied_roles, roles, run_sql
 from tests.tenant_context.conftest import SETTING
 
-__all__ = ["applied_roles", "bounce", "roles"]
+__all__ = ["applied_roles", "roles", "start_bouncer"]
 
 pytestmark = pytest.mark.slow
 
@@ -26,12 +26,12 @@ ENDINGS = ["select 1", "select 1 / 0", "select pg_sleep(60)", "select pg_termina
 
 
 @pytest.fixture(params=["persistent", "pool", "pgbouncer"])
-def connect_as_worker(request, roles, settings, bounce):
+def connect_as_worker(request, roles, settings, start_bouncer):
     def connect(stack):
         stack.enter_context(roles.login("worker"))
         if request.param == "pgbouncer":
             settings.PGBROKER = {**settings.PGBROKER, "TRANSACTION_POOLER": True}
-            stack.enter_context(moved_behind(bounce(2)))
+            stack.enter_context(routed_through(start_bouncer(2)))
         elif request.param == "pool":
             patch = stack.enter_context(pytest.MonkeyPatch.context())
             patch.setitem(connection.settings_dict, "CONN_MAX_AGE", 0)

@@ -36,7 +36,7 @@ def fail_all(declare, start, retry, error):
 
 @pytest.mark.extended
 @pytest.mark.parametrize(
-    ("retry", "error", "least", "most"),
+    ("retry", "error", "min_delay", "max_delay"),
     [
         (Constant(300), ValueError, 300, 360),
         (Linear(300, cap_seconds=320), ValueError, 320 / 1.2, 320),
@@ -46,13 +46,13 @@ def fail_all(declare, start, retry, error):
     ids=["constant", "linear at its cap", "delays", "asked by the server"],
 )
 def test_b090_simultaneous_failures_are_retried_spread_within_documented_bounds(
-    declare, start, *, retry, error, least, most
+    declare, start, *, retry, error, min_delay, max_delay
 ):
     begun_at, ended_at, times = fail_all(declare, start, retry, error)
     spread = (times[-1] - times[0]).total_seconds()
 
-    assert spread >= (most - least) * 0.9
-    assert (times[0] - begun_at).total_seconds() >= least
-    assert (times[-1] - ended_at).total_seconds() <= most
+    assert spread >= (max_delay - min_delay) * 0.9
+    assert (times[0] - begun_at).total_seconds() >= min_delay
+    assert (times[-1] - ended_at).total_seconds() <= max_delay
     ranked = [(each - times[0]).total_seconds() / spread for each in times]
-    assert 0.3 < ranked[JOBS // 2] < 0.7, "no moment is where most of them come back"
+    assert 0.3 < ranked[JOBS // 2] < 0.7, "the retries are not clustered"

@@ -14,11 +14,11 @@ from tests.fixtures.schedules import JOB, NOON, begin_scheduler
 MINUTE = timedelta(minutes=1)
 
 
-def run_for(schedules, duty, gateway, first, minutes):
+def run_for(schedules, task, gateway, first, minutes):
     """Tick once a minute."""
     for minute in range(minutes):
         schedules.set_clock(first + minute * MINUTE)
-        while duty.tick(gateway, 100).has_more:
+        while task.tick(gateway, 100).has_more:
             pass
 
 
@@ -28,11 +28,11 @@ def test_schedules_continue_without_duplicates_after_the_clock_is_set_back(sched
     schedules.set_clock(NOON)
     minutely = create_schedule("minutely", {"job": JOB, "cron": "* * * * *", "tz": "UTC"}, actor="ada")
     create_schedule("hourly", {"job": JOB, "every": 3600, "tz": "UTC"}, actor="ada")
-    duty = begin_scheduler(gateway)
-    run_for(schedules, duty, gateway, NOON + MINUTE, 3)
-    run_for(schedules, duty, gateway, NOON + ahead, 2)
+    task = begin_scheduler(gateway)
+    run_for(schedules, task, gateway, NOON + MINUTE, 3)
+    run_for(schedules, task, gateway, NOON + ahead, 2)
 
-    run_for(schedules, Scheduler() if restarts else duty, gateway, NOON + 2 * MINUTE, 6)
+    run_for(schedules, Scheduler() if restarts else task, gateway, NOON + 2 * MINUTE, 6)
 
     made = schedules.made(minutely)
     assert [each for each in made if each < NOON + 10 * MINUTE] == [NOON + minute * MINUTE for minute in range(1, 8)]
@@ -59,9 +59,9 @@ def test_schedule_that_failed_in_the_future_is_retried_after_the_clock_is_set_ba
 def test_small_backward_step_of_the_clock_is_waited_out(schedules, gateway):
     schedules.set_clock(NOON)
     minutely = create_schedule("minutely", {"job": JOB, "cron": "* * * * *", "tz": "UTC"}, actor="ada")
-    duty = begin_scheduler(gateway)
+    task = begin_scheduler(gateway)
     for now in (NOON + MINUTE, NOON + MINUTE - timedelta(seconds=30), NOON + MINUTE, NOON + 2 * MINUTE):
-        run_for(schedules, duty, gateway, now, 1)
+        run_for(schedules, task, gateway, now, 1)
 
     assert schedules.made(minutely) == [NOON + MINUTE, NOON + 2 * MINUTE]
     assert schedules.state(minutely, "conflict_count") == 0

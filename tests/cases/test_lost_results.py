@@ -38,7 +38,7 @@ def collect(declare):
     return collect
 
 
-def forget(rows, *job_ids):
+def prune(rows, *job_ids):
     """Delete these archived jobs, as retention would."""
     rows.run("delete from pgbroker.archived_job where id = any (%s)", list(job_ids))
 
@@ -53,7 +53,7 @@ def test_reading_the_result_of_a_pruned_parent_raises_with_its_id(answer, collec
     waiting = collect.using(depends_on=[first, second]).enqueue()
     unread = answer.using(depends_on=[first], queue="later").enqueue(3)
     run_until_empty()
-    forget(rows, first.id)
+    prune(rows, first.id)
 
     run_until_empty("later")
 
@@ -77,7 +77,7 @@ def test_reading_the_results_of_a_group_with_pruned_members_raises(answer, colle
     run_until_empty()
     assert handle.status() is GroupState.COMPLETED
     assert handle.results()
-    forget(rows, *ArchivedJob.objects.order_by("pk").values_list("pk", flat=True)[:2])
+    prune(rows, *ArchivedJob.objects.order_by("pk").values_list("pk", flat=True)[:2])
 
     run_until_empty("later")
 

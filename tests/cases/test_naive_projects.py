@@ -22,12 +22,12 @@ from django_pgbroker import (
     run_schedule_now,
 )
 from django_pgbroker.models import Execution, Job, Queue, Schedule
-from tests.admin.test_verb_pages import verb_url
+from tests.admin.test_action_pages import action_url
 from tests.fixtures.schedules import JOB, NOON
 
 HOUR = timedelta(hours=1)
 NEW_YORK = "America/New_York"
-WORDS = {"job": JOB, "cron": "30 * * * *", "tz": NEW_YORK}
+DEFINITION = {"job": JOB, "cron": "30 * * * *", "tz": NEW_YORK}
 
 
 @pytest.fixture
@@ -38,12 +38,12 @@ def naive(settings):
 
 def test_schedules_run_and_support_every_action(naive, schedules):
     schedules.set_clock(NOON)
-    made = create_schedule("naive", WORDS, actor="ada")
+    made = create_schedule("naive", DEFINITION, actor="ada")
     schedules.set_clock(NOON + HOUR / 2)
     assert schedules.tick().made == 1
     assert schedules.made(made) == [NOON + HOUR / 2]
 
-    assert edit_schedule("naive", {**WORDS, "cron": "45 * * * *"}, actor="ada")
+    assert edit_schedule("naive", {**DEFINITION, "cron": "45 * * * *"}, actor="ada")
     assert disable_schedule("naive", actor="ada")
     assert enable_schedule("naive", actor="ada")
     run_schedule_now("naive", actor="ada")
@@ -74,23 +74,23 @@ def test_admin_displays_and_accepts_times(naive, operator, schedules, declare, r
 
     fail.enqueue()
     run_until_empty()
-    create_schedule("naive", WORDS, actor="ada")
+    create_schedule("naive", DEFINITION, actor="ada")
     for model in ("queue", "worker", "deadletter", "schedule", "jobtype"):
-        screen = f"admin:django_pgbroker_{model}"
-        page = operator.get(reverse(f"{screen}_changelist")).content.decode()
+        url_name = f"admin:django_pgbroker_{model}"
+        page = operator.get(reverse(f"{url_name}_changelist")).content.decode()
         [link, *_] = re.findall(rf'href="(/admin/django_pgbroker/{model}/[^"?]*/change/)', page)
         assert operator.get(link).status_code == 200
 
     queue = Queue.objects.get(name="default")
     form = {"confirmed": "1", "reason": "their maintenance", "until": "2099-07-01T08:00"}
-    operator.post(verb_url("queue", queue, "pause"), form)
+    operator.post(action_url("queue", queue, "pause"), form)
     queue.refresh_from_db()
     assert queue.resume_at == datetime(2099, 7, 1, 8, tzinfo=ZoneInfo(NEW_YORK))
 
 
 @pytest.mark.parametrize("words", ["pgbroker_schedules list", "pgbroker_audit --since 2h"])
 def test_commands_print_aware_times(naive, schedules, words, capsys):
-    create_schedule("naive", WORDS, actor="ada")
+    create_schedule("naive", DEFINITION, actor="ada")
 
     call_command(*words.split(), "--json")
 

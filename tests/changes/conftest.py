@@ -8,12 +8,12 @@ from django_pgbroker.registry import registry
 from django_pgbroker.runtime.declared_limits import sync_limits
 from django_pgbroker.runtime.new_names import declare_names
 from tests.admission.conftest import connect
-from tests.maintenance.connections import gateway, rival, rows
+from tests.maintenance.connections import gateway, other_gateway, rows
 from tests.maintenance.waiting import wait_until
 from tests.worker.handlers import gate
 from tests.worker.workers import quick_settings, run_until_empty, start
 
-__all__ = ["connect", "gate", "gateway", "quick_settings", "rival", "rows", "run_until_empty", "start"]
+__all__ = ["connect", "gate", "gateway", "other_gateway", "quick_settings", "rows", "run_until_empty", "start"]
 
 
 @pytest.fixture
@@ -34,7 +34,7 @@ def deploy(broker_database, monkeypatch):
 
 
 @pytest.fixture
-def race(rival):
+def race(other_gateway):
     """Call ``first`` in a transaction that commits once ``second`` waits for it. Return the result of ``second``."""
 
     def in_thread(function):
@@ -49,7 +49,8 @@ def race(rival):
                 first()
                 future = pool.submit(in_thread, second)
                 wait_until(
-                    lambda: rival.connection.execute("select from pg_locks where not granted").rowcount, "a wait"
+                    lambda: other_gateway.connection.execute("select from pg_locks where not granted").rowcount,
+                    "a wait",
                 )
             return future.result()
 

@@ -6,7 +6,7 @@ from django.db import transaction
 from django_pgbroker import ActionRefused, Debounce, Unique, clone_job, edit_job, redrive_jobs, retry_jobs
 from django_pgbroker.models import AuditEntry, JobPayload
 from django_pgbroker.testing import run_jobs
-from tests.admin.screens import list_url
+from tests.admin.pages import list_url
 from tests.enqueue.jobs import arguments_of, move_to
 
 KEYED = [{"unique": True}, {"unique": Unique("{account}", period=600)}, {"debounce": Debounce(5)}]
@@ -87,11 +87,11 @@ def test_an_edit_and_an_enqueue_cannot_both_take_a_key(deploy, race):
     assert race(lambda: edit(handle, account=3), lambda: sync.enqueue(3)) == handle
 
 
-def test_an_edit_does_not_wait_for_a_producer_that_may_be_waiting_for_the_job(deploy, rival):
+def test_an_edit_does_not_wait_for_a_producer_that_may_be_waiting_for_the_job(deploy, other_gateway):
     handle = deploy("sync", debounce=Debounce(5)).enqueue(1)
 
-    with rival.transaction():
-        rival.connection.execute("select from pgbroker.job_key for no key update")
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select from pgbroker.job_key for no key update")
         with transaction.atomic():
             assert not edit(handle, account=2)
 

@@ -115,7 +115,9 @@ def heartbeats(settings, tolerate_late_heartbeats, rows, monkeypatch):
     def wait():
         for _ in range(2):
             before = rows.one("select heartbeat_at from pgbroker.worker")
-            wait_until(lambda before=before: rows.one("select heartbeat_at from pgbroker.worker") > before, "a beat")
+            wait_until(
+                lambda before=before: rows.one("select heartbeat_at from pgbroker.worker") > before, "a heartbeat"
+            )
 
     return wait
 

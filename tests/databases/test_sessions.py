@@ -23,7 +23,7 @@ from tests.migrations.conftest import as_alias
 pytestmark = pytest.mark.oldest
 
 
-def ask(statement):
+def query(statement):
     with connection.cursor() as cursor:
         cursor.execute(statement)
         return cursor.fetchone()[0]
@@ -39,7 +39,7 @@ def pool(broker_database, monkeypatch):
 
 
 def test_a_job_does_not_get_a_pooled_connection_that_the_server_has_closed(pool, declare, start, rows):
-    backend = declare("tests.backend", max_attempts=1)(lambda: ask("select pg_backend_pid()"))
+    backend = declare("tests.backend", max_attempts=1)(lambda: query("select pg_backend_pid()"))
     first = backend.enqueue()
     start(concurrency=1)
     wait_until(lambda: first.status().is_finished, "the first job finishes")
@@ -54,8 +54,8 @@ def test_a_job_does_not_get_a_pooled_connection_that_the_server_has_closed(pool,
 @pytest.mark.parametrize(("own_limit", "limit"), [("0", "17s"), ("5min", "5min")])
 def test_atomic_job_gets_idle_in_transaction_timeout(declare, run_until_empty, own_limit, limit):
     show = "show idle_in_transaction_session_timeout"
-    setting = declare("tests.set")(lambda: ask(f"select set_config('{show[5:]}', '{own_limit}', false)"))
-    atomic, plain = (declare(f"tests.{n}", atomic=n == "a", timeout=7)(lambda: ask(show)) for n in "ab")
+    setting = declare("tests.set")(lambda: query(f"select set_config('{show[5:]}', '{own_limit}', false)"))
+    atomic, plain = (declare(f"tests.{n}", atomic=n == "a", timeout=7)(lambda: query(show)) for n in "ab")
     handles = [each.enqueue() for each in (setting, atomic, plain)]
     run_until_empty(concurrency=1)
     assert [each.result() for each in handles] == [own_limit, limit, own_limit]
@@ -65,14 +65,14 @@ def test_atomic_job_gets_idle_in_transaction_timeout(declare, run_until_empty, o
 def test_sql_timeouts_do_not_reach_the_next_job(pool, declare, run_until_empty, atomic):
     @declare(statement_timeout=41, atomic=atomic)
     def limited():
-        limit = ask("show statement_timeout")
+        limit = query("show statement_timeout")
         if not atomic:
             connection.close()  # The connection returns to the pool with its limit.
         return limit
 
     @declare()
     def unlimited():
-        return ask("show statement_timeout")
+        return query("show statement_timeout")
 
     handles = [limited.enqueue(), unlimited.enqueue()]
     run_until_empty(concurrency=1)
@@ -87,7 +87,7 @@ def test_a_connection_that_became_read_only_is_replaced(request, declare, run_un
 
     def write(ctx):
         if ctx.attempt == 1:
-            ask("select set_config('default_transaction_read_only', 'on', false)")
+            query("select set_config('default_transaction_read_only', 'on', false)")
         Tenant.objects.create(name="written")
 
     async def write_async(ctx):
@@ -110,7 +110,7 @@ def test_without_autocommit_a_job_that_does_not_commit_its_writes_fails(declare,
     assert ArchivedJob.objects.get().error_class.endswith("OpenTransaction")
 
 
-def test_action_waiting_for_lock_succeeds_under_repeatable_read(declare, rival, rows, monkeypatch):
+def test_action_waiting_for_lock_succeeds_under_repeatable_read(declare, other_gateway, rows, monkeypatch):
     handle = declare("tests.idle")(lambda: None).enqueue()
     monkeypatch.setitem(connection.settings_dict["OPTIONS"], "isolation_level", psycopg.IsolationLevel.REPEATABLE_READ)
 
@@ -119,8 +119,8 @@ def test_action_waiting_for_lock_succeeds_under_repeatable_read(declare, rival, 
             handle.cancel(actor="ada")
 
     with ThreadPoolExecutor(1) as thread:
-        with rival.transaction():
-            rival.connection.execute("update pgbroker.job set priority = 1")
+        with other_gateway.transaction():
+            other_gateway.connection.execute("update pgbroker.job set priority = 1")
             cancelled = thread.submit(cancel)
             wait_until(lambda: rows.one("select count(*) from pg_locks where not granted"), "the cancel waits")
         cancelled.result()

@@ -18,7 +18,7 @@ class Outer:
         pass
 
 
-class OddMeta(type):
+class OpaqueMeta(type):
     """A metaclass that raises when a class's name, module or MRO is read."""
 
     def __getattribute__(cls, name):
@@ -27,5 +27,5 @@ class OddMeta(type):
         return super().__getattribute__(name)
 
 
-class Odd(Exception, metaclass=OddMeta):
+class OpaqueError(Exception, metaclass=OpaqueMeta):
     pass

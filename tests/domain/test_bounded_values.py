@@ -153,11 +153,11 @@ def test_an_error_that_quotes_a_huge_value_keeps_its_start_and_its_next_step():
 
 @settings(max_examples=50)
 @given(json_values, st.integers(-3, 3))
-def test_a_value_is_refused_exactly_when_its_json_exceeds_the_limit(value, spare):
+def test_a_value_is_refused_exactly_when_its_json_exceeds_the_limit(value, margin):
     text = encode_result(value, 10**9)
-    limit = max(len(text.encode()) + spare, 0)
+    limit = max(len(text.encode()) + margin, 0)
 
-    if spare >= 0:
+    if margin >= 0:
         assert encode_result(value, limit) == text
     else:
         with pytest.raises(PayloadTooLarge):

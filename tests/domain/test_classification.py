@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.failures.classification import ErrorRules, explain_no_retry, read_error_rules
-from tests.domain.errors import CardRefused, Odd, Refused, StolenCard
+from tests.domain.errors import CardRefused, OpaqueError, Refused, StolenCard
 from tests.messages import mentioning, mentions
 
 NOTHING = ErrorRules("the settings")
@@ -27,10 +27,10 @@ def test_no_retry_on_covers_class_and_its_subclasses():
 
 
 def test_most_specific_class_decides():
-    words = {"retry_on": (CardRefused,), "no_retry_on": (Refused, StolenCard)}
-    assert explain(Refused(), **words) is not None
-    assert explain(CardRefused(), **words) is None
-    assert explain(StolenCard(), **words) is not None
+    rules = {"retry_on": (CardRefused,), "no_retry_on": (Refused, StolenCard)}
+    assert explain(Refused(), **rules) is not None
+    assert explain(CardRefused(), **rules) is None
+    assert explain(StolenCard(), **rules) is not None
 
 
 def test_first_base_class_in_mro_decides():
@@ -63,7 +63,7 @@ def test_exception_group_is_classified_by_its_own_class():
 
 
 def test_class_that_blocks_introspection_is_still_classified():
-    assert explain(Odd(), no_retry_on=(Exception,)) is not None
+    assert explain(OpaqueError(), no_retry_on=(Exception,)) is not None
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.cron import ALIASES, LONGEST_EXPRESSION, CronExpression, DayRule, parse_cron
 from tests.domain.cron_expressions import expressions
-from tests.domain.cron_walker import Walker
+from tests.domain.reference_cron import ReferenceCron
 from tests.messages import mentioning, mentions
 
 START = datetime(2024, 1, 1)
@@ -255,9 +255,11 @@ def test_next_and_previous_times_match_reference_implementation(expression, rule
         assume("never" not in error.reason)
         raise
     first = datetime(1980, 1, 1) + timedelta(days=day)
-    walker = Walker(expression, "UTC", day_rule=rule)
-    dates = [each for each in (first + timedelta(days=number) for number in range(60)) if walker.has_day(each.date())]
-    expected = [each + time for each in dates for time in walker.times][:50]
+    reference = ReferenceCron(expression, "UTC", day_rule=rule)
+    dates = [
+        each for each in (first + timedelta(days=number) for number in range(60)) if reference.has_day(each.date())
+    ]
+    expected = [each + time for each in dates for time in reference.times][:50]
 
     wall, forward = first - timedelta(seconds=1), []
     for _ in expected:
@@ -281,12 +283,12 @@ def read(text: str) -> CronExpression | InvalidSchedule:
 @settings(max_examples=150, deadline=None)
 @given(text=TEXTS)
 def test_u5_any_text_parses_or_raises_invalid_schedule(text):
-    answer = read(text)
+    result = read(text)
 
-    if isinstance(answer, InvalidSchedule):
-        assert str(answer) == f"{answer.field}: {answer.reason}"
+    if isinstance(result, InvalidSchedule):
+        assert str(result) == f"{result.field}: {result.reason}"
     else:
-        assert answer.previous_before(START) < START < answer.next_after(START)
+        assert result.previous_before(START) < START < result.next_after(START)
 
 
 def test_threads_may_share_an_expression():

@@ -17,7 +17,7 @@ from tests.worker.claims import make_claim
 HALF_A_MINUTE = Constant(30, jitter=0)
 
 
-def judge(error, policy=HALF_A_MINUTE, *, no_retry_on=(), most_snoozes=None, **columns):
+def evaluate(error, policy=HALF_A_MINUTE, *, no_retry_on=(), most_snoozes=None, **columns):
     rules = (ErrorRules("the job type", (), no_retry_on), ErrorRules("the settings"))
     claim = make_claim(**columns)
     return judge_error(claim, error, 500, policy, lambda: 0.5, rules=rules, most_snoozes=most_snoozes)
@@ -34,28 +34,28 @@ def raised(error, cause):
 
 
 def test_discard_makes_dead_letter_immediately():
-    verdict = judge(Discard("the account is closed"))
+    verdict = evaluate(Discard("the account is closed"))
     assert (verdict.outcome, verdict.next_state) == (Outcome.FAILED, JobState.DEAD)
     assert verdict.reason == verdict.error.message == "the account is closed"
-    assert judge(Discard()).reason, "there is a default reason"
+    assert evaluate(Discard()).reason, "there is a default reason"
 
 
 @pytest.mark.parametrize("directive", [Discard("closed"), Retry(5)])
 def test_directive_keeps_traceback_of_its_cause(directive):
-    verdict = judge(raised(directive, KeyError("the cause")))
+    verdict = evaluate(raised(directive, KeyError("the cause")))
     assert "KeyError: 'the cause'" in verdict.error.traceback
     assert type(directive).__name__ in verdict.error.traceback
 
 
 def test_retry_accepts_timedelta_and_counts_as_failure():
-    verdict = judge(Retry(timedelta(minutes=2), "busy"))
+    verdict = evaluate(Retry(timedelta(minutes=2), "busy"))
     assert (verdict.outcome, verdict.delay_seconds, verdict.reason) == (Outcome.FAILED, 120, "busy")
 
 
 def test_retry_without_delay_uses_policy_for_its_cause():
     policy = ByError({KeyError: Constant(7, jitter=0)}, default=HALF_A_MINUTE)
-    assert judge(raised(Retry(), KeyError()), policy).delay_seconds == 7
-    assert judge(Retry(), policy).delay_seconds == 30
+    assert evaluate(raised(Retry(), KeyError()), policy).delay_seconds == 7
+    assert evaluate(Retry(), policy).delay_seconds == 30
 
 
 class Throttled(Exception):
@@ -63,15 +63,15 @@ class Throttled(Exception):
 
 
 def test_retry_after_is_honoured_with_jitter_unless_retry_sets_delay():
-    assert judge(Throttled()).delay_seconds == pytest.approx(105)
-    assert judge(raised(Retry(), Throttled())).delay_seconds == pytest.approx(105)
-    assert judge(raised(Retry(5), Throttled())).delay_seconds == 5
+    assert evaluate(Throttled()).delay_seconds == pytest.approx(105)
+    assert evaluate(raised(Retry(), Throttled())).delay_seconds == pytest.approx(105)
+    assert evaluate(raised(Retry(5), Throttled())).delay_seconds == 5
 
 
 def test_snooze_until_accepts_aware_datetime_and_waits_at_least_a_second():
-    later = judge(Snooze(until=datetime.now(UTC) + timedelta(hours=1)))
+    later = evaluate(Snooze(until=datetime.now(UTC) + timedelta(hours=1)))
     assert later.delay_seconds == pytest.approx(3600, abs=60)
-    assert judge(Snooze(until=datetime(2000, 1, 1, tzinfo=UTC))).delay_seconds == 1
+    assert evaluate(Snooze(until=datetime(2000, 1, 1, tzinfo=UTC))).delay_seconds == 1
 
 
 @pytest.mark.parametrize(
@@ -89,15 +89,15 @@ def test_snooze_requires_exactly_one_valid_delay_or_time(make):
 
 
 def test_exceeding_snooze_limit_makes_dead_letter():
-    assert judge(Snooze(5, "not yet"), most_snoozes=2, snoozes=1).next_state is JobState.SCHEDULED
-    verdict = judge(Snooze(5, "not yet"), most_snoozes=2, snoozes=2)
+    assert evaluate(Snooze(5, "not yet"), most_snoozes=2, snoozes=1).next_state is JobState.SCHEDULED
+    verdict = evaluate(Snooze(5, "not yet"), most_snoozes=2, snoozes=2)
     assert (verdict.outcome, verdict.next_state) == (Outcome.SNOOZED, JobState.DEAD)
     assert mentions(verdict.reason, 3, 2, "not yet")
-    assert numbers_in(judge(Snooze(5), most_snoozes=10_000, snoozes=10_000).reason) == [10_001, 10_000]
+    assert numbers_in(evaluate(Snooze(5), most_snoozes=10_000, snoozes=10_000).reason) == [10_001, 10_000]
 
 
 def test_non_retryable_error_makes_dead_letter_despite_remaining_attempts():
-    verdict = judge(KeyError("no"), no_retry_on=(LookupError,))
+    verdict = evaluate(KeyError("no"), no_retry_on=(LookupError,))
     assert (verdict.outcome, verdict.next_state) == (Outcome.FAILED, JobState.DEAD)
     assert mentions(verdict.reason, "KeyError", "LookupError", "no_retry_on")
     assert verdict.error.error_class == "builtins.KeyError"
@@ -107,13 +107,13 @@ def test_non_retryable_error_makes_dead_letter_despite_remaining_attempts():
     ("directive", "state"), [(Retry(5), "SCHEDULED"), (Snooze(5), "SCHEDULED"), (Cancel(), "CANCELLED")]
 )
 def test_no_retry_on_does_not_apply_to_directives(directive, state):
-    assert judge(directive, no_retry_on=(Exception,)).next_state is JobState[state]
+    assert evaluate(directive, no_retry_on=(Exception,)).next_state is JobState[state]
 
 
 def test_no_retry_on_applies_to_raised_timeout_error_but_not_job_timeout():
     stop = Stop(StopKind.TIMED_OUT, "longer than 5 s")
     assert judge_stop(make_claim(), stop, 500, HALF_A_MINUTE, error=TimeoutError()).next_state is JobState.SCHEDULED
-    assert judge(TimeoutError(), no_retry_on=(TimeoutError,)).next_state is JobState.DEAD
+    assert evaluate(TimeoutError(), no_retry_on=(TimeoutError,)).next_state is JobState.DEAD
 
 
 def test_timeout_with_broken_policy_falls_back_and_reports_it():

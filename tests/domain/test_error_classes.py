@@ -13,7 +13,7 @@ from django_pgbroker.domain.failures.error_classes import (
     read_error_name,
     read_error_names,
 )
-from tests.domain.errors import CardRefused, Odd, Outer, Refused
+from tests.domain.errors import CardRefused, OpaqueError, Outer, Refused
 from tests.messages import mentioning
 
 HERE = "tests.domain.errors"
@@ -61,8 +61,8 @@ def test_matching_does_not_trigger_lazy_module_attributes(monkeypatch):
 
 
 def test_mro_is_read_despite_metaclass_that_blocks_introspection():
-    assert list_classes(Odd())[1:] == (Exception, BaseException, object)
-    assert name_class(list_classes(Odd())[0]).startswith("<"), "a placeholder"
+    assert list_classes(OpaqueError())[1:] == (Exception, BaseException, object)
+    assert name_class(list_classes(OpaqueError())[0]).startswith("<"), "a placeholder"
 
 
 @pytest.mark.parametrize("value", [42, None, int, ValueError(), "ValueError", "a b.c", "", "a..b", ".a", "x." * 200])

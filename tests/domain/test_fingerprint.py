@@ -94,13 +94,13 @@ def test_line_number_is_ignored():
 
 
 def test_class_and_call_stack_affect_fingerprint():
-    prints = {
+    fingerprints = {
         fingerprint_of(convert, "a"),
         fingerprint_of(convert, None),
         fingerprint_of(divide, 1),
         fingerprint_of(through_another_function, "a"),
     }
-    assert len(prints) == 4
+    assert len(fingerprints) == 4
 
 
 def test_recursion_depth_is_ignored():
@@ -149,17 +149,17 @@ def _frames(error):
 
 
 def test_cause_class_and_root_cause_message_affect_fingerprint():
-    prints = [
+    fingerprints = [
         fingerprint_of(fail, ValueError("x")),
         fingerprint_of(fail_from, ValueError("x"), OSError("refused")),
         fingerprint_of(fail_from, ValueError("x"), TypeError("refused")),
         fingerprint_of(fail_from, ValueError("x"), OSError("reset")),
     ]
-    assert len(set(prints)) == 4
-    assert fingerprint_of(fail_from, ValueError("x"), OSError("7")) == prints_of_seven()
+    assert len(set(fingerprints)) == 4
+    assert fingerprint_of(fail_from, ValueError("x"), OSError("7")) == fingerprint_with_other_number()
 
 
-def prints_of_seven():
+def fingerprint_with_other_number():
     return fingerprint_of(fail_from, ValueError("x"), OSError("8"))
 
 
@@ -177,11 +177,11 @@ def test_cyclic_causes_terminate():
 
 
 def test_exception_group_ignores_order_nesting_and_duplicates():
-    boths = [caught(convert, "a"), caught(divide, 1)]
-    group = fingerprint_error(ExceptionGroup("some failed", boths))
-    assert group == fingerprint_error(ExceptionGroup("some failed", [*reversed(boths), caught(convert, "b")]))
-    assert group == fingerprint_error(ExceptionGroup("some failed", [ExceptionGroup("deeper", boths)]))
-    assert group != fingerprint_error(ExceptionGroup("some failed", boths[:1]))
+    errors = [caught(convert, "a"), caught(divide, 1)]
+    group = fingerprint_error(ExceptionGroup("some failed", errors))
+    assert group == fingerprint_error(ExceptionGroup("some failed", [*reversed(errors), caught(convert, "b")]))
+    assert group == fingerprint_error(ExceptionGroup("some failed", [ExceptionGroup("deeper", errors)]))
+    assert group != fingerprint_error(ExceptionGroup("some failed", errors[:1]))
 
 
 def test_huge_exception_group_has_fingerprint():
@@ -197,16 +197,16 @@ def test_unraised_error_has_fingerprint():
 
 def test_fingerprint_is_positive_and_fits_bigint():
     errors = [caught(convert, "a"), caught(divide, 1), *(type(f"E{n}", (Exception,), {})() for n in range(200))]
-    prints = [fingerprint_error(error) for error in errors]
-    assert all(0 < each < 2**63 for each in prints)
+    fingerprints = [fingerprint_error(error) for error in errors]
+    assert all(0 < each < 2**63 for each in fingerprints)
 
 
-class Hostile(Exception):
+class UnprintableError(Exception):
     def __str__(self):
         raise KeyboardInterrupt
 
 
-class Untellable(Exception):
+class UnreadableCauseError(Exception):
     @property
     def __cause__(self):
         raise SystemExit
@@ -215,8 +215,8 @@ class Untellable(Exception):
 @pytest.mark.parametrize(
     "error",
     [
-        Hostile(),
-        Untellable("x"),
+        UnprintableError(),
+        UnreadableCauseError("x"),
         type("Broken", (Exception,), {"__module__": "\ud800"})(),
         type("Numbered", (Exception,), {"__module__": 7})(),
         ValueError("\x00 \ud800"),

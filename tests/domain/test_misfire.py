@@ -182,18 +182,18 @@ def test_every_occurrence_is_run_or_reported_exactly_once(expression, rule, sinc
     recurrence = Recurrence(cron=expression, zone="Europe/Berlin")
     next_run_at = recurrence.next_after(since)
     now = next_run_at + outage
-    owed = recurrence.list_between(next_run_at, now + timedelta(microseconds=1))
+    expected_times = recurrence.list_between(next_run_at, now + timedelta(microseconds=1))
 
     accounted: list[datetime] = []
-    looked_at = next_run_at
-    while looked_at <= now:
-        decision = decide(recurrence, rule, looked_at, now)
+    position = next_run_at
+    while position <= now:
+        decision = decide(recurrence, rule, position, now)
         for each in decision.due:
             assert each.is_missed is (each.scheduled_for < now - rule.grace)
-            told = each.missed
-            if told is not None:
-                span = recurrence.list_between(told.first, told.last + timedelta(microseconds=1))
-                assert len(span) == told.count
+            summary = each.missed
+            if summary is not None:
+                span = recurrence.list_between(summary.first, summary.last + timedelta(microseconds=1))
+                assert len(span) == summary.count
                 accounted += [slot for slot in span if slot != each.scheduled_for]
             accounted.append(each.scheduled_for)
         if decision.dropped is not None:
@@ -201,15 +201,15 @@ def test_every_occurrence_is_run_or_reported_exactly_once(expression, rule, sinc
             assert len(span) == decision.dropped.count
             assert all(slot < now - rule.grace for slot in span)
             accounted += span
-        assert decision.next_run_at > looked_at
-        looked_at = decision.next_run_at
+        assert decision.next_run_at > position
+        position = decision.next_run_at
 
-    assert sorted(accounted) == owed
-    assert looked_at == recurrence.next_after(now)
+    assert sorted(accounted) == expected_times
+    assert position == recurrence.next_after(now)
 
 
 @pytest.mark.parametrize(
-    ("missed", "words"),
+    ("missed", "values"),
     [
         (Missed(1, True, at("2026-05-05T10:00Z"), at("2026-05-05T10:00Z")),
          [1, "2026-05-05 10:00:00"]),
@@ -219,8 +219,8 @@ def test_every_occurrence_is_run_or_reported_exactly_once(expression, rule, sinc
          [1000, "2025-05-05 10:00:00", "2026-05-05 12:00:00"]),
     ],
 )  # fmt: skip
-def test_missed_summary_includes_count_and_range(missed, words):
-    assert mentions(missed, *words, "UTC")
+def test_missed_summary_includes_count_and_range(missed, values):
+    assert mentions(missed, *values, "UTC")
     exact = Missed(missed.count, True, missed.first, missed.last)
     assert (str(missed) == str(exact)) is missed.is_exact
 

@@ -10,7 +10,7 @@ from django_pgbroker.domain.failures.classification import ErrorRules
 from django_pgbroker.domain.failures.retry_by_error import ByError
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.verdicts import MESSAGE_LIMIT, REASON_LIMIT, TRACEBACK_LIMIT, judge_error
-from tests.domain.errors import Odd, Refused
+from tests.domain.errors import OpaqueError, Refused
 from tests.worker.claims import make_claim
 
 POLICY = ByError({Refused: Exponential(), "requests.Timeout": Exponential()})
@@ -66,7 +66,7 @@ def make_name_odd():
     return type("Strange" * 100, (Exception,), {"__module__": "\ud800\x00" * 100})()
 
 
-def make_circle():
+def make_cycle():
     first, second = ValueError("first"), KeyError("second")
     first.__cause__, second.__cause__ = second, first
     first.__context__ = second
@@ -91,20 +91,20 @@ def make_long_chain():
 
 ODD = {
     "raising": Raising,
-    "no class": Odd,
+    "no class": OpaqueError,
     "module": make_module_odd,
     "name": make_name_odd,
     "no text": NoText,
-    "circle": make_circle,
+    "cycle": make_cycle,
     "group": make_deep_group,
     "chain": make_long_chain,
     "reason": lambda: Cancel(Raising()),
     "retry": lambda: Retry(5, Raising()),
-    "discard": lambda: Discard(Odd()),
+    "discard": lambda: Discard(OpaqueError()),
 }
 
 
-def judge(error, **columns):
+def evaluate(error, **columns):
     return judge_error(make_claim(**columns), error, 5, POLICY, lambda: 0.5, rules=RULES, most_snoozes=3)
 
 
@@ -128,7 +128,7 @@ def test_misbehaving_exception_has_storable_outcome(name, attempt):
     try:
         raise error
     except BaseException as raised:
-        verdict = judge(raised, attempt=attempt)
+        verdict = evaluate(raised, attempt=attempt)
 
     check(verdict)
     assert verdict.outcome is (Outcome.CANCELLED if name == "reason" else Outcome.FAILED)
@@ -150,7 +150,7 @@ def test_misbehaving_exception_has_storable_outcome(name, attempt):
     snoozes=st.integers(0, 5),
 )
 def test_any_error_message_has_storable_outcome(error, attempt, snoozes):
-    verdict = judge(error, attempt=attempt, max_attempts=10, snoozes=snoozes)
+    verdict = evaluate(error, attempt=attempt, max_attempts=10, snoozes=snoozes)
 
     check(verdict)
     assert (verdict.delay_seconds > 0) == (verdict.next_state is JobState.SCHEDULED)

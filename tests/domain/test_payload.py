@@ -55,7 +55,7 @@ def nest(levels: int) -> object:
     return value
 
 
-def knot() -> list[object]:
+def self_containing_list() -> list[object]:
     value: list[object] = []
     value.append({"inner": value})
     return value
@@ -95,7 +95,7 @@ REFUSED: dict[str, list[object]] = {
     "a lazy translation": [gettext_lazy("Yes")],
     "a model instance": [User(username="ada")],
     "a generator or another iterator": [(n for n in range(3)), iter([1]), map(str, [1])],
-    "a value that contains itself": [knot()],
+    "a value that contains itself": [self_containing_list()],
     "nesting deeper than 100 levels": [nest(100)],
     "any other object": [Thing(), Thing, object(), len, Ellipsis, 1j],
 }

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.recurrence import MOST_LISTED, Recurrence
 from tests.domain.cron_expressions import expressions, expressions_of_few_times, policies, zones_and_instants
-from tests.domain.cron_walker import Walker
+from tests.domain.reference_cron import ReferenceCron
 from tests.messages import mentioning
 
 pytestmark = pytest.mark.slow
@@ -38,9 +38,9 @@ def recur(expression: str, zone: str, **policies: str) -> Recurrence:
 def test_next_previous_and_between_match_reference_implementation(expression, place, policies):
     zone, instant = place
     recurrence = recur(expression, zone, **policies)
-    walker = Walker(expression, zone, **policies)
+    reference = ReferenceCron(expression, zone, **policies)
     first, last = instant - timedelta(days=1), instant + timedelta(days=1)
-    found = walker.between(first, last)
+    found = reference.between(first, last)
 
     listed = recurrence.list_between(first, last)
     assert listed == found[:MOST_LISTED]
@@ -60,7 +60,7 @@ def test_a_year_of_occurrences_matches_reference_in_both_directions(expression, 
     zone, instant = place
     recurrence = recur(expression, zone, **policies)
     last = instant + timedelta(days=400)
-    found = Walker(expression, zone, **policies).between(instant, last)[:200]
+    found = ReferenceCron(expression, zone, **policies).between(instant, last)[:200]
 
     assert recurrence.list_between(instant, last, limit=200) == found
     if found:
@@ -113,7 +113,7 @@ SECONDS = st.sampled_from(["*", "*/7", "0", "59", "10-20/3,45", "1/30"])
 def test_expressions_with_seconds_match_reference_implementation(expression, place, policies):
     zone, instant = place
     recurrence = Recurrence(cron=expression, zone=zone, has_seconds=True, **policies)
-    found = Walker(expression, zone, has_seconds=True, **policies).between(instant, instant + timedelta(days=2))
+    found = ReferenceCron(expression, zone, has_seconds=True, **policies).between(instant, instant + timedelta(days=2))
 
     assert recurrence.list_between(instant, instant + timedelta(days=2)) == found[:MOST_LISTED]
 
@@ -248,12 +248,16 @@ def test_invalid_option_error_names_the_field(options, field):
 
 
 def test_policy_strings_are_converted_to_enums():
-    worded = Recurrence(cron="0 2 * * *", zone="UTC", missing="skip", repeated="both", day_rule="both")
+    recurrence = Recurrence(cron="0 2 * * *", zone="UTC", missing="skip", repeated="both", day_rule="both")
 
-    assert worded == Recurrence(
-        cron="0 2 * * *", zone="UTC", missing=worded.missing, repeated=worded.repeated, day_rule=worded.day_rule
+    assert recurrence == Recurrence(
+        cron="0 2 * * *",
+        zone="UTC",
+        missing=recurrence.missing,
+        repeated=recurrence.repeated,
+        day_rule=recurrence.day_rule,
     )
-    assert (worded.missing.value, worded.repeated.value, worded.day_rule.value) == ("skip", "both", "both")
+    assert (recurrence.missing.value, recurrence.repeated.value, recurrence.day_rule.value) == ("skip", "both", "both")
 
 
 def notes_of(recurrence: Recurrence, now: str, count: int = 3) -> list[tuple[str, str]]:

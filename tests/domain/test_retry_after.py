@@ -78,7 +78,7 @@ def test_invalid_value_is_ignored(given):
     assert find_retry_after(Throttled(headers={"Retry-After": given})) is None
 
 
-class Hostile(Exception):
+class RaisingProperties(Exception):
     @property
     def retry_after(self):
         raise SystemExit
@@ -93,7 +93,7 @@ class Hostile(Exception):
 
 
 def test_property_that_raises_is_skipped():
-    assert find_retry_after(Hostile()) == 8
+    assert find_retry_after(RaisingProperties()) == 8
 
 
 @pytest.mark.parametrize(("drawn", "seconds"), [(0.0, 100), (0.5, 105), (1 - 2**-53, 110)])

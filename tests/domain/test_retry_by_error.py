@@ -8,7 +8,7 @@ import pytest
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.failures.backoff import LONGEST_DELAY_SECONDS, Constant, Delays, Exponential
 from django_pgbroker.domain.failures.retry_by_error import ByError, read_policy, wait_after
-from tests.domain.errors import CardRefused, Odd, Refused, StolenCard
+from tests.domain.errors import CardRefused, OpaqueError, Refused, StolenCard
 from tests.messages import mentions
 
 
@@ -103,9 +103,9 @@ def raise_exit(attempt):
     ],
 )
 def test_broken_policy_falls_back_to_exponential_and_reports_it(policy, why):
-    answer = wait(policy, ValueError(), attempt=3)
-    assert answer.seconds == Exponential().delay_seconds(3, lambda: 0.5) == 2
-    assert mentions(answer.fault, why, "Exponential()")
+    result = wait(policy, ValueError(), attempt=3)
+    assert result.seconds == Exponential().delay_seconds(3, lambda: 0.5) == 2
+    assert mentions(result.fault, why, "Exponential()")
 
 
 @pytest.mark.parametrize("seconds", [float("inf"), 10**400, timedelta.max])
@@ -114,4 +114,4 @@ def test_delay_is_capped_at_one_year(seconds):
 
 
 def test_class_that_blocks_introspection_uses_policy_of_its_base():
-    assert wait(ByError({Exception: Delays([9], jitter=0)}), Odd()).seconds == 9
+    assert wait(ByError({Exception: Delays([9], jitter=0)}), OpaqueError()).seconds == 9

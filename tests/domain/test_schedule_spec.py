@@ -23,7 +23,7 @@ INSTANT = datetime(2026, 5, 5, 12, tzinfo=UTC)
 
 names = st.text(string.ascii_lowercase, min_size=1, max_size=8)
 spans = st.integers(1, 86_400)
-MEMBER_WORDS = st.sampled_from(["job", "arguments", "depends_on", "on_failure", "timeout"])
+MEMBER_OPTIONS = st.sampled_from(["job", "arguments", "depends_on", "on_failure", "timeout"])
 # Negative zero doesn't round-trip and is rejected, so avoid generating it.
 FLOATS = st.floats(allow_nan=False, allow_infinity=False).map(lambda number: number + 0.0)
 values = st.recursive(
@@ -87,7 +87,7 @@ def definitions(draw):
     return given
 
 
-def as_the_table_has_it(written):
+def as_jsonb_text(written):
     """Serialize with sorted keys, because jsonb doesn't preserve key order."""
     return json.dumps(written, sort_keys=True)
 
@@ -98,7 +98,7 @@ def test_definition_round_trips_through_json(given):
     written = spec.as_json()
     assert read_schedule(written) == spec
     assert read_stored(json.dumps(written)) == spec
-    assert read_stored(as_the_table_has_it(written)) == spec
+    assert read_stored(as_jsonb_text(written)) == spec
     assert read_schedule(written).as_json() == written
     assert set(written) <= set(WORDS)
 
@@ -116,12 +116,12 @@ words = st.sampled_from(WORDS) | names | st.integers() | st.none()
 
 @given(st.dictionaries(words, odd, max_size=8))
 def test_arbitrary_definition_raises_only_invalid_schedule(given):
-    refused_or_read(given)
+    assert_rejected_or_storable(given)
 
 
 @given(st.dictionaries(st.sampled_from(WORDS), odd, max_size=3))
 def test_arbitrary_option_values_are_rejected_or_storable(given):
-    refused_or_read(BASE | given)
+    assert_rejected_or_storable(BASE | given)
 
 
 @given(
@@ -130,20 +130,20 @@ def test_arbitrary_option_values_are_rejected_or_storable(given):
         st.just("jobs"),
         st.dictionaries(
             names | st.integers() | st.just("\udcff"),
-            odd | st.dictionaries(MEMBER_WORDS, odd | names),
+            odd | st.dictionaries(MEMBER_OPTIONS, odd | names),
         ),
     )
 )  # fmt: skip
 def test_arbitrary_template_is_rejected_or_storable(template):
-    refused_or_read({"run_group": template, "cron": "@daily", "tz": "UTC"})
+    assert_rejected_or_storable({"run_group": template, "cron": "@daily", "tz": "UTC"})
 
 
-def refused_or_read(given):
+def assert_rejected_or_storable(given):
     try:
         spec = read_schedule(given)
     except InvalidSchedule as error:
         str(error).encode("utf-8", "backslashreplace")
-        assert error.field  # noqa: PT017 - it may be refused, and then it names the word
+        assert error.field  # noqa: PT017 - rejection is allowed if the error names the field
         return
     stored = json.dumps(spec.as_json(), allow_nan=False)
     stored.encode()
@@ -161,7 +161,7 @@ def test_arbitrary_stored_json_raises_invalid_schedule(value):
 
 
 @pytest.mark.parametrize(
-    ("changes", "field", "said"),
+    ("changes", "field", "expected"),
     [
         ({"tz": "EST"}, "tz", "America"),
         ({"cron": None}, "cron, every, at", "every"),
@@ -191,11 +191,11 @@ def test_arbitrary_stored_json_raises_invalid_schedule(value):
         ({"jitter": 100, "deadline": 60}, "deadline", "jitter"),
     ],
 )
-def test_invalid_option_error_names_field_and_gives_hint(changes, field, said):
+def test_invalid_option_error_names_field_and_gives_hint(changes, field, expected):
     with pytest.raises(InvalidSchedule) as caught:
         read_schedule(BASE | changes)
     assert caught.value.field == field
-    assert said in str(caught.value)
+    assert expected in str(caught.value)
 
 
 def group(**changes):
@@ -204,7 +204,7 @@ def group(**changes):
 
 
 @pytest.mark.parametrize(
-    ("template", "said"),
+    ("template", "expected"),
     [
         ({"jobs": {}}, "jobs"),
         ({"jobs": {"a": {"job": "x", "depends_on": "b"}}}, "'b'"),
@@ -227,11 +227,11 @@ def group(**changes):
         ({"on_completed": "x"}, "on_completed"),
     ],
 )
-def test_invalid_template_error_names_the_problem(template, said):
+def test_invalid_template_error_names_the_problem(template, expected):
     with pytest.raises(InvalidSchedule) as caught:
         read_schedule(group(**template))
     assert caught.value.field == "run_group"
-    caught.match(said)
+    caught.match(expected)
 
 
 def test_member_that_could_expire_during_jitter_is_rejected():

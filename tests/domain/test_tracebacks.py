@@ -62,7 +62,7 @@ def grouped():
     fail(ExceptionGroup("both", [raised(caused), raised(recurse, 1)]))
 
 
-def in_a_circle():
+def cyclic_causes():
     first, second = ValueError("a"), ValueError("b")
     first.__cause__, second.__cause__ = second, first
     fail(first)
@@ -85,7 +85,7 @@ def not_python():
 
 ERRORS = [
     (fail, ValueError("plain")), (caused,), (while_handling,), (suppressed,), (recurse, 0), (recurse, 50), (noted,),
-    (grouped,), (in_a_circle,), (caused_by_a_group,), (misspelt,), (not_python,), (fail, SystemExit(3)),
+    (grouped,), (cyclic_causes,), (caused_by_a_group,), (misspelt,), (not_python,), (fail, SystemExit(3)),
 ]  # fmt: skip
 
 

@@ -19,7 +19,7 @@ from django_pgbroker.domain.schedules.wall_time import (
     stretches_from,
 )
 from tests.domain.cron_expressions import ZONES, zones_and_instants
-from tests.domain.cron_walker import Walker
+from tests.domain.reference_cron import ReferenceCron
 
 
 def at(text: str) -> datetime:
@@ -109,9 +109,9 @@ def test_local_time_is_resolved_according_to_policies(wall, zone, missing, repea
 def test_resolved_local_time_matches_reference_implementation(place, missing, repeated):
     zone, instant = place
     wall = instant.replace(tzinfo=None, microsecond=0)
-    walker = Walker("0 0 1 1 *", zone, missing.value, repeated.value)
+    reference = ReferenceCron("0 0 1 1 *", zone, missing.value, repeated.value)
 
-    assert list(resolve(wall, zone, missing, repeated)) == sorted(walker.meanings(wall))
+    assert list(resolve(wall, zone, missing, repeated)) == sorted(reference.resolve_local_time(wall))
 
 
 def test_the_zones_of_the_property_tests_exist():

@@ -7,7 +7,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from django_pgbroker.domain.schedules.recurrence import Recurrence
-from tests.domain.cron_walker import Walker
+from tests.domain.reference_cron import ReferenceCron
 
 pytestmark = pytest.mark.slow
 
@@ -35,8 +35,8 @@ def simulate(recurrence: Recurrence, year: int) -> list[datetime]:
     return list(takewhile(lambda each: each < end, recurrence.walk_from(start)))
 
 
-def walked(walker: Walker, year: int) -> list[datetime]:
-    return walker.between(datetime(year, 1, 1, tzinfo=UTC), datetime(year + 1, 1, 1, tzinfo=UTC))
+def reference_occurrences(reference: ReferenceCron, year: int) -> list[datetime]:
+    return reference.between(datetime(year, 1, 1, tzinfo=UTC), datetime(year + 1, 1, 1, tzinfo=UTC))
 
 
 @pytest.mark.extended
@@ -46,7 +46,7 @@ def test_an_hourly_schedule_runs_every_hour_of_real_time(zone):
 
     runs = simulate(Recurrence(cron="0 * * * *", zone=zone), year)
 
-    assert runs == walked(Walker("0 * * * *", zone), year)
+    assert runs == reference_occurrences(ReferenceCron("0 * * * *", zone), year)
     # On Lord Howe, two runs are 90 minutes apart in April and again in October, so the year has one fewer.
     assert len(runs) == (8759 if zone == "Australia/Lord_Howe" else 8760)
 
@@ -60,7 +60,7 @@ def test_nightly_schedule_matches_reference_under_each_policy(zone, missing, rep
 
     runs = simulate(Recurrence(cron="15,45 0-3 * * *", zone=zone, **options), year)
 
-    assert runs == walked(Walker("15,45 0-3 * * *", zone, **options), year)
+    assert runs == reference_occurrences(ReferenceCron("15,45 0-3 * * *", zone, **options), year)
 
 
 @pytest.mark.parametrize(

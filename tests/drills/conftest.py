@@ -5,14 +5,14 @@ from collections.abc import Iterator
 import pytest
 from django.db import connection
 
-from tests.drills.crew import Crew
+from tests.drills.harness import DrillHarness
 from tests.scenarios.processes import database_of_this_run
 from tests.shell.clones import Clone
 
 
 @pytest.fixture
-def crew(broker_database: None) -> Iterator[Crew]:
-    made = Crew(database_of_this_run())
+def harness(broker_database: None) -> Iterator[DrillHarness]:
+    made = DrillHarness(database_of_this_run())
     yield made
     made.end()
     made.show()
@@ -29,13 +29,13 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clone]:
 
 
 @pytest.fixture
-def server_crew(server: Clone) -> Iterator[Crew]:
+def server_harness(server: Clone) -> Iterator[DrillHarness]:
     """A harness with a freshly migrated database on the private server."""
     database = {
         "ENGINE": "django.db.backends.postgresql", "NAME": "pgbroker", "USER": "postgres",
         "HOST": str(server.place.sockets), "PORT": "5432",
     }  # fmt: skip
-    made = Crew(database)
+    made = DrillHarness(database)
     made.run("drop schema if exists pgbroker cascade; drop table if exists django_migrations")
     made.run("truncate effect, gate")
     migrate = made.start("migrate", "django_pgbroker", "--verbosity", "0")

@@ -66,7 +66,7 @@ def reach(point: str) -> None:
         die()
 
 
-class TrappedGateway(Gateway):
+class CrashingGateway(Gateway):
     """A gateway that kills its process at the selected point between two messages to the server."""
 
     def __init__(self, connection: Any, alias: str) -> None:
@@ -114,7 +114,7 @@ class TrappedGateway(Gateway):
             self._acknowledges.clear()
 
 
-class TrappedCallerGateway(CallerGateway):
+class CrashingCallerGateway(CallerGateway):
     """Adds crash points to the statement that closes a transactional job on the handler's connection."""
 
     def send_closing(self, name: str, params: Any) -> int:
@@ -128,5 +128,5 @@ def install() -> None:
     """Replace the gateways with the crashing ones if a crash point is selected."""
     if _point:
         assert _point in POINTS, f"{VARIABLE} names no point: {_point}"
-        connections.Gateway = TrappedGateway  # type: ignore[misc]
-        atomic.CallerGateway = TrappedCallerGateway  # type: ignore[misc]
+        connections.Gateway = CrashingGateway  # type: ignore[misc]
+        atomic.CallerGateway = CrashingCallerGateway  # type: ignore[misc]

@@ -95,7 +95,7 @@ def find_faults(
     return [f"job {', '.join(map(str, ids[:10]))} {fault} ({len(ids)})" for fault, ids in found.items() if ids]
 
 
-def find_silent_refusals(connection: psycopg.Connection[Any], survivors: Iterable[ManageProcess]) -> list[str]:
+def find_unlogged_rejections(connection: psycopg.Connection[Any], survivors: Iterable[ManageProcess]) -> list[str]:
     """Return a message for each outcome that was rejected after a reclaim but that its worker did not log.
 
     Args:

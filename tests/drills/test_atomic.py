@@ -30,11 +30,11 @@ where datname = current_database() and query ilike 'commit%%' and state = 'activ
 """
 
 
-def check_each_once(crew, handles):
+def check_each_once(harness, handles):
     """Check that each payment, and each job that it enqueued, happened exactly once."""
     ids = [handle.id for handle in handles]
     paid = "select count(*), count(distinct job_id) from effect where what = %s"
-    with crew.connect() as connection:
+    with harness.connect() as connection:
         for what in ("paid", "done"):
             assert connection.execute(paid, [what]).fetchone() == (len(ids), len(ids))
         assert connection.execute("select count(*) from effect where what = 'notified'").fetchone()[0] >= len(ids)
@@ -46,58 +46,58 @@ def check_each_once(crew, handles):
 
 @pytest.mark.extended(except_ids=["closing"])
 @pytest.mark.parametrize("point", crash_points.ATOMIC_POINTS)
-def test_a_worker_killed_at_any_step_pays_exactly_once(crew, point):
-    doomed = crew.start_worker("--concurrency", "2", "--no-maintenance", crash=f"{point}:3")
-    wait_until(lambda: doomed.says("worker.started"), "it is ready", 30)
+def test_a_worker_killed_at_any_step_pays_exactly_once(harness, point):
+    victim = harness.start_worker("--concurrency", "2", "--no-maintenance", crash=f"{point}:3")
+    wait_until(lambda: victim.has_logged("worker.started"), "it is ready", 30)
     handles = [jobs.pay.enqueue() for _ in range(JOBS)]
-    wait_until(lambda: not doomed.lives, "it has died", 30)
-    assert doomed.wait() == -signal.SIGKILL
+    wait_until(lambda: not victim.lives, "it has died", 30)
+    assert victim.wait() == -signal.SIGKILL
 
-    crew.start_worker("--concurrency", "4").wait_until_ready()
-    crew.job_ids += [handle.id for handle in handles]
-    crew.finish()
-    check_each_once(crew, handles)
+    harness.start_worker("--concurrency", "4").wait_until_ready()
+    harness.job_ids += [handle.id for handle in handles]
+    harness.finish()
+    check_each_once(harness, handles)
 
 
-def test_a_worker_killed_while_the_server_commits_pays_exactly_once(crew):
-    crew.run(IN_COMMIT)
-    crew.run("insert into gate values ('slow commits')")
-    doomed = crew.start_worker("--concurrency", "4", "--no-maintenance")
-    wait_until(lambda: doomed.says("worker.started"), "it is ready", 30)
+def test_a_worker_killed_while_the_server_commits_pays_exactly_once(harness):
+    harness.run(IN_COMMIT)
+    harness.run("insert into gate values ('slow commits')")
+    victim = harness.start_worker("--concurrency", "4", "--no-maintenance")
+    wait_until(lambda: victim.has_logged("worker.started"), "it is ready", 30)
     handles = [jobs.pay.enqueue() for _ in range(20)]
-    wait_until(lambda: crew.one(COMMITTING), "the server commits", 30)
-    doomed.send(signal.SIGKILL)
-    assert doomed.wait(30) == -signal.SIGKILL
+    wait_until(lambda: harness.one(COMMITTING), "the server commits", 30)
+    victim.send(signal.SIGKILL)
+    assert victim.wait(30) == -signal.SIGKILL
 
-    crew.run("delete from gate")
-    crew.start_worker("--concurrency", "4").wait_until_ready()
-    crew.job_ids += [handle.id for handle in handles]
-    crew.finish()
-    check_each_once(crew, handles)
+    harness.run("delete from gate")
+    harness.start_worker("--concurrency", "4").wait_until_ready()
+    harness.job_ids += [handle.id for handle in handles]
+    harness.finish()
+    check_each_once(harness, handles)
 
 
 @pytest.fixture
-def proxy(crew):
+def proxy(harness):
     """A proxy whose connections the test can cut."""
-    made = Proxy(crew.database)
+    made = Proxy(harness.database)
     yield made
     made.close()
 
 
 @pytest.mark.extended
-def test_connection_cut_during_commit_pays_exactly_once(crew, proxy):
+def test_connection_cut_during_commit_pays_exactly_once(harness, proxy):
     """The server still commits. The worker gets no response and reports a failure, which the fencing token rejects."""
-    crew.run(IN_COMMIT)
-    crew.run("insert into gate values ('slow commits')")
-    worker = crew.start_worker("--concurrency", "4", database=proxy.database)
-    wait_until(lambda: worker.says("worker.started"), "it is ready", 30)
+    harness.run(IN_COMMIT)
+    harness.run("insert into gate values ('slow commits')")
+    worker = harness.start_worker("--concurrency", "4", database=proxy.database)
+    wait_until(lambda: worker.has_logged("worker.started"), "it is ready", 30)
     handles = [jobs.pay.enqueue() for _ in range(20)]
-    wait_until(lambda: crew.one(COMMITTING), "the server commits", 30)
+    wait_until(lambda: harness.one(COMMITTING), "the server commits", 30)
     proxy.cut()
-    crew.run("delete from gate")
-    wait_until(lambda: worker.says("job.failed"), "a handler heard nothing of its commit", 30)
+    harness.run("delete from gate")
+    wait_until(lambda: worker.has_logged("job.failed"), "a commit gets no response", 30)
     assert worker.lives
 
-    crew.job_ids += [handle.id for handle in handles]
-    crew.finish()
-    check_each_once(crew, handles)
+    harness.job_ids += [handle.id for handle in handles]
+    harness.finish()
+    check_each_once(harness, handles)

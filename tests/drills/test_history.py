@@ -6,10 +6,10 @@ import pytest
 from django.db import connection
 
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from tests.drills.crew import TABLES
-from tests.drills.history import FAULTS, find_faults, find_silent_refusals
+from tests.drills.harness import TABLES
+from tests.drills.history import FAULTS, find_faults, find_unlogged_rejections
 from tests.maintenance.connections import gateway, rows
-from tests.store.jobs import Shop, completed
+from tests.store.jobs import JobRows, completed
 
 __all__ = ["gateway", "rows"]
 
@@ -29,7 +29,7 @@ overriding system value values ({id}, 1, 1, 1, now(), now(), now(), 0)
 """
 
 #: For each fault, a statement that introduces it into the history of a completed job.
-SPOILS = {
+CORRUPTIONS = {
     "is not in exactly one place": "delete from pgbroker.archived_job",
     "is archived twice": ARCHIVED.replace("{changes}", '{{"finished_at": "2020-01-01"}}'),
     "is live and archived": LIVE,
@@ -62,7 +62,7 @@ def done(gateway, rows):
     """A job that was claimed, recorded its effects, and completed."""
     with connection.cursor() as cursor:
         cursor.execute(TABLES)
-    shop = Shop(rows)
+    shop = JobRows(rows)
     claim = shop.claim_one(gateway)
     for what in ("begun", "done"):
         rows.run(
@@ -81,7 +81,7 @@ def test_a_clean_history_has_no_fault(done, rows):
 
 @pytest.mark.parametrize("fault", FAULTS)
 def test_every_fault_is_found(done, rows, fault):
-    rows.run(SPOILS[fault].format(id=done.id, token=done.lease_token))
+    rows.run(CORRUPTIONS[fault].format(id=done.id, token=done.lease_token))
 
     found = find_faults(rows.gateway.connection, [done.id])
 
@@ -94,4 +94,4 @@ def test_rejected_outcome_must_be_in_its_workers_log(done, rows, logged):
     line = f"WARNING lease.lost: the verdict completed was refused (job={done.id} token={done.lease_token})"
     worker = SimpleNamespace(pid=1, output=line if logged else "")
 
-    assert len(find_silent_refusals(rows.gateway.connection, [worker])) == (0 if logged else 1)
+    assert len(find_unlogged_rejections(rows.gateway.connection, [worker])) == (0 if logged else 1)

@@ -8,20 +8,20 @@ import time
 import pytest
 
 from tests.drills import jobs
-from tests.drills.crew import Crew
+from tests.drills.harness import DrillHarness
 from tests.maintenance.waiting import wait_until
 from tests.scenarios.processes import LONG_LEASE, SHORT_LEASE
 from tests.shell.clones import Clone
 
 pytestmark = pytest.mark.slow
 
-_TURNS = """
+_TERMINATE_POLLERS = """
 select pg_terminate_backend(pid, 30000)
 from pg_stat_activity
 where datname = current_database() and application_name like 'pgbroker worker%'
 """
 
-_BACKENDS = """
+_TERMINATE_BACKENDS = """
 select pg_terminate_backend(pid)
 from pg_stat_activity
 where datname = current_database() and application_name like 'pgbroker %%'
@@ -38,87 +38,87 @@ def stop(server: Clone, number: signal.Signals) -> None:
     wait_until(lambda: server.server is None, "the server is gone")
 
 
-def start_at_work(crew: Crew, count: int, workers: int) -> list:
+def start_at_work(harness: DrillHarness, count: int, workers: int) -> list:
     """Start producers and workers, and return the producers once jobs are completing."""
-    for worker in [crew.start_worker("--concurrency", "4") for _ in range(workers)]:
+    for worker in [harness.start_worker("--concurrency", "4") for _ in range(workers)]:
         worker.wait_until_ready()
-    producers = [crew.start("drill_produce", "--count", str(count), "--milliseconds", "2") for _ in range(2)]
-    wait_until(lambda: crew.one("select count(*) from pgbroker.archived_job") > 20, "they work", 30)
+    producers = [harness.start("drill_produce", "--count", str(count), "--milliseconds", "2") for _ in range(2)]
+    wait_until(lambda: harness.one("select count(*) from pgbroker.archived_job") > 20, "they work", 30)
     return producers
 
 
-def finish(crew: Crew, producers: list, seconds: float = 60) -> None:
+def finish(harness: DrillHarness, producers: list, seconds: float = 60) -> None:
     for producer in producers:
         assert producer.wait(seconds) == 0, producer.output
-        assert producer.says("produced everything"), producer.output
-        crew.job_ids += [int(line.split()[1]) for line in producer.lines if line.startswith("job ")]
-    crew.finish(seconds)
-    crew.check()
+        assert producer.has_logged("produced everything"), producer.output
+        harness.job_ids += [int(line.split()[1]) for line in producer.lines if line.startswith("job ")]
+    harness.finish(seconds)
+    harness.check()
 
 
 @pytest.mark.extended
-def test_fast_and_immediate_shutdowns_lose_no_confirmed_job(server_crew, server):
-    server_crew.settings = LONG_LEASE  # A worker exits if an outage outlasts its leases.
-    producers = start_at_work(server_crew, 200, workers=2)
-    workers = [process for process in server_crew.processes if process not in producers]
+def test_fast_and_immediate_shutdowns_lose_no_confirmed_job(server_harness, server):
+    server_harness.settings = LONG_LEASE  # A worker exits if an outage outlasts its leases.
+    producers = start_at_work(server_harness, 200, workers=2)
+    workers = [process for process in server_harness.processes if process not in producers]
 
-    def wait_until_all_say(event: str, times: int) -> None:
+    def wait_until_all_log(event: str, times: int) -> None:
         wait_until(lambda: all(worker.output.count(event) >= times for worker in workers), f"all say {event}", 30)
 
     for times, number in enumerate((signal.SIGINT, signal.SIGQUIT), 1):
         stop(server, number)
-        wait_until_all_say("worker.database_lost", times)
+        wait_until_all_log("worker.database_lost", times)
         server.attach()
-        wait_until_all_say("worker.database_back", times)
+        wait_until_all_log("worker.database_back", times)
 
-    finish(server_crew, producers)
-    assert len(server_crew.job_ids) == 400
+    finish(server_harness, producers)
+    assert len(server_harness.job_ids) == 400
 
 
-def test_backends_that_are_terminated_under_load_lose_nothing(crew):
-    crew.settings = {"LEASE_SECONDS": 60, "HEARTBEAT_SECONDS": 5}  # No lease may expire by accident.
-    worker = crew.start_worker("--concurrency", "4")
+def test_backends_that_are_terminated_under_load_lose_nothing(harness):
+    harness.settings = {"LEASE_SECONDS": 60, "HEARTBEAT_SECONDS": 5}  # No lease may expire by accident.
+    worker = harness.start_worker("--concurrency", "4")
     worker.wait_until_ready()
     cuts = 0
     while cuts < 8:
-        crew.job_ids += [jobs.work.enqueue(milliseconds=2).id for _ in range(40)]
-        crew.one(_BACKENDS, str(cuts), 1 + cuts % 4)
+        harness.job_ids += [jobs.work.enqueue(milliseconds=2).id for _ in range(40)]
+        harness.one(_TERMINATE_BACKENDS, str(cuts), 1 + cuts % 4)
         cuts += 1
     # The random choice may have missed the polling connection every time.
-    wait_until(lambda: crew.one(_TURNS), "the connection of the turns is cut")
-    crew.job_ids += [jobs.work.enqueue(milliseconds=2).id for _ in range(40)]
-    crew.finish()
-    crew.check()
-    assert worker.says("worker.database_back")
-    assert crew.one("select max(attempt) from pgbroker.archived_job") == 1, "no lease was lost for it"
+    wait_until(lambda: harness.one(_TERMINATE_POLLERS), "the polling connection is cut")
+    harness.job_ids += [jobs.work.enqueue(milliseconds=2).id for _ in range(40)]
+    harness.finish()
+    harness.check()
+    assert worker.has_logged("worker.database_back")
+    assert harness.one("select max(attempt) from pgbroker.archived_job") == 1, "no lease was lost for it"
 
 
 @pytest.mark.drill
-def test_repeated_server_restarts_under_load_lose_nothing(server_crew, server):
+def test_repeated_server_restarts_under_load_lose_nothing(server_harness, server):
     draw = random.Random(1)
-    producers = start_at_work(server_crew, 3000, workers=3)
+    producers = start_at_work(server_harness, 3000, workers=3)
     for turn in range(8):
         stop(server, signal.SIGQUIT if turn % 2 else signal.SIGINT)
         if turn % 3 == 2:
             time.sleep(SHORT_LEASE["LEASE_SECONDS"] + 1)  # This outage outlasts the leases.
         server.attach()
-        done = server_crew.one("select count(*) from pgbroker.archived_job")
+        done = server_harness.one("select count(*) from pgbroker.archived_job")
         target = done + draw.randint(20, 400)
         wait_until(
-            lambda target=target: server_crew.one("select count(*) from pgbroker.archived_job") >= target
+            lambda target=target: server_harness.one("select count(*) from pgbroker.archived_job") >= target
             or not any(producer.lives for producer in producers),
             "they work again", 60,
         )  # fmt: skip
-    finish(server_crew, producers, 240)
+    finish(server_harness, producers, 240)
 
 
 @pytest.mark.drill
-def test_every_kind_of_backend_is_terminated_at_random_under_thousands_of_jobs(crew):
+def test_every_kind_of_backend_is_terminated_at_random_under_thousands_of_jobs(harness):
     draw = random.Random(2)
     for _ in range(3):
-        crew.start_worker("--concurrency", "4")
+        harness.start_worker("--concurrency", "4")
     for turn in range(150):
-        crew.job_ids += [jobs.work.enqueue(milliseconds=2).id for _ in range(40)]
-        crew.one(_BACKENDS, str(turn), draw.randint(1, 6))
-    crew.finish(180)
-    crew.check()
+        harness.job_ids += [jobs.work.enqueue(milliseconds=2).id for _ in range(40)]
+        harness.one(_TERMINATE_BACKENDS, str(turn), draw.randint(1, 6))
+    harness.finish(180)
+    harness.check()

@@ -50,18 +50,18 @@ def publish_slowly(published, may_commit):
     connection.close()
 
 
-def test_messages_survive_worker_and_broker_crashes(crew, settings, tmp_path):
+def test_messages_survive_worker_and_broker_crashes(harness, settings, tmp_path):
     def count_delivered():
-        return crew.one("select count(*) from pgbroker.archived_job")
+        return harness.one("select count(*) from pgbroker.archived_job")
 
     with ThreadPoolExecutor() as pool, RabbitMQ(tmp_path) as broker:
         broker.start()
-        settings.PGBROKER = crew.settings = {
+        settings.PGBROKER = harness.settings = {
             "OUTBOX": {"orders": {"url": broker.url, "queue": "orders"}},
             "QUARANTINE_AFTER_DEATHS": Settings.quarantine_after_deaths,
             "QUARANTINE_TYPE_AFTER_DEATHS": Settings.quarantine_type_after_deaths,
         }
-        workers = [crew.start_worker().wait_until_ready() for _ in range(2)]
+        workers = [harness.start_worker().wait_until_ready() for _ in range(2)]
         published, may_commit = threading.Event(), threading.Event()
         broker.callback(may_commit.set)
         slow = pool.submit(publish_slowly, published, may_commit)
@@ -75,11 +75,11 @@ def test_messages_survive_worker_and_broker_crashes(crew, settings, tmp_path):
                 broker.start()
             else:
                 workers.pop(0).kill()
-                workers.append(crew.start_worker().wait_until_ready())
+                workers.append(harness.start_worker().wait_until_ready())
             if index == 1:
                 may_commit.set()
                 slow.result()
-        crew.finish(PATIENCE_SECONDS)
+        harness.finish(PATIENCE_SECONDS)
         received = broker.take("orders")
 
     first_deliveries = list(dict.fromkeys(each.payload for each in received))
@@ -90,6 +90,6 @@ def test_messages_survive_worker_and_broker_crashes(crew, settings, tmp_path):
         if number != "slow" and key_of(number) is not None:
             by_key[key_of(number)].append(number)
     assert [key for key, numbers in by_key.items() if numbers != sorted(numbers)] == []
-    repeated = crew.one("select count(*) - count(distinct job_id) from pgbroker.execution")
+    repeated = harness.one("select count(*) - count(distinct job_id) from pgbroker.execution")
     assert repeated, "No fault hit a message."
     print(f"{MESSAGES:,} messages, {repeated:,} retries, {len(received) - MESSAGES - 1:,} duplicates")  # noqa: T201

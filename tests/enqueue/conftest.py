@@ -3,12 +3,22 @@
 import pytest
 
 from django_pgbroker.signals import job_enqueued
-from tests.maintenance.connections import gateway, heard, rows
+from tests.maintenance.connections import gateway, notified_queues, rows
 from tests.store.conftest import move_clock
 from tests.worker.handlers import declare, gate
 from tests.worker.workers import quick_settings, run_until_empty, start
 
-__all__ = ["declare", "gate", "gateway", "heard", "move_clock", "quick_settings", "rows", "run_until_empty", "start"]
+__all__ = [
+    "declare",
+    "gate",
+    "gateway",
+    "move_clock",
+    "notified_queues",
+    "quick_settings",
+    "rows",
+    "run_until_empty",
+    "start",
+]
 
 
 @pytest.fixture

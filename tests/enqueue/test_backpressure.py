@@ -23,10 +23,10 @@ from django_pgbroker.maintenance.job_key_pruner import JobKeyPruner
 from django_pgbroker.models import EnqueueCount, Job, JobKey, RunGroup
 from django_pgbroker.operations.pipeline import backpressure
 from tests.enqueue.jobs import move_to
-from tests.operations.beside import beside
+from tests.operations.threads import in_thread
 
 #: Settings that allow three jobs with the arguments {"k": 1}, and the error for a fourth.
-THREE = [
+LIMITS_OF_THREE = [
     pytest.param({"QUEUES": {"default": {"max_pending": 3}}}, QueueFull, id="queue"),
     pytest.param({"TENANTS": {"*": {"max_pending": 3}}}, QuotaExceeded, id="max_pending"),
     pytest.param({"TENANTS": {"*": {"max_bytes": 24}}}, QuotaExceeded, id="max_bytes"),
@@ -45,7 +45,7 @@ def configure(settings, monkeypatch):
 
 
 @pytest.mark.parametrize("tenant", ["default", "acme"])
-@pytest.mark.parametrize(("limits", "error"), THREE)
+@pytest.mark.parametrize(("limits", "error"), LIMITS_OF_THREE)
 def test_a_limit_is_exact_and_a_refusal_stores_nothing(make, configure, limits, error, tenant):
     configure(**limits)
     sync = make().using(tenant=tenant)
@@ -67,7 +67,7 @@ def test_a_limit_is_exact_and_a_refusal_stores_nothing(make, configure, limits, 
 
 
 @pytest.mark.parametrize("tenant", ["default", "acme"])
-@pytest.mark.parametrize(("limits", "error"), THREE[:3])
+@pytest.mark.parametrize(("limits", "error"), LIMITS_OF_THREE[:3])
 def test_every_waiting_state_counts_and_a_running_job_does_not(make, configure, gateway, limits, error, tenant):  # noqa: PLR0917
     configure(**limits)
     sync = make().using(tenant=tenant)
@@ -82,7 +82,7 @@ def test_every_waiting_state_counts_and_a_running_job_does_not(make, configure, 
     sync.enqueue(k=1)
 
 
-@pytest.mark.parametrize(("limits", "error"), THREE)
+@pytest.mark.parametrize(("limits", "error"), LIMITS_OF_THREE)
 def test_duplicates_do_not_count_and_are_not_refused(make, configure, limits, error):
     configure(**limits)
     sync = make(unique=True)
@@ -95,13 +95,13 @@ def test_duplicates_do_not_count_and_are_not_refused(make, configure, limits, er
     assert JobKey.objects.count() == 3
 
 
-@pytest.mark.parametrize(("limits", "error"), THREE)
+@pytest.mark.parametrize(("limits", "error"), LIMITS_OF_THREE)
 def test_producers_do_not_wait_for_each_other(make, configure, limits, error):
     configure(**limits)
     sync = make()
     with transaction.atomic():
         sync.enqueue(k=1)
-        with beside(lambda: sync.enqueue(k=1)) as (thread, _):
+        with in_thread(lambda: sync.enqueue(k=1)) as (thread, _):
             thread.start()
     sync.enqueue(k=1)
     with pytest.raises(error):

@@ -147,15 +147,15 @@ def test_repeats_delay_a_debounced_job_up_to_max_wait(make, move_clock):
     assert arguments_of(JobHandle(1)) == {"v": 24}
 
 
-def test_replaced_job_keeps_its_claim_order_and_notifies_workers(make, heard, run_until_empty):
+def test_replaced_job_keeps_its_claim_order_and_notifies_workers(make, notified_queues, run_until_empty):
     sync = make(unique=REPLACE)
     first = sync.enqueue(v="old")
-    assert heard() == {"default"}
+    assert notified_queues() == {"default"}
     place = Job.objects.get().claim_order
 
     sync.enqueue(v="new")
 
-    assert heard() == {"default"}
+    assert notified_queues() == {"default"}
     assert Job.objects.get().claim_order == place
     run_until_empty()
     assert first.result() == "new"

@@ -12,7 +12,7 @@ from django_pgbroker.models import Job
 from django_pgbroker.store.one_job import claim_one_job
 from tests.enqueue.jobs import arguments_of, claim, move_to
 from tests.maintenance.waiting import wait_until
-from tests.operations.beside import beside
+from tests.operations.threads import in_thread
 from tests.store.conftest import gate
 
 __all__ = ["gate"]
@@ -20,10 +20,10 @@ __all__ = ["gate"]
 REPLACING = [{"unique": Unique("{k}", on_conflict="replace")}, {"debounce": Debounce(0, key="{k}")}]
 
 
-def elsewhere(operation):
-    with beside(operation) as (thread, answers):
+def run_in_thread(operation):
+    with in_thread(operation) as (thread, results):
         thread.start()
-    return answers[0]
+    return results[0]
 
 
 @pytest.mark.parametrize("is_bulk", [False, True])
@@ -32,29 +32,29 @@ def test_a_producer_waits_for_an_uncommitted_key(make, rows, commits, is_bulk):
     sync = make(unique=True)
     sync.enqueue().cancel(actor="test")
     second = (lambda: sync.enqueue_many([{}, {}])[0]) if is_bulk else sync.enqueue
-    with beside(second) as (thread, answers), transaction.atomic():
+    with in_thread(second) as (thread, results), transaction.atomic():
         sync.enqueue()
         thread.start()
         wait_until(rows.has_lock_waiter, "the second producer waits")
         transaction.set_rollback(not commits)
-    assert (answers[0].id, answers[0].is_duplicate) == (Job.objects.get().id, commits)
+    assert (results[0].id, results[0].is_duplicate) == (Job.objects.get().id, commits)
 
 
 def test_duplicates_of_a_committed_job_do_not_wait_for_each_other(make):
     sync = make(unique=True)
     first = sync.enqueue()
     with transaction.atomic():
-        assert sync.enqueue() == elsewhere(sync.enqueue) == first
+        assert sync.enqueue() == run_in_thread(sync.enqueue) == first
 
 
 def test_a_producer_sees_a_job_that_was_redriven_while_it_waited(make, gateway, rows):
     sync = make(unique=True)
     move_to(gateway, dead := sync.enqueue(), "dead")
-    with beside(sync.enqueue) as (thread, answers), transaction.atomic():
+    with in_thread(sync.enqueue) as (thread, results), transaction.atomic():
         redrive_jobs(dead.id, actor="ada")
         thread.start()
         wait_until(rows.has_lock_waiter, "the producer waits")
-    assert answers == [dead]
+    assert results == [dead]
 
 
 @pytest.mark.parametrize("options", REPLACING)
@@ -90,11 +90,11 @@ def test_a_claim_with_an_older_snapshot_does_not_get_the_old_arguments(make, gat
 def test_a_repeat_during_a_claim_creates_a_new_job(make, gateway, rows):
     index = make(debounce=Debounce(0, key="{k}"))
     first = index.enqueue(v="old")
-    with beside(lambda: index.enqueue(v="new")) as (thread, answers), gateway.transaction():
+    with in_thread(lambda: index.enqueue(v="new")) as (thread, results), gateway.transaction():
         claim(gateway, Job.objects.get())
         thread.start()
         wait_until(rows.has_lock_waiter, "the producer waits for the claim")
-    assert (arguments_of(first), arguments_of(answers[0])) == ({"v": "old"}, {"v": "new"})
+    assert (arguments_of(first), arguments_of(results[0])) == ({"v": "old"}, {"v": "new"})
 
 
 def test_pruning_keeps_a_key_that_was_taken_after_its_snapshot(make, gateway, gate):
@@ -119,7 +119,7 @@ def test_a_key_taken_after_a_repeatable_read_snapshot_is_a_conflict(make, items)
     with transaction.atomic(), connection.cursor() as cursor:
         cursor.execute("set transaction isolation level repeatable read")
         assert Job.objects.count() == 1
-        elsewhere(sync.enqueue)
+        run_in_thread(sync.enqueue)
         with pytest.raises(EnqueueConflict):
             sync.enqueue_many([{}] * items)
         assert not sync.enqueue(k=2).is_duplicate
@@ -135,8 +135,8 @@ def test_autocommit_is_not_affected_by_a_default_of_repeatable_read(make, rows):
             cursor.execute("set default_transaction_isolation = 'repeatable read'")
         return sync.enqueue()
 
-    with beside(enqueue) as (thread, answers), transaction.atomic():
+    with in_thread(enqueue) as (thread, results), transaction.atomic():
         first = sync.enqueue()
         thread.start()
         wait_until(rows.has_lock_waiter, "the second producer waits")
-    assert answers == [first]
+    assert results == [first]

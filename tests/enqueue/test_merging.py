@@ -22,7 +22,7 @@ from django_pgbroker.models import Job, JobPayload
 from django_pgbroker.testing import freeze_clock, run_jobs
 from tests.enqueue.jobs import arguments_of, move_to
 from tests.maintenance.waiting import wait_until
-from tests.operations.beside import beside
+from tests.operations.threads import in_thread
 
 REPLACE = {"unique": Unique("{k}", on_conflict="replace")}
 DEBOUNCE = {"debounce": Debounce(5, max_wait=20, key="{k}")}
@@ -198,25 +198,25 @@ def test_a_replacement_is_stored_although_the_running_job_is_deleted_meanwhile(m
     sync = make(**REPLACE)
     move_to(gateway, first := sync.enqueue(v=1), "running")
 
-    with beside(lambda: sync.enqueue(v=2)) as (thread, answers), transaction.atomic():
+    with in_thread(lambda: sync.enqueue(v=2)) as (thread, results), transaction.atomic():
         Job.objects.filter(id=first.id)._raw_delete("default")
         thread.start()
         wait_until(rows.has_lock_waiter, "the producer waits for the acknowledgement")
 
-    assert answers[0].status() is JobState.PENDING
+    assert results[0].status() is JobState.PENDING
 
 
 def test_a_duplicate_does_not_resolve_to_a_job_that_expires_meanwhile(make, gateway, rows):
     sync = make(**IGNORE)
     first = sync.using(expires=3600).enqueue()
 
-    with beside(sync.enqueue) as (thread, answers), gateway.transaction():
+    with in_thread(sync.enqueue) as (thread, results), gateway.transaction():
         gateway.connection.execute("update pgbroker.job set expires_at = '2000-01-01'")
         gateway.fetch("expire_jobs", {"batch": 10})
         thread.start()
         wait_until(rows.has_lock_waiter, "the producer waits for the maintenance task")
 
-    assert (first.status(), answers[0].status()) == (JobState.EXPIRED, JobState.PENDING)
+    assert (first.status(), results[0].status()) == (JobState.EXPIRED, JobState.PENDING)
 
 
 def test_new_arguments_within_period_run_when_period_ends(make, clock):

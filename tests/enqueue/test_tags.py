@@ -19,7 +19,7 @@ from tests.enqueue.jobs import STATES, move_to
 from tests.factories import ArchivedJobFactory
 from tests.fixtures.statistics import analyse_broker_tables
 from tests.management.commands import run
-from tests.operations.verbs.crowd import add_waiting_jobs
+from tests.operations.verbs.bulk_rows import add_waiting_jobs
 from tests.store.plans import explain
 
 

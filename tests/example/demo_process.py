@@ -43,17 +43,17 @@ class Demo:
     def lines(self) -> list[str]:
         return self.output.read_text().splitlines()
 
-    def wait_for(self, words: str) -> None:
+    def wait_for(self, expected: str) -> None:
         """Wait until the demo has printed the text."""
 
         def is_there() -> bool:
             text = self.output.read_text()
-            assert self.process.poll() is None or words in text, text
-            return words in text
+            assert self.process.poll() is None or expected in text, text
+            return expected in text
 
-        eventually(is_there, f"the demo prints {words!r}")
+        eventually(is_there, f"the demo prints {expected!r}")
 
-    def family(self) -> list[psutil.Process]:
+    def process_tree(self) -> list[psutil.Process]:
         """Return the demo's process and all of its descendants."""
         own = psutil.Process(self.process.pid)
         self.seen = [own, *own.children(recursive=True)]
@@ -62,7 +62,7 @@ class Demo:
     def kill(self) -> None:
         """Kill any remaining processes, without relying on the demo's own cleanup."""
         if self.process.poll() is None:
-            self.family()
+            self.process_tree()
             self.process.kill()
             self.process.wait()
         for process in self.seen:
@@ -80,9 +80,9 @@ class Demo:
         return self.process.wait(30)
 
 
-def all_gone(family: list[psutil.Process]) -> None:
+def all_gone(process_tree: list[psutil.Process]) -> None:
     """Fail unless all the processes exit soon. A zombie counts as exited."""
-    eventually(lambda: not any(is_alive(process) for process in family), "the last process ends", seconds=20)
+    eventually(lambda: not any(is_alive(process) for process in process_tree), "the last process ends", seconds=20)
 
 
 def is_alive(process: psutil.Process) -> bool:

@@ -61,7 +61,7 @@ def check_comparison_finds_every_falsified_row(folder: Path) -> None:
     batch = Batch.objects.get()
     paths = [*find_sources(folder), *broken_sources()]
     whole = compare(batch, paths)
-    assert (whole.completed, whole.dead, whole.lost, whole.complaints) == (12, 4, 0, [])
+    assert (whole.completed, whole.dead, whole.lost, whole.mismatches) == (12, 4, 0, [])
 
     plain = Document.objects.get(path=str(folder / "plain.py"))
     torn = Document.objects.get(path=str(folder / "torn.py"))
@@ -84,7 +84,7 @@ def check_comparison_finds_every_falsified_row(folder: Path) -> None:
             falsify()
             found = compare(batch, paths)
             transaction.set_rollback(True)
-        assert any(words in complaint for complaint in found.complaints), (words, found.complaints)
+        assert any(words in mismatch for mismatch in found.mismatches), (words, found.mismatches)
         if words == "not in the archive":
             assert (found.completed, found.dead, found.lost) == (11, 4, 1)
     assert compare(batch, paths) == whole
@@ -100,42 +100,42 @@ def test_admin_accepts_the_printed_password_and_ctrl_c_stops_everything(demo: St
     assert printed
     assert authenticate(username="admin", password=printed.group(1)) is not None
     check_schedules_run()
-    family = running.family()
-    assert len(family) >= 3
+    process_tree = running.process_tree()
+    assert len(process_tree) >= 3
 
     assert running.end(signal.SIGINT) == 0
 
     # No need to wait, because the demo exits after its children.
-    assert not [process for process in family if process.is_running()]
+    assert not [process for process in process_tree if process.is_running()]
 
 
 def check_schedules_run() -> None:
     assert sorted(Schedule.objects.values_list("name", flat=True)) == list(BY_SCHEDULE)
-    look = run_schedule_now(BY_SCHEDULE[0], actor="ada")
-    looks = ArchivedJob.objects.filter(pk=look.id, state=JobState.COMPLETED)
-    eventually(looks.exists, "a look at the files")
+    run = run_schedule_now(BY_SCHEDULE[0], actor="ada")
+    completed = ArchivedJob.objects.filter(pk=run.id, state=JobState.COMPLETED)
+    eventually(completed.exists, "the scheduled job completes")
 
     # Four of the fourteen files can never be read.
-    assert looks.get().result == {"unchanged": 10, "changed": 0, "gone": 0}
+    assert completed.get().result == {"unchanged": 10, "changed": 0, "gone": 0}
 
 
 @pytest.mark.extended
 def test_a_killed_demo_leaves_no_process(demo: StartDemo, folder: Path) -> None:
     running = demo(str(folder))
     running.wait_for(RUNS_ON)
-    family = running.family()
-    assert len(family) >= 3
+    process_tree = running.process_tree()
+    assert len(process_tree) >= 3
 
     running.end(signal.SIGKILL)
 
-    all_gone(family)
+    all_gone(process_tree)
 
 
 @pytest.mark.extended
 def test_the_demo_ends_when_its_worker_does_and_shows_why(demo: StartDemo, folder: Path) -> None:
     running = demo(str(folder))
     running.wait_for(RUNS_ON)
-    worker = next(process for process in running.family() if "pgbroker_worker" in process.cmdline())
+    worker = next(process for process in running.process_tree() if "pgbroker_worker" in process.cmdline())
 
     worker.kill()
 
@@ -149,9 +149,9 @@ def test_killing_make_stops_the_demo(demo: StartDemo, folder: Path, tmp_path: Pa
     makefile.write_text(f"demo:\n\t@'{sys.executable}' '{MANAGE}' demo '{folder}'\n")
     running = demo(command=("make", "-f", str(makefile), "demo"))
     running.wait_for(RUNS_ON)
-    family = running.family()
-    assert len(family) >= 4
+    process_tree = running.process_tree()
+    assert len(process_tree) >= 4
 
     running.end(signal.SIGKILL)
 
-    all_gone(family)
+    all_gone(process_tree)

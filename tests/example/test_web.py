@@ -8,7 +8,7 @@ import pytest
 from pytest_django.fixtures import Settings
 
 from example_project.documents.children import Children
-from example_project.documents.web import ANY, HOST, PortTaken, answers, choose_port, is_free, start_web_server
+from example_project.documents.web import ANY, HOST, PortTaken, choose_port, is_free, responds, start_web_server
 from tests.ports import reserved_port
 
 pytestmark = pytest.mark.extended
@@ -62,6 +62,6 @@ def test_a_port_that_was_taken_meanwhile_is_replaced(
 
         address = start_web_server(children, steal_the_port_and_pause)
 
-        assert answers(address)
+        assert responds(address)
         assert f":{settings.PORT}/" not in address
     thieves[0].close()

@@ -11,7 +11,7 @@ from pathlib import Path
 import psycopg
 
 from example_project.embedded import server, users
-from example_project.embedded.place import Place, make_private_folder
+from example_project.embedded.directory import ServerDirectory, make_private_folder
 from tests.maintenance.waiting import wait_until
 from tests.versions.release import ROOT, Process
 
@@ -38,7 +38,7 @@ class Server:
 
     def __init__(self, binaries, cleanup):
         self.binaries = binaries
-        self.place = Place(Path(tempfile.mkdtemp(prefix="pgbroker-guide-")))
+        self.place = ServerDirectory(Path(tempfile.mkdtemp(prefix="pgbroker-guide-")))
         self.host = str(self.place.sockets)
         self.place.home.chmod(0o755)
         cleanup.callback(users.remove, self.place)

@@ -1,4 +1,4 @@
-"""Follow docs/how-to/backup.md with three million rows. tests/migrations/test_backup_page.py has the other recipes."""
+"""Follow docs/how-to/backup.md with three million rows. tests/migrations/test_backup_docs.py has the other recipes."""
 
 import pytest
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.histories.database import BrokerOfHistories
+from tests.histories.database import HistoryDatabase
 
 pytest.register_assert_rewrite(
     "tests.histories.machine", "tests.histories.limit_machine", "tests.histories.feature_machine"
@@ -12,7 +12,7 @@ pytest.register_assert_rewrite(
 
 
 @pytest.fixture
-def broker(broker_database: None) -> Iterator[BrokerOfHistories]:
-    made = BrokerOfHistories()
+def broker(broker_database: None) -> Iterator[HistoryDatabase]:
+    made = HistoryDatabase()
     yield made
     made.close()

@@ -75,7 +75,7 @@ class Snapshot:
         self.counted = dict(counted)
 
 
-class BrokerOfHistories:
+class HistoryDatabase:
     """Queues, job types and workers shared by all histories in a test. Jobs are deleted before each history."""
 
     def __init__(self) -> None:

@@ -21,8 +21,8 @@ from django_pgbroker.registry import registry
 from django_pgbroker.runtime.declared_limits import sync_limits
 from django_pgbroker.worker.cycle import PollResult
 from django_pgbroker.worker.fetching.poller import QueuePoller
-from tests.histories.database import JOB_TYPES, QUEUES, BrokerOfHistories, Snapshot
-from tests.histories.machine import Endings, Histories, Looks, Order, orders, queues
+from tests.histories.database import JOB_TYPES, QUEUES, HistoryDatabase, Snapshot
+from tests.histories.machine import Endings, EnqueueRequest, Histories, Looks, orders, queues
 from tests.histories.model import SECOND, LiveRow
 
 PACK, SEND = JOB_TYPES
@@ -63,7 +63,7 @@ subjects = st.builds(Subject, st.sampled_from(list(DECLARED)), st.sampled_from(T
 class LimitHistories(Histories):
     """One history. The job types in ``DECLARED`` must be registered."""
 
-    def __init__(self, broker: BrokerOfHistories) -> None:
+    def __init__(self, broker: HistoryDatabase) -> None:
         super().__init__(broker)
         for table in _EMPTY:
             broker.rows.run(f"delete from pgbroker.{table}")
@@ -81,7 +81,7 @@ class LimitHistories(Histories):
         fair=st.none() | queues,
         limits=st.dictionaries(limit_names, st.integers(1, 3), min_size=1),
     )
-    def begin(self, orders: list[tuple[Order, Subject]], fair: str | None, limits: dict[str, int]) -> None:
+    def begin(self, orders: list[tuple[EnqueueRequest, Subject]], fair: str | None, limits: dict[str, int]) -> None:
         self.fair_queue = fair
         self.broker.rows.run("update pgbroker.queue set is_fair = (name = %s) is true", fair)
         for order, subject in orders:
@@ -91,7 +91,7 @@ class LimitHistories(Histories):
             self.change_limit(name, maximum)
 
     @rule(order=orders, subject=subjects)
-    def enqueue(self, order: Order, subject: Subject) -> None:
+    def enqueue(self, order: EnqueueRequest, subject: Subject) -> None:
         producer = Producer(registry.get(subject.job_type)).using(
             queue=order.queue, priority=order.priority, delay=order.delay or None, max_attempts=order.max_attempts,
             expires=None if order.delay else order.expires, tenant=subject.tenant,
@@ -125,8 +125,8 @@ class LimitHistories(Histories):
 
     # ------------------------------------------------------------------------------------------------ workers
 
-    def _take_turn(self, worker: int, endings: Endings, looks: Looks, types: tuple[str, ...]) -> None:
-        super()._take_turn(worker, endings, looks, (*types, SYNC))
+    def _run_cycle(self, worker: int, endings: Endings, looks: Looks, types: tuple[str, ...]) -> None:
+        super()._run_cycle(worker, endings, looks, (*types, SYNC))
 
     def _make_poller(self, queue: str, job_type_ids: str) -> QueuePoller:
         is_fair = queue == self.fair_queue
@@ -142,23 +142,23 @@ class LimitHistories(Histories):
             row = self.model.live[claim.id].row
             assert self._is_due(row)
             assert (row.queue, row.job_type in known) == (found.poll.poller.queue_id, True)
-            assert self._find_obstacles(row, running) == []
+            assert self._find_blockers(row, running) == []
             running.append(row)
             if self.subjects[claim.id].job_type == SYNC:
                 assert claim.has_begun or row.suspicion, "a rate-limited job is not prefetched"
                 self.rate_limited_starts.append(self.model.now)
                 assert self._count_recent_starts() <= _RATE.limit + _RATE.burst - 1
 
-    def _find_obstacles(self, row: LiveRow, running: list[LiveRow]) -> list[object]:
+    def _find_blockers(self, row: LiveRow, running: list[LiveRow]) -> list[object]:
         """Return the full concurrency keys of a job, and the jobs that its sequence waits for."""
-        obstacles: list[object] = [
+        blockers: list[object] = [
             key
             for key in self._keys_of(row)
             if sum(key in self._keys_of(other) for other in running) >= self.maximums[key[0]]
         ]
         if (subject := self.subjects[row.id]).job_type == SEND:
-            obstacles += [other.id for other in self._rows_of(subject) if other.id < row.id or other in running]
-        return obstacles
+            blockers += [other.id for other in self._rows_of(subject) if other.id < row.id or other in running]
+        return blockers
 
     def _keys_of(self, row: LiveRow) -> list[tuple[str, object]]:
         job_type, tenant, account = self.subjects[row.id]
@@ -200,7 +200,7 @@ class LimitHistories(Histories):
         running = self._running()
         for row in self.model.live_rows():
             may_lack_tokens = self.subjects[row.id].job_type == SYNC and self._count_recent_starts()
-            if self._is_due(row) and not self._find_obstacles(row, running) and not may_lack_tokens:
+            if self._is_due(row) and not self._find_blockers(row, running) and not may_lack_tokens:
                 yield row
 
     def teardown(self) -> None:
@@ -238,7 +238,7 @@ class LimitHistories(Histories):
         """Cancel the oldest waiting job in a sequence, let the next one start, and then redrive the first."""
         subject, maximum = Subject(SEND, tenant, 3), self.maximums["warehouse"]
         self.change_limit("warehouse", 100)
-        self.enqueue(Order(2, "fast", SEND, 0, 0, None, 1), subject)
+        self.enqueue(EnqueueRequest(2, "fast", SEND, 0, 0, None, 1), subject)
         if waiting := [row.id for row in self._rows_of(subject) if row.state != JobState.RUNNING]:
             self._operate("cancel", waiting[:1], "")
             self.claim_all_that_fit()

@@ -36,11 +36,11 @@ from django_pgbroker.worker.cycle import PollResult, run_cycle
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from tests.admission.claimers import keys_of
 from tests.factories import insert_job
-from tests.histories.database import JOB_TYPES, LEASE_SECONDS, NOON, QUEUES, WORKERS, BrokerOfHistories, Snapshot
+from tests.histories.database import JOB_TYPES, LEASE_SECONDS, NOON, QUEUES, WORKERS, HistoryDatabase, Snapshot
 from tests.histories.model import SECOND, Model
 
 #: The possible handler outcomes, as functions of the claim.
-VERDICTS: dict[str, Callable[[ClaimedJob], Verdict]] = {
+OUTCOMES: dict[str, Callable[[ClaimedJob], Verdict]] = {
     "completes": lambda claim: judge_result(claim, None, 5, 1000),
     "returns a value": lambda claim: judge_result(claim, claim.id, 5, 1000),
     "fails": lambda claim: judge_error(claim, ValueError("no"), 5, Constant(20, jitter=0)),
@@ -53,7 +53,7 @@ VERDICTS: dict[str, Callable[[ClaimedJob], Verdict]] = {
 }
 
 
-class Order(NamedTuple):
+class EnqueueRequest(NamedTuple):
     """A number of identical jobs that a producer enqueues one at a time."""
 
     count: int
@@ -66,7 +66,7 @@ class Order(NamedTuple):
 
 
 #: Operator actions: a function that takes job IDs and a queue, and the value to pass to the model.
-VERBS: dict[str, tuple[Callable[[list[int], str], VerbReport], int]] = {
+OPERATOR_ACTIONS: dict[str, tuple[Callable[[list[int], str], VerbReport], int]] = {
     "cancel": (lambda ids, _: job_verbs.cancel_jobs(ids, actor="alice"), 0),
     "run now": (lambda ids, _: job_verbs.run_jobs_now(ids, actor="alice"), 0),
     "retry": (lambda ids, _: job_verbs.retry_jobs(ids, actor="alice"), 0),
@@ -84,7 +84,7 @@ batches = st.integers(1, 6)
 
 #: Enqueue requests. Times are in seconds.
 orders = st.builds(
-    Order,
+    EnqueueRequest,
     count=st.integers(1, 3),
     queue=queues,
     job_type=st.sampled_from(JOB_TYPES),
@@ -95,7 +95,7 @@ orders = st.builds(
 )
 
 #: The claims to finish, counted from the worker's newest, and their outcomes.
-endings = st.lists(st.tuples(st.integers(0, 12), st.sampled_from(list(VERDICTS))), min_size=1, max_size=6)
+endings = st.lists(st.tuples(st.integers(0, 12), st.sampled_from(list(OUTCOMES))), min_size=1, max_size=6)
 
 #: A worker's polls: the queue, the batch size, how many jobs start and whether to promote first.
 looks = st.lists(
@@ -120,7 +120,7 @@ class Histories(RuleBasedStateMachine):
     #: The total number of steps in this process.
     steps = 0
 
-    def __init__(self, broker: BrokerOfHistories) -> None:
+    def __init__(self, broker: HistoryDatabase) -> None:
         super().__init__()
         self.broker = broker
         broker.empty()
@@ -135,12 +135,12 @@ class Histories(RuleBasedStateMachine):
     # ------------------------------------------------------------------------------------------------ producers
 
     @initialize(orders=st.lists(orders, min_size=4, max_size=12))
-    def begin(self, orders: list[Order]) -> None:
+    def begin(self, orders: list[EnqueueRequest]) -> None:
         for order in orders:
             self.enqueue(order)
 
     @rule(order=orders)
-    def enqueue(self, order: Order) -> None:
+    def enqueue(self, order: EnqueueRequest) -> None:
         count, queue, job_type, priority, delay, expires, max_attempts = order
         spec = JobSpec(
             queue, job_type, "default", 1, priority, max_attempts, 60, Instant(seconds=delay or None),
@@ -164,21 +164,21 @@ class Histories(RuleBasedStateMachine):
     @rule(worker=workers, endings=endings, looks=looks, types=known_types)
     def turn(self, worker: int, endings: Endings, looks: Looks, types: tuple[str, ...]) -> None:
         """Acknowledge and claim in one transaction, as a worker does. Some claims may be lost or finished."""
-        self._take_turn(worker, endings, looks, types)
+        self._run_cycle(worker, endings, looks, types)
 
     @rule(worker=workers, looks=looks, types=known_types)
     def claim(self, worker: int, looks: Looks, types: tuple[str, ...]) -> None:
-        self._take_turn(worker, [], looks, types)
+        self._run_cycle(worker, [], looks, types)
 
     @rule(worker=workers, endings=endings)
     def finish(self, worker: int, endings: Endings) -> None:
-        self._take_turn(worker, endings, [], JOB_TYPES)
+        self._run_cycle(worker, endings, [], JOB_TYPES)
 
-    def _take_turn(self, worker: int, endings: Endings, looks: Looks, types: tuple[str, ...]) -> None:
+    def _run_cycle(self, worker: int, endings: Endings, looks: Looks, types: tuple[str, ...]) -> None:
         session = self.broker.sessions[worker]
         known = [self.broker.job_types[name] for name in types]
         job_type_ids = "{" + ",".join(map(str, known)) + "}"
-        verdicts = self._judge(worker, endings)
+        verdicts = self._choose_results(worker, endings)
         asked = [
             self._make_poller(name, job_type_ids)
             .poll(batch, 1.0, begin)
@@ -198,7 +198,7 @@ class Histories(RuleBasedStateMachine):
             if found.promotion is not None:
                 self._compare_promotion(found.promotion, self.model.promote(queue_id, found.poll.batch))
             self._check_claims(found, known)
-            self._take_in(worker, found.claims)
+            self._record_claims(worker, found.claims)
 
     def _make_poller(self, queue: str, job_type_ids: str) -> QueuePoller:
         return QueuePoller(queue, 1, self.broker.queues[queue], 1, 1, job_type_ids=job_type_ids)
@@ -209,14 +209,14 @@ class Histories(RuleBasedStateMachine):
         assert [claim.id for claim in found.claims if not claim.has_begun] == expected.waiting
         assert {claim.left_behind for claim in found.claims} <= {expected.left_behind}
 
-    def _judge(self, worker: int, endings: Endings) -> list[Verdict]:
+    def _choose_results(self, worker: int, endings: Endings) -> list[Verdict]:
         claims = self.claims[worker]
         chosen = {-1 - number % len(claims): ending for number, ending in endings} if claims else {}
-        verdicts = [VERDICTS[ending](claims[position]) for position, ending in chosen.items()]
+        verdicts = [OUTCOMES[ending](claims[position]) for position, ending in chosen.items()]
         # Keep one result per job, because a worker holds only one claim on it.
         return list({verdict.job_id: verdict for verdict in verdicts}.values())
 
-    def _take_in(self, worker: int, claims: list[ClaimedJob]) -> None:
+    def _record_claims(self, worker: int, claims: list[ClaimedJob]) -> None:
         tokens = sorted(claim.lease_token for claim in claims)
         assert not tokens or tokens[0] > self.last_token, "fencing tokens only grow"
         assert len(set(tokens)) == len(tokens)
@@ -308,7 +308,11 @@ class Histories(RuleBasedStateMachine):
         assert change(self.caller, queue, "alice", "test", None) == (pauses is not was_paused)
         (self.model.paused.add if pauses else self.model.paused.discard)(queue_id)
 
-    @rule(verb=st.sampled_from(list(VERBS)), numbers=st.lists(st.integers(0, 40), min_size=1, max_size=4), queue=queues)
+    @rule(
+        verb=st.sampled_from(list(OPERATOR_ACTIONS)),
+        numbers=st.lists(st.integers(0, 40), min_size=1, max_size=4),
+        queue=queues,
+    )
     def operate(self, verb: str, numbers: list[int], queue: str) -> None:
         """Apply an action to some jobs. Running jobs are excluded, because cancelling them involves their worker."""
         running = {job_id for job_id, job in self.model.live.items() if job.row.state == JobState.RUNNING}
@@ -318,7 +322,7 @@ class Histories(RuleBasedStateMachine):
         self._operate(verb, sorted({known[-1 - number % len(known)] for number in numbers}), queue)
 
     def _operate(self, verb: str, chosen: list[int], queue: str) -> None:
-        call, value = VERBS[verb]
+        call, value = OPERATOR_ACTIONS[verb]
         if verb == "move":
             value = self.broker.queues[queue]
         report = call(chosen, queue)

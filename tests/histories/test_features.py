@@ -12,7 +12,7 @@ from django_pgbroker.domain.typed.identity import identify
 from django_pgbroker.store import gateway as gateway_module
 from django_pgbroker.store.statement import statement
 from tests.histories.feature_machine import FeatureHistories
-from tests.histories.test_histories import DRILL_SECONDS, HISTORIES
+from tests.histories.test_job_lifecycle import DRILL_SECONDS, HISTORIES
 
 pytestmark = pytest.mark.slow
 

@@ -12,7 +12,7 @@ from django_pgbroker.store import gateway as gateway_module
 from django_pgbroker.store.statement import statement
 from tests.histories.database import pack
 from tests.histories.limit_machine import DECLARED, SYNC, TENANTS, LimitHistories
-from tests.histories.test_histories import DRILL_SECONDS, HISTORIES
+from tests.histories.test_job_lifecycle import DRILL_SECONDS, HISTORIES
 from tests.worker.handlers import declare
 
 __all__ = ["declare"]

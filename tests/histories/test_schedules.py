@@ -15,9 +15,9 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition,
 
 from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
 from django_pgbroker.domain.schedules.recurrence import Recurrence
-from tests.domain.cron_walker import Walker
+from tests.domain.reference_cron import ReferenceCron
 from tests.fixtures.schedules import JOB, NOON, Schedules
-from tests.scenarios.killed_scheduler import tick_and_die, wait_until_buried
+from tests.scenarios.killed_scheduler import tick_and_die, wait_until_locks_released
 
 pytestmark = [
     pytest.mark.slow,
@@ -38,7 +38,7 @@ OVERLAPS = ["allow", "skip", "queue_behind"]
 
 
 @dataclass
-class Modelled:
+class ScheduleModel:
     """The model of one schedule.
 
     Args:
@@ -51,18 +51,18 @@ class Modelled:
     #: Occurrences that a tick saw within their grace period, to which the misfire policy doesn't apply.
     on_time: set = field(default_factory=set)
     #: All occurrences that were due at some tick, whether on time or missed.
-    owed: set = field(default_factory=set)
-    by_hand: set = field(default_factory=set)
+    due: set = field(default_factory=set)
+    manual_runs: set = field(default_factory=set)
 
     @property
-    def walker(self):
-        return Walker(self.words["cron"], ZONE)
+    def reference(self):
+        return ReferenceCron(self.words["cron"], ZONE)
 
-    def look(self, now):
+    def record_tick(self, now):
         """Record a tick: all occurrences since the previous tick are now due."""
-        found = self.walker.between(self.since, now + MICROSECOND)
+        found = self.reference.between(self.since, now + MICROSECOND)
         grace = timedelta(seconds=self.words["grace"])
-        self.owed |= set(found)
+        self.due |= set(found)
         self.on_time |= {each for each in found if each >= now - grace}
         self.since = now + MICROSECOND
 
@@ -78,7 +78,7 @@ class Histories(RuleBasedStateMachine):
             self.schedules.rows.run(f"delete from pgbroker.{table}")
         self.now = BEGIN
         self.schedules.set_clock(BEGIN)
-        self.known: dict[int, Modelled] = {}
+        self.known: dict[int, ScheduleModel] = {}
         self.names = count()
 
     words = st.fixed_dictionaries({
@@ -90,7 +90,7 @@ class Histories(RuleBasedStateMachine):
     @rule(words=words, what=st.sampled_from(TARGETS))
     def create(self, words, what):
         schedule = self.schedules.add(f"s{next(self.names)}", tz=ZONE, since=self.now + MICROSECOND, **words, **what)
-        self.known[schedule] = Modelled({**words, **what}, self.now + MICROSECOND)
+        self.known[schedule] = ScheduleModel({**words, **what}, self.now + MICROSECOND)
 
     @rule(minutes=st.one_of(st.integers(0, 20), st.integers(0, 600)), seconds=st.integers(0, 59))
     def wait(self, minutes, seconds):
@@ -102,7 +102,7 @@ class Histories(RuleBasedStateMachine):
         self.schedules.tick_until_done()
         for modelled in self.known.values():
             if modelled.is_enabled:
-                modelled.look(self.now)
+                modelled.record_tick(self.now)
         self.check()
 
     @precondition(lambda self: self.known)
@@ -110,7 +110,7 @@ class Histories(RuleBasedStateMachine):
     def tick_and_die(self, last):
         """Kill a scheduler during a tick, and let the next tick finish its work at the same clock time."""
         tick_and_die(last)
-        wait_until_buried(self.schedules.rows)
+        wait_until_locks_released(self.schedules.rows)
         self.tick()
 
     @precondition(lambda self: self.known)
@@ -148,7 +148,7 @@ class Histories(RuleBasedStateMachine):
             " on conflict do nothing",
             schedule, at,
         )  # fmt: skip
-        self.known[schedule].by_hand.add(at)
+        self.known[schedule].manual_runs.add(at)
 
     def recurrence(self, modelled):
         return Recurrence(cron=modelled.words["cron"], zone=ZONE)
@@ -158,14 +158,14 @@ class Histories(RuleBasedStateMachine):
             runs = [run for run in self.schedules.runs(schedule) if run.cause != Cause.MANUAL]
             made = {run.scheduled_for for run in runs if run.state == OccurrenceState.MADE}
             skipped = {run.scheduled_for for run in runs if run.state == OccurrenceState.SKIPPED}
-            told = [run.details["missed"] for run in runs if run.details]
+            missed = [run.details["missed"] for run in runs if run.details]
             # Only due occurrences are created or skipped: none from before the schedule was created, edited or enabled.
-            assert made | skipped <= modelled.owed
+            assert made | skipped <= modelled.due
             # An on-time occurrence ran, or was skipped because another was unfinished.
             assert modelled.on_time <= made | skipped
             # Every other occurrence ran, was skipped or was recorded as missed.
-            spans = [[datetime.fromisoformat(each[name]) for name in ("first", "last")] for each in told]
-            for each in modelled.owed - made - skipped:
+            spans = [[datetime.fromisoformat(each[name]) for name in ("first", "last")] for each in missed]
+            for each in modelled.due - made - skipped:
                 assert any(first <= each <= last for first, last in spans), each
             assert self.schedules.state(schedule, "made_count", "skipped_count", "conflict_count") == (
                 len(made), len(skipped), 0,

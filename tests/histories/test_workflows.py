@@ -30,7 +30,7 @@ from django_pgbroker.store.workflows.dependants import send_release_dependants
 from django_pgbroker.store.workflows.group_fold import find_uncounted_groups, fold_groups
 from django_pgbroker.store.workflows.settle import settle_endings
 from tests.fixtures.database import empty_broker_tables
-from tests.histories.test_histories import DRILL_SECONDS
+from tests.histories.test_job_lifecycle import DRILL_SECONDS
 from tests.histories.workflow_model import Model, ModelEdge, ModelGroup, ModelJob
 from tests.maintenance.rows import Rows
 
@@ -77,7 +77,7 @@ class Workflows:
         made, refusal = self._try(lambda: self.job_type.using(depends_on=depends_on, group=handle).enqueue())
         is_sealed = group is not None and self.model.groups[group].sealed
         closes = group is not None and self._closes_cycle(edges, group)
-        assert (refusal is not None) == (is_sealed or closes), f"{group}, {edges}: {refusal!r}\n{self.story}"
+        assert (refusal is not None) == (is_sealed or closes), f"{group}, {edges}: {refusal!r}\n{self.history_log}"
         assert is_sealed or not isinstance(refusal, GroupSealed)
         if made is None:
             return
@@ -152,9 +152,11 @@ class Workflows:
                 lease_seconds=60, worker_id=self.worker_id,
             )  # fmt: skip
         for claim in claims:
-            assert self.model.jobs[claim.id].state is JobState.PENDING, f"job {claim.id} ran too early\n" + self.story
+            assert self.model.jobs[claim.id].state is JobState.PENDING, (
+                f"job {claim.id} ran too early\n" + self.history_log
+            )
             assert claim.run_group_id == self.model.jobs[claim.id].group
-        verdicts = [self._judge(claim) for claim in claims]
+        verdicts = [self._choose_result(claim) for claim in claims]
         if not verdicts:
             return
         with self.gateway.transaction():
@@ -171,7 +173,7 @@ class Workflows:
             self.log.append(f"job {verdict.job_id} is {verdict.next_state}")
         self.model.settle()
 
-    def _judge(self, claim) -> Verdict:
+    def _choose_result(self, claim) -> Verdict:
         if self.choose.random() < 0.7:
             return Verdict(claim.id, claim.lease_token, Outcome.COMPLETED, JobState.COMPLETED)
         return Verdict(claim.id, claim.lease_token, Outcome.FAILED, JobState.DEAD, error=ERROR)
@@ -181,14 +183,14 @@ class Workflows:
         self._change(partial(cancel_jobs, reason="enough"), waiting, self._cancel)
 
     def _cancel(self, chosen: ModelJob) -> None:
-        chosen.state, chosen.fell = JobState.CANCELLED, False
+        chosen.state, chosen.is_cancelled_by_parent = JobState.CANCELLED, False
 
     def redrive(self) -> None:
         ended = [
             each for each in self.model.jobs.values() if each.state.is_finished and each.state is not JobState.COMPLETED
         ]
-        hopeless = {each.id for each in ended if self.model.hopeless(each.id)}
-        self._change(redrive_jobs, ended, lambda chosen: self.model.redrive(chosen.id), refused=hopeless)
+        unsatisfiable = {each.id for each in ended if self.model.is_unsatisfiable(each.id)}
+        self._change(redrive_jobs, ended, lambda chosen: self.model.redrive(chosen.id), refused=unsatisfiable)
 
     def release(self) -> None:
         blocked = [each for each in self.model.jobs.values() if each.state is JobState.BLOCKED]
@@ -202,9 +204,9 @@ class Workflows:
         report = verb([chosen.id], actor="ada")
         name = getattr(verb, "__name__", "cancel_jobs")
         if chosen.id in refused:
-            assert report.refused == 1, f"{name} of {chosen.id} was not refused\n{self.story}"
+            assert report.refused == 1, f"{name} of {chosen.id} was not refused\n{self.history_log}"
             return
-        assert report.changed == 1, f"{name} of {chosen.id}: {report}\n{self.story}"
+        assert report.changed == 1, f"{name} of {chosen.id}: {report}\n{self.history_log}"
         self.log.append(f"{name} {chosen.id}")
         carry_out(chosen)
         self.model.settle()
@@ -220,31 +222,31 @@ class Workflows:
                 settled = settle_endings(self.gateway, self.choose.choice([1, 2, 100]))
             if not (groups or settled.told or settled.has_more or folded.deltas):
                 return
-        raise AssertionError("it never comes to an end\n" + self.story)
+        raise AssertionError("maintenance did not become idle\n" + self.history_log)
 
     def compare(self) -> None:
         states = dict(Job.objects.values_list("id", "state")) | dict(ArchivedJob.objects.values_list("id", "state"))
         found = {job_id: JobState(state).label for job_id, state in states.items()}
         expected = {each.id: each.state.label for each in self.model.jobs.values()}
-        assert found == expected, self.story
+        assert found == expected, self.history_log
         for group in RunGroup.objects.all():
             own = self.model.groups[group.pk]
             assert (group.state, group.ended_at is not None) == (own.state, own.ended), (
-                f"group {group.pk}\n{self.story}"
+                f"group {group.pk}\n{self.history_log}"
             )
             counted = {
                 "members": group.member_count, "completed": group.completed_count, "failed": group.failed_count,
                 "cancelled": group.cancelled_count, "expired": group.expired_count,
             }  # fmt: skip
-            assert counted == self.model.counts(group.pk), f"group {group.pk}\n{self.story}"
+            assert counted == self.model.counts(group.pk), f"group {group.pk}\n{self.history_log}"
         for job_id, unmet in Job.objects.values_list("id", "unmet"):
             own_edges = self.model.jobs[job_id].edges
-            assert unmet == sum(not edge.satisfied for edge in own_edges), f"job {job_id}\n{self.story}"
+            assert unmet == sum(not edge.satisfied for edge in own_edges), f"job {job_id}\n{self.history_log}"
         assert not ParentEnding.objects.exists()
         assert not RunGroupDelta.objects.exists()
 
     @property
-    def story(self) -> str:
+    def history_log(self) -> str:
         return "\n".join(self.log)
 
 

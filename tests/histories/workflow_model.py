@@ -31,7 +31,7 @@ class ModelJob:
     edges: list[ModelEdge]
     group: int | None
     state: JobState = JobState.BLOCKED
-    fell: bool = False
+    is_cancelled_by_parent: bool = False
     runs: int = 0
 
 
@@ -100,14 +100,14 @@ class Model:
             group_id = self.groups[group_id].parent
         return found
 
-    def hopeless(self, job_id: int) -> bool:
+    def is_unsatisfiable(self, job_id: int) -> bool:
         """Return whether a finished job would have an unsatisfiable dependency if it were redriven alone."""
         return any(not edge.satisfied and not self._may_be_met(edge) for edge in self.jobs[job_id].edges)
 
     def redrive(self, job_id: int) -> None:
         """Restore a finished job under the same ID."""
         job = self.jobs[job_id]
-        job.fell = False
+        job.is_cancelled_by_parent = False
         for edge in job.edges:
             edge.failed = edge.failed and edge.satisfied
         job.state = JobState.PENDING if all(edge.satisfied for edge in job.edges) else JobState.BLOCKED
@@ -156,15 +156,15 @@ class Model:
         return sum(self._decide_job(job) for job in self.jobs.values()) > 0
 
     def _decide_job(self, job: ModelJob) -> bool:
-        if job.state is not JobState.BLOCKED and not job.fell:
+        if job.state is not JobState.BLOCKED and not job.is_cancelled_by_parent:
             return False
         before = (job.state, [(edge.satisfied, edge.failed) for edge in job.edges])
         for edge in job.edges:
             self._decide_edge(edge, is_blocked=job.state is JobState.BLOCKED)
-        if job.fell and not any(edge.cancels for edge in job.edges):
-            job.fell, job.state = False, JobState.BLOCKED
+        if job.is_cancelled_by_parent and not any(edge.cancels for edge in job.edges):
+            job.is_cancelled_by_parent, job.state = False, JobState.BLOCKED
         if job.state is JobState.BLOCKED and any(edge.cancels for edge in job.edges):
-            job.fell, job.state = True, JobState.CANCELLED
+            job.is_cancelled_by_parent, job.state = True, JobState.CANCELLED
         elif job.state is JobState.BLOCKED and all(edge.satisfied for edge in job.edges):
             job.state = JobState.PENDING
         return before != (job.state, [(edge.satisfied, edge.failed) for edge in job.edges])

@@ -1,5 +1,5 @@
 """Fixtures for the maintenance tests."""
 
-from tests.maintenance.connections import gateway, heard, rival, rows
+from tests.maintenance.connections import gateway, notified_queues, other_gateway, rows
 
-__all__ = ["gateway", "heard", "rival", "rows"]
+__all__ = ["gateway", "notified_queues", "other_gateway", "rows"]

@@ -21,7 +21,7 @@ def gateway(broker_database: None) -> Iterator[Gateway]:
 
 
 @pytest.fixture
-def rival(broker_database: None) -> Iterator[Gateway]:
+def other_gateway(broker_database: None) -> Iterator[Gateway]:
     """A second connection, which plays the part of a concurrent process."""
     opened = open_gateway("default", "test rival")
     yield opened
@@ -53,7 +53,7 @@ def stopped_in_mid_statement(rows: Rows, run: Callable[[], object]) -> Iterator[
     try:
         thread.start()
         waiting = "select 1 from pg_locks where locktype = 'advisory' and objid = 42 and not granted"
-        wait_until(lambda: rows.one(waiting), "the statement stands at the clock")
+        wait_until(lambda: rows.one(waiting), "the statement is paused")
         yield answers
     finally:
         rows.run("select pg_advisory_unlock(42)")
@@ -65,13 +65,13 @@ def stopped_in_mid_statement(rows: Rows, run: Callable[[], object]) -> Iterator[
 
 
 @pytest.fixture
-def heard(broker_database: None) -> Iterator[object]:
+def notified_queues(broker_database: None) -> Iterator[object]:
     """Yield a function that waits for wake-up notifications and returns their queue names."""
     connection = open_connection("default", "test listener")
     connection.execute("listen pgbroker_wake")
 
-    def hear(count: int = 1) -> set[str]:
+    def receive(count: int = 1) -> set[str]:
         return {notice.payload for notice in connection.notifies(timeout=60, stop_after=count)}
 
-    yield hear
+    yield receive
     connection.close()

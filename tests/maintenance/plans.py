@@ -169,7 +169,7 @@ def drained_and_filled_again(rows: Rows, size: int) -> None:
 
 def believed_empty(rows: Rows, size: int) -> None:
     fill(rows, size)
-    statistics.believe_empty()
+    statistics.simulate_drained_tables()
 
 
 def many(rows: Rows, size: int) -> None:

@@ -8,17 +8,17 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState
 from django_pgbroker.maintenance.blocked_sweeper import BlockedSweeper
 from tests.messages import mentions
-from tests.store.workflow_scene import Workflow
+from tests.store.workflow_rows import WorkflowRows
 
 
 @pytest.fixture
-def flow(rows) -> Workflow:
-    return Workflow(rows)
+def flow(rows) -> WorkflowRows:
+    return WorkflowRows(rows)
 
 
-def tick(gateway, duty=None, batch=100):
+def tick(gateway, task=None, batch=100):
     with gateway.transaction():
-        return (duty or BlockedSweeper()).tick(gateway, batch)
+        return (task or BlockedSweeper()).tick(gateway, batch)
 
 
 def test_correctly_blocked_jobs_are_unchanged(gateway, flow):
@@ -28,9 +28,9 @@ def test_correctly_blocked_jobs_are_unchanged(gateway, flow):
     child = flow.child(parent)
     flow.edge(child, group=group)
     flow.edge(child, signal="s")
-    before = flow.everything()
+    before = flow.snapshot()
     assert tick(gateway).moved == 0
-    assert (flow.everything(), flow.notices()) == (before, 0)
+    assert (flow.snapshot(), flow.notices()) == (before, 0)
 
 
 @pytest.mark.parametrize(("due_in", "state"), [(-60, JobState.PENDING), (3600, JobState.SCHEDULED)])
@@ -38,8 +38,8 @@ def test_job_with_all_dependencies_satisfied_is_unblocked(gateway, flow, due_in,
     parent = flow.job()
     child = flow.child(parent, due_in=due_in)
     flow.rows.run("update pgbroker.job_dependency set satisfied = true")
-    swept = tick(gateway)
-    assert swept.woken_queues == ({"default"} if state is JobState.PENDING else set())
+    result = tick(gateway)
+    assert result.woken_queues == ({"default"} if state is JobState.PENDING else set())
     assert (flow.state(child), flow.unmet(child)) == (state, 0)
 
 
@@ -54,9 +54,9 @@ def test_wrong_unmet_count_is_corrected(gateway, flow):
 def test_missing_parent_ending_is_recreated(gateway, flow, ending):
     parent = flow.job()
     child = flow.child(parent)
-    flow.end(parent, ending, told=False)
+    flow.end(parent, ending, record_ending=False)
     assert tick(gateway).moved == 1
-    assert tick(gateway).moved == 0, "somebody tells of it now"
+    assert tick(gateway).moved == 0, "the parent ending exists now"
     flow.settle(gateway)
     assert flow.state(child) is (JobState.PENDING if ending is JobState.COMPLETED else JobState.CANCELLED)
 
@@ -87,10 +87,10 @@ def test_dependents_of_finished_or_missing_group_are_updated(gateway, flow):
 def test_stalled_sealed_group_is_completed_and_logged(gateway, flow, caplog):
     group = flow.group()
     flow.rows.run("delete from pgbroker.run_group_delta")
-    swept = tick(gateway)
+    result = tick(gateway)
     assert flow.group_state(group) is GroupState.COMPLETED
     with caplog.at_level(logging.WARNING):
-        for report in swept.reports:
+        for report in result.reports:
             report()
     assert "workflow.mended" in caplog.text
 
@@ -105,15 +105,15 @@ def test_sweeper_cycles_through_jobs_in_batches(gateway, flow):
     parent = flow.job()
     children = [flow.child(parent) for _ in range(5)]
     flow.rows.run("update pgbroker.job set unmet = 9 where id = any(%s)", [children[1], children[4]])
-    duty = BlockedSweeper()
-    assert [tick(gateway, duty, 2).moved for _ in range(4)] == [1, 0, 1, 0]
+    task = BlockedSweeper()
+    assert [tick(gateway, task, 2).moved for _ in range(4)] == [1, 0, 1, 0]
 
 
-def test_locked_job_is_repaired_on_later_tick(gateway, rival, flow):
+def test_locked_job_is_repaired_on_later_tick(gateway, other_gateway, flow):
     child = flow.child(flow.job())
     flow.rows.run("update pgbroker.job set unmet = 9 where id = %s", child)
-    with rival.transaction():
-        rival.connection.execute("select 1 from pgbroker.job where id = %s for key share", [child])
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select 1 from pgbroker.job where id = %s for key share", [child])
         gateway.connection.execute("set lock_timeout = '500ms'")
         assert tick(gateway).moved == 0
     assert tick(gateway).moved == 1

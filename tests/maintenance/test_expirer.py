@@ -86,15 +86,17 @@ def test_job_without_payload_is_still_archived(gateway, rows):
     assert rows.state_of(job_id) is JobState.EXPIRED
 
 
-def test_claimed_job_is_not_expired_before_or_after_claim_commits(gateway, rival, rows):
+def test_claimed_job_is_not_expired_before_or_after_claim_commits(gateway, other_gateway, rows):
     queue, job_type = rows.queue(), rows.job_type()
     job_id = rows.job(queue, expires_in=3600)
-    with rival.transaction():
-        assert claim(rival, queue, job_type) == [job_id]
+    with other_gateway.transaction():
+        assert claim(other_gateway, queue, job_type) == [job_id]
         rows_see_it_overdue = "select count(*) from pgbroker.job where id = %s and state = 0"
         assert rows.one(rows_see_it_overdue, job_id) == 1
         # The job was claimed in time and becomes overdue afterwards.
-        rival.connection.execute("update pgbroker.job set expires_at = now() - interval '1 s' where id = %s", [job_id])
+        other_gateway.connection.execute(
+            "update pgbroker.job set expires_at = now() - interval '1 s' where id = %s", [job_id]
+        )
         assert expire_jobs(gateway, batch=10) == []
     assert expire_jobs(gateway, batch=10) == []
     assert rows.state_of(job_id) is JobState.RUNNING
@@ -110,29 +112,29 @@ def test_job_changed_after_snapshot_is_not_expired(gateway, rows):
     assert rows.state_of(postponed) is JobState.PENDING
 
 
-def test_locked_job_is_skipped_without_waiting(gateway, rival, rows):
+def test_locked_job_is_skipped_without_waiting(gateway, other_gateway, rows):
     job_id = rows.job(rows.queue(), expires_in=-1)
-    with rival.transaction():
-        rival.connection.execute("select 1 from pgbroker.job where id = %s for no key update", [job_id])
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select 1 from pgbroker.job where id = %s for no key update", [job_id])
         gateway.connection.execute("set lock_timeout = '100ms'")
         assert expire_jobs(gateway, batch=10) == []
     assert expire_jobs(gateway, batch=10) == [job_id]
 
 
-def test_job_being_expired_is_not_claimed(gateway, rival, rows):
+def test_job_being_expired_is_not_claimed(gateway, other_gateway, rows):
     queue, job_type = rows.queue(), rows.job_type()
     job_id = rows.job(queue, expires_in=-1)
     with gateway.transaction():
         assert expire_jobs(gateway, batch=10) == [job_id]
-        assert claim(rival, queue, job_type) == []
-    assert claim(rival, queue, job_type) == []
+        assert claim(other_gateway, queue, job_type) == []
+    assert claim(other_gateway, queue, job_type) == []
     assert rows.state_of(job_id) is JobState.EXPIRED
 
 
-def test_overdue_job_is_not_claimed_before_expirer_runs(rival, rows):
+def test_overdue_job_is_not_claimed_before_expirer_runs(other_gateway, rows):
     queue, job_type = rows.queue(), rows.job_type()
     rows.job(queue, expires_in=-1)
-    assert claim(rival, queue, job_type) == []
+    assert claim(other_gateway, queue, job_type) == []
 
 
 def test_expiry_rolls_back_if_connection_dies(gateway, rows):

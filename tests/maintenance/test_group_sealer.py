@@ -73,18 +73,18 @@ def test_sealed_or_not_yet_due_group_is_unchanged(gateway):
     assert Job.objects.count() == 1
 
 
-def test_group_locked_by_enqueue_is_handled_on_next_tick(gateway, rival):
+def test_group_locked_by_enqueue_is_handled_on_next_tick(gateway, other_gateway):
     group = overdue("cancel", 1)
-    with rival.transaction():
-        rival.connection.execute("select from pgbroker.run_group where id = %s for key share", [group.id])
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select from pgbroker.run_group where id = %s for key share", [group.id])
         assert tick(gateway).moved == 0
     assert tick(gateway).moved == 2
 
 
-def test_locked_member_keeps_group_open(gateway, rival):
+def test_locked_member_keeps_group_open(gateway, other_gateway):
     group = overdue("cancel", 2)
-    with rival.transaction():
-        rival.connection.execute(
+    with other_gateway.transaction():
+        other_gateway.connection.execute(
             "select from pgbroker.job where id = %s for update", [Job.objects.filter(run_group_id=group.id)[0].id]
         )
         assert tick(gateway).moved == 1

@@ -22,7 +22,7 @@ from django_pgbroker.store import frozen_sessions
 from tests.fixtures.schedules import NOON
 from tests.maintenance.test_runner import BACKEND, Counter, run_once, running
 from tests.maintenance.waiting import wait_until
-from tests.worker.test_outage import altered
+from tests.worker.test_outage import database_setting
 from tests.worker.timing import ManualClock
 
 
@@ -34,59 +34,59 @@ def clock(monkeypatch):
     return clock
 
 
-def lapsed_job(rows, **worker):
+def job_with_expired_lease(rows, **worker):
     return rows.job(rows.queue(), JobState.RUNNING, lease_in=-70, attempt=1, worker_id=rows.worker(**worker))
 
 
 @pytest.mark.parametrize("task", [Reclaimer, Overdue])
 def test_worker_gets_two_heartbeats_of_grace_before_reclaim(gateway, rows, clock, task):
-    lapsed_job(rows, silent_for=120)
+    job_with_expired_lease(rows, silent_for=120)
     rows.run("update pgbroker.job set timeout_seconds = 1, started_at = now() - interval '120 s'")
-    duty = task()
-    duty.grace.restart()
+    instance = task()
+    instance.grace.restart()
     clock.now += 19
-    assert duty.tick(gateway, 10).moved == 0
+    assert instance.tick(gateway, 10).moved == 0
     clock.now += 2
-    assert duty.tick(gateway, 10).moved == 1
+    assert instance.tick(gateway, 10).moved == 1
 
 
 @pytest.mark.parametrize(("reason", "stopped_for", "moved"), [("stopped", 0, 1), ("lost", 21, 1), ("lost", 0, 0)])
 def test_new_process_gives_no_grace_to_stopped_worker(gateway, rows, reason, stopped_for, moved):
-    lapsed_job(rows, stopped_for=stopped_for)
+    job_with_expired_lease(rows, stopped_for=stopped_for)
     rows.run("update pgbroker.worker set stop_reason = %s", reason)
-    duty = Reclaimer()
-    duty.grace.restart()
-    assert duty.tick(gateway, 10).moved == moved
+    instance = Reclaimer()
+    instance.grace.restart()
+    assert instance.tick(gateway, 10).moved == moved
 
 
 @pytest.mark.parametrize(("started_ago", "moved"), [(5, 0), (25, 1), (45, 0)])
 def test_no_grace_if_worker_stayed_silent_while_another_started(gateway, rows, started_ago, moved):
-    lapsed_job(rows, silent_for=55)
+    job_with_expired_lease(rows, silent_for=55)
     rows.run("update pgbroker.worker set started_at = now() - interval '1 hour'")
     other = rows.worker()
     rows.run("update pgbroker.worker set started_at = now() - %s * interval '1 s' where id = %s", started_ago, other)
-    duty = Reclaimer()
-    duty.grace.restart()
-    assert duty.tick(gateway, 10).moved == moved
+    instance = Reclaimer()
+    instance.grace.restart()
+    assert instance.tick(gateway, 10).moved == moved
 
 
 def test_a_job_whose_worker_exited_during_an_outage_keeps_its_attempt(gateway, rows, clock):
     queue = rows.queue()
     jobs = [rows.job(queue, JobState.RUNNING, lease_in=-ago, attempt=1, max_attempts=1) for ago in (3600, 1)]
-    duty = Reclaimer()
-    duty.grace.restart(is_after_outage=True)
+    instance = Reclaimer()
+    instance.grace.restart(is_after_outage=True)
     clock.now += 600
-    duty.tick(gateway, 10)
+    instance.tick(gateway, 10)
     assert [rows.state_of(job) for job in jobs] == [JobState.PENDING, JobState.DEAD]
 
 
 def test_workers_are_not_marked_as_lost_just_after_an_outage(gateway, rows, clock):
     rows.worker(silent_for=120)
-    duty = Presence()
-    duty.grace.restart(is_after_outage=True)
-    assert duty.tick(gateway, 10).moved == 0
+    instance = Presence()
+    instance.grace.restart(is_after_outage=True)
+    assert instance.tick(gateway, 10).moved == 0
     clock.now += 21
-    assert duty.tick(gateway, 10).moved == 1
+    assert instance.tick(gateway, 10).moved == 1
 
 
 @pytest.mark.parametrize(("late", "left"), [(9, 0), (11, 20)])
@@ -120,7 +120,7 @@ def test_a_lost_connection_starts_a_grace_period(rows, clock):
 @pytest.mark.slow
 def test_a_single_run_waits_for_the_grace_period(rows, settings):
     settings.PGBROKER = {"HEARTBEAT_SECONDS": 0.5}
-    job = lapsed_job(rows)
+    job = job_with_expired_lease(rows)
     assert [report.moved for report in run_once(Reclaimer)] == [1]
     assert rows.state_of(job) is JobState.SCHEDULED
 
@@ -135,7 +135,7 @@ def test_maintenance_reports_failure_on_standby_then_recovers(rows):
     stopping = threading.Event()
     runner = MaintenanceRunner("default", [QuickReclaimer], stopping)
     try:
-        with altered(rows, "default_transaction_read_only = on"):
+        with database_setting(rows, "default_transaction_read_only = on"):
             runner.start()
             wait_until(runner.describe_failure, "the failure is reported")
         wait_until(lambda: rows.state_of(job) is not JobState.RUNNING, "the job is reclaimed")

@@ -65,10 +65,10 @@ def test_overdue_last_attempt_becomes_dead_letter(gateway, rows, run_since):
 def test_overdue_job_is_only_logged_once_if_reclaiming_is_disabled(gateway, rows, run_since, settings, caplog):
     settings.PGBROKER = {"TAKE_BACK_OVERDUE": False}
     job = run_since(10_000)
-    duty = Overdue()
+    task = Overdue()
     with caplog.at_level(logging.ERROR, "django_pgbroker"):
         for _ in range(3):
-            for report in duty.tick(gateway, batch=10).reports:
+            for report in task.tick(gateway, batch=10).reports:
                 report()
     assert [record.fields["job"] for record in caplog.records] == [job]
     assert rows.state_of(job) is JobState.RUNNING
@@ -81,18 +81,18 @@ def test_job_is_parked_if_its_timeout_error_is_quarantined(gateway, rows, run_si
         " quarantined_at) values (%s, 'any', now(), now(), 1, now())",
         fingerprint_absence(TIMED_OUT, "shop.send_receipt"),
     )
-    heard = []
+    received = []
 
-    def hear(signal, **_):
-        heard.append(signal)
+    def receive(signal, **_):
+        received.append(signal)
 
-    job_failed.connect(hear), job_retried.connect(hear)
+    job_failed.connect(receive), job_retried.connect(receive)
     try:
         for report in Overdue().tick(gateway, batch=10).reports:
             report()
         assert flush_signals(60)
     finally:
-        job_failed.disconnect(hear), job_retried.disconnect(hear)
+        job_failed.disconnect(receive), job_retried.disconnect(receive)
     assert rows.state_of(job) is JobState.PARKED
     assert rows.one("select parked_on = -fingerprint from pgbroker.job, pgbroker.execution")
-    assert heard == [job_failed]
+    assert received == [job_failed]

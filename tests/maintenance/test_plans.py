@@ -3,7 +3,7 @@
 import pytest
 
 from django_pgbroker.store.statement import statement
-from tests.fixtures.statistics import forget_statistics
+from tests.fixtures.statistics import reset_statistics
 from tests.maintenance import plans
 
 pytestmark = [pytest.mark.drill, pytest.mark.usefixtures("without_autovacuum")]
@@ -13,7 +13,7 @@ JOBS_A_STATE = 10_000
 
 @pytest.fixture
 def seeded(rows, request):
-    forget_statistics()
+    reset_statistics()
     request.param(rows, JOBS_A_STATE)
 
 

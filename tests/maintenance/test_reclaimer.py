@@ -108,12 +108,12 @@ def test_jobs_lost_together_count_once_towards_type_quarantine(gateway, rows, se
     assert [record.event for record in caplog.records] == ["job_type.quarantined"]
 
 
-def test_reclaim_does_not_wait_for_locked_job_type(gateway, rival, rows, settings):
+def test_reclaim_does_not_wait_for_locked_job_type(gateway, other_gateway, rows, settings):
     settings.PGBROKER = {"QUARANTINE_TYPE_AFTER_DEATHS": 2}
     job = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=1)
     gateway.connection.execute("set lock_timeout = '2s'")
-    with rival.transaction():
-        rival.connection.execute("select from pgbroker.job_type for no key update")
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select from pgbroker.job_type for no key update")
         assert Reclaimer().tick(gateway, batch=10).moved == 1
     assert rows.state_of(job) is JobState.SCHEDULED
     assert rows.one("select death_count from pgbroker.job_type") == 0

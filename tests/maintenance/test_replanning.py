@@ -12,7 +12,7 @@ from django_pgbroker.maintenance.scheduler import Scheduler
 from django_pgbroker.models import Schedule, Tenant
 from django_pgbroker.store.gateway import Gateway
 
-WORDS = {"job": "example.any", "cron": "0 7 * * *"}
+OPTIONS = {"job": "example.any", "cron": "0 7 * * *"}
 RIGHT = datetime(2030, 1, 15, 12, tzinfo=UTC)  # 07:00 in New York
 BEFORE = RIGHT - timedelta(hours=3)
 
@@ -28,7 +28,7 @@ def schedules(broker_database: None, gateway: Gateway) -> list[Schedule]:
         ("utc", "UTC", RIGHT, True),
         ("disabled", "America/New_York", RIGHT + timedelta(hours=1), False),
     ):
-        definition = read_schedule({**WORDS, "tz": zone}).as_json()
+        definition = read_schedule({**OPTIONS, "tz": zone}).as_json()
         times = {"counts_from": BEFORE, "next_run_at": next_run_at, "wake_at": next_run_at}
         made.append(
             Schedule.objects.create(tenant=tenant, name=name, definition=definition, is_enabled=is_enabled, **times)
@@ -77,11 +77,11 @@ def test_schedule_advanced_concurrently_is_not_overwritten(schedules, gateway, m
 
 
 def test_scheduler_replans_on_its_first_tick(schedules, gateway):
-    duty = Scheduler()
+    task = Scheduler()
 
-    assert duty.tick(gateway, 1000).has_more
+    assert task.tick(gateway, 1000).has_more
     assert next_of("moved") == RIGHT
-    assert not duty.tick(gateway, 1000).has_more
+    assert not task.tick(gateway, 1000).has_more
 
 
 def test_unreadable_definition_does_not_stop_replanning(schedules, gateway):

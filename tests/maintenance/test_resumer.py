@@ -41,12 +41,12 @@ def test_only_expired_pause_is_resumed_audited_and_woken(queues, gateway):
     assert Resumer().tick(gateway, batch=10).moved == 0
 
 
-def test_resume_is_logged_and_notified_after_commit(queues, heard, caplog):
+def test_resume_is_logged_and_notified_after_commit(queues, notified_queues, caplog):
     with caplog.at_level(logging.INFO, "django_pgbroker"):
         assert run_once(Resumer) == [DutyReport("resumer", 1)]
     [record] = [each for each in caplog.records if each.event == "queue.resumed"]
     assert record.fields == {"queue": "due"}
-    assert heard() == {"due"}
+    assert notified_queues() == {"due"}
 
 
 @pytest.mark.django_db(transaction=True)
@@ -59,8 +59,8 @@ def test_pause_being_extended_is_not_resumed(queues, gateway):
 
 
 @pytest.mark.django_db(transaction=True)
-def test_concurrent_ticks_resume_queue_once(queues, gateway, rival):
+def test_concurrent_ticks_resume_queue_once(queues, gateway, other_gateway):
     with gateway.transaction():
         assert Resumer().tick(gateway, batch=10).moved == 1
-        assert Resumer().tick(rival, batch=10).moved == 0
+        assert Resumer().tick(other_gateway, batch=10).moved == 0
     assert AuditEntry.objects.filter(action="queue.resume").count() == 1

@@ -19,7 +19,7 @@ from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.partitions import list_partitions
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentioning, mentions, numbers_in
-from tests.store.jobs import Shop, completed
+from tests.store.jobs import JobRows, completed
 
 PARENTS = ("archived_job_finished", "execution")
 INSERT_EXECUTION = """
@@ -38,7 +38,7 @@ from generate_series(1, %s) as n, (select now() - %s * interval '1 day' as at) a
 
 
 @pytest.fixture
-def past(rows):
+def make_past_partition(rows):
     """Yield a function that creates a past partition. Remaining ones are dropped at teardown."""
     made = []
 
@@ -64,9 +64,9 @@ def exists(rows, name):
     return rows.one("select to_regclass(%s) is not null", f"pgbroker.{name}")
 
 
-def test_only_partitions_past_retention_are_dropped(gateway, rows, past):
-    old = [past(parent, f"{parent}_old", 120, 92) for parent in PARENTS]
-    young = [past(parent, f"{parent}_young", 90, 85) for parent in PARENTS]
+def test_only_partitions_past_retention_are_dropped(gateway, rows, make_past_partition):
+    old = [make_past_partition(parent, f"{parent}_old", 120, 92) for parent in PARENTS]
+    young = [make_past_partition(parent, f"{parent}_young", 90, 85) for parent in PARENTS]
     rows.run(INSERT_EXECUTION, 5, 100)
     rows.run(INSERT_EXECUTION, 3, 86)
     rows.run(INSERT_ARCHIVED, 10, 5, 100)
@@ -80,8 +80,8 @@ def test_only_partitions_past_retention_are_dropped(gateway, rows, past):
     assert Retention().tick(gateway, batch=10).moved == 0
 
 
-def test_ancient_partitions_are_dropped_and_open_ended_future_one_is_kept(gateway, rows, past):
-    past("execution", "execution_ancient", 400_000, 300_000)
+def test_ancient_partitions_are_dropped_and_open_ended_future_one_is_kept(gateway, rows, make_past_partition):
+    make_past_partition("execution", "execution_ancient", 400_000, 300_000)
     rows.run("create table pgbroker.execution_beginning partition of pgbroker.execution"
              " for values from (minvalue) to ('0900-01-01 BC')")  # fmt: skip
     rows.run("create table pgbroker.execution_end partition of pgbroker.execution"
@@ -104,8 +104,8 @@ def test_dead_letters_are_never_deleted_by_age(gateway, rows):
     assert rows.one("select count(*) from pgbroker.archived_job_dead") == 3
 
 
-def test_nothing_is_deleted_without_retention_limit(gateway, rows, past):
-    past("execution", "execution_old", 4000, 3900)
+def test_nothing_is_deleted_without_retention_limit(gateway, rows, make_past_partition):
+    make_past_partition("execution", "execution_old", 4000, 3900)
     rows.run(INSERT_EXECUTION, 3, 5000)
 
     with override_settings(PGBROKER={"RETENTION_DAYS": None}):
@@ -127,42 +127,44 @@ def test_old_rows_in_default_partition_are_deleted_in_batches(gateway, rows):
     assert rows.one("select count(*) from pgbroker.archived_job_finished_default") == 0
 
 
-def test_tick_drops_limited_number_of_partitions(gateway, rows, past):
+def test_tick_drops_limited_number_of_partitions(gateway, rows, make_past_partition):
     for day in range(10):
-        past("execution", f"execution_day{day}", 200 - day, 199 - day)
+        make_past_partition("execution", f"execution_day{day}", 200 - day, 199 - day)
 
     swept = [Retention().tick(gateway, batch=10) for _ in range(2)]
 
     assert [(each.moved, each.has_more) for each in swept] == [(8, True), (2, False)]
 
 
-def test_reader_delays_retention_without_blocking_acknowledge_for_long(gateway, rival, rows, past):
+def test_reader_delays_retention_without_blocking_acknowledge_for_long(
+    gateway, other_gateway, rows, make_past_partition
+):
     """DETACH waits for the reader and the acknowledgement waits for DETACH, but only until the lock timeout."""
-    past("execution", "execution_old", 120, 92)
-    shop = Shop(rows)
-    claim = shop.claim_one(rows.gateway)
-    with rival.transaction(), ThreadPoolExecutor(1) as pool:
-        rival.connection.execute("select count(*) from pgbroker.execution")
+    make_past_partition("execution", "execution_old", 120, 92)
+    job_rows = JobRows(rows)
+    claim = job_rows.claim_one(rows.gateway)
+    with other_gateway.transaction(), ThreadPoolExecutor(1) as pool:
+        other_gateway.connection.execute("select count(*) from pgbroker.execution")
         # Without a lock timeout of its own, retention would now block the acknowledge until that fails.
         gateway.connection.execute("set lock_timeout = 0")
         backend = gateway.connection.info.backend_pid
-        answer = pool.submit(Retention().tick, gateway, 10)
+        future = pool.submit(Retention().tick, gateway, 10)
         waits = "select count(*) from pg_locks where pid = %s and not granted and mode = 'AccessExclusiveLock'"
-        wait_until(lambda: answer.done() or rows.one(waits, backend), "the DETACH waits for the reader")
+        wait_until(lambda: future.done() or rows.one(waits, backend), "the DETACH waits for the reader")
         report = acknowledge_jobs(rows.gateway, [completed(claim)])
         with pytest.raises(psycopg.errors.LockNotAvailable):
-            answer.result(60)
-    assert (set(report.busy | report.stale), len(shop.executions(claim.id))) == (set(), 1)
+            future.result(60)
+    assert (set(report.busy | report.stale), len(job_rows.executions(claim.id))) == (set(), 1)
     assert exists(rows, "execution_old")
     assert Retention().tick(gateway, batch=10).moved == 1
-    assert len(shop.executions(claim.id)) == 1
+    assert len(job_rows.executions(claim.id)) == 1
 
 
-def test_locked_partition_fails_fast_without_locking_parent(gateway, rival, rows, past):
+def test_locked_partition_fails_fast_without_locking_parent(gateway, other_gateway, rows, make_past_partition):
     """If something like vacuum has locked the partition, retention gives up before it locks the parent table."""
-    past("execution", "execution_old", 120, 92)
-    with rival.transaction():
-        rival.connection.execute("lock table pgbroker.execution_old in share update exclusive mode")
+    make_past_partition("execution", "execution_old", 120, 92)
+    with other_gateway.transaction():
+        other_gateway.connection.execute("lock table pgbroker.execution_old in share update exclusive mode")
         with rows.gateway.transaction():
             rows.run(INSERT_EXECUTION, 1, 0)
             # Waiting for the parent would time out after 200 ms. NOWAIT on the partition fails first.
@@ -171,18 +173,20 @@ def test_locked_partition_fails_fast_without_locking_parent(gateway, rival, rows
     assert Retention().tick(gateway, batch=10).moved == 1
 
 
-def test_concurrent_acknowledgements_lose_nothing_while_partitions_drop(gateway, rows, rival, past):
+def test_concurrent_acknowledgements_lose_nothing_while_partitions_drop(
+    gateway, rows, other_gateway, make_past_partition
+):
     for day in range(4):
         for parent in PARENTS:
-            past(parent, f"{parent}_day{day}", 200 - day, 199 - day)
-    shop = Shop(rows)
-    shop.fill(3000)
+            make_past_partition(parent, f"{parent}_day{day}", 200 - day, 199 - day)
+    job_rows = JobRows(rows)
+    job_rows.fill(3000)
     finished = threading.Event()
 
     def work():
         done = 0
-        while (not finished.is_set() or not done) and (claims := shop.claim(rival, 5)):
-            report = acknowledge_jobs(rival, [completed(claim) for claim in claims])
+        while (not finished.is_set() or not done) and (claims := job_rows.claim(other_gateway, 5)):
+            report = acknowledge_jobs(other_gateway, [completed(claim) for claim in claims])
             assert not report.busy
             assert not report.stale
             done += len(claims)
@@ -208,11 +212,11 @@ def test_concurrent_acknowledgements_lose_nothing_while_partitions_drop(gateway,
     assert rows.one("select count(*) from pgbroker.job") == 3000 - done
 
 
-def test_two_processes_drop_each_partition_once(gateway, rival, rows, past):
+def test_two_processes_drop_each_partition_once(gateway, other_gateway, rows, make_past_partition):
     for day in range(6):
-        past("execution", f"execution_day{day}", 200 - day, 199 - day)
+        make_past_partition("execution", f"execution_day{day}", 200 - day, 199 - day)
     with ThreadPoolExecutor(2) as pool:
-        ticks = [pool.submit(Retention().tick, each, 10) for each in (gateway, rival)]
+        ticks = [pool.submit(Retention().tick, each, 10) for each in (gateway, other_gateway)]
         moved = []
         for tick in ticks:
             try:
@@ -225,9 +229,9 @@ def test_two_processes_drop_each_partition_once(gateway, rival, rows, past):
     assert sum(moved) <= 6
 
 
-def test_undroppable_partition_does_not_block_others(gateway, rows, past):
-    past("execution", "execution_viewed", 130, 120)
-    past("execution", "execution_old", 120, 110)
+def test_undroppable_partition_does_not_block_others(gateway, rows, make_past_partition):
+    make_past_partition("execution", "execution_viewed", 130, 120)
+    make_past_partition("execution", "execution_old", 120, 110)
     rows.run("create view pgbroker.my_report as select * from pgbroker.execution_viewed")
 
     with pytest.raises(psycopg.errors.DependentObjectsStillExist, match="my_report"):
@@ -266,7 +270,7 @@ def test_history_stays_bounded_over_a_simulated_year(gateway, rows):
 
     assert max(partitions for partitions, _ in counts) <= 40
     assert max(executions for _, executions in counts) <= 50
-    assert counts[-1] == counts[-2], "it has come to rest"
+    assert counts[-1] == counts[-2], "the size is stable"
 
 
 def retention(*arguments):
@@ -275,8 +279,8 @@ def retention(*arguments):
     return output.getvalue()
 
 
-def test_dry_run_lists_partitions_and_changes_nothing(rows, past):
-    past("execution", "execution_old", 120, 92)
+def test_dry_run_lists_partitions_and_changes_nothing(rows, make_past_partition):
+    make_past_partition("execution", "execution_old", 120, 92)
     rows.run(INSERT_EXECUTION, 7, 100)
     rows.run("analyze pgbroker.execution_old")
     rows.run(INSERT_ARCHIVED, 10, 2, 100)
@@ -294,8 +298,8 @@ def test_dry_run_lists_partitions_and_changes_nothing(rows, past):
     assert json.loads(retention("--dry-run", "--json", "--days", "400"))["partitions"] == []
 
 
-def test_command_drops_and_reports_old_partitions(rows, past):
-    past("execution", "execution_old", 120, 92)
+def test_command_drops_and_reports_old_partitions(rows, make_past_partition):
+    make_past_partition("execution", "execution_old", 120, 92)
     rows.run(INSERT_ARCHIVED, 10, 2, 100)
 
     found = json.loads(retention("--json"))
@@ -308,10 +312,10 @@ def test_command_drops_and_reports_old_partitions(rows, past):
     assert "execution_old" not in again
 
 
-def test_command_suggests_doctor_when_history_is_locked(rows, rival, past):
-    past("execution", "execution_old", 120, 92)
-    with rival.transaction():
-        rival.connection.execute("select count(*) from pgbroker.execution")
+def test_command_suggests_doctor_when_history_is_locked(rows, other_gateway, make_past_partition):
+    make_past_partition("execution", "execution_old", 120, 92)
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select count(*) from pgbroker.execution")
         with pytest.raises(CommandError, match=mentioning("pgbroker_doctor")):
             retention()
     assert exists(rows, "execution_old")

@@ -63,12 +63,12 @@ BACKEND = "select pid from pg_stat_activity where application_name = 'pgbroker m
 
 
 def test_every_task_has_unique_name_and_lock():
-    assert len({duty_key(duty.name) for duty in DUTIES}) == len(DUTIES)
+    assert len({duty_key(task.name) for task in DUTIES}) == len(DUTIES)
     assert set(SCHEDULER_DUTIES) | set(REAPER_DUTIES) == set(DUTIES)
 
 
 def test_all_tasks_run_once_on_empty_database(gateway):
-    assert [report.name for report in run_once(*DUTIES)] == [duty.name for duty in DUTIES]
+    assert [report.name for report in run_once(*DUTIES)] == [task.name for task in DUTIES]
 
 
 def test_task_repeats_while_batches_are_full(gateway, rows):
@@ -77,19 +77,19 @@ def test_task_repeats_while_batches_are_full(gateway, rows):
     assert run_once(SmallExpirer) == [DutyReport("expirer", 5)]
 
 
-def test_task_locked_by_another_process_is_skipped(rival, rows):
+def test_task_locked_by_another_process_is_skipped(other_gateway, rows):
     job = rows.job(rows.queue(), expires_in=-1)
-    with rival.transaction():
-        assert try_duty_lock(rival, "expirer")
+    with other_gateway.transaction():
+        assert try_duty_lock(other_gateway, "expirer")
         assert run_once(Expirer) == [DutyReport("expirer", None)]
         assert rows.state_of(job) is JobState.PENDING
     assert run_once(Expirer) == [DutyReport("expirer", 1)]
 
 
-def test_task_lock_does_not_block_other_tasks(rival, rows):
+def test_task_lock_does_not_block_other_tasks(other_gateway, rows):
     rows.job(rows.queue(), expires_in=-1)
-    with rival.transaction():
-        assert try_duty_lock(rival, "promoter")
+    with other_gateway.transaction():
+        assert try_duty_lock(other_gateway, "promoter")
         assert run_once(Expirer) == [DutyReport("expirer", 1)]
 
 
@@ -101,30 +101,30 @@ def test_concurrent_runners_process_each_job_once(rows):
     assert rows.one("select array_agg(id order by id) from pgbroker.archived_job") == jobs
 
 
-def test_woken_queue_is_notified_after_commit(rows, heard):
+def test_woken_queue_is_notified_after_commit(rows, notified_queues):
     job = rows.job(rows.queue("letters"), JobState.SCHEDULED, due_in=-1)
     run_once(Promoter)
-    assert heard() == {"letters"}
+    assert notified_queues() == {"letters"}
     assert rows.state_of(job) is JobState.PENDING
 
 
 class FailsToCommit(Duty):
     name = "fails_to_commit"
     interval_seconds = 1
-    told: list[str] = []
+    reported: list[str] = []
 
     def tick(self, gateway, batch):
         gateway.connection.execute(
             "create temporary table twice (n int unique deferrable initially deferred) on commit drop"
         )
         gateway.connection.execute("insert into twice values (1), (1)")
-        return Swept(2, reports=(lambda: self.told.append("done"),))
+        return Swept(2, reports=(lambda: self.reported.append("done"),))
 
 
 def test_reports_are_not_run_if_commit_fails(broker_database):
     with pytest.raises(psycopg.errors.UniqueViolation):
         run_once(FailsToCommit)
-    assert FailsToCommit.told == []
+    assert FailsToCommit.reported == []
 
 
 class OwnTransactions(Duty):
@@ -161,12 +161,12 @@ class Broken(Duty):
 
 def test_failing_task_is_logged_once_and_others_continue(rows, caplog):
     with caplog.at_level(logging.INFO, "django_pgbroker"), running(Broken, Counter):
-        wait_until(lambda: "maintenance.failed" in events(caplog), "the failure is told")
+        wait_until(lambda: "maintenance.failed" in events(caplog), "the failure is logged")
         seen = len(Counter.ticks)
-        wait_until(lambda: len(Counter.ticks) > seen + 20, "the other duty goes on")
+        wait_until(lambda: len(Counter.ticks) > seen + 20, "the other task continues")
         try:
             rows.run("create table pgbroker.made_later as select 0 as n")
-            wait_until(lambda: "maintenance.recovered" in events(caplog), "the duty works again")
+            wait_until(lambda: "maintenance.recovered" in events(caplog), "the task recovers")
         finally:
             rows.run("drop table pgbroker.made_later")
     assert events(caplog)[:2] == ["maintenance.failed", "maintenance.recovered"]
@@ -182,9 +182,9 @@ class Buggy(Duty):
 
 def test_task_exception_is_logged_with_traceback_and_runner_continues(broker_database, caplog):
     with running(Buggy, Counter):
-        wait_until(lambda: "maintenance.failed" in events(caplog), "the failure is told")
+        wait_until(lambda: "maintenance.failed" in events(caplog), "the failure is logged")
         seen = len(Counter.ticks)
-        wait_until(lambda: len(Counter.ticks) > seen, "the other duty goes on")
+        wait_until(lambda: len(Counter.ticks) > seen, "the other task continues")
     assert "ZeroDivisionError" in caplog.text
 
 
@@ -205,11 +205,11 @@ class Blocked(Duty):
         return Swept(0)
 
 
-def test_lock_timeout_halves_batch_which_grows_back_slowly(rival, rows):
+def test_lock_timeout_halves_batch_which_grows_back_slowly(other_gateway, rows):
     rows.queue()
     with ExitStack() as stack:
-        with rival.transaction():
-            rival.connection.execute("select 1 from pgbroker.queue for update")
+        with other_gateway.transaction():
+            other_gateway.connection.execute("select 1 from pgbroker.queue for update")
             stack.enter_context(running(Blocked))
             wait_until(lambda: len(Blocked.batches) >= 2, "a second try")
         assert Blocked.batches[:2] == [100, 50]
@@ -218,7 +218,7 @@ def test_lock_timeout_halves_batch_which_grows_back_slowly(rival, rows):
     assert {step for step in steps if step > 0} == {5}
 
 
-class Insatiable(Duty):
+class NeverFinished(Duty):
     name = "insatiable"
     interval_seconds = 1
     ticks = 0
@@ -229,17 +229,17 @@ class Insatiable(Duty):
 
 
 def test_task_with_endless_work_does_not_starve_others(broker_database):
-    with running(Insatiable, Counter):
-        wait_until(lambda: Insatiable.ticks > 20, "it is at work")
+    with running(NeverFinished, Counter):
+        wait_until(lambda: NeverFinished.ticks > 20, "it is at work")
         seen = len(Counter.ticks)
-        wait_until(lambda: len(Counter.ticks) > seen, "the other duty ticks")
+        wait_until(lambda: len(Counter.ticks) > seen, "the other task ticks")
 
 
 def test_runner_reconnects_after_connection_loss(rows, caplog):
     with caplog.at_level(logging.INFO, "django_pgbroker"), running(Counter):
         wait_until(lambda: rows.one(BACKEND), "the runner is connected")
         rows.run(f"select pg_terminate_backend(pid, 5000) from ({BACKEND}) as victim")
-        wait_until(lambda: "maintenance.database_back" in events(caplog), "the duties go on")
+        wait_until(lambda: "maintenance.database_back" in events(caplog), "the tasks resume")
     assert events(caplog) == ["maintenance.database_lost", "maintenance.database_back"]
 
 
@@ -274,7 +274,7 @@ def test_outage_is_logged_once_and_reconnects_back_off(rows, caplog, monkeypatch
         wait_until(lambda: rows.one(BACKEND), "the runner is connected")
         with database_closed(rows):
             wait_until(lambda: len(tries) >= 4, "several tries")
-        wait_until(lambda: "maintenance.database_back" in events(caplog), "the duties go on")
+        wait_until(lambda: "maintenance.database_back" in events(caplog), "the tasks resume")
     assert events(caplog) == ["maintenance.database_lost", "maintenance.database_back"]
     assert set(tries) <= set(waits)
     assert tries[3] >= 0.4

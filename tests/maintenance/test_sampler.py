@@ -74,13 +74,13 @@ def test_a_fresh_sample_is_not_taken_again(gateway, rows):
     assert figures(rows, queue)[0] == 1
 
 
-def test_locked_queue_is_skipped_without_waiting(gateway, rival, rows):
+def test_locked_queue_is_skipped_without_waiting(gateway, other_gateway, rows):
     held, free = rows.queue("held"), rows.queue("free")
     rows.job(held)
     rows.job(free)
     gateway.connection.execute("set lock_timeout = '100ms'")
-    with rival.transaction():
-        rival.connection.execute("update pgbroker.queue set paused_at = now() where id = %s", [held])
+    with other_gateway.transaction():
+        other_gateway.connection.execute("update pgbroker.queue set paused_at = now() where id = %s", [held])
         assert sample_queues(gateway, batch=10, max_age_seconds=0) == 1
     assert figures(rows, held)[0] is None
     assert figures(rows, free)[0] == 1

@@ -22,9 +22,9 @@ def test_stats_older_than_seven_days_are_deleted_in_batches(gateway, rows):
     assert rows.one("select count(*) from pgbroker.stat_minute") == 3
 
 
-def test_locked_stats_are_skipped(gateway, rival, rows):
+def test_locked_stats_are_skipped(gateway, other_gateway, rows):
     add_minutes(rows, days_old=8, count=2)
-    with rival.transaction():
-        rival.connection.execute("select 1 from pgbroker.stat_minute order by minute limit 1 for update")
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select 1 from pgbroker.stat_minute order by minute limit 1 for update")
         assert StatPruner().tick(gateway, batch=10).moved == 1
     assert StatPruner().tick(gateway, batch=10).moved == 1

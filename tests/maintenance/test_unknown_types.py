@@ -88,12 +88,12 @@ def test_unknown_jobs_are_parked_in_batches(gateway, rows):
     assert [(each.moved, each.has_more) for each in swept] == [(2, True), (2, True), (1, False)]
 
 
-def test_job_being_claimed_is_skipped_without_waiting(gateway, rival, rows):
+def test_job_being_claimed_is_skipped_without_waiting(gateway, other_gateway, rows):
     job = rows.job(rows.queue())
     rows.worker(knows=[])
     gateway.connection.execute("set lock_timeout = '100ms'")
-    with rival.transaction():
-        rival.connection.execute(
+    with other_gateway.transaction():
+        other_gateway.connection.execute(
             "update pgbroker.job set state = 1, lease_token = 1, lease_expires_at = now() where id = %s", [job]
         )
         assert UnknownTypes().tick(gateway, batch=10).moved == 0

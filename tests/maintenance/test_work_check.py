@@ -21,7 +21,7 @@ from django_pgbroker.store import frozen_sessions
 from django_pgbroker.store.maintenance_work import find_work
 from tests.fixtures.schedules import NOON, begin_scheduler
 
-GATED = [duty for duty in DUTIES if duty.max_skip_seconds]
+SKIPPABLE = [duty for duty in DUTIES if duty.max_skip_seconds]
 
 
 @pytest.fixture
@@ -44,7 +44,7 @@ def loop(broker_database, monkeypatch):
     for module in (pace, work_check):
         monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: loop.now))
     monkeypatch.setattr(work_check, "find_work", counted_find_work)
-    loop.runner = runner = MaintenanceRunner("default", GATED, threading.Event())
+    loop.runner = runner = MaintenanceRunner("default", SKIPPABLE, threading.Event())
     loop.advance = advance
     assert advance(20) == set(runner.totals)
     loop.checks = 0
@@ -93,9 +93,9 @@ def test_a_failed_or_unfinished_task_is_not_skipped():
 
 
 @pytest.mark.slow
-def test_a_check_that_times_out_leaves_the_connection_usable(gateway, rival):
-    with rival.transaction():
-        rival.connection.execute("lock pgbroker.error_delta")
+def test_a_check_that_times_out_leaves_the_connection_usable(gateway, other_gateway):
+    with other_gateway.transaction():
+        other_gateway.connection.execute("lock pgbroker.error_delta")
         assert not work_check.WorkCheck().can_skip(gateway, Expirer())
     assert work_check.WorkCheck().can_skip(gateway, Expirer())
 

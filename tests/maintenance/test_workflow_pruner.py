@@ -4,14 +4,14 @@ import pytest
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance.workflow_pruner import WorkflowPruner
-from tests.store.workflow_scene import Workflow
+from tests.store.workflow_rows import WorkflowRows
 
 TABLES = ("job_dependency", "job_name", "signal", "run_group")
 
 
 @pytest.fixture
-def flow(rows) -> Workflow:
-    return Workflow(rows)
+def flow(rows) -> WorkflowRows:
+    return WorkflowRows(rows)
 
 
 @pytest.fixture
@@ -36,10 +36,10 @@ def aged(flow, settings):
 
 
 def prune(gateway, batch=100):
-    duty, moved = WorkflowPruner(), 0
+    task, moved = WorkflowPruner(), 0
     while True:
         with gateway.transaction():
-            swept = duty.tick(gateway, batch)
+            swept = task.tick(gateway, batch)
         moved += swept.moved
         if not swept.has_more:
             return moved

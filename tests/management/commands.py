@@ -15,7 +15,7 @@ from django_pgbroker.models import AuditEntry
 from tests import factories
 
 #: Awkward stored names, including control characters that must never reach a terminal.
-HOSTILE = [
+MALICIOUS_TEXTS = [
     "100%s %d {0}",
     "a'b\"c; drop table job --",
     "\x1b[2J\x1b]0;owned\x07",
@@ -25,14 +25,14 @@ HOSTILE = [
 ]
 
 
-class Terminal(StringIO):
+class FakeTerminal(StringIO):
     """An output stream that claims to be a TTY."""
 
     def isatty(self) -> bool:
         return True
 
 
-class Ran(NamedTuple):
+class CommandResult(NamedTuple):
     """The result of running a command."""
 
     status: int
@@ -60,23 +60,23 @@ class Ran(NamedTuple):
         return json.loads(self.out)
 
 
-def run(command: str, *arguments: str, terminal: bool = False) -> Ran:
+def run(command: str, *arguments: str, terminal: bool = False) -> CommandResult:
     """Run a command, and turn a ``CommandError`` into an exit status and a message as ``manage.py`` does."""
-    out, error = Terminal() if terminal else StringIO(), StringIO()
+    out, error = FakeTerminal() if terminal else StringIO(), StringIO()
     try:
         call_command(command, *arguments, stdout=out, stderr=error)
     except CommandError as refusal:
-        return Ran(refusal.returncode, out.getvalue(), error.getvalue() + str(refusal), refusal.__cause__)
-    return Ran(0, out.getvalue(), error.getvalue())
+        return CommandResult(refusal.returncode, out.getvalue(), error.getvalue() + str(refusal), refusal.__cause__)
+    return CommandResult(0, out.getvalue(), error.getvalue())
 
 
-def follow(advice: str) -> None:
+def run_suggested_commands(advice: str) -> None:
     """Run every ``manage.py`` command in the text verbatim, and check that each succeeds."""
     lines = re.findall(r"manage\.py (.+?)(?:`|[.;](?: |$)|$)", advice, re.MULTILINE)
     assert lines, advice
     for line in lines:
-        ran = run(*shlex.split(line))
-        assert ran.status == 0, ran
+        result = run(*shlex.split(line))
+        assert result.status == 0, result
 
 
 def make_user(username: str, *codenames: str) -> Any:
@@ -98,12 +98,12 @@ def has_control_characters(text: str) -> bool:
     return bool(re.search(r"[^\n\t\x20-\x7e\xa0-\U0010ffff]", text))
 
 
-def jobs(*arguments: str, terminal: bool = False) -> Ran:
+def jobs(*arguments: str, terminal: bool = False) -> CommandResult:
     """Run ``pgbroker_jobs``."""
     return run("pgbroker_jobs", *arguments, terminal=terminal)
 
 
-def make(state: JobState, **fields: Any) -> Any:
+def make_job(state: JobState, **fields: Any) -> Any:
     """Create a live or archived job in the given state. A scheduled job is waiting for a retry."""
     if state is JobState.SCHEDULED:
         fields = {"attempt": 1, **fields}
@@ -116,7 +116,7 @@ def make(state: JobState, **fields: Any) -> Any:
     return factories.JobFactory(state=state, **fields)
 
 
-class Typed:
+class FakeStdin:
     """A fake interactive stdin that returns the given text."""
 
     def __init__(self, text: str) -> None:

@@ -10,7 +10,7 @@ from django.utils import timezone
 from django_pgbroker.management.audit_rows import AUDIT_HEAD
 from django_pgbroker.operations import pages
 from django_pgbroker.operations.audit_log import AuditQuery, read_audit
-from tests.management.commands import HOSTILE, audit, has_control_characters, run
+from tests.management.commands import MALICIOUS_TEXTS, audit, has_control_characters, run
 from tests.messages import mentions
 
 pytestmark = pytest.mark.django_db
@@ -137,27 +137,27 @@ def test_job_filter_uses_the_target_index():
 
 
 def test_piped_output_is_tab_separated_and_escaped():
-    for text in HOSTILE:
+    for text in MALICIOUS_TEXTS:
         audit(actor=text, reason=text, target={"queue": text})
 
     ran = run("pgbroker_audit")
 
     assert ran.out.splitlines()[0].split("\t") == [*AUDIT_HEAD]
     assert {len(row) for row in ran.rows} == {len(AUDIT_HEAD)}
-    assert len(ran.rows) == len(HOSTILE)
+    assert len(ran.rows) == len(MALICIOUS_TEXTS)
     assert not has_control_characters(ran.out)
-    assert [entry["actor"] for entry in run("pgbroker_audit", "--json").json["entries"]] == HOSTILE[::-1]
+    assert [entry["actor"] for entry in run("pgbroker_audit", "--json").json["entries"]] == MALICIOUS_TEXTS[::-1]
 
 
 def test_terminal_output_is_aligned_and_escaped():
-    for text in HOSTILE:
+    for text in MALICIOUS_TEXTS:
         audit(actor=text)
 
     ran = run("pgbroker_audit", terminal=True)
 
     assert "\t" not in ran.out
     assert not has_control_characters(ran.out)
-    assert len(ran.out.splitlines()) == len(HOSTILE) + 1
+    assert len(ran.out.splitlines()) == len(MALICIOUS_TEXTS) + 1
     assert run("pgbroker_audit", "--actor", "none", terminal=True).is_empty_notice
 
 

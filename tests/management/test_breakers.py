@@ -6,7 +6,7 @@ from django.utils import timezone
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.models import AuditEntry, Breaker, JobType
 from tests.factories import BreakerFactory, JobTypeFactory
-from tests.management.commands import HOSTILE, has_control_characters, make_user, run
+from tests.management.commands import MALICIOUS_TEXTS, has_control_characters, make_user, run
 from tests.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -116,7 +116,7 @@ def test_status_names_open_breakers_and_quarantined_types():
     assert (shown["tripped_breakers"], shown["quarantined_types"]) == ([NAME], ["shop.charge"])
 
 
-@pytest.mark.parametrize("text", HOSTILE)
+@pytest.mark.parametrize("text", MALICIOUS_TEXTS)
 def test_control_characters_are_escaped(text):
     Breaker.objects.update(name=text, state=1, changed_by=text, change_reason=text)
     JobType.objects.update(quarantined_at=timezone.now(), quarantined_by=text, quarantine_reason=text, name=text)

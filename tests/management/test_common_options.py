@@ -17,8 +17,8 @@ PARSER = load_command_class("django_pgbroker", "pgbroker_jobs").create_parser("m
     ],
 )
 def test_option_is_accepted_before_and_after_the_subcommand(option: list[str], name: str, value: object):
-    before, behind = (
-        PARSER.parse_args(words) for words in ([*option, "show", "7"], ["show", "7", *option])
+    before, after = (
+        PARSER.parse_args(arguments) for arguments in ([*option, "show", "7"], ["show", "7", *option])
     )  # fmt: skip
-    assert (getattr(before, name), getattr(behind, name)) == (value, value)
+    assert (getattr(before, name), getattr(after, name)) == (value, value)
     assert getattr(PARSER.parse_args(["show", "7"]), name) != value

@@ -44,12 +44,12 @@ def fresh_queues(broker_database):
     connection.cursor().execute("update pgbroker.queue set sampled_at = now()")
 
 
-def look(topic, subject):
+def run_check(topic, subject):
     return EXAMINATIONS[topic](subject)
 
 
 #: Topics that depend on the server's settings or on its other databases.
-OF_THE_SERVER = {
+SERVER_TOPICS = {
     "connections",
     "wraparound",
     "replication_slots",
@@ -77,7 +77,7 @@ def test_healthy_system_has_no_warnings(fresh_queues, rows):
     status, text = doctor("--json")
     found = json.loads(text)
 
-    ours = {each["topic"]: each for each in found["findings"] if each["topic"] not in OF_THE_SERVER}
+    ours = {each["topic"]: each for each in found["findings"] if each["topic"] not in SERVER_TOPICS}
     assert {topic: each["summary"] for topic, each in ours.items() if each["level"] != "ok"} == {}
     assert {each["topic"] for each in found["findings"]} == set(EXAMINATIONS)
     assert status == STATUS[found["level"]]
@@ -113,29 +113,29 @@ def test_expected_indexes_match_the_migrations(subject):
 
 
 @contextmanager
-def undone(subject):
+def rolled_back(subject):
     """Roll back any schema changes at the end of the block."""
     with subject.gateway.connection.transaction(force_rollback=True):
         yield subject.gateway.connection
 
 
 def test_missing_claim_index_raises_index_and_plan_alarms(subject):
-    with undone(subject) as raw:
+    with rolled_back(subject) as raw:
         raw.execute("drop index pgbroker.job_claim")
-        missing, plan = look("indexes", subject), look("claim_plan", subject)
+        missing, plan = run_check("indexes", subject), run_check("claim_plan", subject)
 
     assert (missing.level, missing.figures["missing"]) == (Level.ALARM, ["job_claim"])
     assert plan.level is Level.ALARM
     assert mentions(plan.summary, "custom", "generic")
-    assert look("claim_plan", subject).level is Level.OK
+    assert run_check("claim_plan", subject).level is Level.OK
 
 
 def test_invalid_and_unexpected_indexes_are_reported(subject):
-    with undone(subject) as raw:
+    with rolled_back(subject) as raw:
         raw.execute("create index my_lure on pgbroker.job (tenant_id) where state = 0")
-        extra = look("indexes", subject)
+        extra = run_check("indexes", subject)
         raw.execute("update pg_index set indisvalid = false where indexrelid = 'pgbroker.job_due'::regclass")
-        invalid = look("indexes", subject)
+        invalid = run_check("indexes", subject)
 
     assert (extra.level, extra.figures["extra"]) == (Level.WARNING, ["my_lure"])
     assert (invalid.level, invalid.figures["invalid"]) == (Level.ALARM, ["job_due"])
@@ -149,14 +149,14 @@ def test_missing_and_unknown_migrations_are_reported(subject):
             "insert into django_migrations (app, name, applied) values ('django_pgbroker', '9999_new', now())"
         )
         try:
-            assert (look("migrations", subject).level, look("migrations", subject).figures["unknown"]) == (
+            assert (run_check("migrations", subject).level, run_check("migrations", subject).figures["unknown"]) == (
                 Level.WARNING,
                 ["9999_new"],
             )
             cursor.execute(
                 "update django_migrations set name = 'x' where app = 'django_pgbroker' and name = %s", [name]
             )
-            missing = look("migrations", subject)
+            missing = run_check("migrations", subject)
         finally:
             cursor.execute("delete from django_migrations where app = 'django_pgbroker' and name = '9999_new'")
             cursor.execute(
@@ -164,16 +164,16 @@ def test_missing_and_unknown_migrations_are_reported(subject):
             )
     assert (missing.level, missing.figures["missing"]) == (Level.ALARM, [name])
     assert "manage.py migrate" in missing.remedy
-    assert look("migrations", subject).level is Level.OK
+    assert run_check("migrations", subject).level is Level.OK
 
 
-def test_session_with_an_old_snapshot_is_reported_with_a_remedy(subject, rival, monkeypatch):
-    with rival.transaction():
-        rival.connection.execute("select pg_current_xact_id(), 1 from pgbroker.job limit 1")
-        pid = str(rival.connection.info.backend_pid)
-        young = look("horizon", subject)
+def test_session_with_an_old_snapshot_is_reported_with_a_remedy(subject, other_gateway, monkeypatch):
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select pg_current_xact_id(), 1 from pgbroker.job limit 1")
+        pid = str(other_gateway.connection.info.backend_pid)
+        young = run_check("horizon", subject)
         monkeypatch.setattr(sessions, "_OPEN_WARNING_SECONDS", 0.0)
-        old = look("horizon", subject)
+        old = run_check("horizon", subject)
     (holder,) = [each for each in young.figures["holders"] if each["holder"] == pid]
 
     assert (holder["kind"], holder["who"], holder["state"]) == ("session", "pgbroker test rival", "idle in transaction")
@@ -182,21 +182,21 @@ def test_session_with_an_old_snapshot_is_reported_with_a_remedy(subject, rival, 
     assert "pg_terminate_backend(" in old.remedy
 
 
-def test_lock_wait_names_the_waiting_and_blocking_sessions(subject, rival, rows):
-    with rival.transaction(), ThreadPoolExecutor(1) as pool:
-        rival.connection.execute("lock table pgbroker.job in access exclusive mode")
+def test_lock_wait_names_the_waiting_and_blocking_sessions(subject, other_gateway, rows):
+    with other_gateway.transaction(), ThreadPoolExecutor(1) as pool:
+        other_gateway.connection.execute("lock table pgbroker.job in access exclusive mode")
         waiting = pool.submit(rows.one, "select count(*) from pgbroker.job")
-        wait_until(lambda: look("lock_waits", subject).figures["waits"], "the reader waits")
-        (wait,) = look("lock_waits", subject).figures["waits"]
-        rival.connection.execute("rollback")
+        wait_until(lambda: run_check("lock_waits", subject).figures["waits"], "the reader waits")
+        (wait,) = run_check("lock_waits", subject).figures["waits"]
+        other_gateway.connection.execute("rollback")
         waiting.result(60)
 
     assert (wait["application"], wait["relation"]) == ("pgbroker test rows", "pgbroker.job")
-    assert wait["blockers"] == [f"{rival.connection.info.backend_pid} pgbroker test rival"]
-    assert look("lock_waits", subject).level is Level.OK
+    assert wait["blockers"] == [f"{other_gateway.connection.info.backend_pid} pgbroker test rival"]
+    assert run_check("lock_waits", subject).level is Level.OK
 
 
-def forget_dead_rows(rows):
+def vacuum_dead_rows(rows):
     """Vacuum away the dead rows that earlier tests left."""
     found = rows.gateway.connection.execute(
         "select relid::regclass::text from pg_stat_all_tables where schemaname = 'pgbroker' and n_dead_tup > 0"
@@ -206,7 +206,7 @@ def forget_dead_rows(rows):
 
 
 def test_dead_rows_and_disabled_autovacuum_are_reported(subject, rows, monkeypatch):
-    forget_dead_rows(rows)
+    vacuum_dead_rows(rows)
     options = "autovacuum_vacuum_threshold = {}, autovacuum_vacuum_scale_factor = {}"
     rows.run(f"alter table pgbroker.job_payload set (autovacuum_enabled = false, {options.format(1001, 0)})")
     try:
@@ -215,11 +215,11 @@ def test_dead_rows_and_disabled_autovacuum_are_reported(subject, rows, monkeypat
         )
         rows.run("delete from pgbroker.job_payload")
         rows.run("select pg_stat_force_next_flush()")
-        switched_off = look("dead_rows", subject)
+        switched_off = run_check("dead_rows", subject)
         monkeypatch.setattr(tables, "_DEAD_WARNING", 3500)
-        with undone(subject) as raw:
+        with rolled_back(subject) as raw:
             raw.execute("alter table pgbroker.job_payload reset (autovacuum_enabled)")
-            many = look("dead_rows", subject)
+            many = run_check("dead_rows", subject)
     finally:
         rows.run(f"alter table pgbroker.job_payload set ({options.format(1000, 0.02)})")
         rows.run("alter table pgbroker.job_payload reset (autovacuum_enabled)")
@@ -232,7 +232,7 @@ def test_dead_rows_and_disabled_autovacuum_are_reported(subject, rows, monkeypat
 
 def test_partitions_that_run_out_are_a_warning_and_then_an_alarm(subject):
     levels = []
-    with undone(subject) as raw:
+    with rolled_back(subject) as raw:
         for days in (0, 12, 300):
             raw.execute(
                 sql.SQL(
@@ -240,21 +240,21 @@ def test_partitions_that_run_out_are_a_warning_and_then_an_alarm(subject):
                     " as $$ select statement_timestamp() + {} * interval '1 day' $$"
                 ).format(sql.Literal(days))
             )
-            levels.append(look("partitions", subject).level)
+            levels.append(run_check("partitions", subject).level)
     assert levels[0] is Level.OK
     assert levels[1] in (Level.WARNING, Level.ALARM)
     assert levels[2] is Level.ALARM
 
 
 def test_partitions_past_retention_are_reported(subject):
-    with undone(subject) as raw:
+    with rolled_back(subject) as raw:
         raw.execute(
             "create table pgbroker.execution_old partition of pgbroker.execution"
             " for values from ('2001-01-01') to ('2001-02-01')"
         )
-        found = look("retention", subject)
+        found = run_check("retention", subject)
         with override_settings(PGBROKER={"RETENTION_DAYS": None}):
-            for_ever = look("retention", subject)
+            for_ever = run_check("retention", subject)
 
     assert (found.level, found.figures["overdue"]) == (Level.WARNING, ["execution_old"])
     assert for_ever.level is Level.OK
@@ -263,13 +263,13 @@ def test_partitions_past_retention_are_reported(subject):
 def test_missing_workers_stalled_maintenance_and_unknown_types_are_reported(subject, rows):
     queue = factories.QueueFactory(name="default")
     rows.run("update pgbroker.queue set sampled_at = now() - interval '1 hour', pending_count = 3")
-    assert (look("workers", subject).level, look("duties", subject).level) == (Level.ALARM, Level.ALARM)
+    assert (run_check("workers", subject).level, run_check("duties", subject).level) == (Level.ALARM, Level.ALARM)
 
     factories.WorkerFactory(heartbeat_at=timezone.now())
     factories.JobFactory(job_type=factories.JobTypeFactory(name="old.type"), queue=queue)
-    unknown = look("unknown_types", subject)
+    unknown = run_check("unknown_types", subject)
 
-    assert look("workers", subject).level is Level.OK
+    assert run_check("workers", subject).level is Level.OK
     assert (unknown.level, dict(unknown.figures)) == (Level.WARNING, {"old.type": 1})
 
 
@@ -278,7 +278,7 @@ def test_worker_clock_skew_is_reported(subject, skew, level):
     factories.WorkerFactory(name="w", heartbeat_at=timezone.now(), clock_skew_seconds=skew)
     factories.WorkerFactory(heartbeat_at=timezone.now(), clock_skew_seconds=0.1)
 
-    found = look("clocks", subject)
+    found = run_check("clocks", subject)
 
     assert (found.level, f"{skew:+.2f} s" in found.summary) == (level, True)
 
@@ -289,15 +289,15 @@ def test_synchronous_commit_off_is_a_warning(subject):
     found = server.judge_settings(figures._replace(autovacuum="on", fsync="on", full_page_writes="on"))
 
     assert (found.level, "synchronous_commit" in found.summary) == (Level.WARNING, True)
-    assert look("server_settings", subject).figures["synchronous_commit"] == "off"
+    assert run_check("server_settings", subject).figures["synchronous_commit"] == "off"
 
 
-def test_connection_count_near_the_limit_is_an_alarm(subject, rows, rival):
+def test_connection_count_near_the_limit_is_an_alarm(subject, rows, other_gateway):
     name = subject.gateway.connection.info.dbname
     limit = sql.SQL("alter database {} connection limit {}")
     rows.gateway.connection.execute(limit.format(sql.Identifier(name), sql.Literal(3)))
     try:
-        found = look("connections", subject)
+        found = run_check("connections", subject)
     finally:
         rows.gateway.connection.execute(limit.format(sql.Identifier(name), sql.Literal(-1)))
 
@@ -305,13 +305,13 @@ def test_connection_count_near_the_limit_is_an_alarm(subject, rows, rival):
     assert found.figures["used_here"] >= found.figures["of_broker"] >= 3
     assert found.level is Level.ALARM
     assert mentions(found.summary, 3)
-    assert look("connections", subject).figures["allowed_here"] is None
+    assert run_check("connections", subject).figures["allowed_here"] is None
 
 
 def test_replication_slot_is_listed(subject, rows):
     rows.run("select pg_create_physical_replication_slot('pgbroker_test_slot', true)")
     try:
-        found = look("replication_slots", subject)
+        found = run_check("replication_slots", subject)
     finally:
         rows.run("select pg_drop_replication_slot('pgbroker_test_slot')")
 
@@ -342,16 +342,16 @@ def test_wraparound_the_notify_queue_and_dangerous_settings_have_levels(subject)
     assert levels(is_standby=True)[2] is Level.ALARM
 
 
-def test_unprivileged_role_reports_the_checks_it_cannot_run(subject, rival, rows):
+def test_unprivileged_role_reports_the_checks_it_cannot_run(subject, other_gateway, rows):
     rows.run("drop role if exists pgbroker_test_viewer")
     rows.run("create role pgbroker_test_viewer")
     try:
         rows.run("grant usage on schema pgbroker to pgbroker_test_viewer")
         rows.run("grant execute on function pgbroker.clock() to pgbroker_test_viewer")
         subject.gateway.connection.execute("set role pgbroker_test_viewer")
-        with rival.transaction():
-            rival.connection.execute("select pg_current_xact_id()")
-            found = {topic: examination._look(look, subject) for topic, look in EXAMINATIONS.items()}
+        with other_gateway.transaction():
+            other_gateway.connection.execute("select pg_current_xact_id()")
+            found = {topic: examination._look(run_check, subject) for topic, run_check in EXAMINATIONS.items()}
     finally:
         subject.gateway.connection.execute("reset role")
         rows.run("drop owned by pgbroker_test_viewer")

@@ -7,14 +7,14 @@ from django_pgbroker.operations.doctor.examination import EXAMINATIONS
 from django_pgbroker.operations.doctor.finding import Level, Subject
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.statement import statement
-from tests.fixtures.statistics import forget_statistics
+from tests.fixtures.statistics import reset_statistics
 from tests.messages import mentions
 
 pytestmark = pytest.mark.usefixtures("without_autovacuum")
 
 
 @pytest.fixture
-def look(rows):
+def run_check(rows):
     return lambda: EXAMINATIONS["untaken_types"](Subject("default", rows.gateway))
 
 
@@ -28,44 +28,44 @@ def shop(rows):
     return charge, send
 
 
-def test_job_type_served_only_in_another_queue_is_reported(rows, look, shop):
+def test_job_type_served_only_in_another_queue_is_reported(rows, run_check, shop):
     charge, send = shop
     rows.job(rows.queue("default"), job_type_id=charge)
     rows.job(rows.queue("mail"), job_type_id=send)
-    assert look().level is Level.OK
+    assert run_check().level is Level.OK
 
     rows.job(rows.queue("mail"), job_type_id=charge)
-    found = look()
+    found = run_check()
     assert found.level is Level.WARNING
     assert mentions(found.summary, "shop.charge", "mail", 1)
     assert found.figures == {"untaken": [{"queue": "mail", "job_type": "shop.charge", "waiting": 1}]}
 
 
-def test_unserved_queue_is_reported_unless_it_is_paused(rows, look, shop):
+def test_unserved_queue_is_reported_unless_it_is_paused(rows, run_check, shop):
     charge, _ = shop
     rows.job(rows.queue("mial"), job_type_id=charge)
-    assert look().figures["untaken"][0]["queue"] == "mial"
+    assert run_check().figures["untaken"][0]["queue"] == "mial"
     rows.run("update pgbroker.queue set paused_at = now() where name = 'mial'")
-    assert look().level is Level.OK
+    assert run_check().level is Level.OK
 
 
-def test_running_jobs_and_entirely_unknown_types_are_ignored(rows, look, shop):
+def test_running_jobs_and_entirely_unknown_types_are_ignored(rows, run_check, shop):
     charge, _ = shop
     rows.job(rows.queue("mail"), JobState.RUNNING, job_type_id=charge)
     rows.job(rows.queue("mail"), job_type_id=rows.job_type("nobody.knows"))
-    assert look().level is Level.OK
+    assert run_check().level is Level.OK
 
 
-def test_nothing_is_reported_without_live_workers(rows, look, shop):
+def test_nothing_is_reported_without_live_workers(rows, run_check, shop):
     charge, _ = shop
     rows.job(rows.queue("mail"), job_type_id=charge)
     rows.run("update pgbroker.worker set stopped_at = now()")
-    assert look().level is Level.OK
+    assert run_check().level is Level.OK
 
 
 @pytest.mark.drill
-def test_query_uses_the_claim_index(rows, look, shop):
-    forget_statistics()
+def test_query_uses_the_claim_index(rows, run_check, shop):
+    reset_statistics()
     text = statement("find_untaken_types").text % {"batch": 100, "lost_after": 5.0}
     gateway = open_gateway("default", "test plan")
     plan = "\n".join(row[0] for row in gateway.connection.execute(f"explain {text}").fetchall())

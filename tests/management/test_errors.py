@@ -9,7 +9,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.management.error_rows import ERROR_HEAD
 from django_pgbroker.models import ArchivedJob, AuditEntry, ErrorGroup, Job
 from tests import factories
-from tests.management.commands import HOSTILE, has_control_characters, jobs, make_user, run
+from tests.management.commands import MALICIOUS_TEXTS, has_control_characters, jobs, make_user, run
 from tests.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -50,8 +50,8 @@ def test_list_shows_error_counts_and_flags():
 def test_filters_and_pages():
     make(1, dead_count=1), make(2, message="other", muted_at=timezone.now()), make(3)
 
-    def found(*words: str):
-        return [int(each["fingerprint"], 16) for each in errors("list", "--json", *words).json["errors"]]
+    def found(*arguments: str):
+        return [int(each["fingerprint"], 16) for each in errors("list", "--json", *arguments).json["errors"]]
 
     assert sorted(found()) == [1, 2, 3]
     assert found("--dead") == [1]
@@ -74,12 +74,12 @@ def test_show_prints_details_and_next_steps():
 
     ran = errors("show", HEX, terminal=True)
 
-    for words in (
+    for arguments in (
         HEX, "shop.payments.CardRefused", "in charge", "see the runbook", "system", "being fixed", str(dead.pk),
         f"manage.py pgbroker_errors redrive {HEX} --dry-run",
         f"manage.py pgbroker_errors unmute {HEX}",
     ):  # fmt: skip
-        assert words in ran.out
+        assert arguments in ran.out
     assert "\terror.mute\t" in errors("show", HEX).out
     shown = errors("show", HEX.upper(), "--json").json
     assert (shown["fingerprint"], shown["dead"], shown["members"][0]["seen"]) == (HEX, 1, 3)
@@ -89,24 +89,24 @@ def test_show_prints_details_and_next_steps():
 def test_commands_suggested_by_show_succeed():
     make(dead_count=1)
     make_dead()
-    for words in re.findall(r"^  manage.py pgbroker_errors (\w+) (\w+)(.*)$", errors("show", HEX).out, re.M):
-        assert errors(words[0], words[1], *(["--dry-run", "--yes"])).status == 0, words
+    for arguments in re.findall(r"^  manage.py pgbroker_errors (\w+) (\w+)(.*)$", errors("show", HEX).out, re.M):
+        assert errors(arguments[0], arguments[1], *(["--dry-run", "--yes"])).status == 0, arguments
 
 
-@pytest.mark.parametrize("name", HOSTILE)
+@pytest.mark.parametrize("name", MALICIOUS_TEXTS)
 def test_control_characters_are_escaped(name):
     make(message=name, traceback=name, error_class=name, note=name)
     make_dead(error_message=name)
-    for words in (["list"], ["show", HEX]):
+    for arguments in (["list"], ["show", HEX]):
         for is_terminal in (True, False):
-            ran = errors(*words, terminal=is_terminal)
+            ran = errors(*arguments, terminal=is_terminal)
             assert ran.status == 0
             assert not has_control_characters(ran.out)
 
 
 def test_unknown_error_group_is_reported():
-    for words in (["show", HEX], ["mute", HEX], ["note", HEX, "x"]):
-        ran = errors(*words)
+    for arguments in (["show", HEX], ["mute", HEX], ["note", HEX, "x"]):
+        ran = errors(*arguments)
         assert ran.status == 5
         assert ran.code == "error_group_not_found"
         assert HEX in ran.error
@@ -183,14 +183,14 @@ def test_user_without_permission_is_refused():
     make()
     make_dead()
     make_user("ada", "cancel_job")
-    for words in (
+    for arguments in (
         ["mute", HEX],
         ["unmute", HEX],
         ["note", HEX, "x"],
         ["redrive", HEX, "--yes"],
         ["discard", HEX, "--yes"],
     ):
-        assert errors(*words, "--as", "ada").status == 4
+        assert errors(*arguments, "--as", "ada").status == 4
     assert not AuditEntry.objects.exists()
 
 

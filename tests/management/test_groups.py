@@ -10,7 +10,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState, OnFailure
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, RunGroup
 from tests import factories
-from tests.management.commands import HOSTILE, Typed, has_control_characters, make, make_user, run
+from tests.management.commands import MALICIOUS_TEXTS, FakeStdin, has_control_characters, make_job, make_user, run
 from tests.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -132,8 +132,8 @@ def test_the_graph_draws_groups_within_the_group_and_their_dead_members(group):
     factories.JobFactory(run_group=group)
     inner = factories.RunGroupFactory(name="billing", parent=group, member_count=3, failed_count=2)
     deepest = factories.RunGroupFactory(name="mails", parent=inner, member_count=1)
-    dead = [make(JobState.DEAD, run_group=inner) for _ in range(2)]
-    make(JobState.CANCELLED, run_group=inner)
+    dead = [make_job(JobState.DEAD, run_group=inner) for _ in range(2)]
+    make_job(JobState.CANCELLED, run_group=inner)
 
     lines = groups("graph", "daily").out.splitlines()
 
@@ -172,7 +172,7 @@ def test_graph_shows_whether_each_signal_was_sent(group):
 
 def test_open_edges_of_a_finished_job_are_shown_as_not_met(group):
     other = factories.JobFactory(run_group=group)
-    gone = make(JobState.CANCELLED, run_group=group)
+    gone = make_job(JobState.CANCELLED, run_group=group)
     wait_for(gone, depends_on_job_id=other.pk)
 
     assert "[not met]" in groups("graph", "daily").out
@@ -193,7 +193,7 @@ def test_large_graph_is_truncated_with_a_count(group):
 def test_cancel_and_redrive_report_counts_and_are_audited(diamond):
     assert numbers_in(groups("cancel", "daily", "--dry-run", terminal=True).out)[0] == 4
     assert not AuditEntry.objects.exists()
-    assert groups("cancel", "daily", "--reason", "wrong data").status == 4, "nobody can be asked"
+    assert groups("cancel", "daily", "--reason", "wrong data").status == 4, "there is no terminal to prompt on"
 
     ran = groups("cancel", "daily", "--reason", "wrong data", "--yes")
 
@@ -213,10 +213,10 @@ def test_cancel_and_redrive_report_counts_and_are_audited(diamond):
 
 
 def test_cancel_prompt_shows_the_number_of_jobs(diamond, monkeypatch):
-    monkeypatch.setattr("sys.stdin", Typed("n"))
+    monkeypatch.setattr("sys.stdin", FakeStdin("n"))
     ran = groups("cancel", "daily")
     assert (ran.status, numbers_in(ran.error)[0]) == (4, 4)
-    monkeypatch.setattr("sys.stdin", Typed("y"))
+    monkeypatch.setattr("sys.stdin", FakeStdin("y"))
     assert groups("cancel", "daily").status == 0
 
 
@@ -244,7 +244,7 @@ def test_a_user_without_the_permission_is_refused(diamond):
     assert groups("cancel", "daily", "--as", "grace", "--yes").status == 0
 
 
-@pytest.mark.parametrize("text", HOSTILE)
+@pytest.mark.parametrize("text", MALICIOUS_TEXTS)
 def test_control_characters_are_escaped(diamond, text):
     job = Job.objects.first()
     factories.JobNameFactory(job_id=job.pk, run_group=factories.RunGroupFactory(name="other"), name=text)
@@ -253,8 +253,8 @@ def test_control_characters_are_escaped(diamond, text):
         name=text, created_by=text, reason=text, state=GroupState.FAILED, culprit_id=7
     )
     for terminal in (True, False):
-        for words in (["list"], ["show", f"#{diamond.pk}"], ["graph", f"#{diamond.pk}"]):
-            ran = groups(*words, terminal=terminal)
+        for arguments in (["list"], ["show", f"#{diamond.pk}"], ["graph", f"#{diamond.pk}"]):
+            ran = groups(*arguments, terminal=terminal)
             assert ran.status == 0
-            coloured = ran.out.replace("\x1b[", "") if words[0] == "graph" and "\x1b" not in text else ran.out
+            coloured = ran.out.replace("\x1b[", "") if arguments[0] == "graph" and "\x1b" not in text else ran.out
             assert not has_control_characters(coloured.replace("\n", ""))

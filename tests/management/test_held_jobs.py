@@ -9,9 +9,9 @@ from django_pgbroker.maintenance.settler import Settler
 from django_pgbroker.operations.doctor.examination import EXAMINATIONS
 from django_pgbroker.operations.doctor.finding import Level, Subject
 from django_pgbroker.worker.run_groups import RunGroupUpdater
-from tests.management.commands import follow
+from tests.management.commands import run_suggested_commands
 from tests.messages import mentions
-from tests.store.workflow_scene import Workflow
+from tests.store.workflow_rows import WorkflowRows
 
 FIELDS = {
     "job_type": "shop.send_receipt",
@@ -25,11 +25,11 @@ FIELDS = {
 
 @pytest.fixture
 def flow(rows):
-    return Workflow(rows)
+    return WorkflowRows(rows)
 
 
 @pytest.fixture
-def look(rows):
+def run_check(rows):
     return lambda **options: EXAMINATIONS["held_jobs"](Subject("default", rows.gateway), **options)
 
 
@@ -37,12 +37,12 @@ def look(rows):
 def tick(rows, caplog):
     """Return a function that runs a maintenance task once and returns its log records, all logged after the commit."""
 
-    def run(duty):
+    def run(task):
         caplog.clear()
         with rows.gateway.transaction():
-            swept = duty.tick(rows.gateway, 100)
+            result = task.tick(rows.gateway, 100)
         assert not caplog.records
-        for report in swept.reports:
+        for report in result.reports:
             report()
         return caplog.records
 
@@ -68,7 +68,7 @@ def test_jobs_held_together_log_a_single_warning(flow, tick):
     assert not tick(Settler())
 
 
-def test_cancelled_and_released_jobs_are_not_reported_as_held(flow, tick, look):
+def test_cancelled_and_released_jobs_are_not_reported_as_held(flow, tick, run_check):
     one, other = flow.job(), flow.job()
     flow.child(one, on_failure=OnFailure.RELEASE)
     flow.edge(flow.child(one), job=other, on_failure=OnFailure.HOLD)
@@ -76,14 +76,14 @@ def test_cancelled_and_released_jobs_are_not_reported_as_held(flow, tick, look):
     flow.kill(one)
     flow.kill(other)
     assert not tick(Settler())
-    assert look().level is Level.OK
+    assert run_check().level is Level.OK
 
 
-def test_hold_after_a_missed_deadline_is_reported(flow, tick, look):
+def test_hold_after_a_missed_deadline_is_reported(flow, tick, run_check):
     flow.edge(flow.job(), signal="paid", deadline_in=-1, on_failure=OnFailure.HOLD)
     [line] = tick(Settler())
     assert mentions(line.getMessage(), "paid", "deadline")
-    assert mentions(look().summary, "paid", "deadline")
+    assert mentions(run_check().summary, "paid", "deadline")
 
 
 def test_hold_after_a_failed_group_is_logged(flow, tick):
@@ -96,38 +96,38 @@ def test_hold_after_a_failed_group_is_logged(flow, tick):
 def test_worker_logs_the_jobs_it_puts_on_hold(flow, rows, caplog):
     parent = flow.job()
     held = flow.child(parent, on_failure=OnFailure.HOLD)
-    endings = RunGroupUpdater()
-    endings.note([], [flow.kill(parent)])
-    endings.settle(rows.gateway, is_idle=True)
+    updater = RunGroupUpdater()
+    updater.note([], [flow.kill(parent)])
+    updater.settle(rows.gateway, is_idle=True)
     assert [line.fields for line in caplog.records] == [{**FIELDS, "job": held, "jobs": 1}]
 
 
-def test_the_doctor_warns_until_its_remedy_is_followed(flow, tick, look):
+def test_the_doctor_warns_until_its_remedy_is_followed(flow, tick, run_check):
     [held] = hold(flow, 1)
     tick(Settler())
 
-    found = look()
+    found = run_check()
     assert (found.level, found.figures) == (Level.WARNING, {"held": 1, "jobs": [held], "has_more": False})
 
-    follow(found.remedy)
+    run_suggested_commands(found.remedy)
     assert flow.state(held) is JobState.PENDING
-    assert look().level is Level.OK
+    assert run_check().level is Level.OK
 
 
-def test_doctor_count_is_bounded_and_skips_finished_jobs(flow, tick, look):
+def test_doctor_count_is_bounded_and_skips_finished_jobs(flow, tick, run_check):
     held = hold(flow, 10)
     tick(Settler())
-    figures = look(most=3).figures
+    figures = run_check(most=3).figures
     assert (figures["held"], figures["has_more"]) == (3, True)
     for job in held[:-1]:
         flow.end(job, JobState.CANCELLED)
-    assert look(most=3).figures == {"held": 1, "jobs": held[-1:], "has_more": False}
+    assert run_check(most=3).figures == {"held": 1, "jobs": held[-1:], "has_more": False}
 
 
-def test_doctor_reports_unseen_after_an_incomplete_scan(flow, tick, look):
+def test_doctor_reports_unseen_after_an_incomplete_scan(flow, tick, run_check):
     flow.child(flow.job())
     ended, held = hold(flow, 2)
     tick(Settler())
     flow.end(ended, JobState.CANCELLED)
-    assert look(most=1).level is Level.UNSEEN
-    assert look().figures["jobs"] == [held]
+    assert run_check(most=1).level is Level.UNSEEN
+    assert run_check().figures["jobs"] == [held]

@@ -7,7 +7,7 @@ from django.test.utils import CaptureQueriesContext
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.pages import read_page
 from tests import factories
-from tests.management.commands import HOSTILE, audit, has_control_characters, jobs, make
+from tests.management.commands import MALICIOUS_TEXTS, audit, has_control_characters, jobs, make_job
 from tests.messages import mentions
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -19,8 +19,8 @@ def empty(broker_database: None) -> None:
 
 
 def test_live_and_finished_jobs_are_listed_separately_newest_first():
-    first, second = make(JobState.PENDING), make(JobState.RUNNING)
-    done, dead = make(JobState.COMPLETED), make(JobState.DEAD)
+    first, second = make_job(JobState.PENDING), make_job(JobState.RUNNING)
+    done, dead = make_job(JobState.COMPLETED), make_job(JobState.DEAD)
 
     assert [row[0] for row in jobs("list").rows] == [str(second.pk), str(first.pk)]
     assert [row[0] for row in jobs("list", "--finished").rows] == [str(dead.pk), str(done.pk)]
@@ -30,7 +30,7 @@ def test_live_and_finished_jobs_are_listed_separately_newest_first():
 
 
 def test_paging_lists_every_job_once():
-    every = [make(JobState.PENDING).pk for _ in range(5)]
+    every = [make_job(JobState.PENDING).pk for _ in range(5)]
 
     seen, after = [], None
     for _ in range(3):
@@ -44,8 +44,8 @@ def test_paging_lists_every_job_once():
 
 
 def test_unindexed_filter_scans_a_bounded_window_and_prints_a_cursor(monkeypatch):
-    rare = make(JobState.PENDING, priority=7, queue=factories.QueueFactory(name="rare"))
-    last = [make(JobState.PENDING) for _ in range(6)][-1]
+    rare = make_job(JobState.PENDING, priority=7, queue=factories.QueueFactory(name="rare"))
+    last = [make_job(JobState.PENDING) for _ in range(6)][-1]
     monkeypatch.setitem(read_page.__kwdefaults__, "window_rows", 4)
 
     page = jobs("list", "--queue", "rare")
@@ -55,36 +55,36 @@ def test_unindexed_filter_scans_a_bounded_window_and_prints_a_cursor(monkeypatch
 
 
 def test_lists_run_no_count_queries():
-    make(JobState.PENDING), make(JobState.DEAD)
+    make_job(JobState.PENDING), make_job(JobState.DEAD)
     with CaptureQueriesContext(connection) as seen:
-        for words in ([], ["--queue", "default"], ["--finished"], ["--state", "dead", "--error", "no such"]):
-            assert len(jobs("list", *words).rows) == 1
+        for arguments in ([], ["--queue", "default"], ["--finished"], ["--state", "dead", "--error", "no such"]):
+            assert len(jobs("list", *arguments).rows) == 1
     assert not [query["sql"] for query in seen.captured_queries if "count(" in query["sql"].lower()]
 
 
 def test_finished_jobs_filter_by_error_and_finish_time():
-    wanted = make(JobState.DEAD, error_class="shop.Refused", error_message="100%s sure")
-    make(JobState.DEAD)
+    wanted = make_job(JobState.DEAD, error_class="shop.Refused", error_message="100%s sure")
+    make_job(JobState.DEAD)
 
-    for words in (["--error-class", "shop.Refused"], ["--error", "100%s"], ["--error", "SURE"]):
-        assert [row[0] for row in jobs("list", "--state", "dead", *words).rows] == [str(wanted.pk)]
+    for arguments in (["--error-class", "shop.Refused"], ["--error", "100%s"], ["--error", "SURE"]):
+        assert [row[0] for row in jobs("list", "--state", "dead", *arguments).rows] == [str(wanted.pk)]
     assert jobs("list", "--finished", "--finished-before", "1h").rows == []
     assert len(jobs("list", "--finished", "--finished-after", "1h").rows) == 2
 
 
 def test_list_escapes_control_characters():
-    for text in HOSTILE:
+    for text in MALICIOUS_TEXTS:
         kind = factories.JobTypeFactory(name=text)
-        make(JobState.PENDING, job_type=kind, queue=factories.QueueFactory(name=text[:100]))
-        make(JobState.DEAD, job_type=kind, error_message=text)
+        make_job(JobState.PENDING, job_type=kind, queue=factories.QueueFactory(name=text[:100]))
+        make_job(JobState.DEAD, job_type=kind, error_message=text)
 
-    for words, width in ((["list"], 10), (["list", "--finished"], 10)):
-        piped, seen = jobs(*words), jobs(*words, terminal=True)
+    for arguments, width in ((["list"], 10), (["list", "--finished"], 10)):
+        piped, seen = jobs(*arguments), jobs(*arguments, terminal=True)
         assert {len(row) for row in piped.rows} == {width}
-        assert len(piped.rows) == len(HOSTILE)
-        assert len(seen.out.splitlines()) == len(HOSTILE) + 1
+        assert len(piped.rows) == len(MALICIOUS_TEXTS)
+        assert len(seen.out.splitlines()) == len(MALICIOUS_TEXTS) + 1
         assert not has_control_characters(piped.out + seen.out)
-    assert [each["type"] for each in jobs("list", "--json").json["jobs"]] == HOSTILE[::-1]
+    assert [each["type"] for each in jobs("list", "--json").json["jobs"]] == MALICIOUS_TEXTS[::-1]
 
 
 def test_empty_list_prints_a_notice_on_a_terminal():
@@ -93,7 +93,7 @@ def test_empty_list_prints_a_notice_on_a_terminal():
 
 
 def test_show_prints_all_details_of_a_live_job():
-    job = make(JobState.RUNNING, is_tracked=True)
+    job = make_job(JobState.RUNNING, is_tracked=True)
     factories.JobProgressFactory(job=job)
     factories.ExecutionFactory(failed=True, job_id=job.pk, worker=job.worker)
     audit(target={"jobs": [job.pk]}, action="job.run_now")
@@ -127,7 +127,7 @@ def test_show_prints_the_error_and_steps_of_a_dead_letter():
 
 
 def test_show_escapes_control_characters():
-    text = "".join(HOSTILE)
+    text = "".join(MALICIOUS_TEXTS)
     job = factories.ArchivedJobFactory(dead=True, error_message=text, reason=text, arguments={text: text})
     factories.ExecutionFactory(failed=True, job_id=job.pk, error_message=text, traceback=text)
     factories.JobStepFactory(job_id=job.pk, name=text[:200])

@@ -8,7 +8,7 @@ from django.utils import timezone
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job
 from tests import factories
-from tests.management.commands import Typed, jobs, make, make_user
+from tests.management.commands import FakeStdin, jobs, make_job, make_user
 from tests.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -25,7 +25,7 @@ def state_of(job: object) -> JobState:
 
 
 #: The subcommand with its options, the job's state before and after, the audited action, and the permission.
-VERBS = [
+ACTIONS = [
     (["cancel"], JobState.PENDING, JobState.CANCELLED, "job.cancel", "cancel_job"),
     (["retry"], JobState.SCHEDULED, JobState.PENDING, "job.retry", "retry_job"),
     (["run-now"], JobState.SCHEDULED, JobState.PENDING, "job.run_now", "run_job_now"),
@@ -35,17 +35,19 @@ VERBS = [
     (["move", "--to", "other"], JobState.PENDING, JobState.PENDING, "job.move", "move_job"),
     (["priority", "--to", "-5"], JobState.PENDING, JobState.PENDING, "job.set_priority", "set_job_priority"),
 ]
-each_verb = pytest.mark.parametrize(("words", "before", "after", "action", "permission"), VERBS, ids=lambda value: (
-    value[0] if isinstance(value, list) else ""
-))  # fmt: skip
+each_action = pytest.mark.parametrize(
+    ("arguments", "before", "after", "action", "permission"),
+    ACTIONS,
+    ids=lambda value: value[0] if isinstance(value, list) else "",
+)
 
 
-@each_verb
-def test_action_on_one_id_needs_no_confirmation_and_is_audited(words, before, after, action, permission):
+@each_action
+def test_action_on_one_id_needs_no_confirmation_and_is_audited(arguments, before, after, action, permission):
     factories.QueueFactory(name="other")
-    job = make(before)
+    job = make_job(before)
 
-    ran = jobs(*words, str(job.pk), "--reason", "because", "--json")
+    ran = jobs(*arguments, str(job.pk), "--reason", "because", "--json")
 
     assert ran.status == 0, ran.error
     assert (ran.json["verb"], ran.json["changed"], ran.json["ids"]) == (action, 1, [job.pk])
@@ -55,27 +57,27 @@ def test_action_on_one_id_needs_no_confirmation_and_is_audited(words, before, af
     assert entry.actor.startswith("system (")
 
 
-@each_verb
-def test_dry_run_reports_the_changes_without_making_them(words, before, after, action, permission):
+@each_action
+def test_dry_run_reports_the_changes_without_making_them(arguments, before, after, action, permission):
     factories.QueueFactory(name="other")
-    job = make(before)
+    job = make_job(before)
 
     for selection in ([str(job.pk)], ["--type", job.job_type.name]):
-        ran = jobs(*words, *selection, "--dry-run")
+        ran = jobs(*arguments, *selection, "--dry-run")
         assert (ran.status, ran.rows) == (0, [[str(job.pk), "would change", ""]]), ran.error
-        assert jobs(*words, *selection, "--dry-run", "--json").json["is_dry_run"] is True
+        assert jobs(*arguments, *selection, "--dry-run", "--json").json["is_dry_run"] is True
 
     assert state_of(job) is before
     assert not AuditEntry.objects.exists()
 
 
-@each_verb
-def test_a_user_without_the_permission_is_refused_and_nothing_is_audited(words, before, after, action, permission):
+@each_action
+def test_a_user_without_the_permission_is_refused_and_nothing_is_audited(arguments, before, after, action, permission):
     factories.QueueFactory(name="other")
-    job = make(before)
+    job = make_job(before)
     make_user("ada")
 
-    ran = jobs(*words, str(job.pk), "--as", "ada")
+    ran = jobs(*arguments, str(job.pk), "--as", "ada")
 
     assert ran.status == 4
     assert f"django_pgbroker.{permission}" in ran.error
@@ -83,24 +85,24 @@ def test_a_user_without_the_permission_is_refused_and_nothing_is_audited(words, 
     assert not AuditEntry.objects.exists()
 
 
-@each_verb
-def test_user_with_permission_succeeds_and_is_audited(words, before, after, action, permission):
+@each_action
+def test_user_with_permission_succeeds_and_is_audited(arguments, before, after, action, permission):
     factories.QueueFactory(name="other")
-    job = make(before)
+    job = make_job(before)
     make_user("ada", permission)
 
-    assert jobs(*words, "--type", job.job_type.name, "--as", "ada", "--yes").status == 0
+    assert jobs(*arguments, "--type", job.job_type.name, "--as", "ada", "--yes").status == 0
 
     assert state_of(job) is after
     assert AuditEntry.objects.get().actor == "ada"
 
 
-@each_verb
-def test_a_job_in_another_state_is_refused_with_the_reason(words, before, after, action, permission):
+@each_action
+def test_a_job_in_another_state_is_refused_with_the_reason(arguments, before, after, action, permission):
     factories.QueueFactory(name="other")
-    job = make(JobState.COMPLETED)
+    job = make_job(JobState.COMPLETED)
 
-    ran = jobs(*words, str(job.pk))
+    ran = jobs(*arguments, str(job.pk))
 
     assert ran.status == 5
     assert ran.rows[0][:2] == [str(job.pk), "refused"]
@@ -108,7 +110,7 @@ def test_a_job_in_another_state_is_refused_with_the_reason(words, before, after,
 
 
 def test_partial_success_reports_each_refusal():
-    job, ended = make(JobState.PENDING), make(JobState.COMPLETED)
+    job, ended = make_job(JobState.PENDING), make_job(JobState.COMPLETED)
 
     ran = jobs("cancel", str(job.pk), str(ended.pk), "999", "--yes", "--json")
 
@@ -119,7 +121,7 @@ def test_partial_success_reports_each_refusal():
 
 
 def test_refusals_are_printed_as_a_table_on_a_terminal():
-    job = make(JobState.PENDING)
+    job = make_job(JobState.PENDING)
 
     ran = jobs("cancel", str(job.pk), "999", "--yes", terminal=True)
 
@@ -130,7 +132,7 @@ def test_refusals_are_printed_as_a_table_on_a_terminal():
 
 
 def test_cancellation_of_a_running_job_is_requested_once():
-    job = make(JobState.RUNNING)
+    job = make_job(JobState.RUNNING)
 
     first, second = jobs("cancel", str(job.pk), terminal=True), jobs("cancel", str(job.pk), terminal=True)
 
@@ -143,7 +145,7 @@ def test_cancellation_of_a_running_job_is_requested_once():
 
 
 def test_multiple_jobs_require_yes_without_a_terminal():
-    first, second = make(JobState.PENDING), make(JobState.PENDING)
+    first, second = make_job(JobState.PENDING), make_job(JobState.PENDING)
 
     for selection in ([str(first.pk), str(second.pk)], ["--queue", "default"]):
         ran = jobs("cancel", *selection)
@@ -156,8 +158,8 @@ def test_multiple_jobs_require_yes_without_a_terminal():
 
 @pytest.mark.parametrize(("answer", "left"), [("y\n", 0), ("YES\n", 0), ("n\n", 2), ("\n", 2), ("", 2)])
 def test_prompt_shows_the_count_and_honours_the_answer(monkeypatch, answer, left):
-    make(JobState.PENDING), make(JobState.PENDING)
-    monkeypatch.setattr("sys.stdin", Typed(answer))
+    make_job(JobState.PENDING), make_job(JobState.PENDING)
+    monkeypatch.setattr("sys.stdin", FakeStdin(answer))
 
     ran = jobs("cancel", "--queue", "default", terminal=True)
 
@@ -169,7 +171,7 @@ def test_prompt_shows_the_count_and_honours_the_answer(monkeypatch, answer, left
 
 
 def test_no_prompt_when_nothing_matches(monkeypatch):
-    monkeypatch.setattr("sys.stdin", Typed("y\n"))
+    monkeypatch.setattr("sys.stdin", FakeStdin("y\n"))
     factories.QueueFactory()
 
     ran = jobs("cancel", "--queue", "default", terminal=True)
@@ -181,10 +183,10 @@ def test_no_prompt_when_nothing_matches(monkeypatch):
 
 def test_filters_are_combined():
     mail = factories.QueueFactory(name="mail")
-    wanted = make(JobState.DEAD, queue=mail, error_message="Connection REFUSED by peer")
-    make(JobState.DEAD, error_message="connection refused")
-    make(JobState.DEAD, queue=mail)
-    make(JobState.CANCELLED, queue=mail, error_message="connection refused")
+    wanted = make_job(JobState.DEAD, queue=mail, error_message="Connection REFUSED by peer")
+    make_job(JobState.DEAD, error_message="connection refused")
+    make_job(JobState.DEAD, queue=mail)
+    make_job(JobState.CANCELLED, queue=mail, error_message="connection refused")
 
     ran = jobs("discard", "--state", "dead", "--queue", "mail", "--error", "connection refused", "--yes", "--json")
 
@@ -192,7 +194,7 @@ def test_filters_are_combined():
 
 
 def test_dead_letters_can_be_retried_by_id_but_not_by_filter():
-    dead = make(JobState.DEAD)
+    dead = make_job(JobState.DEAD)
     refused = jobs("retry", "--state", "dead", "--yes")
     assert refused.code == "invalid_option"
     assert mentions(refused.error, "dead", "scheduled")
@@ -202,14 +204,14 @@ def test_dead_letters_can_be_retried_by_id_but_not_by_filter():
 
 def test_durations_in_time_filters_count_back_from_now():
     now = timezone.now()
-    old, new = (make(JobState.PENDING, created_at=now - timedelta(hours=hours)) for hours in (5, 1))
+    old, new = (make_job(JobState.PENDING, created_at=now - timedelta(hours=hours)) for hours in (5, 1))
 
     assert jobs("cancel", "--created-before", "2h", "--yes", "--json").json["ids"] == [old.pk]
     assert jobs("cancel", "--created-after", "2h", "--dry-run", "--json").json["ids"] == [new.pk]
 
 
 @pytest.mark.parametrize(
-    ("words", "told"),
+    ("arguments", "expected"),
     [
         (["cancel"], ["--queue"]),
         (["cancel", "7", "--queue", "default"], ["filter"]),
@@ -236,17 +238,17 @@ def test_durations_in_time_filters_count_back_from_now():
         (["list", "--type", "no.such"], ["unknown_job_type", "no.such"]),
     ],
 )
-def test_invalid_arguments_give_a_specific_error(words, told):
-    ran = jobs(*words)
+def test_invalid_arguments_give_a_specific_error(arguments, expected):
+    ran = jobs(*arguments)
 
     assert ran.status == 1
-    assert mentions(f"{ran.code} {ran.error}", *told)
+    assert mentions(f"{ran.code} {ran.error}", *expected)
 
 
 def test_large_action_runs_as_a_background_job(monkeypatch):
     monkeypatch.setattr("django_pgbroker.operations.job_changes.MOST_AT_ONCE", 2)
     for _ in range(3):
-        make(JobState.PENDING)
+        make_job(JobState.PENDING)
 
     tried = jobs("cancel", "--queue", "default", "--dry-run", terminal=True)
     assert (tried.status, numbers_in(tried.out)) == (0, [3])
@@ -263,7 +265,7 @@ def test_large_action_runs_as_a_background_job(monkeypatch):
 def test_foreground_runs_a_large_action_immediately(monkeypatch):
     monkeypatch.setattr("django_pgbroker.operations.job_changes.MOST_AT_ONCE", 2)
     for _ in range(3):
-        make(JobState.PENDING)
+        make_job(JobState.PENDING)
 
     assert jobs("cancel", "--queue", "default", "--yes", "--foreground", "--json").json["changed"] == 3
     assert not Job.objects.exists()

@@ -8,8 +8,8 @@ from django_pgbroker.domain.schedules.schedule_spec import read_schedule
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.management.exit_codes import ExitCode
 from tests import factories
-from tests.management.commands import make, make_user, run
-from tests.management.test_commands_page import OURS, parsers_of
+from tests.management.commands import make_job, make_user, run
+from tests.management.test_command_reference import COMMAND_NAMES, parsers_of
 
 pytestmark = pytest.mark.django_db
 
@@ -75,7 +75,7 @@ def changed(ran):
 
 
 def test_every_action_is_covered():
-    for name in OURS:
+    for name in COMMAND_NAMES:
         for subcommand, parser in parsers_of(name):
             if parser.get_default("verb"):
                 prefix = f"{name.removeprefix('pgbroker_')} {subcommand}".strip()
@@ -101,7 +101,7 @@ def test_an_action_that_is_not_permitted_prints_json(line):
 
 
 def test_an_unconfirmed_action_prints_json():
-    make(JobState.PENDING)
+    make_job(JobState.PENDING)
     ran = act("jobs cancel --state pending")
     assert (ran.status, ran.json["verb"], ran.json["changed"]) == (ExitCode.NOT_PERMITTED, "job.cancel", 0)
 

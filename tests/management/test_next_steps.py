@@ -4,14 +4,14 @@ import pytest
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import OnFailure
-from tests.management.commands import follow, jobs
+from tests.management.commands import jobs, run_suggested_commands
 from tests.messages import mentions
-from tests.store.workflow_scene import Workflow
+from tests.store.workflow_rows import WorkflowRows
 
 
 @pytest.fixture
 def flow(rows):
-    return Workflow(rows)
+    return WorkflowRows(rows)
 
 
 def advice(job):
@@ -28,7 +28,7 @@ def test_suggested_retry_of_the_root_cause_restores_the_chain(flow, rows, policy
     flow.settle(rows.gateway)
     out = jobs("show", str(last)).out
 
-    follow(out)
+    run_suggested_commands(out)
 
     assert any(mentions(line, middle, "shop.send_receipt", "cancelled", first) for line in out.splitlines())
     assert flow.states(first, middle, last) == [JobState.PENDING, JobState.BLOCKED, JobState.BLOCKED]
@@ -42,7 +42,7 @@ def test_two_root_causes_are_suggested_one_after_the_other(flow, rows):
         flow.kill(each)
     for _ in culprits:
         flow.settle(rows.gateway)
-        follow(advice(last))
+        run_suggested_commands(advice(last))
     flow.settle(rows.gateway)
     assert flow.states(*culprits, last) == [JobState.PENDING, JobState.PENDING, JobState.BLOCKED]
 
@@ -57,8 +57,8 @@ def test_a_job_that_was_cancelled_while_it_was_held_is_retried_after_its_parent(
     flow.settle(rows.gateway)
 
     assert advice(last) == f"manage.py pgbroker_jobs show {middle}"
-    follow(advice(middle))
-    follow(advice(last))
+    run_suggested_commands(advice(middle))
+    run_suggested_commands(advice(last))
 
     assert flow.states(first, middle, last) == [JobState.PENDING, JobState.BLOCKED, JobState.BLOCKED]
 

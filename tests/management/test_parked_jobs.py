@@ -10,18 +10,18 @@ from django_pgbroker.maintenance.reclaimer import Reclaimer
 from django_pgbroker.operations.doctor.examination import EXAMINATIONS
 from django_pgbroker.operations.doctor.finding import Level, Subject
 from django_pgbroker.worker.handlers.events import log_outcome
-from tests.domain.test_verdicts import claim
+from tests.domain.test_outcomes import claim
 from tests.factories import BreakerFactory, JobTypeFactory
-from tests.management.commands import follow, jobs, make
+from tests.management.commands import jobs, make_job, run_suggested_commands
 
 
 @pytest.fixture
-def look(rows):
+def run_check(rows):
     return lambda: EXAMINATIONS["quarantine"](Subject("default", rows.gateway))
 
 
 @pytest.fixture
-def deadly(rows, settings):
+def quarantined_job(rows, settings):
     """A job that was put in quarantine when its worker died."""
     settings.PGBROKER = {"QUARANTINE_AFTER_DEATHS": 1}
     job = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=1)
@@ -32,13 +32,13 @@ def deadly(rows, settings):
 
 def park(reason):
     job_type = JobTypeFactory(name="shop.charge")
-    return make(JobState.PARKED, job_type=job_type, parked_reason=reason, parked_on=-job_type.pk)
+    return make_job(JobState.PARKED, job_type=job_type, parked_reason=reason, parked_on=-job_type.pk)
 
 
-def test_the_log_warns_of_a_job_that_killed_its_workers(deadly, rows, caplog):
+def test_the_log_warns_of_a_job_that_killed_its_workers(quarantined_job, rows, caplog):
     [line] = [each for each in caplog.get_records("setup") if each.event == "job.quarantined"]
-    assert (line.levelname, line.fields["job"]) == ("WARNING", deadly)
-    assert f"manage.py pgbroker_jobs release {deadly}" in line.getMessage()
+    assert (line.levelname, line.fields["job"]) == ("WARNING", quarantined_job)
+    assert f"manage.py pgbroker_jobs release {quarantined_job}" in line.getMessage()
 
 
 def test_the_log_warns_of_a_job_that_killed_its_child_processes(caplog):
@@ -49,26 +49,26 @@ def test_the_log_warns_of_a_job_that_killed_its_child_processes(caplog):
     assert "with status 9" in line.getMessage()
 
 
-def test_the_doctor_warns_of_a_job_until_its_remedy_is_followed(deadly, rows, look):
-    found = look()
-    assert (found.level, found.figures["jobs"]) == (Level.WARNING, [deadly])
-    follow(found.remedy)
-    assert (rows.state_of(deadly), look().level) == (JobState.PENDING, Level.OK)
+def test_the_doctor_warns_of_a_job_until_its_remedy_is_followed(quarantined_job, rows, run_check):
+    found = run_check()
+    assert (found.level, found.figures["jobs"]) == (Level.WARNING, [quarantined_job])
+    run_suggested_commands(found.remedy)
+    assert (rows.state_of(quarantined_job), run_check().level) == (JobState.PENDING, Level.OK)
 
 
-def test_the_doctor_warns_of_a_job_type_until_its_remedy_is_followed(rows, look):
+def test_the_doctor_warns_of_a_job_type_until_its_remedy_is_followed(rows, run_check):
     job = park(ParkedReason.QUARANTINE)
     quarantine_job_type("shop.charge", actor="ada")
-    found = look()
+    found = run_check()
     assert (found.level, found.figures["job_types"], found.figures["jobs"]) == (Level.WARNING, ["shop.charge"], [])
-    follow(found.remedy)
-    assert (rows.state_of(job.pk), look().level) == (JobState.PENDING, Level.OK)
+    run_suggested_commands(found.remedy)
+    assert (rows.state_of(job.pk), run_check().level) == (JobState.PENDING, Level.OK)
 
 
-def test_show_suggests_releasing_the_job(deadly, rows):
-    follow(jobs("show", str(deadly)).out)
-    assert rows.state_of(deadly) is JobState.PENDING
-    assert jobs("show", str(deadly), "--json").json["parked_by"] == []
+def test_show_suggests_releasing_the_job(quarantined_job, rows):
+    run_suggested_commands(jobs("show", str(quarantined_job)).out)
+    assert rows.state_of(quarantined_job) is JobState.PENDING
+    assert jobs("show", str(quarantined_job), "--json").json["parked_by"] == []
 
 
 def test_show_suggests_releasing_a_quarantined_job_type(rows):
@@ -76,11 +76,11 @@ def test_show_suggests_releasing_a_quarantined_job_type(rows):
     quarantine_job_type("shop.charge", actor="ada")
     [bar] = jobs("show", str(job.pk), "--json").json["parked_by"]
     assert bar["next_step"] == "manage.py pgbroker_types release shop.charge"
-    follow(bar["next_step"])
+    run_suggested_commands(bar["next_step"])
     assert rows.state_of(job.pk) is JobState.PENDING
 
 
-def test_show_names_only_the_breaker_that_parked_the_job(look):
+def test_show_names_only_the_breaker_that_parked_the_job(run_check):
     job = park(ParkedReason.BREAKER)
     BreakerFactory(name="resource:calm", job_type_ids=[job.job_type_id])
     open_breaker(BreakerFactory(name="resource:bank", job_type_ids=[job.job_type_id]).name, actor="ada")
@@ -89,5 +89,5 @@ def test_show_names_only_the_breaker_that_parked_the_job(look):
     out = jobs("show", str(job.pk)).out
 
     assert [name for name in ("calm", "bank", "mail") if f"resource:{name}" in out] == ["bank"]
-    follow(out)
-    assert look().level is Level.OK
+    run_suggested_commands(out)
+    assert run_check().level is Level.OK

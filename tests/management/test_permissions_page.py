@@ -27,9 +27,9 @@ def hook(monkeypatch, settings):
 
 def test_matrix_lists_every_action_with_its_permission_and_roles():
     rows = [re.findall(r"[^|]+", line) for line in PAGE.splitlines() if re.match(r"\| `[a-z_]+\.", line)]
-    told = [[cell.strip().strip("`") for cell in row] for row in rows]
+    documented = [[cell.strip().strip("`") for cell in row] for row in rows]
 
-    assert told == [
+    assert documented == [
         [verb.name, verb.permission, *("yes" if verb.role <= role else "" for role in Role)] for verb in VERBS
     ]
 

@@ -48,11 +48,11 @@ def test_process_that_cannot_start_is_restarted_with_backoff(start):
     wait_until(has_tried_three_times, "three tries", seconds=60)
     for wait, longest in zip(waits, (1, 2, 4), strict=False):
         assert longest / 2 <= wait <= longest
-    assert supervisor.says("broken for worker processes")
+    assert supervisor.has_logged("broken for worker processes")
 
     supervisor.send(signal.SIGTERM)
     assert supervisor.wait() == 1
-    assert not supervisor.says("worker.started")
+    assert not supervisor.has_logged("worker.started")
 
 
 @pytest.mark.extended
@@ -71,6 +71,6 @@ def test_process_titles_are_set_if_setproctitle_is_installed(start, tmp_path):
     (tmp_path / "setproctitle.py").write_text("def setproctitle(title):\n    print('TITLE', title, flush=True)\n")
     supervisor = start("--processes", "2", "--concurrency", "3", "--queues", "a,b", PYTHONPATH=f"{tmp_path}")
     for title in ("supervisor: 2 workers", "worker 1/2: a,b: 0 of 3 running", "worker 2/2: a,b: 0 of 3 running"):
-        wait_until(lambda title=title: supervisor.says(f"TITLE pgbroker {title}"), title, seconds=60)
+        wait_until(lambda title=title: supervisor.has_logged(f"TITLE pgbroker {title}"), title, seconds=60)
     supervisor.send(signal.SIGTERM)
     assert supervisor.wait() == 0

@@ -9,7 +9,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import AuditEntry, Job, Queue
 from django_pgbroker.operations import reordering
 from tests.factories import JobFactory, QueueFactory
-from tests.management.commands import HOSTILE, has_control_characters, make_user, run
+from tests.management.commands import MALICIOUS_TEXTS, has_control_characters, make_user, run
 from tests.messages import mentions
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -62,7 +62,7 @@ def test_empty_list_prints_a_notice_only_on_a_terminal():
     assert queues("list", "--json").json == {"queues": []}
 
 
-@pytest.mark.parametrize("text", HOSTILE)
+@pytest.mark.parametrize("text", MALICIOUS_TEXTS)
 def test_control_characters_are_escaped(mail, text):
     Queue.objects.update(paused_at=timezone.now(), paused_by=text, pause_reason=text)
     for terminal in (True, False):
@@ -99,9 +99,9 @@ def test_action_that_changes_nothing_exits_with_status_5(mail):
     assert (ran.status, mentions(ran.error, "mail")) == (5, True)
 
 
-@pytest.mark.parametrize("words", [["pause"], ["resume"], ["set", "--ageing", "5"], ["purge", "--yes"]])
-def test_a_queue_that_does_not_exist_is_an_error_with_the_closest_name(words):
-    ran = queues(words[0], "mial", *words[1:])
+@pytest.mark.parametrize("arguments", [["pause"], ["resume"], ["set", "--ageing", "5"], ["purge", "--yes"]])
+def test_a_queue_that_does_not_exist_is_an_error_with_the_closest_name(arguments):
+    ran = queues(arguments[0], "mial", *arguments[1:])
     assert ran.status == 1
     assert ran.code == "unknown_queue"
     assert mentions(ran.error, "mial", "mail")
@@ -120,7 +120,7 @@ def test_invalid_or_past_until_is_rejected(mail, until, why):
     assert not mail.is_paused
 
 
-VERBS = [
+ACTIONS = [
     (["pause"], "pause_queue"),
     (["resume"], "pause_queue"),
     (["set", "--ageing", "5"], "set_queue"),
@@ -128,15 +128,17 @@ VERBS = [
 ]
 
 
-@pytest.mark.parametrize(("words", "permission"), VERBS, ids=lambda value: value[0] if isinstance(value, list) else "")
-@pytest.mark.parametrize("trial", [[], ["--dry-run"]], ids=["act", "trial"])
-def test_actions_require_the_users_permission(mail, words, permission, trial):
+@pytest.mark.parametrize(
+    ("arguments", "permission"), ACTIONS, ids=lambda value: value[0] if isinstance(value, list) else ""
+)
+@pytest.mark.parametrize("dry_run", [[], ["--dry-run"]], ids=["real", "dry-run"])
+def test_actions_require_the_users_permission(mail, arguments, permission, dry_run):
     job = JobFactory(queue=mail, priority=10)
-    if words == ["resume"]:
+    if arguments == ["resume"]:
         Queue.objects.update(paused_at=timezone.now())
     make_user("eve")
     before = Queue.objects.values().get()
-    ran = queues(words[0], "mail", *words[1:], *trial, "--as", "eve")
+    ran = queues(arguments[0], "mail", *arguments[1:], *dry_run, "--as", "eve")
     assert ran.status == 4
     assert f"'django_pgbroker.{permission}'" in ran.error
     assert Queue.objects.values().get() == before
@@ -144,9 +146,9 @@ def test_actions_require_the_users_permission(mail, words, permission, trial):
     assert not AuditEntry.objects.exists()
 
     make_user("ada", permission)
-    assert queues(words[0], "mail", *words[1:], *trial, "--as", "ada").status == 0
-    assert set(AuditEntry.objects.values_list("actor", flat=True)) == (set() if trial else {"ada"})
-    assert (Queue.objects.values().get() == before and Job.objects.count() == 1) is bool(trial)
+    assert queues(arguments[0], "mail", *arguments[1:], *dry_run, "--as", "ada").status == 0
+    assert set(AuditEntry.objects.values_list("actor", flat=True)) == (set() if dry_run else {"ada"})
+    assert (Queue.objects.values().get() == before and Job.objects.count() == 1) is bool(dry_run)
 
 
 def test_changing_ageing_reorders_jobs(mail):
@@ -165,10 +167,10 @@ def test_changing_ageing_reorders_jobs(mail):
     assert mentions(queues("set", "mail", "--ageing", "7", terminal=True).out, "mail", 7, 1)
 
 
-def test_incomplete_reorder_is_reported(mail, rival, monkeypatch):
+def test_incomplete_reorder_is_reported(mail, other_gateway, monkeypatch):
     monkeypatch.setattr(reordering, "_PATIENCE_SECONDS", (0.0,))
-    with rival.transaction():
-        rival.connection.execute("update pgbroker.job set priority = 0 where false")
+    with other_gateway.transaction():
+        other_gateway.connection.execute("update pgbroker.job set priority = 0 where false")
         ran = queues("set", "mail", "--ageing", "10")
     assert ran.status == 3
     assert ran.error
@@ -176,9 +178,9 @@ def test_incomplete_reorder_is_reported(mail, rival, monkeypatch):
     assert mail.ageing_seconds == 10
 
 
-@pytest.mark.parametrize("trial", [[], ["--dry-run"]], ids=["act", "trial"])
-def test_negative_ageing_is_rejected(mail, trial):
-    ran = queues("set", "mail", "--ageing", "-1", *trial)
+@pytest.mark.parametrize("dry_run", [[], ["--dry-run"]], ids=["real", "dry-run"])
+def test_negative_ageing_is_rejected(mail, dry_run):
+    ran = queues("set", "mail", "--ageing", "-1", *dry_run)
     assert (ran.status, ran.code) == (1, "invalid_option")
     assert mentions(ran.error, "ageing_seconds", -1)
 

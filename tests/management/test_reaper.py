@@ -29,12 +29,12 @@ def test_once_runs_each_task_and_prints_its_count(rows, capsys):
     assert rows.state_of(job) is JobState.EXPIRED
 
 
-def test_once_skips_a_task_that_another_process_is_running(rows, rival, capsys):
+def test_once_skips_a_task_that_another_process_is_running(rows, other_gateway, capsys):
     from django_pgbroker.store.duty_lock import try_duty_lock
 
     job = rows.job(rows.queue(), expires_in=-1)
-    with rival.transaction():
-        try_duty_lock(rival, "expirer")
+    with other_gateway.transaction():
+        try_duty_lock(other_gateway, "expirer")
         call_command("pgbroker_reaper", "--once")
     [line] = [line for line in capsys.readouterr().out.splitlines() if "expirer" in line]
     assert not numbers_in(line), "a task that did not run has no count"
@@ -65,7 +65,7 @@ def test_commands_reject_a_non_postgresql_database(command, sqlite_alias):
 def test_runs_until_a_signal_and_exits_with_status_zero(rows, number):
     job = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=3, max_attempts=3)
     with manage("pgbroker_reaper") as process:
-        wait_until(lambda: rows.state_of(job) is JobState.DEAD, "the lapsed job is recovered")
+        wait_until(lambda: rows.state_of(job) is JobState.DEAD, "the expired lease is reclaimed")
         process.send_signal(number)
         output, _ = process.communicate(timeout=60)
     assert process.returncode == 0, output

@@ -54,12 +54,12 @@ def greet(broker_database, declare):
 def test_a_job_is_run_in_the_main_thread_and_completed(greet, run):
     other, handle = greet.enqueue("nobody"), greet.enqueue("you")
 
-    status, said = run(handle.id)
+    status, output = run(handle.id)
 
     assert status == 0
     assert handle.result() == {"text": "hello you", "is_main": True}
-    assert mentions(said, handle.id, "completed")
-    assert '"hello you"' in said
+    assert mentions(output, handle.id, "completed")
+    assert '"hello you"' in output
     assert other.status() is JobState.PENDING
     worker = Worker.objects.get()
     assert worker.stop_reason == "stopped"
@@ -72,16 +72,16 @@ def test_failure_prints_the_traceback_and_the_next_state(declare, broker_databas
         raise ValueError("wrong")
 
     handle = fail.enqueue()
-    status, said = run(handle.id)
+    status, output = run(handle.id)
     assert status == 1
-    assert "ValueError: wrong" in said
-    assert "in fail" in said
-    assert mentions(said, "pending")
+    assert "ValueError: wrong" in output
+    assert "in fail" in output
+    assert mentions(output, "pending")
     assert Job.objects.get(pk=handle.id).attempt == 1
 
-    status, said = run(handle.id)
+    status, output = run(handle.id)
     assert status == 1
-    assert mentions(said, "dead", ArchivedJob.objects.get().reason)
+    assert mentions(output, "dead", ArchivedJob.objects.get().reason)
 
 
 def test_scheduled_job_runs_only_with_now(greet, run):
@@ -114,9 +114,9 @@ def test_unclaimable_job_is_explained_and_registers_no_worker(greet, rows):
 def test_job_in_a_paused_queue_runs_with_a_notice(greet, run):
     handle = greet.enqueue("you")
     pause_queue("default", actor="test")
-    status, said = run(handle.id)
+    status, output = run(handle.id)
     assert status == 0
-    assert mentions(said, "default", "paused")
+    assert mentions(output, "default", "paused")
 
 
 def test_an_async_handler_runs_too(declare, broker_database, run):
@@ -130,22 +130,22 @@ def test_an_async_handler_runs_too(declare, broker_database, run):
 
 
 def test_first_signal_requests_a_stop_and_second_releases_the_job(declare, broker_database, run):
-    heard, before = [], signal.getsignal(signal.SIGINT)
+    events, before = [], signal.getsignal(signal.SIGINT)
 
     @declare()
     def stubborn(ctx):
         os.kill(os.getpid(), signal.SIGINT)
-        wait_until(ctx.should_stop, "it is asked")
-        heard.append("asked")
+        wait_until(ctx.should_stop, "the stop is requested")
+        events.append("asked")
         os.kill(os.getpid(), signal.SIGINT)
         wait_until(lambda: False, "the end")
 
     handle = stubborn.enqueue()
-    status, said = run(handle.id)
+    status, output = run(handle.id)
 
-    assert heard == ["asked"]
+    assert events == ["asked"]
     assert status == 1
-    assert mentions(said, "ctx.should_stop()", "interrupted")
+    assert mentions(output, "ctx.should_stop()", "interrupted")
     assert Execution.objects.get().outcome == Outcome.INTERRUPTED
     stored = Job.objects.get(pk=handle.id)
     assert (stored.state, stored.attempt) == (JobState.PENDING, 0)
@@ -174,9 +174,9 @@ def test_lost_claim_is_reported_and_changes_nothing(declare, broker_database, ru
         rows.run("update pgbroker.job set lease_token = lease_token + 1000 where id = %s", ctx.id)
 
     handle = lose.enqueue()
-    status, said = run(handle.id)
+    status, output = run(handle.id)
     assert status == 1
-    assert mentions(said, "lost")
+    assert mentions(output, "lost")
     assert not Execution.objects.filter(outcome=Outcome.COMPLETED).exists()
     assert handle.status() is JobState.RUNNING
 
@@ -190,8 +190,8 @@ def test_outcome_is_recorded_after_a_lost_connection(declare, broker_database, r
         )
 
     handle = cut.enqueue()
-    status, said = run(handle.id)
-    assert mentions(said, "connection"), "the driver's error is printed"
+    status, output = run(handle.id)
+    assert mentions(output, "connection"), "the driver's error is printed"
     assert status == 0
     assert handle.status() is JobState.COMPLETED
 

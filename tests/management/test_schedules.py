@@ -10,7 +10,7 @@ from django_pgbroker import create_schedule, disable_schedule
 from django_pgbroker.models import AuditEntry, Job, RunGroup, Schedule, ScheduleRun
 from tests import factories
 from tests.fixtures.schedules import JOB, NOON
-from tests.management.commands import HOSTILE, Typed, has_control_characters, make_user, run
+from tests.management.commands import MALICIOUS_TEXTS, FakeStdin, has_control_characters, make_user, run
 from tests.messages import Mentions, mentions, numbers_in
 
 HOUR = timedelta(hours=1)
@@ -137,19 +137,19 @@ def test_show_explains_late_failing_and_disabled_schedules(schedules):
     assert not re.search(r"^\w{3} \d{4}-", failing, re.M), "no upcoming runs are listed"
 
     disable_schedule(late, actor="ada", reason="too loud")
-    rests = command("show", "late").out
-    assert "Disabled:\nsince\t2026-11-30T14:00:00Z\nby\tada\nreason\ttoo loud\n" in rests
-    assert f"manage.py pgbroker_schedules enable '#{late}'" in rests
+    disabled = command("show", "late").out
+    assert "Disabled:\nsince\t2026-11-30T14:00:00Z\nby\tada\nreason\ttoo loud\n" in disabled
+    assert f"manage.py pgbroker_schedules enable '#{late}'" in disabled
 
 
 def test_control_characters_are_escaped():
-    for number, name in enumerate(HOSTILE):
+    for number, name in enumerate(MALICIOUS_TEXTS):
         factories.ScheduleFactory(name=name, failures=1, failure=name, disabled_by=name, disabled_reason=name)
         assert not has_control_characters(command("show", f"#{Schedule.objects.latest('pk').pk}").out), number
         assert not has_control_characters(command("next", "--within", "9w", terminal=True).out), number
     for terminal in (True, False):
         assert not has_control_characters(command("list", terminal=terminal).out)
-    assert len(command("list").rows) == len(HOSTILE)
+    assert len(command("list").rows) == len(MALICIOUS_TEXTS)
 
 
 def test_next_lists_the_soonest_run_first(schedules):
@@ -183,7 +183,7 @@ def test_check_previews_a_definition_without_saving_it():
 
 
 @pytest.mark.parametrize(
-    ("words", "told"),
+    ("words", "expected"),
     [
         (("--cron", "61 2 * * *", "--tz", "UTC"), ["minute", 61]),
         (("--cron", "1 2 * * *", "--tz", "Berlin"), ["tz", "Europe/Berlin"]),
@@ -197,9 +197,9 @@ def test_check_previews_a_definition_without_saving_it():
         (("--cron", "1 2 * * *", "--tz", "UTC", "--as-of", "2026-03-07T12:00"), ["--as-of", "+01:00"]),
     ],
 )
-def test_check_names_the_invalid_option(words, told):
+def test_check_names_the_invalid_option(words, expected):
     ran = command("check", *words)
-    assert (ran.status, mentions(ran.error, *told)) == (1, True), ran.error
+    assert (ran.status, mentions(ran.error, *expected)) == (1, True), ran.error
 
 
 def test_create_and_edit_from_options():
@@ -228,13 +228,13 @@ def test_create_and_edit_from_options():
 def test_invalid_create_saves_nothing():
     create("taken")
     words = ("--cron", "0 7 * * *", "--tz", "UTC")
-    for ran, code, told in (
+    for ran, code, expected in (
         (command("create", "taken", "--job", JOB, *words), "schedule_exists", "taken"),
         (command("create", "s", "--job", "shop.unknown", *words), "unknown_job_type", "shop.unknown"),
         (command("create", "s", *words), "invalid_schedule", "job:"),
         (command("create", "s", "--job", JOB, "--at", "2026-11-01T00:00Z", "--tz", "UTC"), "invalid_schedule", "at:"),
     ):
-        assert (ran.status, ran.code, told in ran.error) == (1, code, True), ran.error
+        assert (ran.status, ran.code, expected in ran.error) == (1, code, True), ran.error
     assert only().name == "taken"
     assert command("create", "s", "--job", JOB, *words, "--disabled").status == 0
     assert not Schedule.objects.get(name="s").is_enabled
@@ -282,16 +282,16 @@ def test_backfill_creates_each_past_occurrence_once(monkeypatch):
     create(cron="0 * * * *")
     words = ("backfill", "nightly", "--from", "2026-11-29T00:00Z", "--to", "2026-11-29T03:00Z")
 
-    assert command(*words).status == 4, "nobody can be asked"
-    trial = command(*words, "--dry-run")
-    assert [row[0] for row in trial.rows] == [f"2026-11-29T0{hour}:00:00Z" for hour in range(3)]
-    assert numbers_in(trial.error)[:2] == [3, 0]
+    assert command(*words).status == 4, "there is no terminal to prompt on"
+    dry_run = command(*words, "--dry-run")
+    assert [row[0] for row in dry_run.rows] == [f"2026-11-29T0{hour}:00:00Z" for hour in range(3)]
+    assert numbers_in(dry_run.error)[:2] == [3, 0]
     assert command(*words, "--dry-run", "--json").json["there_already"] == 0
-    monkeypatch.setattr("sys.stdin", Typed("n\n"))
+    monkeypatch.setattr("sys.stdin", FakeStdin("n\n"))
     assert command(*words).status == 4
     assert not Job.objects.exists()
 
-    monkeypatch.setattr("sys.stdin", Typed("y\n"))
+    monkeypatch.setattr("sys.stdin", FakeStdin("y\n"))
     ran = command(*words, terminal=True)
     assert mentions(ran.out, 3, "nightly")
     assert mentions(ran.error, 3, "[y/N]")

@@ -9,7 +9,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import OnFailure
 from django_pgbroker.models import AuditEntry, Job, Signal, Tenant
 from tests import factories
-from tests.management.commands import HOSTILE, has_control_characters, jobs, make, make_user, run
+from tests.management.commands import MALICIOUS_TEXTS, has_control_characters, jobs, make_job, make_user, run
 from tests.messages import mentions
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -91,7 +91,7 @@ def test_show_prints_dependencies_and_next_steps(tenant):
     # A dependency must have a lower ID than its dependent.
     before = factories.JobFactory()
     Job.objects.filter(pk=before.pk).delete()
-    dead = make(JobState.DEAD, pk=before.pk)
+    dead = make_job(JobState.DEAD, pk=before.pk)
     job = wait_for("paid order", tenant, deadline_at=timezone.now())
     Job.objects.filter(pk=job.pk).update(unmet=2)
     factories.JobDependencyFactory(
@@ -119,7 +119,7 @@ def test_show_prints_dependencies_and_next_steps(tenant):
 def test_the_members_of_a_group_are_listed():
     group = factories.RunGroupFactory(name="daily")
     members = [factories.JobFactory(run_group=group) for _ in range(3)]
-    dead = make(JobState.DEAD, run_group=group)
+    dead = make_job(JobState.DEAD, run_group=group)
     factories.JobFactory()
 
     page = jobs("list", "--group", "daily", "--limit", "2", "--json").json
@@ -131,7 +131,7 @@ def test_the_members_of_a_group_are_listed():
     assert jobs("list", "--group", "hourly").status == 5
 
 
-@pytest.mark.parametrize("name", [text for text in HOSTILE if text.strip()])
+@pytest.mark.parametrize("name", [text for text in MALICIOUS_TEXTS if text.strip()])
 def test_control_characters_are_escaped(name, tenant):
     job = wait_for(name, tenant)
     for terminal in (False, True):

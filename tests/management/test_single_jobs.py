@@ -6,7 +6,7 @@ from django.utils import translation
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import AuditEntry, Job, JobPayload
 from tests import factories
-from tests.management.commands import Typed, jobs, make, make_user
+from tests.management.commands import FakeStdin, jobs, make_job, make_user
 from tests.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -19,7 +19,7 @@ def empty(broker_database: None) -> None:
 
 @pytest.fixture
 def job():
-    return make(JobState.PENDING, job_type=factories.JobTypeFactory(name="tests.add"))
+    return make_job(JobState.PENDING, job_type=factories.JobTypeFactory(name="tests.add"))
 
 
 def test_arguments_are_replaced_and_checked(job):
@@ -40,7 +40,7 @@ def test_a_dry_run_edits_nothing(job):
 
 
 def test_arguments_may_come_from_stdin(job, monkeypatch):
-    monkeypatch.setattr("sys.stdin", Typed('{"left": 9}'))
+    monkeypatch.setattr("sys.stdin", FakeStdin('{"left": 9}'))
 
     assert jobs("edit", str(job.pk), "--arguments", "-").status == 0
     assert JobPayload.objects.get(pk=job.pk).arguments["left"] == 9
@@ -65,24 +65,24 @@ def test_a_dry_run_clones_nothing(job):
 
 
 @pytest.mark.parametrize(
-    "words",
+    "arguments",
     [["edit", "--arguments", '{"left": 8}', "1"], ["clone", "1"], ["enqueue", "tests.forget"]],
     ids=["edit", "clone", "enqueue"],
 )
-def test_a_user_without_the_permission_is_refused(job, words):
+def test_a_user_without_the_permission_is_refused(job, arguments):
     make_user("ada", "cancel_job")
     assert job.pk == 1
 
-    assert jobs(*words, "--as", "ada").status == 4
+    assert jobs(*arguments, "--as", "ada").status == 4
     assert Job.objects.count() == 1
     assert not AuditEntry.objects.exists()
 
 
 def test_manual_enqueue_records_the_user():
     make_user("ada", "enqueue_job")
-    words = ["--arguments", '{"left": 1}', "--queue", "bulk", "--priority", "7", "--at", "2h", "--as", "ada"]
+    arguments = ["--arguments", '{"left": 1}', "--queue", "bulk", "--priority", "7", "--at", "2h", "--as", "ada"]
 
-    ran = jobs("enqueue", "tests.add", *words, "--reason", "by hand")
+    ran = jobs("enqueue", "tests.add", *arguments, "--reason", "by hand")
 
     [row] = ran.rows
     job = Job.objects.get()
@@ -103,7 +103,7 @@ def test_a_dry_run_enqueues_nothing_and_checks_everything():
 
 
 @pytest.mark.parametrize(
-    ("words", "told"),
+    ("arguments", "expected"),
     [
         (["tests.add"], "left"),
         (["tests.ad"], "tests.add"),
@@ -112,17 +112,17 @@ def test_a_dry_run_enqueues_nothing_and_checks_everything():
         (["pgbroker.change_jobs"], "pgbroker.change_jobs"),
     ],
 )
-def test_invalid_enqueue_is_rejected(words, told):
-    ran = jobs("enqueue", *words)
+def test_invalid_enqueue_is_rejected(arguments, expected):
+    ran = jobs("enqueue", *arguments)
 
     assert ran.status == 1
-    assert told in ran.error
+    assert expected in ran.error
     assert not Job.objects.exists()
 
 
-@pytest.mark.parametrize("words", [["show"], ["clone"]], ids=["show", "clone"])
-def test_an_unknown_job_changes_nothing(words):
-    ran = jobs(*words, "999")
+@pytest.mark.parametrize("arguments", [["show"], ["clone"]], ids=["show", "clone"])
+def test_an_unknown_job_changes_nothing(arguments):
+    ran = jobs(*arguments, "999")
 
     assert ran.status == 5
     assert ran.code == "job_not_found"

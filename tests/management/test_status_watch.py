@@ -29,7 +29,7 @@ from django_pgbroker.management.status_board import StatusBoard, share_lines
 from django_pgbroker.models import Queue, StatMinute
 from django_pgbroker.operations.board import read_board
 from tests import factories
-from tests.management.commands import HOSTILE, Terminal, has_control_characters
+from tests.management.commands import MALICIOUS_TEXTS, FakeTerminal, has_control_characters
 from tests.management.processes import PROJECT, database_url
 from tests.messages import mentioning
 
@@ -75,7 +75,7 @@ class Screen:
         while self.read():
             if self.process.poll() is not None and time.monotonic() > until:
                 break
-            assert time.monotonic() < until, "it does not end"
+            assert time.monotonic() < until, "the process did not exit"
         return self.process.wait(seconds)
 
 
@@ -141,7 +141,7 @@ def test_sigterm_restores_the_terminal(broker):
 
 
 @contextmanager
-def nobody_may_connect() -> Iterator[psycopg.Connection]:
+def connections_rejected() -> Iterator[psycopg.Connection]:
     """Reject all connections, even a superuser's, as during a restart. Yield a session in another database."""
     params = connections["default"].get_connection_params()
     given = {key: params[key] for key in ("host", "port", "user", "password") if params.get(key)}
@@ -158,7 +158,7 @@ def test_database_outage_is_shown_and_the_board_recovers(broker):
     name = f"watched {os.getpid()}"
     with watching(PGAPPNAME=name) as screen:
         screen.wait_for("1,234")
-        with nobody_may_connect() as session:
+        with connections_rejected() as session:
             session.execute(
                 "select pg_terminate_backend(pid, 60000) from pg_stat_activity where application_name = %s", [name]
             )
@@ -176,7 +176,7 @@ def test_database_outage_is_shown_and_the_board_recovers(broker):
 
 @pytest.mark.extended
 def test_unreachable_database_at_startup_is_a_command_error(broker):
-    with nobody_may_connect(), watching() as screen:
+    with connections_rejected(), watching() as screen:
         screen.wait_for("CommandError")
         assert screen.end() == 1
     assert ENTER_SCREEN not in screen.seen
@@ -207,7 +207,7 @@ def test_board_fits_the_terminal_with_many_rows(width, height):
 
 @pytest.mark.django_db
 def test_control_characters_and_markup_are_escaped():
-    for text in HOSTILE:
+    for text in MALICIOUS_TEXTS:
         factories.QueueFactory(name=text[:100])
         factories.WorkerFactory(name=text, queues={text: 1}, heartbeat_at=timezone.now())
         factories.ArchivedJobFactory(dead=True, error_message=text, job_type=factories.JobTypeFactory(name=text))
@@ -285,14 +285,14 @@ def test_watch_without_a_terminal_suggests_json(words):
 @pytest.mark.django_db
 def test_an_unknown_alias_is_an_error_before_anything_is_drawn():
     with pytest.raises(CommandError, match=mentioning("nowhere", "DATABASES")):
-        call_command("pgbroker_status", "--watch", "--database", "nowhere", stdout=Terminal())
+        call_command("pgbroker_status", "--watch", "--database", "nowhere", stdout=FakeTerminal())
 
 
 @pytest.mark.django_db
 @pytest.mark.parametrize("seconds", ["0", "-1", "nan", "soon", "1e9"])
 def test_invalid_interval_is_rejected(seconds):
     with pytest.raises(CommandError, match=mentioning("--watch", repr(seconds))):
-        call_command("pgbroker_status", f"--watch={seconds}", stdout=Terminal())
+        call_command("pgbroker_status", f"--watch={seconds}", stdout=FakeTerminal())
 
 
 @pytest.mark.extended

@@ -130,19 +130,21 @@ def test_too_few_free_connections_is_a_warning(rows, narrow_role):
 
 @pytest.mark.extended
 def test_worker_runs_maintenance_unless_disabled(rows):
-    lapsed = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=3, max_attempts=3)
+    expired = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=3, max_attempts=3)
     with manage("pgbroker_worker", "--no-maintenance") as process:
-        wait_until(lambda: rows.one("select count(*) from pgbroker.worker"), "it is there")
-        duties = "select count(*) from pg_stat_activity where datname = current_database() and application_name like %s"
-        wait_until(lambda: rows.one(duties, "pgbroker listener%"), "all of it is there")
-        assert rows.one(duties, "pgbroker maintenance%") == 0
+        wait_until(lambda: rows.one("select count(*) from pgbroker.worker"), "the worker has registered")
+        count_sessions = (
+            "select count(*) from pg_stat_activity where datname = current_database() and application_name like %s"
+        )
+        wait_until(lambda: rows.one(count_sessions, "pgbroker listener%"), "the listener has connected")
+        assert rows.one(count_sessions, "pgbroker maintenance%") == 0
         process.send_signal(signal.SIGTERM)
         output, _ = process.communicate(timeout=60)
     assert process.returncode == 0, output
-    assert rows.state_of(lapsed) is JobState.RUNNING
+    assert rows.state_of(expired) is JobState.RUNNING
 
     with manage("pgbroker_worker") as process:
-        wait_until(lambda: rows.state_of(lapsed) is JobState.DEAD, "the duties are done")
+        wait_until(lambda: rows.state_of(expired) is JobState.DEAD, "maintenance has reclaimed the job")
         process.send_signal(signal.SIGINT)
         output, _ = process.communicate(timeout=60)
     assert process.returncode == 0, output

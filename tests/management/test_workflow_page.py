@@ -20,7 +20,7 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 
 @pytest.fixture
-def scene(broker_database):
+def daily_group(broker_database):
     """The workflow from the page: ``load`` is dead, so ``report`` is on hold."""
     daily = factories.RunGroupFactory(name="daily-2026-11-30", member_count=4, completed_count=1, failed_count=1)
     late = timezone.now() - timedelta(minutes=1)
@@ -56,33 +56,33 @@ def scene(broker_database):
     return daily
 
 
-def test_documented_commands_succeed_in_order(scene):
+def test_documented_commands_succeed_in_order(daily_group):
     commands = re.findall(r"^\$ python manage.py (.*)$", PAGE, re.MULTILINE)
     assert len(commands) == 13
 
     for line in commands:
-        command, *words = shlex.split(line)
-        ran = run(command, *words)
+        command, *arguments = shlex.split(line)
+        ran = run(command, *arguments)
         assert ran.status == 0, (line, ran.error)
 
-    assert not Job.objects.filter(run_group=scene).exists()
+    assert not Job.objects.filter(run_group=daily_group).exists()
     assert not RunGroup.objects.filter(sealed_at=None).exists()
-    assert set(ArchivedJob.objects.filter(run_group=scene).values_list("state", flat=True)) == {
+    assert set(ArchivedJob.objects.filter(run_group=daily_group).values_list("state", flat=True)) == {
         JobState.COMPLETED,
         JobState.CANCELLED,
     }
 
 
-def test_documented_graph_matches_the_output(scene):
+def test_documented_graph_matches_the_output(daily_group):
     drawing = re.search(r"```text\n(extract .*?)```", PAGE, re.DOTALL)
 
     assert drawing is not None
     assert run("pgbroker_groups", "graph", "daily-2026-11-30").out == drawing[1]
 
 
-def test_documented_code_runs(scene):
+def test_documented_code_runs(daily_group):
     code = re.search(r"```python\n(.*?)```", PAGE, re.DOTALL)
 
     assert code is not None
     exec(compile(code[1], "the page", "exec"), {})
-    assert not Job.objects.filter(run_group=scene).exists()
+    assert not Job.objects.filter(run_group=daily_group).exists()

@@ -1,12 +1,12 @@
 import pytest
 
 from django_pgbroker.metrics.exporter import Exporter
-from tests.scenarios.conftest import start, story
+from tests.scenarios.conftest import start, tracker
 from tests.scenarios.processes import ManageProcess, database_of_this_run
-from tests.store.conftest import gateway, move_clock, rival, rows, shop
+from tests.store.conftest import gateway, job_rows, move_clock, other_gateway, rows
 from tests.worker.handlers import declare
 
-__all__ = ["declare", "gateway", "move_clock", "rival", "rows", "shop", "start", "story"]
+__all__ = ["declare", "gateway", "job_rows", "move_clock", "other_gateway", "rows", "start", "tracker"]
 
 
 @pytest.fixture

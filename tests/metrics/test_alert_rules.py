@@ -109,7 +109,7 @@ def test_each_alert_fires_at_its_thresholds(tmp_path):
     promtool("test", "rules", tmp_path / "tests.yml")
 
 
-def test_promtool_accepts_the_configuration_the_queries_and_a_scrape(shop, tmp_path):
+def test_promtool_accepts_the_configuration_the_queries_and_a_scrape(job_rows, tmp_path):
     promtool("check", "config", RULES.with_name("prometheus.yml"))
     rules = [{"record": f"query{number}", "expr": query} for number, query in enumerate(dashboard_queries())]
     (tmp_path / "queries.yml").write_text(yaml.safe_dump({"groups": [{"name": "dashboard", "rules": rules}]}))

@@ -18,7 +18,7 @@ from django_pgbroker.store.gateway import Gateway
 from tests.maintenance.waiting import wait_until
 from tests.metrics.scraping import Scrape, fetch, scrape
 from tests.scenarios import jobs
-from tests.scenarios.test_health import ask, ports_of
+from tests.scenarios.test_health import http_get, ports_of
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -30,8 +30,8 @@ def without_earlier_exporters(rows):
     wait_until(lambda: not rows.one(f"select count(*) {SESSIONS}"), "earlier sessions have ended")
 
 
-def test_concurrent_scrapes_count_each_job_once(shop, rows, exporters):
-    shop.fill(3)
+def test_concurrent_scrapes_count_each_job_once(job_rows, rows, exporters):
+    job_rows.fill(3)
     with ThreadPoolExecutor(4) as pool:
         for _ in range(3):
             found = Scrape(*(each.body for each in pool.map(Exporter.metrics, exporters)))
@@ -56,9 +56,9 @@ def test_scrape_succeeds_after_a_lost_connection(exporters, rows):
     assert scrape(exporters[0])("exporter_active") == 1
 
 
-def test_a_scrape_that_cannot_read_the_queues_fails(shop, exporters, rival, caplog):
-    with rival.transaction():
-        rival.connection.execute("lock pgbroker.job")
+def test_a_scrape_that_cannot_read_the_queues_fails(job_rows, exporters, other_gateway, caplog):
+    with other_gateway.transaction():
+        other_gateway.connection.execute("lock pgbroker.job")
         found = scrape(exporters[0])
     assert (found("up"), found("jobs")) == (0, None)
     assert [record.event for record in caplog.records] == ["metrics.failed"]
@@ -86,8 +86,8 @@ def break_statements(monkeypatch, names, error):
         ("read_stat_totals", "attempts_total"),
     ],
 )
-def test_an_unavailable_metric_removes_only_itself(shop, monkeypatch, caplog, statement, metric):
-    shop.fill(1)
+def test_an_unavailable_metric_removes_only_itself(job_rows, monkeypatch, caplog, statement, metric):
+    job_rows.fill(1)
     break_statements(monkeypatch, [statement], psycopg.errors.ObjectNotInPrerequisiteState())
     for _ in range(2):
         found = scrape()
@@ -141,15 +141,18 @@ def test_a_single_run_has_no_health_port():
 
 @pytest.mark.extended
 @pytest.mark.slow
-def test_the_sum_over_all_ports_is_right_before_and_after_the_workers_are_killed(start, story, manage, rows):
+def test_the_sum_over_all_ports_is_right_before_and_after_the_workers_are_killed(start, tracker, manage, rows):
     for _ in range(40):
-        story.enqueue(jobs.quick)
+        tracker.enqueue(jobs.quick)
     patient = {"LEASE_SECONDS": 120, "HEARTBEAT_SECONDS": 30}
     supervisor = start("--processes", "2", "--health-port", "0", settings=patient).wait_until_ready(2)
     others = [manage(name, "--health-port", "0") for name in ("pgbroker_reaper", "pgbroker_scheduler")]
     wait_until(lambda: all(map(ports_of, others)), "they listen", seconds=60)
     ports = [port for each in (supervisor, *others) for port in ports_of(each)]
-    wait_until(lambda: all(ask(port, "/readyz")[0] == ask(port, "/livez")[0] == 200 for port in ports), "all are ready")
+    wait_until(
+        lambda: all(http_get(port, "/readyz")[0] == http_get(port, "/livez")[0] == 200 for port in ports),
+        "all are ready",
+    )
     wait_until(lambda: not rows.one("select count(*) from pgbroker.job"), "the jobs finish")
 
     def read(ports):
@@ -163,7 +166,7 @@ def test_the_sum_over_all_ports_is_right_before_and_after_the_workers_are_killed
 
     supervisor.kill()
     wait_until(lambda: read(ports[2:])("attempts_total") == 40, "another process takes over")
-    assert ask(ports[2], "/backlog?queues=default")[1]["pending"] == 0
+    assert http_get(ports[2], "/backlog?queues=default")[1]["pending"] == 0
     for each in others:
         each.send(signal.SIGTERM)
         assert each.wait() == 0

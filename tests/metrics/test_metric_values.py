@@ -33,12 +33,12 @@ def counters():
     return [found(f"jobs_{name}_total") for name in ("retried", "dead", "cancelled", "expired")]
 
 
-def test_depth_and_age_need_no_worker(shop, rows):
-    shop.job(due_in=-1000)
-    shop.job(due_in=-5)
-    shop.job(JobState.SCHEDULED, due_in=500)
-    shop.job(JobState.RUNNING, due_in=-9000, lease_in=-1)
-    shop.job(JobState.RUNNING, lease_in=900)
+def test_depth_and_age_need_no_worker(job_rows, rows):
+    job_rows.job(due_in=-1000)
+    job_rows.job(due_in=-5)
+    job_rows.job(JobState.SCHEDULED, due_in=500)
+    job_rows.job(JobState.RUNNING, due_in=-9000, lease_in=-1)
+    job_rows.job(JobState.RUNNING, lease_in=900)
     rows.queue("empty")
     rows.worker(silent_for=3600)
     found = scrape()
@@ -46,11 +46,11 @@ def test_depth_and_age_need_no_worker(shop, rows):
     assert found("oldest_pending_age_seconds", queue="empty") == 0
     assert [found("jobs", state=state) for state in ("pending", "scheduled", "running", "parked")] == [3, 1, 1, 0]
     assert (found("expired_leases"), found("workers"), found("up")) == (1, 0, 1)
-    shop.fill(7)
+    job_rows.fill(7)
     assert scrape()("jobs_enqueued_total") - found("jobs_enqueued_total") == 7
 
 
-def test_each_outcome_is_counted_once_before_and_after_maintenance(shop, gateway, rows, move_clock):
+def test_each_outcome_is_counted_once_before_and_after_maintenance(job_rows, gateway, rows, move_clock):
     assert counters() == [0, 0, 0, 0]
     endings = [
         (Outcome.COMPLETED, JobState.COMPLETED),
@@ -61,14 +61,14 @@ def test_each_outcome_is_counted_once_before_and_after_maintenance(shop, gateway
         (Outcome.SNOOZED, JobState.SCHEDULED),
         (Outcome.RELEASED, JobState.PENDING),
     ]
-    verdicts = [verdict(shop.claim_one(gateway), *ending) for ending in endings]
+    verdicts = [verdict(job_rows.claim_one(gateway), *ending) for ending in endings]
     acknowledge_jobs(gateway, verdicts)
     acknowledge_jobs(gateway, verdicts)
-    JobHandle(shop.job()).cancel()
+    JobHandle(job_rows.job()).cancel()
     with transaction.atomic():
-        JobHandle(shop.job()).cancel()
+        JobHandle(job_rows.job()).cancel()
         transaction.set_rollback(True)
-    shop.job(expires_in=-1)
+    job_rows.job(expires_in=-1)
     expire_jobs(gateway, 10)
 
     for _ in range(3):
@@ -84,15 +84,15 @@ def test_each_outcome_is_counted_once_before_and_after_maintenance(shop, gateway
     assert rows.one("select (select count(*) from pgbroker.stat_delta) + count(*) from pgbroker.stat_minute") == 0
 
 
-def test_counters_never_decrease_while_workers_and_the_summarizer_run(shop, gateway, rival, rows):
+def test_counters_never_decrease_while_workers_and_the_summarizer_run(job_rows, gateway, other_gateway, rows):
     add_minutes(rows, range(5, 45))
     rows.run("delete from pgbroker.stat_minute where queue_id = 2")
-    rows.run("update pgbroker.stat_minute set queue_id = %s", shop.queue)
-    shop.fill(60)
+    rows.run("update pgbroker.stat_minute set queue_id = %s", job_rows.queue)
+    job_rows.fill(60)
 
     def work():
-        while claims := shop.claim(rival, 2):
-            acknowledge_jobs(rival, [completed(claims[0]), verdict(claims[1], Outcome.FAILED, JobState.DEAD)])
+        while claims := job_rows.claim(other_gateway, 2):
+            acknowledge_jobs(other_gateway, [completed(claims[0]), verdict(claims[1], Outcome.FAILED, JobState.DEAD)])
 
     def summarize():
         while StatSummarizer().tick(gateway, 1).moved or not worker.done():
@@ -151,8 +151,8 @@ def test_only_enabled_schedules_are_late(broker_database):
     assert scrape()("schedule_lateness_seconds") // 3600 == 2
 
 
-def test_claim_p99_needs_enough_recent_claims(shop, gateway):
-    claim, stats = shop.claim_one(gateway), ClaimStats()
+def test_claim_p99_needs_enough_recent_claims(job_rows, gateway):
+    claim, stats = job_rows.claim_one(gateway), ClaimStats()
     for number in range(1, 101):
         assert stats.recent_p99(0) is None
         stats.add("default", [claim._replace(claim_seconds=number / 1000)] * 2, 0)
@@ -160,10 +160,10 @@ def test_claim_p99_needs_enough_recent_claims(shop, gateway):
 
 
 @pytest.mark.parametrize("statistics", STATISTICS)
-def test_a_scrape_reads_a_bounded_number_of_rows(shop, gateway, rows, monkeypatch, statistics):
-    shop.fill(9000)
-    shop.fill(1000, JobState.SCHEDULED)
-    claims = shop.claim(gateway, 6000)
+def test_a_scrape_reads_a_bounded_number_of_rows(job_rows, gateway, rows, monkeypatch, statistics):
+    job_rows.fill(9000)
+    job_rows.fill(1000, JobState.SCHEDULED)
+    claims = job_rows.claim(gateway, 6000)
     acknowledge_jobs(gateway, [verdict(claim, Outcome.FAILED, JobState.DEAD) for claim in claims[:3000]])
     rows.run(
         "with parked as (update pgbroker.job set state = 4, parked_reason = 1, parked_on = 1 + mod(id, 100)"

@@ -31,8 +31,8 @@ def test_views_require_the_token(admin_client, settings, token):
             assert admin_client.get(f"/pgbroker/{name}", headers={"Authorization": header}).status_code == 403
 
 
-def test_the_view_exports_while_a_health_port_does(monitor, shop, exporters):
-    shop.fill(2)
+def test_the_view_exports_while_a_health_port_does(monitor, job_rows, exporters):
+    job_rows.fill(2)
     exporters[0].metrics()
     for path in ("/pgbroker/metrics", "/pgbroker/metrics/"):
         response = monitor.get(path)
@@ -57,13 +57,13 @@ def read_backlog(monitor):
     return found["pending"], found["oldest_pending_age_seconds"] // 3600
 
 
-def test_due_jobs_and_expired_leases_are_pending_without_a_worker(monitor, shop):
-    shop.job(JobState.SCHEDULED, due_in=3600)
-    shop.job(JobState.RUNNING, due_in=-90_000, lease_in=3600)
+def test_due_jobs_and_expired_leases_are_pending_without_a_worker(monitor, job_rows):
+    job_rows.job(JobState.SCHEDULED, due_in=3600)
+    job_rows.job(JobState.RUNNING, due_in=-90_000, lease_in=3600)
     assert read_backlog(monitor) == (0, 0)
-    shop.job(JobState.RUNNING, due_in=-90_000, lease_in=-3600)
+    job_rows.job(JobState.RUNNING, due_in=-90_000, lease_in=-3600)
     assert read_backlog(monitor) == (1, 1)
-    shop.job(JobState.SCHEDULED, due_in=-7200, attempt=1)
+    job_rows.job(JobState.SCHEDULED, due_in=-7200, attempt=1)
     assert read_backlog(monitor) == (2, 2)
     found = Scrape(monitor.get("/pgbroker/metrics").content)
     assert [found("jobs", state=state) for state in ("pending", "scheduled", "running")] == [2, 1, 1]
@@ -89,8 +89,8 @@ def test_a_parked_job_is_pending_when_the_job_ahead_of_it_is_cancelled(monitor, 
     assert read_backlog(monitor) == (1, 0)
 
 
-def test_expired_pause_does_not_hide_jobs(monitor, shop, rows):
-    shop.job(due_in=-3600)
+def test_expired_pause_does_not_hide_jobs(monitor, job_rows, rows):
+    job_rows.job(due_in=-3600)
     rows.run("update pgbroker.queue set paused_at = now(), resume_at = now() + interval '1 h'")
     assert read_backlog(monitor) == (0, 0)
     rows.run("update pgbroker.queue set resume_at = now()")
@@ -98,17 +98,17 @@ def test_expired_pause_does_not_hide_jobs(monitor, shop, rows):
 
 
 @pytest.mark.parametrize("scope", ["queue", "type"])
-def test_a_circuit_breaker_that_is_due_for_a_probe_needs_one_worker(monitor, shop, rows, scope):
-    guarded = {"queue_id": shop.queue} if scope == "queue" else {"job_type_ids": [shop.job_type]}
+def test_a_circuit_breaker_that_is_due_for_a_probe_needs_one_worker(monitor, job_rows, rows, scope):
+    guarded = {"queue_id": job_rows.queue} if scope == "queue" else {"job_type_ids": [job_rows.job_type]}
     factories.BreakerFactory(state=1, **guarded)
     rows.run("update pgbroker.breaker set probes_at = now() - interval '1 h'")
     assert read_backlog(monitor) == (0, 0)
-    shop.fill(3)
+    job_rows.fill(3)
     rows.run("update pgbroker.job set state = 4, parked_reason = 6, parked_on = -job_type_id")
     assert read_backlog(monitor) == (1, 1)
     rows.run("update pgbroker.breaker set probes_at = now() + interval '1 h'")
     assert read_backlog(monitor) == (0, 0)
-    probe = shop.job()
+    probe = job_rows.job()
     rows.run("update pgbroker.breaker set state = 2, probe_ids = %s", [probe])
     assert read_backlog(monitor) == (1, 0)
 

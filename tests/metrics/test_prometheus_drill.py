@@ -58,7 +58,7 @@ class Prometheus:
 
 
 @pytest.fixture
-def cleanup(rival):
+def cleanup(other_gateway):
     with ExitStack() as stack:
         yield stack
 
@@ -72,7 +72,9 @@ def standby(pytestconfig, cleanup):
 
 
 @pytest.mark.usefixtures("standby")
-def test_the_dashboard_has_data_and_stopping_the_workers_fires_alerts(demo, environment, folder, rival, cleanup):
+def test_the_dashboard_has_data_and_stopping_the_workers_fires_alerts(
+    demo, environment, folder, other_gateway, cleanup
+):
     environment.update(DJANGO_SETTINGS_MODULE="tests.metrics.demo_settings", METRICS_TOKEN="secret")
     web, worker_port, reaper_port = (cleanup.enter_context(reserved_port()) for _ in range(3))
 
@@ -87,20 +89,20 @@ def test_the_dashboard_has_data_and_stopping_the_workers_fires_alerts(demo, envi
     running.wait_for("Enqueueing")
     wait_until(lambda: prometheus.query("sum(pgbroker_attempts_total) > 50"), "jobs run", 180)
 
-    rival.connection.execute("set vacuum_cost_delay = 100; set vacuum_cost_limit = 1", prepare=False)
+    other_gateway.connection.execute("set vacuum_cost_delay = 100; set vacuum_cost_limit = 1", prepare=False)
     statement = "vacuum (disable_page_skipping) " + ", ".join(["pgbroker.job"] * 1000)
-    vacuum = cleanup.enter_context(ThreadPoolExecutor()).submit(rival.connection.execute, statement)
-    cleanup.callback(rival.connection.cancel_safe)
+    vacuum = cleanup.enter_context(ThreadPoolExecutor()).submit(other_gateway.connection.execute, statement)
+    cleanup.callback(other_gateway.connection.cancel_safe)
     for query in dashboard_queries():
         wait_until(lambda query=query: prometheus.query(f"max_over_time(({query})[10m:5s])"), query, 300)
-    rival.connection.cancel_safe()
+    other_gateway.connection.cancel_safe()
     vacuum.exception()
 
     wait_until(lambda: "still running" in running.output.read_text(), "the demo finishes", 600)
     wait_until(lambda: "PgbrokerDeadLetters" in prometheus.firing(), "the broken files fire an alert", 120)
 
     def is_counted_once():
-        [(attempts,)] = rival.connection.execute("select count(*) from pgbroker.execution")
+        [(attempts,)] = other_gateway.connection.execute("select count(*) from pgbroker.execution")
         ports, view = (f'sum(pgbroker_attempts_total{{instance{op}"127.0.0.1:{web}"}})' for op in ("!=", "="))
         return prometheus.query(f"{ports} == {view} == {attempts}")
 

@@ -24,7 +24,7 @@ teardown_databases(made, verbosity=0)
 """
 
 
-class KeepAway:
+class ExcludingRouter:
     """A database router that excludes django_pgbroker from every database."""
 
     def allow_migrate(self, db: str, app_label: str, **_: object) -> bool | None:
@@ -78,7 +78,7 @@ def test_schema_is_created_even_if_migrations_are_disabled(database: Database, s
 
 @pytest.mark.parametrize("modules", [{}, WITHOUT_MIGRATIONS], ids=["migrations on", "migrations off"])
 def test_router_can_prevent_schema_creation(database: Database, settings: Settings, modules: dict[str, None]) -> None:
-    settings.DATABASE_ROUTERS = [f"{__name__}.KeepAway"]
+    settings.DATABASE_ROUTERS = [f"{__name__}.ExcludingRouter"]
     settings.MIGRATION_MODULES = modules
 
     with as_alias(database.settings()) as alias:

@@ -6,7 +6,7 @@ from django.db import connection
 from django_pgbroker.models import Job, Tenant
 from tests.factories import ArchivedJobFactory, ExecutionFactory, JobFactory
 from tests.fixtures.database import empty_broker_tables
-from tests.fixtures.statistics import analyse_broker_tables, forget_statistics
+from tests.fixtures.statistics import analyse_broker_tables, reset_statistics
 
 pytestmark = pytest.mark.usefixtures("without_autovacuum")
 
@@ -38,8 +38,8 @@ def test_every_table_is_emptied_except_for_default_tenant() -> None:
 
 
 @pytest.mark.usefixtures("broker_database")
-@pytest.mark.parametrize("turn", ["first", "second"])
-def test_each_test_starts_with_no_rows_and_with_id_one(turn: str) -> None:
+@pytest.mark.parametrize("repetition", ["first", "second"])
+def test_each_test_starts_with_no_rows_and_with_id_one(repetition: str) -> None:
     assert Job.objects.count() == 0
 
     assert JobFactory().pk == 1
@@ -61,7 +61,7 @@ def test_statistics_helpers_fix_estimate_of_table_analysed_while_empty() -> None
         cursor.execute(MANY_QUEUES)
     assert estimate("queue") == 1
 
-    forget_statistics()
+    reset_statistics()
     assert estimate("queue") > 1
     analyse_broker_tables()
     assert estimate("queue") == 60

@@ -10,9 +10,9 @@ from django.db import connection, connections
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.connections import open_connection
 from operations import jobs
-from tests.maintenance.connections import gateway, heard, rival, rows
+from tests.maintenance.connections import gateway, notified_queues, other_gateway, rows
 
-__all__ = ["gateway", "heard", "rival", "rows"]
+__all__ = ["gateway", "notified_queues", "other_gateway", "rows"]
 
 
 @pytest.fixture(autouse=True)
@@ -27,10 +27,10 @@ def long_lock_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture(autouse=True)
 def known_job_types() -> Iterator[None]:
-    for job_type in jobs.OURS:
+    for job_type in jobs.JOB_TYPES:
         registry.register(job_type)
     yield
-    for job_type in jobs.OURS:
+    for job_type in jobs.JOB_TYPES:
         for name in (job_type.name, *job_type.aliases):
             registry.forget(name)
 
@@ -38,8 +38,8 @@ def known_job_types() -> Iterator[None]:
 class Observer:
     """A separate connection, which sees only committed rows."""
 
-    def __init__(self, own: psycopg.Connection[tuple[Any, ...]]) -> None:
-        self.connection = own
+    def __init__(self, own_connection: psycopg.Connection[tuple[Any, ...]]) -> None:
+        self.connection = own_connection
 
     def job_ids(self) -> list[int]:
         return [row[0] for row in self.connection.execute("select id from pgbroker.job order by id").fetchall()]
@@ -52,8 +52,8 @@ class Observer:
 @pytest.fixture
 def observer(broker_database: None) -> Iterator[Observer]:
     connection.ensure_connection()
-    with open_connection("default", "observer", lock_timeout="5s") as own:
-        yield Observer(own)
+    with open_connection("default", "observer", lock_timeout="5s") as own_connection:
+        yield Observer(own_connection)
 
 
 @pytest.fixture

@@ -30,7 +30,7 @@ def take_anything(**values: object) -> None: ...
 
 
 #: These job types are only registered during the tests in this folder, by conftest.py.
-OURS = {registry.get(name) for name in registry.names() if registry.get(name).handler.__module__ == __name__}
-for each in OURS:
+JOB_TYPES = {registry.get(name) for name in registry.names() if registry.get(name).handler.__module__ == __name__}
+for each in JOB_TYPES:
     for name in (each.name, *each.aliases):
         registry.forget(name)

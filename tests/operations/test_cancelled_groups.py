@@ -25,8 +25,8 @@ from django_pgbroker.store.workflows.run_groups import announce_seal
 from tests.fixtures.schedules import JOB
 from tests.maintenance.test_group_sealer import make_overdue, tick
 from tests.messages import mentions
-from tests.operations.test_nested_redrive import come_to_rest
-from tests.operations.ties import finish
+from tests.operations.dependency_helpers import finish
+from tests.operations.test_nested_redrive import run_maintenance_until_idle
 
 pytestmark = pytest.mark.usefixtures("schedules")
 
@@ -39,7 +39,7 @@ def cancel(request, gateway):
         else:
             make_overdue(group)
             tick(gateway)
-        come_to_rest(gateway)
+        run_maintenance_until_idle(gateway)
 
     return cancel
 
@@ -67,7 +67,7 @@ def test_cancel_fails_nested_groups_unless_already_completed(cancel, gateway):
     lenient.seal()
     finish(done.enqueue(JOB, {}), JobState.DEAD)
     done.seal()
-    come_to_rest(gateway)
+    run_maintenance_until_idle(gateway)
 
     cancel(outer)
 
@@ -83,9 +83,9 @@ def test_group_cancelled_while_unsealed_stays_failed_after_redrive(cancel, gatew
     assert reason
 
     redrive_group("payouts", actor="ada")
-    come_to_rest(gateway)
+    run_maintenance_until_idle(gateway)
     finish(member)
-    come_to_rest(gateway)
+    run_maintenance_until_idle(gateway)
 
     assert group.status() is GroupState.FAILED
     assert RunGroup.objects.get().reason == reason
@@ -96,26 +96,26 @@ def test_cancelled_all_finished_group_fails_then_completes_after_redrive(gateway
         member = group.enqueue(JOB, {})
 
     cancel_group("payouts", actor="ada")
-    come_to_rest(gateway)
+    run_maintenance_until_idle(gateway)
     assert group.status() is GroupState.FAILED
     assert AuditEntry.objects.get(action="run_group.cancel").after == {"need_all": [group.id]}
 
     redrive_group("payouts", actor="ada")
     finish(member)
-    come_to_rest(gateway)
+    run_maintenance_until_idle(gateway)
     assert group.status() is GroupState.COMPLETED
 
 
-def test_maintenance_finishes_cancel_that_timed_out_before_sealing(gateway, rival, monkeypatch):
+def test_maintenance_finishes_cancel_that_timed_out_before_sealing(gateway, other_gateway, monkeypatch):
     monkeypatch.setattr(group_verbs, "_LOCK_TIMEOUT_MILLISECONDS", 50)
     group = open_group("payouts", at_deadline="seal")
-    with rival.transaction():
-        rival.connection.execute("select from pgbroker.run_group for key share")
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select from pgbroker.run_group for key share")
         with pytest.raises(BrokerDatabaseError):
             cancel_group("payouts", actor="ada")
 
     tick(gateway)
-    come_to_rest(gateway)
+    run_maintenance_until_idle(gateway)
 
     assert group.status() is GroupState.FAILED
 
@@ -124,20 +124,20 @@ def test_group_sealed_by_deadline_keeps_its_reason_when_completed(gateway):
     group = open_group("payouts", at_deadline="seal")
     make_overdue(group)
     tick(gateway)
-    come_to_rest(gateway)
+    run_maintenance_until_idle(gateway)
 
     assert group.status() is GroupState.COMPLETED
     assert mentions(RunGroup.objects.get().reason, "pgbroker")
 
 
 @pytest.mark.parametrize("sealer", ["producer", "producer in a transaction", "operator", "producer who dies"])
-def test_seal_racing_with_cancel_does_not_complete_group(gateway, rival, monkeypatch, sealer):
+def test_seal_racing_with_cancel_does_not_complete_group(gateway, other_gateway, monkeypatch, sealer):
     monkeypatch.setattr(group_verbs, "_LOCK_TIMEOUT_MILLISECONDS", 50)
     group = open_group("payouts")
     finish(group.enqueue(JOB, {}))
     receipt = enqueue(JOB, {}, depends_on=group)
-    with rival.transaction():
-        rival.connection.execute("select from pgbroker.run_group for key share")
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select from pgbroker.run_group for key share")
         with pytest.raises(BrokerDatabaseError):
             cancel_group("payouts", actor="ada", reason="wrong data")
     with pytest.raises(GroupSealed):
@@ -146,28 +146,28 @@ def test_seal_racing_with_cancel_does_not_complete_group(gateway, rival, monkeyp
     if sealer == "operator":
         seal_group("payouts", actor="bob")
     elif sealer == "producer who dies":
-        announce_seal(rival, [group.id])
+        announce_seal(other_gateway, [group.id])
     else:
         with nullcontext() if sealer == "producer" else transaction.atomic():
             group.seal()
     tick(gateway)
-    come_to_rest(gateway)
+    run_maintenance_until_idle(gateway)
 
     assert (group.status(), receipt.status()) == (GroupState.FAILED, JobState.CANCELLED)
     assert mentions(RunGroup.objects.get().reason, "ada", "wrong data")
 
 
-def test_cancel_finished_by_maintenance_fails_sealed_parent_and_is_audited(gateway, rival, monkeypatch):
+def test_cancel_finished_by_maintenance_fails_sealed_parent_and_is_audited(gateway, other_gateway, monkeypatch):
     monkeypatch.setattr(group_verbs, "_LOCK_TIMEOUT_MILLISECONDS", 50)
     with run_group("payouts", completion="all_finished") as outer:
         inner = open_group("stream", parent=outer)
-    with rival.transaction():
-        rival.connection.execute("select from pgbroker.run_group where id = %s for key share", [inner.id])
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select from pgbroker.run_group where id = %s for key share", [inner.id])
         with pytest.raises(BrokerDatabaseError):
             cancel_group("payouts", actor="ada")
 
     tick(gateway)
-    come_to_rest(gateway)
+    run_maintenance_until_idle(gateway)
 
     assert (outer.status(), inner.status()) == (GroupState.FAILED, GroupState.FAILED)
     assert AuditEntry.objects.get(action="run_group.cancel").after == {"sealed": [inner.id], "need_all": [outer.id]}
@@ -182,6 +182,6 @@ def test_batched_deadline_cancel_does_not_complete_nested_group(gateway):
 
     for _ in range(2):
         tick(gateway, batch=1)
-        come_to_rest(gateway)
+        run_maintenance_until_idle(gateway)
 
     assert (outer.status(), lenient.status()) == (GroupState.FAILED, GroupState.FAILED)

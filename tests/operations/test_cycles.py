@@ -10,7 +10,7 @@ from django_pgbroker.maintenance.deferred import DeferredResolver
 from django_pgbroker.models import Job, JobDependency
 from operations.jobs import add
 from tests.messages import mentioning, mentions
-from tests.operations.ties import edges_of, finish
+from tests.operations.dependency_helpers import edges_of, finish
 
 pytestmark = pytest.mark.usefixtures("broker_database")
 
@@ -87,7 +87,7 @@ def test_satisfied_dependency_does_not_form_a_cycle():
     assert member(group, waiter).status() is JobState.PENDING
 
 
-def later(key):
+def deferred_dependency(key):
     return Dependency({"kind": "job", "key": key}, deferred=True, deadline=timedelta(days=1))
 
 
@@ -100,14 +100,14 @@ def resolve(gateway):
 def test_deferred_dependency_that_closes_cycle_expires_with_reason(way, gateway, rows):
     match way:
         case "itself":
-            waiter = job(later("k"), key="k")
+            waiter = job(deferred_dependency("k"), key="k")
             closing = waiter
         case "direct":
-            waiter = job(later("k"))
+            waiter = job(deferred_dependency("k"))
             closing = job(waiter, key="k")
         case _:
             group = open_group("a")
-            waiter = member(group, later("k"))
+            waiter = member(group, deferred_dependency("k"))
             closing = job(job(group), key="k")
 
     assert resolve(gateway) == 1
@@ -120,9 +120,9 @@ def test_deferred_dependency_that_closes_cycle_expires_with_reason(way, gateway,
 
 
 def test_only_the_deferred_edge_of_each_cycle_gets_a_reason(gateway):
-    first = job(later("b"), key="a")
+    first = job(deferred_dependency("b"), key="a")
     second = job(Dependency({"kind": "job", "key": "a"}), key="b")
-    third = job([later("d"), first], key="c")
+    third = job([deferred_dependency("d"), first], key="c")
     fourth = job(third, key="d")
     assert resolve(gateway) == 2
     reasons = {
@@ -133,7 +133,7 @@ def test_only_the_deferred_edge_of_each_cycle_gets_a_reason(gateway):
 
 def test_deferred_dependency_on_member_of_same_group_is_not_a_cycle(gateway):
     group = open_group("a")
-    waiter = member(group, later("k"))
+    waiter = member(group, deferred_dependency("k"))
     parent = member(group, key="k")
     assert resolve(gateway) == 1
     assert edges_of(waiter)[0].depends_on_job_id == parent.id

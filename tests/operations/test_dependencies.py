@@ -20,7 +20,7 @@ from django_pgbroker.domain.workflows.dependency_states import OnFailure
 from django_pgbroker.models import Job, JobDependency, JobPayload, ParentEnding
 from operations.jobs import add
 from tests.messages import mentioning
-from tests.operations.ties import edges_of, finish, told, unmet_of
+from tests.operations.dependency_helpers import edges_of, finish, finished_parents, unmet_of
 
 pytestmark = pytest.mark.usefixtures("broker_database")
 
@@ -37,7 +37,7 @@ def test_job_is_blocked_until_its_parent_completes():
 
     finish(parent)
     assert child.status() is JobState.PENDING
-    assert told() == []
+    assert finished_parents() == []
 
 
 @pytest.mark.parametrize("given", ["handle", "id", "reference", "alone", "wrapped"])
@@ -78,7 +78,7 @@ def test_failed_parent_blocks_job_and_is_queued_for_dependency_update(state):
     child = add.using(depends_on=[parent]).enqueue(2)
 
     assert (child.status(), unmet_of(child)) == (JobState.BLOCKED, 1)
-    assert told() == [(parent.id, None)]
+    assert finished_parents() == [(parent.id, None)]
 
 
 def test_delayed_job_is_scheduled_once_its_parents_complete():

@@ -37,19 +37,19 @@ pytestmark = pytest.mark.django_db
 MINUTE = timedelta(minutes=1)
 
 
-def make(number: int = 42, *, age: timedelta = MINUTE, queue: str = "default", **fields):
+def create_group(number: int = 42, *, age: timedelta = MINUTE, queue: str = "default", **fields):
     group = factories.ErrorGroupFactory(fingerprint=number, last_seen_at=timezone.now() - age, **fields)
     factories.ErrorGroupMemberFactory(fingerprint=number, queue__name=queue)
     return group
 
 
-def numbers(chosen: ErrorFilter = EVERY_ERROR, **options):
+def list_fingerprints(chosen: ErrorFilter = EVERY_ERROR, **options):
     return [group.fingerprint for group in list_errors(chosen, **options).rows]
 
 
 def test_most_recently_seen_group_is_listed_first():
-    make(1, age=3 * MINUTE), make(2, age=MINUTE), make(3, age=2 * MINUTE)
-    assert numbers() == [2, 3, 1]
+    create_group(1, age=3 * MINUTE), create_group(2, age=MINUTE), create_group(3, age=2 * MINUTE)
+    assert list_fingerprints() == [2, 3, 1]
 
 
 @pytest.mark.parametrize(
@@ -66,28 +66,30 @@ def test_most_recently_seen_group_is_listed_first():
 )
 def test_each_filter_field_selects_matching_groups(chosen, other):
     now = timezone.now()
-    make(1, age=MINUTE, queue="mail", dead_count=2, muted_at=now, quarantined_at=now, message="refused 100% of them")
-    make(2, age=120 * MINUTE, message="reset_by peer", dead_count=0)
+    create_group(
+        1, age=MINUTE, queue="mail", dead_count=2, muted_at=now, quarantined_at=now, message="refused 100% of them"
+    )
+    create_group(2, age=120 * MINUTE, message="reset_by peer", dead_count=0)
 
-    def asked(parts):
+    def build_filter(parts):
         return ErrorFilter(**{key: now + each if key == "since" else each for key, each in parts.items()})
 
-    assert numbers(asked(chosen)) == [1]
+    assert list_fingerprints(build_filter(chosen)) == [1]
     if other:
-        assert numbers(asked(other)) == [2]
+        assert list_fingerprints(build_filter(other)) == [2]
 
 
 def test_a_group_is_found_by_the_job_types_and_tenants_of_its_members():
-    make(1), make(2)
+    create_group(1), create_group(2)
     factories.ErrorGroupMemberFactory(fingerprint=1, job_type__name="a.b", tenant__name="acme")
-    assert numbers(ErrorFilter(job_type="a.b")) == numbers(ErrorFilter(tenant="acme")) == [1]
-    assert numbers(ErrorFilter(job_type="a.b", tenant="default")) == []
+    assert list_fingerprints(ErrorFilter(job_type="a.b")) == list_fingerprints(ErrorFilter(tenant="acme")) == [1]
+    assert list_fingerprints(ErrorFilter(job_type="a.b", tenant="default")) == []
     [group] = list_errors(ErrorFilter(tenant="acme")).rows
     assert (group.tenant_count, group.job_type_count) == (2, 2)
 
 
 def test_unknown_names_in_filter_are_rejected():
-    make(queue="mail")
+    create_group(queue="mail")
     with pytest.raises(UnknownQueue, match=mentioning("mial", "mail")):
         list_errors(ErrorFilter(queue="mial"))
     with pytest.raises(UnknownJobType):
@@ -119,12 +121,12 @@ def test_pagination_returns_each_group_once_despite_equal_timestamps():
 
 def test_unindexed_filter_scans_a_bounded_number_of_groups(monkeypatch):
     monkeypatch.setattr(error_groups, "WINDOW_ROWS", 3)
-    make(1, age=MINUTE * 9, message="rare")
+    create_group(1, age=MINUTE * 9, message="rare")
     for number in range(2, 6):
-        make(number)
+        create_group(number)
     page = list_errors(ErrorFilter(text="rare"))
     assert page.rows == ()
-    assert numbers(ErrorFilter(text="rare"), before=page.next_before) == [1]
+    assert list_fingerprints(ErrorFilter(text="rare"), before=page.next_before) == [1]
 
 
 @pytest.mark.parametrize("position", ["", "x", "1-", "-1", "1-zz", "\x00"])
@@ -134,7 +136,7 @@ def test_invalid_page_position_is_rejected(position):
 
 
 def test_find_error_returns_members_and_latest_dead_letters():
-    make(42, dead_count=1)
+    create_group(42, dead_count=1)
     dead = [factories.ArchivedJobFactory(dead=True).pk for _ in range(12)]
     factories.ArchivedJobFactory(dead=True, fingerprint=43)
     detail = find_error(write_fingerprint(42))
@@ -150,7 +152,7 @@ def test_unknown_group_raises_not_found():
 
 
 def test_mute_records_actor_and_reason_and_is_audited():
-    make()
+    create_group()
     assert mute_error("000000000000002a", actor="ada", reason="the bank is down")
     group = ErrorGroup.objects.get()
     assert (group.muted_by, group.mute_reason, group.muted_at is None) == ("ada", "the bank is down", False)
@@ -168,7 +170,7 @@ def test_mute_records_actor_and_reason_and_is_audited():
 
 
 def test_note_replaces_previous_note_and_empty_note_clears_it():
-    make()
+    create_group()
     assert note_error(42, "  see the runbook\r\nask the bank  ", actor="ada")
     assert ErrorGroup.objects.get().note == "see the runbook\nask the bank"
     assert not note_error(42, "see the runbook\nask the bank", actor="ada")
@@ -180,14 +182,14 @@ def test_note_replaces_previous_note_and_empty_note_clears_it():
 
 @pytest.mark.parametrize("note", ["x" * 2_001, "a\x00b", "\x1b[2J", "\ud800", 7, None])
 def test_invalid_note_is_rejected(note):
-    make()
+    create_group()
     with pytest.raises(InvalidOption, match=mentioning("2,000")):
         note_error(42, note, actor="ada")
 
 
 @pytest.mark.parametrize("act", [mute_error, unmute_error, lambda number, **more: note_error(number, "x", **more)])
 def test_user_without_permission_changes_nothing(act):
-    make(muted_at=timezone.now())
+    create_group(muted_at=timezone.now())
     before = ErrorGroup.objects.values().get()
     with pytest.raises(NotPermitted, match=r"django_pgbroker\.(mute|note)_error"):
         act(42, actor=get_user_model().objects.create_user("ada"))
@@ -196,7 +198,7 @@ def test_user_without_permission_changes_nothing(act):
 
 
 def test_mute_rolls_back_with_callers_transaction():
-    make()
+    create_group()
     with transaction.atomic():
         mute_error(42, actor="ada")
         transaction.set_rollback(True)
@@ -205,12 +207,12 @@ def test_mute_rolls_back_with_callers_transaction():
 
 
 def test_redrive_by_fingerprint_appears_in_audit_log_of_group():
-    make()
+    create_group()
     wanted, other = factories.ArchivedJobFactory(dead=True), factories.ArchivedJobFactory(dead=True, fingerprint=43)
     mute_error(42, actor="ada")
     report = redrive_jobs(JobFilter(fingerprint=42), actor="ada", reason="fixed")
     assert report.ids == (wanted.pk,)
     assert [row.pk for row in list_jobs(JobFilter(fingerprint=43)).rows] == [other.pk]
-    acts = read_audit(AuditQuery(error=write_fingerprint(42))).rows
-    assert [entry.action for entry in acts] == ["job.redrive", "error.mute"]
+    audit_entries = read_audit(AuditQuery(error=write_fingerprint(42))).rows
+    assert [entry.action for entry in audit_entries] == ["job.redrive", "error.mute"]
     assert read_audit(AuditQuery(error=43)).rows == ()

@@ -33,16 +33,16 @@ def check_others(schedules, healthy):
     assert [schedules.state(schedule, "failures") for schedule in healthy] == [0, 0, 0]
 
 
-def stored(**words):
-    return json.dumps({"job": JOB, "tz": "UTC", "cron": "* * * * *", **words})
+def stored_definition(**options):
+    return json.dumps({"job": JOB, "tz": "UTC", "cron": "* * * * *", **options})
 
 
-class Hostile(Exception):
+class UnprintableError(Exception):
     def __str__(self):
         raise RuntimeError("no text")
 
 
-class Odd(Exception):
+class UnstorableError(Exception):
     """An exception whose message PostgreSQL can't store."""
 
     def __init__(self):
@@ -52,18 +52,18 @@ class Odd(Exception):
 @pytest.mark.parametrize(
     ("definition", "reason"),
     [
-        (stored(job="gone.job"), "gone.job"),
-        (stored(arguments={"text": 7, "self": 1}, job="tests.add"), "tests.add"),
-        (stored(tz="Atlantis/Capital"), "Atlantis/Capital"),
-        (stored(cron="61 * * * *"), "minute"),
-        (stored(priority="unheard-of"), "unheard-of"),
-        (stored(colour="red"), "colour"),
+        (stored_definition(job="gone.job"), "gone.job"),
+        (stored_definition(arguments={"text": 7, "self": 1}, job="tests.add"), "tests.add"),
+        (stored_definition(tz="Atlantis/Capital"), "Atlantis/Capital"),
+        (stored_definition(cron="61 * * * *"), "minute"),
+        (stored_definition(priority="unheard-of"), "unheard-of"),
+        (stored_definition(colour="red"), "colour"),
         ('"text"', "dict"),
         ("[]", "dict"),
         ("{}", "tz"),
-        (stored(run_group={"jobs": {"a": {"job": "gone.job"}}}, job=None), "gone.job"),
-        (stored(run_group=TEMPLATE, job=None, jitter=200, grace="long"), "grace"),
-        (stored(job="tests.add", arguments={"left": 1, "middle": 2}, overlap="queue_behind"), "middle"),
+        (stored_definition(run_group={"jobs": {"a": {"job": "gone.job"}}}, job=None), "gone.job"),
+        (stored_definition(run_group=TEMPLATE, job=None, jitter=200, grace="long"), "grace"),
+        (stored_definition(job="tests.add", arguments={"left": 1, "middle": 2}, overlap="queue_behind"), "middle"),
     ],
 )
 def test_invalid_definition_is_reported_and_does_not_block_other_schedules(schedules, healthy, definition, reason):
@@ -89,8 +89,8 @@ def test_invalid_definition_is_reported_and_does_not_block_other_schedules(sched
     [
         (ValueError("first line\nsecond line"), "ValueError: first line"),
         (KeyError(), "KeyError"),
-        (Hostile(), "Hostile"),
-        (Odd(), "Odd: \\udcff is \\x00 odd"),
+        (UnprintableError(), "UnprintableError"),
+        (UnstorableError(), "UnstorableError: \\udcff is \\x00 odd"),
         (ValueError("x" * 5000), "ValueError: xxx"),
     ],
 )
@@ -120,7 +120,7 @@ class Raising:
 
 
 def test_broken_schedule_backs_off_up_to_five_minutes(schedules):
-    broken = schedules.insert("broken", stored(job="gone.job"), NOON)
+    broken = schedules.insert("broken", stored_definition(job="gone.job"), NOON)
     waits, now = [], NOON
     for _ in range(9):
         [failed] = schedules.tick().failed
@@ -135,7 +135,7 @@ def test_broken_schedule_backs_off_up_to_five_minutes(schedules):
 
 def test_occurrence_is_created_if_job_type_returns_within_grace_period(schedules):
     job_type = registry.forget(JOB)
-    broken = schedules.insert("broken", stored(), NOON)
+    broken = schedules.insert("broken", stored_definition(), NOON)
     assert len(schedules.tick().failed) == 1
     registry.register(job_type)
     schedules.set_clock(NOON + 5 * SECOND)
@@ -145,7 +145,7 @@ def test_occurrence_is_created_if_job_type_returns_within_grace_period(schedules
 
 def test_misfire_policy_applies_after_schedule_recovers(schedules):
     job_type = registry.forget(JOB)
-    broken = schedules.insert("broken", stored(misfire="skip"), NOON)
+    broken = schedules.insert("broken", stored_definition(misfire="skip"), NOON)
     schedules.tick()
     registry.register(job_type)
     schedules.set_clock(NOON + 10.5 * MINUTE)
@@ -191,7 +191,7 @@ def test_partly_created_run_group_is_rolled_back(schedules, healthy):
 
 
 def test_a_failure_is_logged_with_the_name_of_the_schedule(schedules, gateway, caplog):
-    schedules.insert("nightly", stored(job="gone.job"), NOON)
+    schedules.insert("nightly", stored_definition(job="gone.job"), NOON)
     swept = begin_scheduler(gateway).tick(gateway, 10)
     for report in swept.reports:
         report()
@@ -210,7 +210,7 @@ def test_missed_occurrences_are_logged(schedules, gateway, caplog):
 
 def test_many_broken_schedules_do_not_starve_healthy_ones(schedules):
     for number in range(30):
-        schedules.insert(f"broken {number}", stored(job="gone.job"), NOON - 10 * MINUTE)
+        schedules.insert(f"broken {number}", stored_definition(job="gone.job"), NOON - 10 * MINUTE)
     schedule = schedules.add(cron="* * * * *")
     assert schedules.tick(batch=30).has_more
     assert schedules.tick(batch=30).made == 1

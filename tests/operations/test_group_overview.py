@@ -137,9 +137,9 @@ def test_detail_lists_members_callbacks_nested_groups_and_dependents():
     factories.JobFactory(run_group=group, running=True)
     dead = factories.ArchivedJobFactory(dead=True, run_group=group)
     factories.ArchivedJobFactory(run_group=group)
-    told, child = blocked(), blocked()
+    callback_job, child = blocked(), blocked()
     factories.JobNameFactory(job_id=child.pk, name="report")
-    wait_for(told, depends_on_group=group, callback=Callback.FAILED)
+    wait_for(callback_job, depends_on_group=group, callback=Callback.FAILED)
     wait_for(child, depends_on_group=group)
 
     detail = find_group(group.name)
@@ -149,7 +149,7 @@ def test_detail_lists_members_callbacks_nested_groups_and_dependents():
     assert [job.pk for job in detail.dead_members] == [dead.pk]
     assert len(detail.open_members) == 3
     assert [each.group.name for each in detail.nested] == ["inner"]
-    assert [(edge.job_id, edge.callback) for edge in detail.callbacks] == [(told.pk, Callback.FAILED)]
+    assert [(edge.job_id, edge.callback) for edge in detail.callbacks] == [(callback_job.pk, Callback.FAILED)]
     assert [edge.job_id for edge in detail.waiting] == [child.pk]
     assert detail.labels[child.pk].key == "report"
 

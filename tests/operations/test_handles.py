@@ -101,9 +101,9 @@ def test_async_methods_return_the_same_values(broker_database):
     finished, pending = finish(result="5"), add.enqueue(1)
 
     async def ask():
-        answers = await finished.aresult(), await pending.astatus()
+        results = await finished.aresult(), await pending.astatus()
         await sync_to_async(connections.close_all, thread_sensitive=True)()
-        return answers
+        return results
 
     assert asyncio.run(ask()) == (5, JobState.PENDING)
 

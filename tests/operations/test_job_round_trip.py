@@ -51,7 +51,7 @@ LIVE_ONLY = {
 ASSIGNED = {"id", "created_at", "available_at", "run_group_id"}
 
 #: The default archived values. Each way out can override them.
-ENDING = {
+ARCHIVED_DEFAULTS = {
     "attempt": 4, "deaths": 2, "interruptions": 1, "progress": {"done": 3, "total": 8, "stage": "copy"},
     "reason": None, "result": None, "fingerprint": None, "error_class": None, "error_message": None, "culprit_id": None,
 }  # fmt: skip
@@ -173,7 +173,7 @@ def expired(gateway, job_id):
     return {"state": JobState.EXPIRED, "reason": "not retried before it expired"}
 
 
-def cancelled_as_a_dependant(gateway, job_id):
+def cancelled_as_a_dependent(gateway, job_id):
     gateway.connection.execute("update pgbroker.job set state = %s where id = %s", [int(JobState.BLOCKED), job_id])
     gateway.execute("cancel_dependants", {"ids": [job_id], "culprits": [77], "reasons": ["job 77 is dead"]})
     return {"state": JobState.CANCELLED, "reason": "job 77 is dead", "culprit_id": 77}
@@ -189,7 +189,7 @@ WAYS_IN = [
     by_enqueue, by_timed_enqueue, by_signature, by_enqueue_many, by_canvas, by_run_group, by_schedule, by_clone,
     by_clone_of_an_atomic_job, by_redrive,
 ]  # fmt: skip
-WAYS_OUT = [completed, atomic_completed, dead, cancelled, expired, cancelled_as_a_dependant, discarded]
+WAYS_OUT = [completed, atomic_completed, dead, cancelled, expired, cancelled_as_a_dependent, discarded]
 
 
 def given_columns(gateway):
@@ -261,7 +261,9 @@ def test_every_column_survives(gateway, way_in):
 
         archived = read(gateway, "select * from pgbroker.archived_job where id = %s", job_id)
         assert archived.pop("finished_at") >= live["created_at"]
-        assert archived == {name: live[name] for name in (*given, *ASSIGNED)} | ENDING | ending, way_out.__name__
+        assert archived == {name: live[name] for name in (*given, *ASSIGNED)} | ARCHIVED_DEFAULTS | ending, (
+            way_out.__name__
+        )
         assert not Job.objects.filter(id=job_id).exists()
         assert not JobPayload.objects.filter(job_id=job_id).exists()
         assert not JobProgress.objects.filter(job_id=job_id).exists()

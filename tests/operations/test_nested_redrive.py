@@ -9,19 +9,19 @@ from django_pgbroker.maintenance.group_folder import GroupFolder
 from django_pgbroker.maintenance.settler import Settler
 from django_pgbroker.models import ParentEnding, RunGroupDelta
 from tests.fixtures.schedules import JOB
-from tests.operations.ties import finish
+from tests.operations.dependency_helpers import finish
 
 pytestmark = pytest.mark.usefixtures("schedules")
 
 
-def come_to_rest(gateway):
+def run_maintenance_until_idle(gateway):
     for _ in range(20):
         for duty in (Settler(), GroupFolder()):
             with gateway.transaction():
                 duty.tick(gateway, 100)
         if not (ParentEnding.objects.exists() or RunGroupDelta.objects.exists()):
             return
-    raise AssertionError("it does not come to rest")
+    raise AssertionError("maintenance did not become idle")
 
 
 def make_stages(after=None):
@@ -43,16 +43,16 @@ def test_one_redrive_restores_all_stages_in_order(gateway, ending):
         finish(steps[0], JobState.DEAD)
     else:
         cancel_group("daily", actor="ada")
-    come_to_rest(gateway)
+    run_maintenance_until_idle(gateway)
     assert outer.status() is GroupState.FAILED
 
     assert redrive_group("daily", actor="ada").refusals == ()
 
     for position, step in enumerate(steps):
-        come_to_rest(gateway)
+        run_maintenance_until_idle(gateway)
         assert [each.status() for each in steps[position:]] == [JobState.PENDING, *[JobState.BLOCKED] * (3 - position)]
         finish(step)
-    come_to_rest(gateway)
+    run_maintenance_until_idle(gateway)
     assert outer.status() is GroupState.COMPLETED
 
 
@@ -60,7 +60,7 @@ def test_members_blocked_by_cancelled_outside_job_are_each_refused_once(gateway)
     outside = enqueue(JOB, {})
     _, steps = make_stages(outside)
     cancel_job(outside.id, actor="ada")
-    come_to_rest(gateway)
+    run_maintenance_until_idle(gateway)
 
     report = redrive_group("daily", actor="ada")
 

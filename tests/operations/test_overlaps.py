@@ -12,7 +12,7 @@ from django_pgbroker.models import Job
 from django_pgbroker.operations.cancel import cancel_job
 from django_pgbroker.operations.handles import JobHandle
 from tests.fixtures.schedules import JOB, NOON
-from tests.operations.ties import finish
+from tests.operations.dependency_helpers import finish
 
 MINUTE = timedelta(minutes=1)
 EARLIER = ("pending", "scheduled", "running", "blocked", "parked")
@@ -24,12 +24,12 @@ def noon(schedules):
     schedules.set_clock(NOON)
 
 
-class Story:
+class OverlapScenario:
     """A schedule that has created its first occurrence and is due for its second."""
 
-    def __init__(self, schedules, overlap, **words):
+    def __init__(self, schedules, overlap, **options):
         self.schedules, self.rows = schedules, schedules.rows
-        self.id = schedules.add(cron="* * * * *", overlap=overlap, **words)
+        self.id = schedules.add(cron="* * * * *", overlap=overlap, **options)
         assert schedules.tick().made == 1
         self.first = schedules.runs(self.id)[0]
         schedules.set_clock(NOON + MINUTE)
@@ -55,28 +55,28 @@ class Story:
 
 @pytest.mark.parametrize("state", EARLIER)
 def test_allow_creates_next_occurrence_while_previous_is_unfinished(schedules, state):
-    story = Story(schedules, "allow")
-    story.set_state(state)
+    scenario = OverlapScenario(schedules, "allow")
+    scenario.set_state(state)
     assert schedules.tick().made == 1
-    assert story.job("state", story.second.job_id) == 0
+    assert scenario.job("state", scenario.second.job_id) == 0
 
 
 @pytest.mark.parametrize("state", EARLIER)
 def test_skip_records_next_occurrence_as_skipped(schedules, state):
-    story = Story(schedules, "skip")
-    story.set_state(state)
+    scenario = OverlapScenario(schedules, "skip")
+    scenario.set_state(state)
     assert schedules.tick().made == 0
-    assert (story.second.state, story.second.job_id) == (SKIPPED, None)
-    assert schedules.state(story.id, "skipped_count", "made_count", "next_run_at", "last_run_at") == (
+    assert (scenario.second.state, scenario.second.job_id) == (SKIPPED, None)
+    assert schedules.state(scenario.id, "skipped_count", "made_count", "next_run_at", "last_run_at") == (
         1, 1, NOON + 2 * MINUTE, NOON,
     )  # fmt: skip
 
 
 def test_skip_creates_next_occurrence_after_previous_finishes(schedules):
-    story = Story(schedules, "skip")
-    story.end()
+    scenario = OverlapScenario(schedules, "skip")
+    scenario.end()
     assert schedules.tick().made == 1
-    assert story.second.state == MADE
+    assert scenario.second.state == MADE
 
 
 def test_skip_creates_only_first_of_several_due_occurrences(schedules):
@@ -87,47 +87,47 @@ def test_skip_creates_only_first_of_several_due_occurrences(schedules):
 
 
 def test_skip_finds_unfinished_occurrence_behind_many_skipped_ones(schedules):
-    story = Story(schedules, "skip")
+    scenario = OverlapScenario(schedules, "skip")
     for minute in range(1, 40):
         schedules.set_clock(NOON + minute * MINUTE)
         assert schedules.tick().made == 0
-    story.end()
+    scenario.end()
     schedules.set_clock(NOON + 40 * MINUTE)
     assert schedules.tick().made == 1
 
 
 def test_skip_ignores_unfinished_backfill(schedules):
-    story = Story(schedules, "skip")
-    schedules.rows.run("update pgbroker.schedule_run set cause = 3 where schedule_id = %s", story.id)
+    scenario = OverlapScenario(schedules, "skip")
+    schedules.rows.run("update pgbroker.schedule_run set cause = 3 where schedule_id = %s", scenario.id)
     assert schedules.tick().made == 1
 
 
 @pytest.mark.parametrize("state", ["pending", "running", "scheduled"])
 def test_queue_behind_blocks_next_occurrence_on_previous(schedules, state):
-    story = Story(schedules, "queue_behind")
-    story.set_state(state)
+    scenario = OverlapScenario(schedules, "queue_behind")
+    scenario.set_state(state)
     assert schedules.tick().made == 1
-    assert story.job("state", story.second.job_id) == 3
-    assert story.job("state", story.first.job_id) != 3
+    assert scenario.job("state", scenario.second.job_id) == 3
+    assert scenario.job("state", scenario.first.job_id) != 3
     assert schedules.rows.one(
-        "select depends_on_job_id from pgbroker.job_dependency where job_id = %s", story.second.job_id
-    ) == story.first.job_id  # fmt: skip
+        "select depends_on_job_id from pgbroker.job_dependency where job_id = %s", scenario.second.job_id
+    ) == scenario.first.job_id  # fmt: skip
 
 
 def test_queue_behind_unblocks_next_occurrence_if_previous_is_cancelled(schedules, gateway):
-    story = Story(schedules, "queue_behind")
+    scenario = OverlapScenario(schedules, "queue_behind")
     schedules.tick()
-    story.end()
+    scenario.end()
     with gateway.transaction():
         Settler().tick(gateway, 100)
-    assert story.job("state", story.second.job_id) == 0
+    assert scenario.job("state", scenario.second.job_id) == 0
 
 
 def test_queue_behind_does_not_block_if_previous_has_finished(schedules):
-    story = Story(schedules, "queue_behind")
-    story.end()
+    scenario = OverlapScenario(schedules, "queue_behind")
+    scenario.end()
     schedules.tick()
-    assert story.job("state", story.second.job_id) == 0
+    assert scenario.job("state", scenario.second.job_id) == 0
 
 
 def test_queue_behind_chains_occurrences_that_are_due_together(schedules):
@@ -138,10 +138,10 @@ def test_queue_behind_chains_occurrences_that_are_due_together(schedules):
 
 
 def test_cancel_previous_cancels_waiting_job_and_creates_next(schedules):
-    story = Story(schedules, "cancel_previous")
+    scenario = OverlapScenario(schedules, "cancel_previous")
     assert schedules.tick().made == 1
-    assert schedules.rows.one("select state from pgbroker.archived_job where id = %s", story.first.job_id) == 11
-    assert story.job("state", story.second.job_id) == 0
+    assert schedules.rows.one("select state from pgbroker.archived_job where id = %s", scenario.first.job_id) == 11
+    assert scenario.job("state", scenario.second.job_id) == 0
     assert (
         schedules.rows.one("select actor from pgbroker.audit_entry where action like 'job%%cancel' and reason <> ''")
         == "schedule s"
@@ -149,24 +149,24 @@ def test_cancel_previous_cancels_waiting_job_and_creates_next(schedules):
 
 
 def test_cancel_previous_requests_cancel_of_running_job_and_waits_for_it(schedules):
-    story = Story(schedules, "cancel_previous")
-    story.set_state("running")
+    scenario = OverlapScenario(schedules, "cancel_previous")
+    scenario.set_state("running")
     assert schedules.tick().made == 1
-    assert story.job("cancel_requested_at is not null", story.first.job_id)
-    assert story.job("state", story.second.job_id) == 3
+    assert scenario.job("cancel_requested_at is not null", scenario.first.job_id)
+    assert scenario.job("state", scenario.second.job_id) == 3
     # The third occurrence cancels the second, which hasn't started, and also waits for the first.
     schedules.set_clock(NOON + 2 * MINUTE)
     assert schedules.tick().made == 1
-    third = schedules.runs(story.id)[2].job_id
-    assert schedules.rows.one("select state from pgbroker.archived_job where id = %s", story.second.job_id) == 11
-    assert story.job("state", third) == 3
+    third = schedules.runs(scenario.id)[2].job_id
+    assert schedules.rows.one("select state from pgbroker.archived_job where id = %s", scenario.second.job_id) == 11
+    assert scenario.job("state", third) == 3
 
 
 def test_cancel_previous_does_not_block_if_previous_has_finished(schedules):
-    story = Story(schedules, "cancel_previous")
-    story.end()
+    scenario = OverlapScenario(schedules, "cancel_previous")
+    scenario.end()
     assert schedules.tick().made == 1
-    assert story.job("state", story.second.job_id) == 0
+    assert scenario.job("state", scenario.second.job_id) == 0
 
 
 # Run groups
@@ -240,24 +240,24 @@ def test_run_group_catch_up_respects_its_count_across_ticks(schedules, five_grou
 
 
 def test_skip_detects_unfinished_run_group(schedules):
-    story = Story(schedules, "skip", run_group=TEMPLATE)
+    scenario = OverlapScenario(schedules, "skip", run_group=TEMPLATE)
     assert schedules.tick().made == 0
-    assert story.second.state == SKIPPED
+    assert scenario.second.state == SKIPPED
     schedules.rows.run("update pgbroker.run_group set ended_at = now()")
     schedules.set_clock(NOON + 2 * MINUTE)
     assert schedules.tick().made == 1
 
 
 def test_queue_behind_blocks_first_members_on_previous_group(schedules):
-    story = Story(schedules, "queue_behind", run_group=TEMPLATE)
+    scenario = OverlapScenario(schedules, "queue_behind", run_group=TEMPLATE)
     assert schedules.tick().made == 1
     waits_for = schedules.rows.one(
         "select array_agg(edge.depends_on_group_id) from pgbroker.job_dependency as edge"
         " join pgbroker.job on job.id = edge.job_id"
         " where job.run_group_id = %s and edge.depends_on_group_id is not null",
-        story.second.run_group_id,
+        scenario.second.run_group_id,
     )
-    assert waits_for == [story.first.run_group_id]
+    assert waits_for == [scenario.first.run_group_id]
 
 
 @pytest.mark.parametrize("is_completed_before", [False, True])
@@ -269,7 +269,7 @@ def test_queue_behind_waits_for_last_member_of_group_completed_early(schedules, 
             Settler().tick(gateway, 100)
 
     mirrors = {"jobs": {"quick": {"job": JOB}, "slow": {"job": JOB}}, "completion": "any"}
-    story = Story(schedules, "queue_behind", run_group=mirrors)
+    scenario = OverlapScenario(schedules, "queue_behind", run_group=mirrors)
     quick, slow = Job.objects.values_list("id", flat=True)
     if is_completed_before:
         complete(quick)
@@ -277,20 +277,21 @@ def test_queue_behind_waits_for_last_member_of_group_completed_early(schedules, 
     if not is_completed_before:
         complete(quick)
 
-    following = Job.objects.filter(run_group_id=story.second.run_group_id)
+    following = Job.objects.filter(run_group_id=scenario.second.run_group_id)
     assert {job.state for job in following.all()} == {JobState.BLOCKED}
     complete(slow)
     assert {job.state for job in following.all()} == {JobState.PENDING}
 
 
 def test_cancel_previous_cancels_members_of_previous_group(schedules):
-    story = Story(schedules, "cancel_previous", run_group=TEMPLATE)
+    scenario = OverlapScenario(schedules, "cancel_previous", run_group=TEMPLATE)
     assert schedules.tick().made == 1
     assert schedules.rows.one(
-        "select array_agg(distinct state) from pgbroker.archived_job where run_group_id = %s", story.first.run_group_id
+        "select array_agg(distinct state) from pgbroker.archived_job where run_group_id = %s",
+        scenario.first.run_group_id,
     ) == [11]  # fmt: skip
     assert schedules.rows.one(
-        "select count(*) from pgbroker.job where run_group_id = %s", story.second.run_group_id
+        "select count(*) from pgbroker.job where run_group_id = %s", scenario.second.run_group_id
     ) == 3  # fmt: skip
 
 

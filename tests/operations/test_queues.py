@@ -14,7 +14,7 @@ from django_pgbroker.models import AuditEntry, Queue
 from tests.factories import ArchivedJobFactory, ExecutionFactory, JobFactory, QueueFactory
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentioning
-from tests.operations.beside import beside
+from tests.operations.threads import in_thread
 
 PAGE = Path(__file__).parents[2] / "docs/how-to/queues.md"
 
@@ -71,7 +71,7 @@ def test_second_pause_with_new_reason_or_end_replaces_the_first(queue):
 
     queue.refresh_from_db()
     assert (queue.paused_at, queue.paused_by, queue.pause_reason) == (first.paused_at, "grace", "and the office")
-    assert queue.resume_at is None, "grace did not say that it ends"
+    assert queue.resume_at is None, "the second pause has no end"
     entry = AuditEntry.objects.latest("id")
     assert (entry.before["paused_by"], entry.before["pause_reason"]) == ("ada", "the printer burns")
     assert datetime.fromisoformat(entry.before["resume_at"]) == until
@@ -143,12 +143,12 @@ def test_resume_does_not_see_uncommitted_pause(observer, second_alias):
 def test_resume_waits_for_concurrent_pause_update_and_both_are_audited(observer):
     QueueFactory(name="receipts")
     assert pause_queue("receipts", actor="ada", reason="fire") is True
-    with beside(lambda: resume_queue("receipts", actor="grace")) as (rival, answers), transaction.atomic():
+    with in_thread(lambda: resume_queue("receipts", actor="grace")) as (thread, results), transaction.atomic():
         pause_queue("receipts", actor="ada", reason="smoke")
-        rival.start()
+        thread.start()
         waiting = "select count(*) from pg_stat_activity where wait_event_type = 'Lock' and query like '%queue.resume%'"
-        wait_until(lambda: observer.value(waiting), "the rival waits for the row")
-    assert answers == [True]
+        wait_until(lambda: observer.value(waiting), "the resume waits for the row lock")
+    assert results == [True]
     assert not Queue.objects.get(name="receipts").is_paused
     entries = list(AuditEntry.objects.order_by("id").values_list("action", flat=True))
     assert entries == ["queue.pause", "queue.pause", "queue.resume"]
@@ -174,11 +174,11 @@ def test_invalid_queue_name_is_rejected(name):
 
 
 @pytest.mark.parametrize(
-    "words", [{"actor": ""}, {"actor": None}, {"actor": "a\x00"}, {"actor": "a", "reason": "x" * 201}]
+    "options", [{"actor": ""}, {"actor": None}, {"actor": "a\x00"}, {"actor": "a", "reason": "x" * 201}]
 )
-def test_invalid_actor_or_reason_is_rejected(words, queue):
+def test_invalid_actor_or_reason_is_rejected(options, queue):
     with pytest.raises(InvalidOption):
-        pause_queue("receipts", **words)
+        pause_queue("receipts", **options)
     assert Queue.objects.get(name="receipts").paused_at is None
 
 
@@ -192,7 +192,7 @@ def test_rollback_undoes_pause_and_audit_entry(queue):
 
 
 @pytest.fixture
-def delete_as_the_page_says():
+def run_documented_delete():
     """Return a function that runs the documented SQL for deleting a queue."""
     [block] = re.findall(r"```sql\nbegin;\n(.*?)commit;\n```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
 
@@ -203,16 +203,16 @@ def delete_as_the_page_says():
     return delete
 
 
-def test_documented_sql_deletes_only_the_named_unused_queue(queue, delete_as_the_page_says):
+def test_documented_sql_deletes_only_the_named_unused_queue(queue, run_documented_delete):
     QueueFactory(name="mial")
-    delete_as_the_page_says()
+    run_documented_delete()
     assert not Queue.objects.filter(name="mial").exists()
     assert Queue.objects.filter(pk=queue.pk).exists()
 
 
 @pytest.mark.parametrize("make", [JobFactory, ArchivedJobFactory, ExecutionFactory])
-def test_documented_sql_keeps_queue_that_is_still_referenced(make, delete_as_the_page_says):
+def test_documented_sql_keeps_queue_that_is_still_referenced(make, run_documented_delete):
     typo = QueueFactory(name="mial")
     make(queue=typo)
-    delete_as_the_page_says()
+    run_documented_delete()
     assert Queue.objects.filter(pk=typo.pk).exists()

@@ -17,13 +17,13 @@ from django_pgbroker.maintenance.deferred import DeferredResolver
 from django_pgbroker.models import Job, JobDependency, RunGroup
 from operations.jobs import add
 from tests.messages import mentioning
-from tests.operations.ties import edges_of, finish, told, unmet_of
+from tests.operations.dependency_helpers import edges_of, finish, finished_parents, unmet_of
 
 pytestmark = pytest.mark.usefixtures("broker_database")
 DAY = timedelta(days=1)
 
 
-def later(target, **options):
+def deferred_dependency(target, **options):
     return Dependency(target, deferred=True, deadline=DAY, **options)
 
 
@@ -104,7 +104,9 @@ def test_deferred_reference_resolves_once_target_exists(kind, gateway):
         "own member": {"kind": "job", "name": "load"},
         "group": {"kind": "group", "name": "later"},
     }[kind]
-    waiter = add.using(depends_on=[later(reference)], group=group if kind == "own member" else None).enqueue(1)
+    waiter = add.using(
+        depends_on=[deferred_dependency(reference)], group=group if kind == "own member" else None
+    ).enqueue(1)
     assert (waiter.status(), edges_of(waiter)[0].wanted["kind"]) == (JobState.BLOCKED, reference["kind"])
     assert DeferredResolver().tick(gateway, 10).moved == 0
 
@@ -120,40 +122,43 @@ def test_deferred_reference_resolves_once_target_exists(kind, gateway):
     if kind != "group":
         finish(parent)
         assert waiter.status() is JobState.PENDING
-    assert told() == []
+    assert finished_parents() == []
 
 
 @pytest.mark.parametrize("state", [JobState.COMPLETED, JobState.DEAD])
 def test_resolving_to_finished_job_queues_dependency_update(state, gateway):
-    waiter = add.using(depends_on=[later({"kind": "job", "key": "load"})]).enqueue(1)
+    waiter = add.using(depends_on=[deferred_dependency({"kind": "job", "key": "load"})]).enqueue(1)
     load = add.using(key="load").enqueue(2)
     finish(load, state)
-    before = told()
+    before = finished_parents()
 
     DeferredResolver().tick(gateway, 10)
 
     assert edges_of(waiter)[0].depends_on_job_id == load.id
-    assert told() == [*before, (load.id, None)]
+    assert finished_parents() == [*before, (load.id, None)]
 
 
 def test_resolving_to_failed_group_queues_dependency_update(gateway):
-    add.using(depends_on=[later({"kind": "group", "name": "daily"})]).enqueue(1)
+    add.using(depends_on=[deferred_dependency({"kind": "group", "name": "daily"})]).enqueue(1)
     group = open_group("daily")
     RunGroup.objects.update(state=2)
     DeferredResolver().tick(gateway, 10)
-    assert told() == [(None, group.id)]
+    assert finished_parents() == [(None, group.id)]
 
 
 def test_deferred_reference_to_existing_job_is_an_ordinary_edge():
     load = add.using(key="load").enqueue(1)
-    child = add.using(depends_on=[later({"kind": "job", "key": "load"})]).enqueue(2)
+    child = add.using(depends_on=[deferred_dependency({"kind": "job", "key": "load"})]).enqueue(2)
     [edge] = edges_of(child)
     assert (edge.depends_on_job_id, edge.is_deferred) == (load.id, False)
 
 
 def test_deferred_references_to_same_job_leave_one_unmet_edge(gateway):
     waiter = add.using(
-        depends_on=[later({"kind": "job", "key": "load"}), later({"kind": "job", "group": "daily", "name": "load"})]
+        depends_on=[
+            deferred_dependency({"kind": "job", "key": "load"}),
+            deferred_dependency({"kind": "job", "group": "daily", "name": "load"}),
+        ]
     ).enqueue(1)
     load = open_group("daily").enqueue("tests.add", {"left": 2}, name="load", key="load")
     assert unmet_of(waiter) == 2
@@ -167,7 +172,7 @@ def test_deferred_references_to_same_job_leave_one_unmet_edge(gateway):
 
 def test_resolver_cycles_through_all_references_in_batches(gateway):
     for number in range(5):
-        add.using(depends_on=[later({"kind": "job", "key": f"k{number}"})]).enqueue(1)
+        add.using(depends_on=[deferred_dependency({"kind": "job", "key": f"k{number}"})]).enqueue(1)
     add.using(key="k4").enqueue(2)
     duty = DeferredResolver()
     assert [duty.tick(gateway, 2).moved for _ in range(4)] == [0, 0, 1, 0]
@@ -175,11 +180,11 @@ def test_resolver_cycles_through_all_references_in_batches(gateway):
     assert duty.tick(gateway, 2).moved == 1
 
 
-def test_locked_parent_is_resolved_in_a_later_tick(gateway, rival, rows):
-    waiter = add.using(depends_on=[later({"kind": "job", "key": "load"})]).enqueue(1)
+def test_locked_parent_is_resolved_in_a_later_tick(gateway, other_gateway, rows):
+    waiter = add.using(depends_on=[deferred_dependency({"kind": "job", "key": "load"})]).enqueue(1)
     load = add.using(key="load").enqueue(2)
-    with rival.transaction():
-        rival.connection.execute("select from pgbroker.job where id = %s for update", [load.id])
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select from pgbroker.job where id = %s for update", [load.id])
         with gateway.transaction():
             assert DeferredResolver().tick(gateway, 10).moved == 0
     assert edges_of(waiter)[0].wanted is not None
@@ -187,7 +192,7 @@ def test_locked_parent_is_resolved_in_a_later_tick(gateway, rival, rows):
 
 
 def test_resolver_skips_reference_past_its_deadline(gateway):
-    add.using(depends_on=[later({"kind": "job", "key": "load"})]).enqueue(1)
+    add.using(depends_on=[deferred_dependency({"kind": "job", "key": "load"})]).enqueue(1)
     add.using(key="load").enqueue(2)
     JobDependency.objects.update(deadline_at="2020-01-01T00:00:00Z")
     assert DeferredResolver().tick(gateway, 10).moved == 0

@@ -27,7 +27,7 @@ from django_pgbroker.models import Job, JobDependency, JobName, RunGroup, RunGro
 from operations.jobs import add, forget, note
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentioning
-from tests.operations.ties import edges_of, new_members, told
+from tests.operations.dependency_helpers import edges_of, finished_parents, new_members
 
 pytestmark = pytest.mark.usefixtures("broker_database")
 
@@ -126,11 +126,11 @@ def test_group_past_its_seal_deadline_rejects_members():
 
 
 def test_a_group_that_does_not_exist_is_refused():
-    nobody = RunGroupHandle(77, "gone")
+    missing = RunGroupHandle(77, "gone")
     with pytest.raises(GroupNotFound, match=mentioning(77)):
-        nobody.enqueue("tests.add", {"left": 1})
+        missing.enqueue("tests.add", {"left": 1})
     with pytest.raises(GroupNotFound):
-        nobody.seal()
+        missing.seal()
     with pytest.raises(GroupNotFound, match=mentioning("default", "gone")):
         find_group("gone")
 
@@ -233,7 +233,7 @@ def test_completed_group_satisfies_dependency_and_failed_group_queues_update():
 
     assert add.using(depends_on=done).enqueue(1).status() is JobState.PENDING
     assert add.using(depends_on=failed).enqueue(1).status() is JobState.BLOCKED
-    assert told() == [(None, failed.id)]
+    assert finished_parents() == [(None, failed.id)]
 
 
 def test_a_member_waits_for_another_member():
@@ -244,8 +244,8 @@ def test_a_member_waits_for_another_member():
 
 
 def test_signature_can_be_enqueued_repeatedly_with_new_options():
-    described = add.using(priority=3).s(1, right=2)
-    first, second = described.enqueue(), described.using_options(delay=60).enqueue()
+    signature = add.using(priority=3).s(1, right=2)
+    first, second = signature.enqueue(), signature.using_options(delay=60).enqueue()
     assert first.id != second.id
     assert set(Job.objects.values_list("priority", "state")) == {(3, JobState.PENDING), (3, JobState.SCHEDULED)}
 
@@ -281,7 +281,7 @@ def test_seal_is_not_starved_by_continuous_producers():
     for producer in producers:
         producer.start()
     try:
-        wait_until(lambda: Job.objects.count() >= 3, "they add members")
+        wait_until(lambda: Job.objects.count() >= 3, "the producers add members")
         assert group.seal() is True
         for producer in producers:
             producer.join(60)

@@ -10,7 +10,7 @@ from django_pgbroker.operations.schedules import schedule_health
 from django_pgbroker.operations.schedules.schedule_health import Punctuality, read_schedule_health
 from django_pgbroker.operations.schedules.schedule_overview import LATE_AFTER, list_schedules
 from tests.fixtures.schedules import NOON
-from tests.fixtures.statistics import analyse_broker_tables, forget_statistics
+from tests.fixtures.statistics import analyse_broker_tables, reset_statistics
 
 pytestmark = pytest.mark.usefixtures("without_autovacuum")
 
@@ -44,7 +44,7 @@ def one_of_each(schedules):
     )
 
 
-def ran(schedules, schedule, *, minutes_ago=0, seconds_late=0.0, state=0, cause=0):
+def add_occurrence(schedules, schedule, *, minutes_ago=0, seconds_late=0.0, state=0, cause=0):
     """Insert an occurrence that was due ``minutes_ago`` and was created ``seconds_late``."""
     at = NOON - minutes_ago * MINUTE
     schedules.rows.run(
@@ -103,17 +103,17 @@ def test_totals_match_tick_results(schedules):
 def test_punctuality_covers_regular_occurrences_of_last_hour(schedules):
     schedule = schedules.add(cron="* * * * *", since=NOON + MINUTE)
     for number in range(20):
-        ran(schedules, schedule, minutes_ago=number, seconds_late=number / 10)
-    ran(schedules, schedule, minutes_ago=30, seconds_late=500, state=1)
-    ran(schedules, schedule, minutes_ago=31, seconds_late=500, state=2)
+        add_occurrence(schedules, schedule, minutes_ago=number, seconds_late=number / 10)
+    add_occurrence(schedules, schedule, minutes_ago=30, seconds_late=500, state=1)
+    add_occurrence(schedules, schedule, minutes_ago=31, seconds_late=500, state=2)
     for cause in (1, 2, 3):
-        ran(schedules, schedule, minutes_ago=40 + cause, seconds_late=500, cause=cause)
-    ran(schedules, schedule, minutes_ago=61, seconds_late=59)
+        add_occurrence(schedules, schedule, minutes_ago=40 + cause, seconds_late=500, cause=cause)
+    add_occurrence(schedules, schedule, minutes_ago=61, seconds_late=59)
     assert read_schedule_health().punctuality == Punctuality(20, 0.9, 1.8, 1.9)
 
 
 def test_single_occurrence_determines_all_percentiles(schedules):
-    ran(schedules, schedules.add(cron="* * * * *", since=NOON + MINUTE), seconds_late=0.25)
+    add_occurrence(schedules, schedules.add(cron="* * * * *", since=NOON + MINUTE), seconds_late=0.25)
     assert read_schedule_health().punctuality == Punctuality(1, 0.25, 0.25, 0.25)
 
 
@@ -121,7 +121,7 @@ def test_punctuality_is_limited_to_latest_occurrences(schedules, monkeypatch):
     monkeypatch.setattr(schedule_health, "MOST_OCCURRENCES", 3)
     schedule = schedules.add(cron="* * * * *", since=NOON + MINUTE)
     for number in range(5):
-        ran(schedules, schedule, minutes_ago=number, seconds_late=number)
+        add_occurrence(schedules, schedule, minutes_ago=number, seconds_late=number)
     assert read_schedule_health().punctuality == Punctuality(3, 1.0, 2.0, 2.0)
 
 
@@ -133,7 +133,7 @@ def test_latest_occurrences_query_uses_index(schedules, is_analysed):
         " select number %% 50, moment, moment from generate_series(1, 30000) as number"
         " cross join lateral (select pgbroker.clock() - number * interval '1 second' as moment) as at"
     )
-    forget_statistics()
+    reset_statistics()
     if is_analysed:
         analyse_broker_tables()
 
@@ -142,4 +142,4 @@ def test_latest_occurrences_query_uses_index(schedules, is_analysed):
     assert "schedule_run_created" in plan
     assert "Seq Scan" not in plan
     assert "Sort" not in plan
-    forget_statistics()
+    reset_statistics()

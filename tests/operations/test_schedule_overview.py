@@ -52,7 +52,7 @@ def overview(schedule_id) -> ScheduleOverview:
     return ScheduleOverview(describe_rows(Schedule.objects.all()).get(pk=schedule_id))
 
 
-def note(schedule, at, state=0, **columns):
+def add_occurrence_row(schedule, at, state=0, **columns):
     return ScheduleRun.objects.create(
         schedule_id=schedule, scheduled_for=at, state=state, **{"created_at": at + SECOND, **columns}
     )
@@ -121,7 +121,7 @@ def test_pagination_orders_by_name_then_id(schedules):
 
 def test_list_query_count_is_constant(schedules, django_assert_num_queries):
     for number in range(30):
-        note(schedules.add(f"s{number}", cron="0 * * * *"), NOON - HOUR, job_id=factories.JobFactory().pk)
+        add_occurrence_row(schedules.add(f"s{number}", cron="0 * * * *"), NOON - HOUR, job_id=factories.JobFactory().pk)
 
     with django_assert_num_queries(4):
         page = list_schedules()
@@ -151,8 +151,8 @@ def test_schedule_is_found_by_name_or_id(schedules):
 
 def test_last_outcome_uses_latest_scheduled_time_not_latest_row(schedules):
     schedule = schedules.add("s", cron="0 * * * *")
-    note(schedule, NOON, job_id=factories.JobFactory().pk)
-    note(schedule, NOON - DAY, job_id=factories.ArchivedJobFactory(dead=True).pk, cause=3)
+    add_occurrence_row(schedule, NOON, job_id=factories.JobFactory().pk)
+    add_occurrence_row(schedule, NOON - DAY, job_id=factories.ArchivedJobFactory(dead=True).pk, cause=3)
     other = schedules.add("other", cron="0 * * * *")
 
     last = {each.pk: each.last for each in list_schedules().rows}
@@ -174,7 +174,7 @@ def test_outcomes_cover_live_jobs_archived_jobs_and_run_groups(schedules):
         {"state": 1, "cause": 1, "details": missed(7, NOON - 7 * HOUR, NOON - HOUR)},
     ]
     for number, each in enumerate(columns):
-        note(schedule, NOON - number * HOUR, **each)
+        add_occurrence_row(schedule, NOON - number * HOUR, **each)
 
     shown = list_runs(schedule).rows
 
@@ -190,8 +190,8 @@ def test_outcomes_cover_live_jobs_archived_jobs_and_run_groups(schedules):
 def test_occurrences_are_paginated_newest_first(schedules, django_assert_num_queries):
     schedule = schedules.add("s", cron="0 * * * *")
     for number in range(5):
-        note(schedule, NOON - number * HOUR, job_id=factories.JobFactory().pk)
-    note(schedules.add("other", cron="0 * * * *"), NOON)
+        add_occurrence_row(schedule, NOON - number * HOUR, job_id=factories.JobFactory().pk)
+    add_occurrence_row(schedules.add("other", cron="0 * * * *"), NOON)
 
     first = list_runs(schedule, limit=3)
     with django_assert_num_queries(2):
@@ -266,8 +266,8 @@ def test_heat_strip_covers_thirteen_weeks_up_to_today(schedules):
 def test_heat_strip_groups_days_by_schedule_time_zone(schedules):
     schedule = schedules.add("s", cron="0 * * * *")
     for at in (datetime(2026, 11, 29, 22, 59, tzinfo=UTC), datetime(2026, 11, 29, 23, tzinfo=UTC)):
-        note(schedule, at)
-    note(schedule, datetime(2026, 8, 31, 23, 59, tzinfo=UTC))
+        add_occurrence_row(schedule, at)
+    add_occurrence_row(schedule, datetime(2026, 8, 31, 23, 59, tzinfo=UTC))
 
     assert by_day(strip_of(schedule)) == {date(2026, 11, 29): (2, 0, 0, 0)}
     assert by_day(strip_of(schedule, "Europe/Berlin")) == {
@@ -278,9 +278,9 @@ def test_heat_strip_groups_days_by_schedule_time_zone(schedules):
 def test_heat_strip_day_reports_worst_outcome_and_counts(schedules):
     schedule = schedules.add("s", cron="0 * * * *")
     for number, job in enumerate((factories.JobFactory(), factories.ArchivedJobFactory(dead=True))):
-        note(schedule, NOON - number * HOUR, job_id=job.pk)
-    note(schedule, NOON - 2 * HOUR, state=2)
-    note(schedule, NOON - DAY, state=1, details=missed(20, NOON - 2 * DAY, NOON - DAY))
+        add_occurrence_row(schedule, NOON - number * HOUR, job_id=job.pk)
+    add_occurrence_row(schedule, NOON - 2 * HOUR, state=2)
+    add_occurrence_row(schedule, NOON - DAY, state=1, details=missed(20, NOON - 2 * DAY, NOON - DAY))
 
     today, yesterday = strip_of(schedule).days[:-3:-1]
 
@@ -290,7 +290,7 @@ def test_heat_strip_day_reports_worst_outcome_and_counts(schedules):
 
 def test_heat_strip_counts_occurrences_replaced_by_one_run_as_missed(schedules):
     schedule = schedules.add("s", cron="0 * * * *")
-    note(schedule, NOON, details=missed(30, NOON - 31 * HOUR, NOON - DAY))
+    add_occurrence_row(schedule, NOON, details=missed(30, NOON - 31 * HOUR, NOON - DAY))
 
     assert by_day(strip_of(schedule)) == {date(2026, 11, 30): (1, 0, 0, 0), date(2026, 11, 29): (0, 0, 30, 0)}
 
@@ -329,8 +329,8 @@ def test_heat_strip_shows_part_of_a_day_that_exceeds_the_limit(schedules):
 
 def test_heat_strip_takes_three_queries(schedules, django_assert_num_queries):
     schedule = schedules.add("s", cron="0 * * * *")
-    note(schedule, NOON, job_id=factories.JobFactory().pk)
-    note(schedule, NOON - HOUR, run_group_id=factories.RunGroupFactory().pk)
+    add_occurrence_row(schedule, NOON, job_id=factories.JobFactory().pk)
+    add_occurrence_row(schedule, NOON - HOUR, run_group_id=factories.RunGroupFactory().pk)
 
     with django_assert_num_queries(3):
         strip_of(schedule)

@@ -29,8 +29,8 @@ from tests.messages import mentioning, mentions
 HOUR = timedelta(hours=1)
 HOURLY = {"job": JOB, "cron": "0 * * * *", "tz": "UTC"}
 GROUP = {"run_group": {"jobs": {"a": {"job": JOB}}}, "cron": "0 * * * *", "tz": "UTC"}
-PLAIN_TIED_AND_GROUP = pytest.mark.parametrize(
-    "words", [HOURLY, {**HOURLY, "overlap": "queue_behind"}, GROUP], ids=["plain", "tied", "group"]
+PLAIN_LINKED_AND_GROUP = pytest.mark.parametrize(
+    "definition", [HOURLY, {**HOURLY, "overlap": "queue_behind"}, GROUP], ids=["plain", "linked", "group"]
 )
 
 
@@ -40,9 +40,9 @@ def noon(schedules):
     schedules.set_clock(NOON)
 
 
-@PLAIN_TIED_AND_GROUP
-def test_manual_run_ignores_jitter(words):
-    create_schedule("s", {**words, "jitter": 86_400}, actor="olga")
+@PLAIN_LINKED_AND_GROUP
+def test_manual_run_ignores_jitter(definition):
+    create_schedule("s", {**definition, "jitter": 86_400}, actor="olga")
 
     run_schedule_now("s", actor="olga")
 
@@ -50,9 +50,9 @@ def test_manual_run_ignores_jitter(words):
     assert (made.state, made.available_at) == (JobState.PENDING, NOON)
 
 
-@PLAIN_TIED_AND_GROUP
-def test_created_count_includes_regular_manual_and_backfilled_runs(schedules, words):
-    schedule_id = create_schedule("s", words, actor="olga")
+@PLAIN_LINKED_AND_GROUP
+def test_created_count_includes_regular_manual_and_backfilled_runs(schedules, definition):
+    schedule_id = create_schedule("s", definition, actor="olga")
     run_schedule_now("s", actor="olga")
     backfill_schedule("s", NOON - 3 * HOUR, NOON, actor="olga", dry_run=True)
     backfill_schedule("s", NOON - 3 * HOUR, NOON, actor="olga")
@@ -63,9 +63,9 @@ def test_created_count_includes_regular_manual_and_backfilled_runs(schedules, wo
     assert schedules.state(schedule_id, "made_count") == len(schedules.made(schedule_id)) == 1 + 3 + 1 + 1
 
 
-@PLAIN_TIED_AND_GROUP
-def test_backfill_ignores_jitter(words):
-    create_schedule("s", {**words, "jitter": 86_400}, actor="olga")
+@PLAIN_LINKED_AND_GROUP
+def test_backfill_ignores_jitter(definition):
+    create_schedule("s", {**definition, "jitter": 86_400}, actor="olga")
 
     backfill_schedule("s", NOON - 5 * HOUR, NOON, actor="olga")
 
@@ -90,9 +90,9 @@ def test_regular_occurrence_applies_jitter(schedules):
     assert schedules.of("job", "state", schedule_id) == [JobState.SCHEDULED]
 
 
-@pytest.mark.parametrize("words", [HOURLY, GROUP], ids=["job", "group"])
-def test_manual_run_respects_queue_behind(schedules, words):
-    create_schedule("s", {**words, "overlap": "queue_behind"}, actor="olga")
+@pytest.mark.parametrize("definition", [HOURLY, GROUP], ids=["job", "group"])
+def test_manual_run_respects_queue_behind(schedules, definition):
+    create_schedule("s", {**definition, "overlap": "queue_behind"}, actor="olga")
     first = run_schedule_now("s", actor="olga")
     schedules.set_clock(NOON + timedelta(seconds=5))
 
@@ -104,9 +104,9 @@ def test_manual_run_respects_queue_behind(schedules, words):
     assert first.id in {edge.depends_on_job_id, edge.depends_on_group_id}
 
 
-@pytest.mark.parametrize("words", [HOURLY, GROUP], ids=["job", "group"])
-def test_manual_run_respects_cancel_previous(schedules, words):
-    create_schedule("s", {**words, "overlap": "cancel_previous"}, actor="olga")
+@pytest.mark.parametrize("definition", [HOURLY, GROUP], ids=["job", "group"])
+def test_manual_run_respects_cancel_previous(schedules, definition):
+    create_schedule("s", {**definition, "overlap": "cancel_previous"}, actor="olga")
     run_schedule_now("s", actor="olga")
     earlier = Job.objects.get()
     schedules.set_clock(NOON + timedelta(seconds=5))
@@ -118,9 +118,9 @@ def test_manual_run_respects_cancel_previous(schedules, words):
     assert Job.objects.exclude(id=earlier.id).count() == 1
 
 
-@pytest.mark.parametrize("words", [HOURLY, GROUP], ids=["job", "group"])
-def test_manual_run_rolls_back_with_callers_transaction(words):
-    create_schedule("s", words, actor="olga")
+@pytest.mark.parametrize("definition", [HOURLY, GROUP], ids=["job", "group"])
+def test_manual_run_rolls_back_with_callers_transaction(definition):
+    create_schedule("s", definition, actor="olga")
     with transaction.atomic():
         run_schedule_now("s", actor="olga")
         assert Job.objects.count() == ScheduleRun.objects.count() == 1
@@ -132,7 +132,7 @@ def test_manual_run_rolls_back_with_callers_transaction(words):
 
 
 @pytest.mark.parametrize(
-    ("words", "take", "error"),
+    ("definition", "take", "error"),
     [
         (
             HOURLY,
@@ -147,9 +147,9 @@ def test_manual_run_rolls_back_with_callers_transaction(words):
     ],
     ids=["plain", "group"],
 )
-def test_backfill_creates_nothing_if_last_occurrence_fails(rows, words, take, error):
+def test_backfill_creates_nothing_if_last_occurrence_fails(rows, definition, take, error):
     """The name of the last occurrence's job or run group is already taken."""
-    schedule_id = create_schedule("s", words, actor="olga")
+    schedule_id = create_schedule("s", definition, actor="olga")
     backfill_schedule("s", NOON - 9 * HOUR, NOON - 8 * HOUR, actor="olga")
     rows.run(take, name_occurrence(schedule_id, NOON - HOUR))
 
@@ -163,9 +163,9 @@ def test_backfill_creates_nothing_if_last_occurrence_fails(rows, words, take, er
     assert AuditEntry.objects.filter(action="schedule.backfill").count() == 1
 
 
-@pytest.mark.parametrize("words", [HOURLY, {**GROUP, "cron": "0 * * * *", "tz": "UTC"}], ids=["plain", "group"])
-def test_backfill_creates_missed_occurrences_and_keeps_outage_details(schedules, words):
-    create_schedule("s", {**words, "misfire": "skip"}, actor="olga")
+@pytest.mark.parametrize("definition", [HOURLY, {**GROUP, "cron": "0 * * * *", "tz": "UTC"}], ids=["plain", "group"])
+def test_backfill_creates_missed_occurrences_and_keeps_outage_details(schedules, definition):
+    create_schedule("s", {**definition, "misfire": "skip"}, actor="olga")
     schedules.set_clock(NOON + timedelta(hours=3, minutes=30))
     schedules.tick_until_done()
     [outage] = ScheduleRun.objects.all()
@@ -206,8 +206,8 @@ def test_backfill_over_job_limit_is_rejected_with_suggested_range():
     for is_dry in (True, False):
         with pytest.raises(InvalidOption) as refused:
             backfill_schedule("s", NOON - 11 * HOUR, NOON, actor="olga", dry_run=is_dry)
-        told = str(refused.value)
-        assert mentions(told, 11, 200, "2,200", "2,000", 10, "2026-11-30 11:00:00")
+        message = str(refused.value)
+        assert mentions(message, 11, 200, "2,200", "2,000", 10, "2026-11-30 11:00:00")
     assert not Job.objects.exists()
     cut = backfill_schedule("s", NOON - 11 * HOUR, NOON - HOUR, actor="olga", dry_run=True)
     assert len(cut.made) == 10

@@ -240,8 +240,8 @@ def test_taken_name_and_unknown_job_type_do_not_stop_the_sync(declare_setting, c
     assert "shop.nobody" in report.refused["odd"]
     assert named("mine").owner is None
     assert named("mine").definition["cron"] == "0 * * * *"
-    told = [record.fields["schedule"] for record in caplog.records if record.event == "schedule.refused"]
-    assert sorted(told) == ["mine", "odd"]
+    message = [record.fields["schedule"] for record in caplog.records if record.event == "schedule.refused"]
+    assert sorted(message) == ["mine", "odd"]
 
 
 def test_duplicate_name_error_names_both_declarations(declare, declare_setting):
@@ -255,7 +255,7 @@ def test_duplicate_name_error_names_both_declarations(declare, declare_setting):
 
 
 @pytest.mark.parametrize(
-    ("make", "error", "told"),
+    ("make", "error", "message"),
     [
         (lambda: cron("0 25 * * *", tz="UTC"), InvalidSchedule, "hour"),
         (lambda: cron("0 7 * * *", tz="Berlin"), InvalidSchedule, "tz"),
@@ -273,13 +273,13 @@ def test_duplicate_name_error_names_both_declarations(declare, declare_setting):
         (lambda: job("shop.bad", schedule=[every(60), every(90)]), ConfigurationError, mentioning("shop.bad", "name=")),
     ],
 )
-def test_invalid_schedule_is_rejected_at_declaration(make, error, told):
-    with pytest.raises(error, match=told):
+def test_invalid_schedule_is_rejected_at_declaration(make, error, message):
+    with pytest.raises(error, match=message):
         make()
 
 
 @pytest.mark.parametrize(
-    ("setting", "told"),
+    ("setting", "message"),
     [
         ([], mentioning("SCHEDULES", "[]")),
         ({"a": "0 7 * * *"}, mentioning("['a']", "0 7 * * *")),
@@ -288,9 +288,9 @@ def test_invalid_schedule_is_rejected_at_declaration(make, error, told):
         ({7: HOURLY}, mentioning("name", 7)),
     ],
 )
-def test_invalid_setting_error_names_the_schedule(declare_setting, setting, told):
+def test_invalid_setting_error_names_the_schedule(declare_setting, setting, message):
     declare_setting(setting)
-    with pytest.raises(ConfigurationError, match=told):
+    with pytest.raises(ConfigurationError, match=message):
         sync_schedules()
 
 

@@ -38,7 +38,7 @@ def noon(schedules):
     schedules.set_clock(NOON)
 
 
-def only() -> Schedule:
+def get_schedule() -> Schedule:
     return Schedule.objects.get()
 
 
@@ -55,7 +55,7 @@ def permitted(*codenames: str) -> User:
 def test_new_schedule_is_due_at_first_occurrence_after_now():
     schedule_id = create_schedule("hourly", HOURLY, actor="olga", reason="asked for")
 
-    made = only()
+    made = get_schedule()
     assert made.id == schedule_id
     assert (made.counts_from, made.next_run_at, made.wake_at) == (NOON, NOON + HOUR, NOON + HOUR)
     assert (made.job_type, made.cron_expression, made.time_zone) == (JOB, "0 * * * *", "Europe/Berlin")
@@ -70,13 +70,13 @@ def test_new_schedule_is_due_at_first_occurrence_after_now():
 def test_schedule_created_disabled_does_not_run(schedules):
     create_schedule("hourly", HOURLY, actor="olga", is_enabled=False)
 
-    assert (only().is_enabled, only().disabled_by, only().disabled_at) == (False, "olga", NOON)
+    assert (get_schedule().is_enabled, get_schedule().disabled_by, get_schedule().disabled_at) == (False, "olga", NOON)
     schedules.set_clock(NOON + 2 * HOUR)
     assert schedules.tick().made == 0
 
 
 @pytest.mark.parametrize(
-    ("words", "error", "told"),
+    ("options", "error", "message"),
     [
         ({"cron": "0 25 * * *"}, InvalidSchedule, "hour"),
         ({"tz": "Europe/Berln"}, InvalidSchedule, "Europe/Berlin"),
@@ -88,9 +88,9 @@ def test_schedule_created_disabled_does_not_run(schedules):
         ({"overlap": "sometimes"}, InvalidSchedule, "overlap"),
     ],
 )
-def test_invalid_definition_is_rejected_and_nothing_is_stored(words, error, told):
-    with pytest.raises(error, match=told):
-        create_schedule("s", {**HOURLY, **words}, actor="olga", tenant="new")
+def test_invalid_definition_is_rejected_and_nothing_is_stored(options, error, message):
+    with pytest.raises(error, match=message):
+        create_schedule("s", {**HOURLY, **options}, actor="olga", tenant="new")
 
     assert not Schedule.objects.exists()
     assert not AuditEntry.objects.exists()
@@ -132,7 +132,7 @@ def test_changed_timing_takes_effect_from_the_edit(schedules):
 
     assert edit_schedule("s", {**HOURLY, "cron": "15 * * * *"}, actor="olga")
 
-    assert only().next_run_at == NOON + timedelta(hours=4, minutes=15)
+    assert get_schedule().next_run_at == NOON + timedelta(hours=4, minutes=15)
     assert schedules.tick().made == 0
     before, after = AuditEntry.objects.filter(action="schedule.edit").values_list("before", "after").get()
     assert (before["definition"]["cron"], after["definition"]["cron"]) == ("0 * * * *", "15 * * * *")
@@ -144,7 +144,7 @@ def test_editing_arguments_keeps_due_occurrence(schedules):
 
     assert edit_schedule("s", {**HOURLY, "arguments": {"text": "new"}}, actor="olga")
 
-    assert only().next_run_at == NOON + HOUR
+    assert get_schedule().next_run_at == NOON + HOUR
     assert schedules.tick().made == 1
     assert JobPayload.objects.get().arguments == {"text": "new"}
 
@@ -164,7 +164,12 @@ def test_edit_resets_failures_and_backoff(schedules):
 
     edit_schedule("s", {**HOURLY, "priority": 5}, actor="olga")
 
-    assert (only().failures, only().failure, only().failed_at, only().wake_at) == (0, None, None, NOON + HOUR)
+    assert (get_schedule().failures, get_schedule().failure, get_schedule().failed_at, get_schedule().wake_at) == (
+        0,
+        None,
+        None,
+        NOON + HOUR,
+    )
 
 
 def test_edit_with_equivalent_definition_is_a_no_op():
@@ -177,9 +182,13 @@ def test_edit_with_equivalent_definition_is_a_no_op():
 def test_enable_does_not_catch_up_on_missed_occurrences(schedules):
     create_schedule("s", HOURLY, actor="olga")
     assert disable_schedule("s", actor="olga", reason="too loud")
-    assert (only().is_enabled, only().disabled_by, only().disabled_reason) == (False, "olga", "too loud")
+    assert (get_schedule().is_enabled, get_schedule().disabled_by, get_schedule().disabled_reason) == (
+        False,
+        "olga",
+        "too loud",
+    )
     assert not disable_schedule("s", actor="emil", reason="another")
-    assert only().disabled_reason == "too loud"
+    assert get_schedule().disabled_reason == "too loud"
 
     schedules.set_clock(NOON + timedelta(hours=5, minutes=30))
     assert schedules.tick().made == 0
@@ -187,8 +196,12 @@ def test_enable_does_not_catch_up_on_missed_occurrences(schedules):
     assert not enable_schedule("s", actor="olga")
 
     assert schedules.tick().made == 0
-    assert only().next_run_at == NOON + timedelta(hours=6)
-    assert (only().disabled_at, only().disabled_by, only().disabled_reason) == (None, None, None)
+    assert get_schedule().next_run_at == NOON + timedelta(hours=6)
+    assert (get_schedule().disabled_at, get_schedule().disabled_by, get_schedule().disabled_reason) == (
+        None,
+        None,
+        None,
+    )
     assert audited() == ["schedule.create", "schedule.disable", "schedule.enable"]
 
 
@@ -218,8 +231,8 @@ def test_manual_run_does_not_change_next_run_time(schedules):
     run = ScheduleRun.objects.get()
     assert (run.job_id, run.get_cause_display(), run.get_state_display()) == (handle.id, "manual", "made")
     assert run.scheduled_for == NOON + timedelta(microseconds=1)
-    assert only().next_run_at == NOON + HOUR
-    assert only().last_run_at is None
+    assert get_schedule().next_run_at == NOON + HOUR
+    assert get_schedule().last_run_at is None
     assert JobPayload.objects.get().headers["pgbroker.schedule"]["cause"] == "manual"
     schedules.set_clock(NOON + HOUR)
     assert schedules.tick().made == 1
@@ -273,7 +286,7 @@ def test_backfill_creates_each_missing_occurrence_once(schedules):
 
 
 @pytest.mark.parametrize(
-    ("first", "last", "told"),
+    ("first", "last", "message"),
     [
         (NOON, NOON, mentioning("first", "last")),
         (NOON - HOUR, datetime(2026, 11, 30, 12), mentioning("last", "make_aware")),
@@ -281,10 +294,10 @@ def test_backfill_creates_each_missing_occurrence_once(schedules):
         (NOON - timedelta(days=60), NOON, mentioning("1,000")),
     ],
 )
-def test_invalid_backfill_range_is_rejected(first, last, told):
+def test_invalid_backfill_range_is_rejected(first, last, message):
     create_schedule("s", HOURLY, actor="olga")
 
-    with pytest.raises(InvalidOption, match=told):
+    with pytest.raises(InvalidOption, match=message):
         backfill_schedule("s", first, last, actor="olga")
     assert not Job.objects.exists()
 
@@ -328,10 +341,10 @@ def test_each_schedule_action_requires_its_permission():
     assert not Job.objects.exists()
 
 
-@pytest.mark.parametrize("meant", ["nothing", "#999", 999, "999"])
-def test_unknown_schedule_raises_not_found(meant):
-    with pytest.raises(ScheduleNotFound, match=mentioning(str(meant).lstrip("#"))):
-        disable_schedule(meant, actor="olga")
+@pytest.mark.parametrize("identifier", ["nothing", "#999", 999, "999"])
+def test_unknown_schedule_raises_not_found(identifier):
+    with pytest.raises(ScheduleNotFound, match=mentioning(str(identifier).lstrip("#"))):
+        disable_schedule(identifier, actor="olga")
 
 
 def test_edit_rejects_invalid_arguments(schedules):
@@ -339,22 +352,24 @@ def test_edit_rejects_invalid_arguments(schedules):
 
     with pytest.raises(InvalidSchedule, match="arguments.text"):
         edit_schedule("s", {**HOURLY, "arguments": {"text": object()}}, actor="olga")
-    assert only().definition.get("arguments") is None
+    assert get_schedule().definition.get("arguments") is None
 
 
 @pytest.mark.parametrize(
-    "meant", [10**5000, -(10**5000), "0" * 25 + "9" * 19, "#" + "9" * 40], ids=["huge", "negative", "zeros", "nines"]
+    "identifier",
+    [10**5000, -(10**5000), "0" * 25 + "9" * 19, "#" + "9" * 40],
+    ids=["huge", "negative", "zeros", "nines"],
 )
-def test_out_of_range_id_raises_not_found(meant):
+def test_out_of_range_id_raises_not_found(identifier):
     with pytest.raises(ScheduleNotFound):
-        disable_schedule(meant, actor="olga")
+        disable_schedule(identifier, actor="olga")
 
 
-@pytest.mark.parametrize("words", [{"queue": "gone"}, {"priority": "odd"}])
-def test_schedule_with_undeclared_queue_or_priority_can_still_be_managed(settings, words):
+@pytest.mark.parametrize("options", [{"queue": "gone"}, {"priority": "odd"}])
+def test_schedule_with_undeclared_queue_or_priority_can_still_be_managed(settings, options):
     for name in ("a", "b"):
         create_schedule(name, HOURLY, actor="olga")
-    Schedule.objects.update(definition={**only_definition(), **words})
+    Schedule.objects.update(definition={**only_definition(), **options})
     settings.PGBROKER = {**settings.PGBROKER, "QUEUES": ["default"]}
 
     assert disable_schedule("a", actor="olga")

@@ -78,10 +78,10 @@ def test_occurrences_within_grace_are_created_in_order_and_lateness_is_stored(sc
     assert schedules.of("job", "available_at", schedule) == [NOON + 3.5 * MINUTE] * 4
 
 
-@pytest.mark.parametrize("words", [{"is_enabled": False}, {"removed_at": NOON}])
-def test_disabled_or_removed_schedule_creates_nothing(schedules, words):
+@pytest.mark.parametrize("options", [{"is_enabled": False}, {"removed_at": NOON}])
+def test_disabled_or_removed_schedule_creates_nothing(schedules, options):
     schedule = schedules.add(cron="* * * * *")
-    [(column, value)] = words.items()
+    [(column, value)] = options.items()
     schedules.rows.run(f"update pgbroker.schedule set {column} = %s where id = %s", value, schedule)
     assert schedules.tick().made == 0
     assert schedules.state(schedule, "next_run_at") == NOON
@@ -161,9 +161,9 @@ def test_unset_options_use_job_type_defaults(schedules):
 # Misfires
 
 
-def late_hours(schedules, **words):
+def late_hours(schedules, **options):
     """Create an hourly schedule that has been due since 10:00."""
-    return schedules.add(since=NOON - 2 * HOUR, cron="0 * * * *", grace=300, **words)
+    return schedules.add(since=NOON - 2 * HOUR, cron="0 * * * *", grace=300, **options)
 
 
 @pytest.fixture
@@ -171,12 +171,12 @@ def half_past_one(schedules):
     schedules.set_clock(NOON + 1.5 * HOUR)
 
 
-def told(*hours):
+def missed_details(*hours):
     first, last = (datetime(2026, 11, 30, hour, tzinfo=UTC).isoformat() for hour in (hours[0], hours[-1]))
     return {"missed": {"count": len(hours), "is_exact": True, "first": first, "last": last}}
 
 
-def shown(run):
+def summarize(run):
     return (run.scheduled_for.hour, run.state, run.cause, run.details)
 
 
@@ -184,7 +184,9 @@ def test_skip_records_all_missed_occurrences_in_one_row(schedules, half_past_one
     schedule = late_hours(schedules, misfire="skip")
     tick = schedules.tick()
     assert tick.made == 0
-    assert [shown(run) for run in schedules.runs(schedule)] == [(13, MISSED, MISFIRE, told(10, 11, 12, 13))]
+    assert [summarize(run) for run in schedules.runs(schedule)] == [
+        (13, MISSED, MISFIRE, missed_details(10, 11, 12, 13))
+    ]
     assert schedules.state(schedule, "missed_count", "made_count", "last_run_at", "next_run_at") == (
         4, 0, None, NOON + 2 * HOUR,
     )  # fmt: skip
@@ -194,7 +196,7 @@ def test_skip_records_all_missed_occurrences_in_one_row(schedules, half_past_one
 def test_run_once_creates_last_missed_occurrence_and_records_all(schedules, half_past_one):
     schedule = late_hours(schedules)
     tick = schedules.tick()
-    assert [shown(run) for run in schedules.runs(schedule)] == [(13, MADE, MISFIRE, told(10, 11, 12, 13))]
+    assert [summarize(run) for run in schedules.runs(schedule)] == [(13, MADE, MISFIRE, missed_details(10, 11, 12, 13))]
     assert schedules.of("job_payload", "headers #> '{pgbroker.schedule,missed,count}'", schedule) == [4]
     assert schedules.state(schedule, "missed_count", "made_count") == (4, 1)
     assert [each.is_made_up_for for each in tick.missed] == [True]
@@ -204,14 +206,14 @@ def test_run_once_lets_on_time_occurrence_replace_missed_ones(schedules):
     schedules.set_clock(NOON + timedelta(seconds=10))
     schedule = late_hours(schedules)
     assert schedules.tick().made == 1
-    assert [shown(run) for run in schedules.runs(schedule)] == [(12, MADE, DUE, told(10, 11))]
+    assert [summarize(run) for run in schedules.runs(schedule)] == [(12, MADE, DUE, missed_details(10, 11))]
 
 
 def test_catch_up_creates_latest_occurrences_and_records_rest_in_one_row(schedules, half_past_one):
     schedule = late_hours(schedules, misfire="catch_up", catch_up_count=2)
     assert schedules.tick().made == 2
-    assert [shown(run) for run in schedules.runs(schedule)] == [
-        (11, MISSED, MISFIRE, told(10, 11)), (12, MADE, MISFIRE, None), (13, MADE, MISFIRE, None),
+    assert [summarize(run) for run in schedules.runs(schedule)] == [
+        (11, MISSED, MISFIRE, missed_details(10, 11)), (12, MADE, MISFIRE, None), (13, MADE, MISFIRE, None),
     ]  # fmt: skip
     assert schedules.state(schedule, "missed_count", "made_count") == (2, 2)
 
@@ -219,7 +221,7 @@ def test_catch_up_creates_latest_occurrences_and_records_rest_in_one_row(schedul
 def test_catch_up_creates_nothing_older_than_its_window(schedules, half_past_one):
     schedule = late_hours(schedules, misfire="catch_up", catch_up_window=3600)
     schedules.tick()
-    assert [shown(run)[:3] for run in schedules.runs(schedule)] == [(12, MISSED, MISFIRE), (13, MADE, MISFIRE)]
+    assert [summarize(run)[:3] for run in schedules.runs(schedule)] == [(12, MISSED, MISFIRE), (13, MADE, MISFIRE)]
 
 
 def test_large_backlog_is_spread_over_several_ticks(schedules):
@@ -292,18 +294,20 @@ def test_existing_occurrence_counts_as_conflict_and_gets_no_second_job(schedules
 
 
 def test_job_enqueued_signal_is_sent_after_commit(schedules, observer):
-    heard = []
+    received = []
 
-    def hear(sender, **told):
-        heard.append((sender.name, told["job_id"], told["queue"], told["tenant"], told["job_id"] in observer.job_ids()))
+    def receiver(sender, **kwargs):
+        received.append(
+            (sender.name, kwargs["job_id"], kwargs["queue"], kwargs["tenant"], kwargs["job_id"] in observer.job_ids())
+        )
 
-    job_enqueued.connect(hear)
+    job_enqueued.connect(receiver)
     try:
         schedule = schedules.add(cron="* * * * *")
         schedules.tick()
     finally:
-        job_enqueued.disconnect(hear)
-    assert heard == [(JOB, schedules.runs(schedule)[0].job_id, "default", "default", True)]
+        job_enqueued.disconnect(receiver)
+    assert received == [(JOB, schedules.runs(schedule)[0].job_id, "default", "default", True)]
 
 
 def test_middleware_gives_each_job_its_headers(schedules, settings):
@@ -317,38 +321,38 @@ def test_middleware_gives_each_job_its_headers(schedules, settings):
 # The maintenance task
 
 
-def test_scheduler_task_creates_all_due_occurrences_and_notifies_queue(schedules, heard, gateway):
+def test_scheduler_task_creates_all_due_occurrences_and_notifies_queue(schedules, notified_queues, gateway):
     schedules.add(since=NOON - 250 * MINUTE, cron="* * * * *", grace=86400)
     [report] = MaintenanceRunner("default", (Scheduler,), threading.Event()).run_once()
     assert report.moved == 251
-    assert heard() == {"default"}
+    assert notified_queues() == {"default"}
 
 
-def test_tick_does_nothing_while_another_process_has_the_lock(schedules, rival):
+def test_tick_does_nothing_while_another_process_has_the_lock(schedules, other_gateway):
     schedule = schedules.add(cron="* * * * *")
-    with rival.transaction():
-        rival.fetch("try_duty_lock", {"key": duty_key("scheduler")})
+    with other_gateway.transaction():
+        other_gateway.fetch("try_duty_lock", {"key": duty_key("scheduler")})
         assert make_due_occurrences("default", 10) is None
-        assert begin_scheduler(rival).tick(rival, 10).moved == 0
+        assert begin_scheduler(other_gateway).tick(other_gateway, 10).moved == 0
     assert schedules.tick().made == 1
     assert len(schedules.made(schedule)) == 1
 
 
 def test_idle_tick_runs_one_statement_and_none_on_django_connection(schedules, gateway, django_assert_num_queries):
     schedules.add(cron="* * * * *", since=NOON + MINUTE)
-    asked = []
+    statements = []
 
     class Counting(type(gateway)):
         def send(self, name, params=None):
-            asked.append(name)
+            statements.append(name)
             return super().send(name, params)
 
     counting = Counting(gateway.connection, "default")
     scheduler = begin_scheduler(counting)
-    asked.clear()
+    statements.clear()
     with django_assert_num_queries(0):
         assert scheduler.tick(counting, 1000).moved == 0
-    assert asked == ["has_due_schedules"]
+    assert statements == ["has_due_schedules"]
 
 
 def test_look_back_finds_schedule_committed_by_long_transaction(schedules, gateway, monkeypatch):

@@ -18,7 +18,7 @@ from django_pgbroker.runtime.new_names import declare_names
 from operations import jobs
 from tests.factories import JobFactory, QueueFactory
 from tests.messages import mentioning
-from tests.operations.beside import beside
+from tests.operations.threads import in_thread
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -28,7 +28,7 @@ def queue(broker_database):
     return QueueFactory(name="mail", ageing_seconds=60)
 
 
-def astray(queue="mail"):
+def misordered_jobs(queue="mail"):
     """Return the IDs of jobs whose claim order doesn't match their queue's ageing."""
     return [
         job.pk
@@ -53,7 +53,7 @@ def test_only_live_jobs_in_the_queue_are_reordered(queue, monkeypatch):
     change = set_queue("mail", ageing_seconds=10, actor="ada", reason="too slow", source="command")
 
     assert change == (True, len(moved) + 1, True)
-    assert astray() == []
+    assert misordered_jobs() == []
     after = dict(Job.objects.values_list("pk", "claim_order"))
     assert {pk for pk in after if after[pk] != before[pk]} == {*moved, running.pk}
     assert after[kept.pk] == before[kept.pk]
@@ -68,7 +68,7 @@ def test_only_live_jobs_in_the_queue_are_reordered(queue, monkeypatch):
 
 
 @pytest.fixture
-def passed(monkeypatch):
+def first_pass_done(monkeypatch):
     """Return an event that is set after the first reordering pass."""
     event = threading.Event()
 
@@ -100,22 +100,25 @@ def test_setting_same_value_finishes_interrupted_reordering(queue, monkeypatch):
         set_queue("mail", ageing_seconds=10, actor="ada")
     monkeypatch.setattr(reordering, "reorder_jobs", original)
     assert Queue.objects.get(name="mail").ageing_seconds == 10
-    assert len(astray()) == 2
+    assert len(misordered_jobs()) == 2
 
     assert set_queue("mail", ageing_seconds=10, actor="ada") == (False, 2, True)
-    assert astray() == []
+    assert misordered_jobs() == []
     assert set_queue("mail", ageing_seconds=10, actor="ada") == (False, 0, True)
-    assert [entry[3] for entry in audited()] == [1, 2], "what changes nothing is not audited"
+    assert [entry[3] for entry in audited()] == [1, 2], "a call that changes nothing is not audited"
 
 
-def test_job_enqueued_before_change_and_committed_after_it_is_reordered(passed):
+def test_job_enqueued_before_change_and_committed_after_it_is_reordered(first_pass_done):
     """The job was given the old ageing, and no statement can see it until it's committed."""
-    with beside(lambda: set_queue("mail", ageing_seconds=10, actor="ada")) as (setter, answers), transaction.atomic():
+    with (
+        in_thread(lambda: set_queue("mail", ageing_seconds=10, actor="ada")) as (setter, results),
+        transaction.atomic(),
+    ):
         jobs.add.using(queue="mail", priority=50).enqueue(1)
         setter.start()
-        assert passed.wait(60), "it is changed, and one pass has not seen the job"
-    assert answers == [(True, 1, True)]
-    assert astray() == []
+        assert first_pass_done.wait(60), "the first pass finishes before the job is committed"
+    assert results == [(True, 1, True)]
+    assert misordered_jobs() == []
 
 
 def test_wait_for_open_transaction_is_bounded(observer, second_alias, monkeypatch):
@@ -124,28 +127,28 @@ def test_wait_for_open_transaction_is_bounded(observer, second_alias, monkeypatc
     with transaction.atomic():
         jobs.add.using(queue="mail", priority=50).enqueue(1)
         assert set_queue("mail", ageing_seconds=10, actor="ada", using=second_alias) == (True, 1, False)
-    assert seen.pk not in astray()
-    assert len(astray()) == 1, "it shows only now"
+    assert seen.pk not in misordered_jobs()
+    assert len(misordered_jobs()) == 1, "the job is visible only after the commit"
     assert set_queue("mail", ageing_seconds=10, actor="ada") == (False, 1, True)
-    assert astray() == []
+    assert misordered_jobs() == []
 
 
 def test_job_enqueued_after_change_uses_new_ageing():
     set_queue("mail", ageing_seconds=10, actor="ada")
     jobs.add.using(queue="mail", priority=50).enqueue(1)
-    assert astray() == []
+    assert misordered_jobs() == []
 
 
-def test_locked_job_is_reordered_in_a_later_pass(queue, observer, passed):
+def test_locked_job_is_reordered_in_a_later_pass(queue, observer, first_pass_done):
     job = JobFactory(queue=queue, priority=10)
-    setting = beside(lambda: set_queue("mail", ageing_seconds=10, actor="ada"))
-    with setting as (setter, answers), observer.connection.transaction():
+    setting = in_thread(lambda: set_queue("mail", ageing_seconds=10, actor="ada"))
+    with setting as (setter, results), observer.connection.transaction():
         observer.connection.execute("select 1 from pgbroker.job where id = %s for no key update", [job.pk])
         setter.start()
-        assert passed.wait(60)
-        assert astray() == [job.pk]
-    assert answers == [(True, 1, True)]
-    assert astray() == []
+        assert first_pass_done.wait(60)
+        assert misordered_jobs() == [job.pk]
+    assert results == [(True, 1, True)]
+    assert misordered_jobs() == []
 
 
 def test_change_rolls_back_with_callers_transaction(queue):

@@ -14,7 +14,7 @@ from django_pgbroker.models import AuditEntry, Signal
 from django_pgbroker.store.workflows.signals import find_signals_of_job
 from operations.jobs import add
 from tests.messages import mentioning
-from tests.operations.ties import edges_of, unmet_of
+from tests.operations.dependency_helpers import edges_of, unmet_of
 
 pytestmark = pytest.mark.usefixtures("broker_database")
 
@@ -94,17 +94,17 @@ def test_send_signal_requires_permission():
     assert not Signal.objects.exists()
 
 
-def test_signal_notifies_queues_with_unblocked_jobs(gateway, rival):
+def test_signal_notifies_queues_with_unblocked_jobs(gateway, other_gateway):
     add.using(depends_on=approval(), queue="notes").enqueue(1)
-    rival.connection.execute("listen pgbroker_wake")
+    other_gateway.connection.execute("listen pgbroker_wake")
     send_signal("approved")
-    assert any(notice.payload == "notes" for notice in rival.connection.notifies(timeout=60))
+    assert any(notice.payload == "notes" for notice in other_gateway.connection.notifies(timeout=60))
 
 
-def test_sweeper_unblocks_jobs_that_were_locked(gateway, rival):
+def test_sweeper_unblocks_jobs_that_were_locked(gateway, other_gateway):
     busy, free = (add.using(depends_on=approval()).enqueue(number) for number in (1, 2))
-    with rival.transaction():
-        rival.connection.execute("select from pgbroker.job where id = %s for update", [busy.id])
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select from pgbroker.job where id = %s for update", [busy.id])
         assert send_signal("approved")
         assert SignalSweeper().tick(gateway, 10).moved == 0
     assert (busy.status(), free.status()) == (JobState.BLOCKED, JobState.PENDING)

@@ -16,7 +16,7 @@ from django_pgbroker.testing import run_jobs
 from tests import factories
 from tests.operations.jobs import add
 
-ASKING = {"actor": "ada", "reason": "testing", "source": "script", "using": "default"}
+REQUESTER = {"actor": "ada", "reason": "testing", "source": "script", "using": "default"}
 
 
 class Labelled:
@@ -123,11 +123,11 @@ def test_dependencies_run_groups_and_signals(only_values_are_stored):
         last = api.enqueue("tests.forget", tenant="acme", depends_on=api.Dependency(target, "hold", 600))
         assert last.status() is broker.JobState.BLOCKED
 
-    assert api.send_signal("go", tenant="acme", **ASKING)
+    assert api.send_signal("go", tenant="acme", **REQUESTER)
     assert api.JobHandle(last.id, "default").status() is broker.JobState.PENDING
     assert api.find_group("g", tenant="acme", using="default") == group
-    assert api.seal_group("g", tenant="acme", **ASKING)
-    assert api.cancel_group(group.id, **ASKING).changed == 1
+    assert api.seal_group("g", tenant="acme", **REQUESTER)
+    assert api.cancel_group(group.id, **REQUESTER).changed == 1
     api.chord([api.chain(add.s(1), on_failure="hold")], add.s(2), name="c", on_failure="release").enqueue()
     assert broker.find_group("c").progress().members == 1
 
@@ -136,15 +136,15 @@ def test_actions_on_jobs(only_values_are_stored):
     job_id = add.using(queue="mail").enqueue(1).id
     add.enqueue(2)
 
-    assert api.move_jobs([job_id], "default", **ASKING).changed == 1
-    assert api.set_job_priorities(job_id, 9, **ASKING).changed == 1
-    assert api.postpone_jobs(api.JobFilter(queue="default"), delay=600, **ASKING).changed == 2
-    assert api.run_jobs_now(job_id, **ASKING).changed == 1
-    assert Job.objects.get(pk=api.clone_job(job_id, queue="mail", priority=3, **ASKING).id).priority == 3
-    assert api.purge_queue("mail", **ASKING).changed == 1
-    assert api.cancel_job(job_id, **ASKING) is broker.CancelResult.CANCELLED
+    assert api.move_jobs([job_id], "default", **REQUESTER).changed == 1
+    assert api.set_job_priorities(job_id, 9, **REQUESTER).changed == 1
+    assert api.postpone_jobs(api.JobFilter(queue="default"), delay=600, **REQUESTER).changed == 2
+    assert api.run_jobs_now(job_id, **REQUESTER).changed == 1
+    assert Job.objects.get(pk=api.clone_job(job_id, queue="mail", priority=3, **REQUESTER).id).priority == 3
+    assert api.purge_queue("mail", **REQUESTER).changed == 1
+    assert api.cancel_job(job_id, **REQUESTER) is broker.CancelResult.CANCELLED
     dead = factories.ArchivedJobFactory(dead=True)
-    assert api.redrive_jobs(dead.pk, per_second=5, **ASKING).changed == 1
+    assert api.redrive_jobs(dead.pk, per_second=5, **REQUESTER).changed == 1
 
 
 def test_actions_on_queues_workers_limits_and_errors(only_values_are_stored):
@@ -153,26 +153,26 @@ def test_actions_on_queues_workers_limits_and_errors(only_values_are_stored):
     breaker, error = factories.BreakerFactory().name, factories.ErrorGroupFactory().fingerprint
 
     changes = [
-        api.pause_queue("default", until=600, **ASKING),
-        api.resume_queue("default", **ASKING),
-        api.set_queue("default", ageing_seconds=7, **ASKING).is_changed,
-        api.resize_worker(worker, 3, **ASKING),
-        api.pause_queue_on_worker(worker, "default", **ASKING),
-        api.resume_queue_on_worker(worker, "default", **ASKING),
-        api.drain_worker(worker, **ASKING),
-        api.stop_worker(worker, **ASKING),
-        api.set_limit("tests.add", concurrency=2, rate=5, per=60, burst=2, **ASKING),
-        api.set_limit("tenant:default", weight=2, **ASKING),
-        api.reset_limit("tests.add", kind="rate", **ASKING),
-        api.open_breaker(breaker, **ASKING),
-        api.close_breaker(breaker, **ASKING),
-        api.quarantine_job_type("tests.add", **ASKING),
-        api.release_job_type("tests.add", **ASKING),
-        api.mute_error(error, **ASKING),
-        api.unmute_error(f"{error:016x}", **ASKING),
-        api.note_error(error, "known", **ASKING),
-        api.quarantine_error(error, **ASKING),
-        api.release_error(error, **ASKING),
+        api.pause_queue("default", until=600, **REQUESTER),
+        api.resume_queue("default", **REQUESTER),
+        api.set_queue("default", ageing_seconds=7, **REQUESTER).is_changed,
+        api.resize_worker(worker, 3, **REQUESTER),
+        api.pause_queue_on_worker(worker, "default", **REQUESTER),
+        api.resume_queue_on_worker(worker, "default", **REQUESTER),
+        api.drain_worker(worker, **REQUESTER),
+        api.stop_worker(worker, **REQUESTER),
+        api.set_limit("tests.add", concurrency=2, rate=5, per=60, burst=2, **REQUESTER),
+        api.set_limit("tenant:default", weight=2, **REQUESTER),
+        api.reset_limit("tests.add", kind="rate", **REQUESTER),
+        api.open_breaker(breaker, **REQUESTER),
+        api.close_breaker(breaker, **REQUESTER),
+        api.quarantine_job_type("tests.add", **REQUESTER),
+        api.release_job_type("tests.add", **REQUESTER),
+        api.mute_error(error, **REQUESTER),
+        api.unmute_error(f"{error:016x}", **REQUESTER),
+        api.note_error(error, "known", **REQUESTER),
+        api.quarantine_error(error, **REQUESTER),
+        api.release_error(error, **REQUESTER),
     ]
 
     assert all(changes)
@@ -184,18 +184,20 @@ def test_actions_on_queues_workers_limits_and_errors(only_values_are_stored):
 def test_actions_on_schedules(only_values_are_stored):
     jobs = {"a": {"job": "tests.forget", "queue": "mail"}, "b": {"job": "tests.forget", "depends_on": ["a"]}}
     definition = {"run_group": {"jobs": jobs, "completion": {"at_least": 1}}, "cron": "0 * * * *", "tz": "UTC"}
-    schedule_id = api.create_schedule("wrapped", definition, tenant="acme", **ASKING)
-    broker.create_schedule("plain", definition, **ASKING)
+    schedule_id = api.create_schedule("wrapped", definition, tenant="acme", **REQUESTER)
+    broker.create_schedule("plain", definition, **REQUESTER)
     now = datetime.now(UTC)
 
     assert Schedule.objects.get(name="wrapped").definition == Schedule.objects.get(name="plain").definition
     assert len(api.preview_schedule("wrapped", count=3, tenant="acme").to_come) == 3
-    assert api.run_schedule_now(schedule_id, **ASKING)
-    assert api.backfill_schedule("wrapped", now - timedelta(hours=3), now - timedelta(hours=1), limit=5, **ASKING).made
-    assert api.edit_schedule("wrapped", {"job": "tests.forget", "every": 60}, **ASKING)
-    assert api.disable_schedule("wrapped", **ASKING)
-    assert api.enable_schedule("wrapped", **ASKING)
-    api.delete_schedule("wrapped", tenant="acme", **ASKING)
+    assert api.run_schedule_now(schedule_id, **REQUESTER)
+    assert api.backfill_schedule(
+        "wrapped", now - timedelta(hours=3), now - timedelta(hours=1), limit=5, **REQUESTER
+    ).made
+    assert api.edit_schedule("wrapped", {"job": "tests.forget", "every": 60}, **REQUESTER)
+    assert api.disable_schedule("wrapped", **REQUESTER)
+    assert api.enable_schedule("wrapped", **REQUESTER)
+    api.delete_schedule("wrapped", tenant="acme", **REQUESTER)
     assert not Schedule.objects.filter(name="wrapped").exists()
 
 

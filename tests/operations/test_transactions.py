@@ -92,8 +92,8 @@ def test_atomic_requests_tie_the_job_to_the_request(observer, settings):
         client = Client(raise_request_exception=False)
         assert client.get("/fail").status_code == 500
         assert observer.job_ids() == []
-        answer = client.get("/work")
-        assert observer.job_ids() == [int(answer.content)]
+        response = client.get("/work")
+        assert observer.job_ids() == [int(response.content)]
     finally:
         connection.settings_dict["ATOMIC_REQUESTS"] = False
 
@@ -351,9 +351,9 @@ def test_sync_call_in_async_code_suggests_async_method(broker_database):
 def test_an_async_view_enqueues(observer, settings):
     settings.ROOT_URLCONF = __name__
 
-    answer = Client().get("/async")
+    response = Client().get("/async")
 
-    assert observer.job_ids() == [int(answer.content)]
+    assert observer.job_ids() == [int(response.content)]
 
 
 class InATestCase(TestCase):

@@ -18,16 +18,16 @@ from django_pgbroker.store.workers import beat_worker
 from tests.factories import WorkerFactory
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentioning
-from tests.operations.beside import beside
+from tests.operations.threads import in_thread
 
 pytestmark = pytest.mark.django_db
 
-ORDERS = {
+COMMANDS = {
     "worker.drain": drain_worker,
     "worker.stop": stop_worker,
-    "worker.resize": lambda worker, **words: resize_worker(worker, 20, **words),
-    "worker.pause_queue": lambda worker, **words: pause_queue_on_worker(worker, "mail", **words),
-    "worker.resume_queue": lambda worker, **words: resume_queue_on_worker(worker, "bulk", **words),
+    "worker.resize": lambda worker, **options: resize_worker(worker, 20, **options),
+    "worker.pause_queue": lambda worker, **options: pause_queue_on_worker(worker, "mail", **options),
+    "worker.resume_queue": lambda worker, **options: resume_queue_on_worker(worker, "bulk", **options),
 }
 AUDITED = {
     "worker.drain": ({"drain": False}, {"drain": True}),
@@ -44,7 +44,7 @@ PERMISSIONS = {
     "worker.resume_queue": "pause_queue_on_worker",
 }
 
-every_order = pytest.mark.parametrize("name", ORDERS)
+every_command = pytest.mark.parametrize("name", COMMANDS)
 
 
 @pytest.fixture
@@ -52,66 +52,66 @@ def worker():
     return WorkerFactory(name="w1", queues={"mail": 1, "bulk": 5}, paused_queues=["bulk"])
 
 
-def standing():
+def control_columns():
     return Worker.objects.values_list(
         "drain_requested_at", "stop_requested_at", "ordered_concurrency", "paused_queues"
     ).get()
 
 
-@every_order
+@every_command
 def test_command_is_stored_and_audited_with_its_changes(worker, name):
-    before = standing()
-    assert ORDERS[name](worker.pk, actor="ada", reason="a deploy", source="command") is True
+    before = control_columns()
+    assert COMMANDS[name](worker.pk, actor="ada", reason="a deploy", source="command") is True
 
-    assert standing() != before
+    assert control_columns() != before
     entry = AuditEntry.objects.get()
     assert (entry.actor, entry.source, entry.action, entry.reason) == ("ada", "command", name, "a deploy")
     assert entry.target == {"worker": worker.pk, "name": "w1"}
     assert (entry.before, entry.after) == AUDITED[name]
 
 
-@every_order
+@every_command
 def test_repeated_command_changes_nothing_and_is_not_audited(worker, name):
-    ORDERS[name](worker.pk, actor="ada")
-    before = standing()
-    assert ORDERS[name](worker.pk, actor="grace") is False
-    assert standing() == before
+    COMMANDS[name](worker.pk, actor="ada")
+    before = control_columns()
+    assert COMMANDS[name](worker.pk, actor="grace") is False
+    assert control_columns() == before
     assert AuditEntry.objects.count() == 1
 
 
-@every_order
+@every_command
 def test_user_without_permission_changes_nothing_and_is_not_audited(worker, name):
-    before = standing()
+    before = control_columns()
     with pytest.raises(NotPermitted, match=f"'django_pgbroker.{PERMISSIONS[name]}'"):
-        ORDERS[name](worker.pk, actor=User.objects.create_user("eve"))
-    assert standing() == before
+        COMMANDS[name](worker.pk, actor=User.objects.create_user("eve"))
+    assert control_columns() == before
     assert not AuditEntry.objects.exists()
 
 
-@every_order
+@every_command
 def test_user_with_permission_can_send_command(worker, name):
     ada = User.objects.create_user("ada")
     ada.user_permissions.add(Permission.objects.get(codename=PERMISSIONS[name]))
-    assert ORDERS[name](worker.pk, actor=User.objects.get(pk=ada.pk)) is True
+    assert COMMANDS[name](worker.pk, actor=User.objects.get(pk=ada.pk)) is True
     assert AuditEntry.objects.get().actor == "ada"
 
 
-@every_order
+@every_command
 def test_stopped_or_unknown_worker_is_not_found(worker, name):
     with pytest.raises(WorkerNotFound, match=mentioning(4711, "pgbroker_workers")):
-        ORDERS[name](4711, actor="ada")
+        COMMANDS[name](4711, actor="ada")
     Worker.objects.update(stopped_at=worker.started_at, stop_reason="lost")
     with pytest.raises(WorkerNotFound, match=mentioning(worker.pk, "w1", "lost")):
-        ORDERS[name](worker.pk, actor="ada")
+        COMMANDS[name](worker.pk, actor="ada")
     assert not AuditEntry.objects.exists()
 
 
-@pytest.mark.parametrize("order", [pause_queue_on_worker, resume_queue_on_worker])
-def test_unserved_queue_error_lists_the_workers_queues(worker, order):
+@pytest.mark.parametrize("command", [pause_queue_on_worker, resume_queue_on_worker])
+def test_unserved_queue_error_lists_the_workers_queues(worker, command):
     with pytest.raises(InvalidOption, match=mentioning("mial", "bulk", "mail")):
-        order(worker.pk, "mial", actor="ada")
+        command(worker.pk, "mial", actor="ada")
     with pytest.raises(InvalidName):
-        order(worker.pk, "two words", actor="ada")
+        command(worker.pk, "two words", actor="ada")
     assert not AuditEntry.objects.exists()
 
 
@@ -119,7 +119,7 @@ def test_unserved_queue_error_lists_the_workers_queues(worker, order):
 def test_invalid_concurrency_is_rejected(worker, size):
     with pytest.raises(InvalidOption, match=mentioning("concurrency", "10,000")):
         resize_worker(worker.pk, size, actor="ada")
-    assert standing()[2] is None
+    assert control_columns()[2] is None
 
 
 @pytest.mark.parametrize("worker_id", [0, "1", None, 2**63, True])
@@ -128,18 +128,18 @@ def test_invalid_worker_id_is_rejected(worker_id):
         drain_worker(worker_id, actor="ada")
 
 
-@pytest.mark.parametrize("words", [{"actor": ""}, {"actor": "a", "reason": "x" * 201}, {"actor": "a", "source": ""}])
-def test_invalid_actor_reason_or_source_is_rejected(worker, words):
+@pytest.mark.parametrize("options", [{"actor": ""}, {"actor": "a", "reason": "x" * 201}, {"actor": "a", "source": ""}])
+def test_invalid_actor_reason_or_source_is_rejected(worker, options):
     with pytest.raises(InvalidOption):
-        drain_worker(worker.pk, **words)
-    assert standing()[0] is None
+        drain_worker(worker.pk, **options)
+    assert control_columns()[0] is None
 
 
 def test_rollback_undoes_command_and_audit_entry(worker):
     with transaction.atomic():
         drain_worker(worker.pk, actor="ada")
         transaction.set_rollback(True)
-    assert standing()[0] is None
+    assert control_columns()[0] is None
     assert not AuditEntry.objects.exists()
 
 
@@ -154,25 +154,25 @@ def test_command_in_failed_transaction_raises_database_error(worker):
 @pytest.mark.django_db(transaction=True)
 def test_concurrent_commands_are_both_applied(observer):
     worker = WorkerFactory(queues={"mail": 1, "bulk": 5})
-    ordering = beside(lambda: pause_queue_on_worker(worker.pk, "bulk", actor="grace"))
-    with ordering as (rival, answers), transaction.atomic():
+    second_command = in_thread(lambda: pause_queue_on_worker(worker.pk, "bulk", actor="grace"))
+    with second_command as (thread, results), transaction.atomic():
         pause_queue_on_worker(worker.pk, "mail", actor="ada")
-        rival.start()
+        thread.start()
         waiting = "select count(*) from pg_stat_activity where wait_event_type = 'Lock' and query like '%no key%'"
-        wait_until(lambda: observer.value(waiting), "the rival waits for the row")
-    assert answers == [True]
-    assert standing()[3] == ["bulk", "mail"]
+        wait_until(lambda: observer.value(waiting), "the second command waits for the row lock")
+    assert results == [True]
+    assert control_columns()[3] == ["bulk", "mail"]
     assert AuditEntry.objects.latest("id").before == {"paused_queues": ["mail"]}
 
 
 @pytest.mark.django_db(transaction=True)
-def test_uncommitted_command_does_not_block_heartbeat(rival):
+def test_uncommitted_command_does_not_block_heartbeat(other_gateway):
     worker = WorkerFactory(queues={"mail": 1})
 
     def beat():
-        return beat_worker(rival, worker.pk, running_count=1, concurrency=10, wall_clock=0)
+        return beat_worker(other_gateway, worker.pk, running_count=1, concurrency=10, wall_clock=0)
 
     with transaction.atomic():
         drain_worker(worker.pk, actor="ada")
-        assert beat() is None, "it neither waits nor says anything"
+        assert beat() is None, "the heartbeat skips the locked row"
     assert beat().drain is True

@@ -1,6 +1,6 @@
-from tests.maintenance.connections import gateway, rival, rows
-from tests.personal_data.planting import shop
+from tests.maintenance.connections import gateway, other_gateway, rows
+from tests.personal_data.sample_data import shop
 from tests.worker.handlers import declare, gate
 from tests.worker.workers import quick_settings, start
 
-__all__ = ["declare", "gate", "gateway", "quick_settings", "rival", "rows", "shop", "start"]
+__all__ = ["declare", "gate", "gateway", "other_gateway", "quick_settings", "rows", "shop", "start"]

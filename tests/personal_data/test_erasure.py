@@ -14,9 +14,9 @@ from django_pgbroker.operations.personal_data import selection
 from django_pgbroker.operations.personal_data.erase import Erasure
 from django_pgbroker.store.personal_data import rows as stored
 from django_pgbroker.testing import run_jobs
-from tests.admin.screens import list_url
-from tests.management.commands import Typed, run
-from tests.personal_data.planting import ADA, BOB, BY_MATCH, BY_TENANT, EVE, LARGE, erase
+from tests.admin.pages import list_url
+from tests.management.commands import FakeStdin, run
+from tests.personal_data.sample_data import ADA, BOB, BY_MATCH, BY_TENANT, EVE, LARGE, erase
 
 pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 either_selector = pytest.mark.parametrize("selector", [BY_TENANT, BY_MATCH], ids=["tenant", "match"])
@@ -262,9 +262,9 @@ def test_erasure_needs_confirmation_and_its_own_transactions(shop, monkeypatch):
     with transaction.atomic():
         assert erase(*BY_MATCH).status == 1
     assert run("pgbroker_erase", *BY_MATCH).status == 4
-    monkeypatch.setattr(sys, "stdin", Typed("n"))
+    monkeypatch.setattr(sys, "stdin", FakeStdin("n"))
     assert run("pgbroker_erase", *BY_MATCH).status == 4
-    monkeypatch.setattr(sys, "stdin", Typed("y"))
+    monkeypatch.setattr(sys, "stdin", FakeStdin("y"))
     assert run("pgbroker_erase", *BY_MATCH).rows == [["job", "1"], ["job_payload", "1"]]
 
 

@@ -7,9 +7,9 @@ from django.db import connection
 
 from django_pgbroker.models import JobType
 from django_pgbroker.store.personal_data.rows import WINDOW
-from tests.fixtures.statistics import analyse_broker_tables, believe_empty
+from tests.fixtures.statistics import analyse_broker_tables, simulate_drained_tables
 from tests.management.commands import run
-from tests.personal_data.planting import ADA, BY_MATCH, BY_TENANT, erase
+from tests.personal_data.sample_data import ADA, BY_MATCH, BY_TENANT, erase
 
 pytestmark = pytest.mark.drill
 
@@ -48,7 +48,7 @@ def fill(shop, size):
     connection.connection.execute(FILL.format(size=size, marker=ADA, type=job_type))
 
 
-@pytest.mark.parametrize(("size", "prepare"), [(12_000, believe_empty), (50_000, analyse_broker_tables)])
+@pytest.mark.parametrize(("size", "prepare"), [(12_000, simulate_drained_tables), (50_000, analyse_broker_tables)])
 def test_statements_are_bounded(shop, without_autovacuum, size, prepare):
     fill(shop, size)
     prepare()

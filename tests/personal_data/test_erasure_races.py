@@ -26,7 +26,7 @@ from django_pgbroker.testing import run_jobs
 from django_pgbroker.testing.worker import InlineWorker
 from tests.maintenance.waiting import wait_until
 from tests.management.processes import PROJECT, database_url
-from tests.personal_data.planting import ADA, BOB, BY_MATCH, BY_TENANT, LARGE, erase, hold
+from tests.personal_data.sample_data import ADA, BOB, BY_MATCH, BY_TENANT, LARGE, erase, hold
 
 pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 
@@ -71,13 +71,15 @@ def worker(shop, gateway):
 
 
 @pytest.mark.parametrize("selector", [BY_TENANT, BY_MATCH])
-def test_a_running_job_remains_until_it_has_stopped(shop, worker, rival, selector):
+def test_a_running_job_remains_until_it_has_stopped(shop, worker, other_gateway, selector):
     handle = shop.retry.using(tenant="acme").enqueue(email=ADA)
     claims = worker.claim()
     if selector == BY_MATCH:
         broker.cancel_job(handle.id, actor=ADA, reason=ADA)
-    with rival.transaction():
-        rival.execute("record_step", {"id": handle.id, "token": claims[0].lease_token, "name": ADA, "result": "1"})
+    with other_gateway.transaction():
+        other_gateway.execute(
+            "record_step", {"id": handle.id, "token": claims[0].lease_token, "name": ADA, "result": "1"}
+        )
         ran = erase(*selector)
     assert (ran.status, ran.json["remaining_jobs"], ran.json["problems"]) == (3, 1, [])
 
@@ -146,24 +148,24 @@ def test_a_scan_ends_although_rows_keep_arriving(shop):
         assert len([shop.echo.using(tags=["a"]).enqueue() for _ in islice(scan, 9)]) < 9
 
 
-def test_an_error_that_is_being_copied_to_its_group_is_erased(shop, worker, rival, rows):
+def test_an_error_that_is_being_copied_to_its_group_is_erased(shop, worker, other_gateway, rows):
     shop.die.enqueue(email=ADA)
     claims = worker.claim()
     worker.acknowledge(claims, worker.execute(claims))
-    with in_thread(lambda: erase(*BY_MATCH)) as begin, rival.transaction():
-        assert try_duty_lock(rival, ErrorGrouper.name)
-        assert ErrorGrouper().tick(rival, 10).moved
+    with in_thread(lambda: erase(*BY_MATCH)) as begin, other_gateway.transaction():
+        assert try_duty_lock(other_gateway, ErrorGrouper.name)
+        assert ErrorGrouper().tick(other_gateway, 10).moved
         wait_for_lock(rows, begin())
     assert shop.find(ADA) == []
 
 
-def test_a_completed_job_stays_until_its_dependents_are_released(shop, worker, rival, rows):
+def test_a_completed_job_stays_until_its_dependents_are_released(shop, worker, other_gateway, rows):
     parent = shop.echo.enqueue(ADA)
     child = shop.echo.using(depends_on=[parent]).enqueue(BOB)
     [claim] = worker.claim()
     rows.run("select pgbroker.complete_job(%s, %s, 1, null, null)", parent.id, claim.lease_token)
-    with rival.transaction():
-        rival.connection.execute("select from pgbroker.job for update")
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select from pgbroker.job for update")
         assert erase(*BY_MATCH).json["remaining_jobs"] == 1
     assert erase(*BY_MATCH).status == 0
     assert child.status() is broker.JobState.PENDING
@@ -201,14 +203,14 @@ def test_concurrent_erasures_with_busy_worker_stay_consistent(shop, start, monke
 
 
 @pytest.mark.extended
-def test_an_erasure_that_is_killed_inside_a_batch_can_be_repeated(shop, rows, rival):
+def test_an_erasure_that_is_killed_inside_a_batch_can_be_repeated(shop, rows, other_gateway):
     broker.enqueue_many([shop.echo.using(tags=[ADA]).s(ADA)] * (2 * selection.BATCH))
     command = [sys.executable, "manage.py", "pgbroker_erase", *BY_MATCH, "--yes"]
     environment = os.environ | {"DATABASE_URL": database_url(), "PGAPPNAME": "erasure"}
     sessions = "select count(*) from pg_stat_activity where application_name = 'erasure'"
-    with rival.transaction():
+    with other_gateway.transaction():
         # The oldest job is in the second batch.
-        rival.connection.execute("select from pgbroker.job_tag order by job_id limit 1 for update")
+        other_gateway.connection.execute("select from pgbroker.job_tag order by job_id limit 1 for update")
         with subprocess.Popen(command, cwd=PROJECT, env=environment) as process:
             try:
                 wait_until(lambda: rows.one(f"{sessions} and wait_event = 'transactionid'"), "the erasure waits")

@@ -4,7 +4,7 @@ import pytest
 from django.db import connection
 
 from django_pgbroker import tenant
-from tests.personal_data.planting import ADA, BOB, BY_MATCH, BY_TENANT, erase, hold
+from tests.personal_data.sample_data import ADA, BOB, BY_MATCH, BY_TENANT, erase, hold
 from tests.tenancy.roles import applied_roles, roles
 
 __all__ = ["applied_roles", "roles"]

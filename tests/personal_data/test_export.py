@@ -7,7 +7,7 @@ from django_pgbroker.models import AuditEntry
 from django_pgbroker.store.personal_data import rows
 from django_pgbroker.testing import run_jobs
 from tests.management.commands import run
-from tests.personal_data.planting import ADA, BOB, BY_MATCH, BY_TENANT, LARGE
+from tests.personal_data.sample_data import ADA, BOB, BY_MATCH, BY_TENANT, LARGE
 from tests.personal_data.test_erasure_races import elsewhere
 
 pytestmark = [pytest.mark.oldest, pytest.mark.slow]

@@ -10,9 +10,9 @@ from django_pgbroker.maintenance.retention import Retention
 from django_pgbroker.maintenance.workflow_pruner import WorkflowPruner
 from django_pgbroker.operations.doctor.history import examine_retention
 from django_pgbroker.testing import run_jobs
-from tests.maintenance.test_retention import INSERT_ARCHIVED, INSERT_EXECUTION, past  # noqa: F401
+from tests.maintenance.test_retention import INSERT_ARCHIVED, INSERT_EXECUTION, make_past_partition  # noqa: F401
 from tests.management.commands import run
-from tests.personal_data.planting import ADA, BY_MATCH, BY_TENANT, erase, hold
+from tests.personal_data.sample_data import ADA, BY_MATCH, BY_TENANT, erase, hold
 
 pytestmark = pytest.mark.oldest
 
@@ -53,8 +53,8 @@ def test_dead_letters_of_a_held_tenant_cannot_be_discarded(shop):
     assert (report.ids, [each.job_id for each in report.refusals]) == ((free,), [held])
 
 
-def test_retention_is_paused_until_hold_is_released(gateway, rows, past):  # noqa: F811
-    past("execution", "execution_old", 120, 92)
+def test_retention_is_paused_until_hold_is_released(gateway, rows, make_past_partition):  # noqa: F811
+    make_past_partition("execution", "execution_old", 120, 92)
     for age in (100, 200):
         rows.run(INSERT_EXECUTION, 1, age)
     rows.run(INSERT_ARCHIVED, 10, 1, 200)

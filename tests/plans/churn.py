@@ -12,7 +12,7 @@ from tests.maintenance.rows import Rows
 
 #: The producer keeps this many jobs waiting, so that every claim gets a full batch.
 _BACKLOG = 5_000
-_A_TIME = 500
+_BATCH = 500
 
 
 def record_claims(monkeypatch: Any) -> list[bool]:
@@ -20,10 +20,10 @@ def record_claims(monkeypatch: Any) -> list[bool]:
     from_head = []
     learn = QueuePoller.learn
 
-    def learn_and_record(lane: QueuePoller, look: Poll, claims: Any, *rest: Any) -> None:
+    def learn_and_record(poller: QueuePoller, poll: Poll, claims: Any, *rest: Any) -> None:
         if claims:
-            from_head.append(look.floor == NO_FLOOR)
-        learn(lane, look, claims, *rest)
+            from_head.append(poll.floor == NO_FLOOR)
+        learn(poller, poll, claims, *rest)
 
     monkeypatch.setattr(QueuePoller, "learn", learn_and_record)
     return from_head
@@ -51,14 +51,14 @@ def _produce(rows: Rows, queue_id: int, job_type_id: int, stopped: threading.Eve
             " and claim_order > now() - interval '10 s' limit %s) as head",
             queue_id, _BACKLOG,
         )  # fmt: skip
-        for _ in range((_BACKLOG - waiting) // _A_TIME):
+        for _ in range((_BACKLOG - waiting) // _BATCH):
             rows.run(
                 "with new as (insert into pgbroker.job (tenant_id, queue_id, job_type_id, state, created_at,"
                 " available_at, claim_order) select (select min(id) from pgbroker.tenant), %s, %s, 0, at, at, at"
                 " from generate_series(1, %s) as n cross join lateral"
                 " (select clock_timestamp() + n * interval '1 microsecond') as now (at) returning id)"
                 " insert into pgbroker.job_payload (job_id, arguments) select id, '{}' from new",
-                queue_id, job_type_id, _A_TIME,
+                queue_id, job_type_id, _BATCH,
             )  # fmt: skip
             rows.run("select pg_notify('pgbroker_wake', 'default')")
 

@@ -1,7 +1,7 @@
 """Fixtures shared with the store and worker tests."""
 
-from tests.maintenance.connections import gateway, rival, rows
-from tests.store.conftest import move_clock, shop
+from tests.maintenance.connections import gateway, other_gateway, rows
+from tests.store.conftest import job_rows, move_clock
 from tests.worker.handlers import declare, gate
 from tests.worker.workers import quick_settings, run_until_empty, start
 
@@ -9,11 +9,11 @@ __all__ = [
     "declare",
     "gate",
     "gateway",
+    "job_rows",
     "move_clock",
+    "other_gateway",
     "quick_settings",
-    "rival",
     "rows",
     "run_until_empty",
-    "shop",
     "start",
 ]

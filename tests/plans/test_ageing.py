@@ -10,21 +10,21 @@ from itertools import count
 import pytest
 
 from django_pgbroker.store.gateway import Gateway
-from tests.store.jobs import Shop
+from tests.store.jobs import JobRows
 
 AGEING_SECONDS = 1
 BOUND_SECONDS = 100 * AGEING_SECONDS
 STEP_SECONDS = 2
-A_STEP = 3
+JOBS_PER_STEP = 3
 
 
 class Stream:
     """A job of priority 0 among jobs of priority 100 that arrive as fast as they are claimed."""
 
-    def __init__(self, gateway: Gateway, shop: Shop, ageing_seconds: int) -> None:
+    def __init__(self, gateway: Gateway, job_rows: JobRows, ageing_seconds: int) -> None:
         self._gateway = gateway
-        self._shop = shop
-        shop.rows.run("update pgbroker.queue set ageing_seconds = %s", ageing_seconds)
+        self._job_rows = job_rows
+        job_rows.rows.run("update pgbroker.queue set ageing_seconds = %s", ageing_seconds)
 
     def enqueue(self, priority: int) -> int:
         query = "select pgbroker.enqueue('shop.send_receipt', priority => %s)"
@@ -38,25 +38,27 @@ class Stream:
             if waited > limit_seconds:
                 return None
             move_clock(f"{waited} s", stands_still=True)
-            for _ in range(A_STEP):
+            for _ in range(JOBS_PER_STEP):
                 self.enqueue(100)
-            claimed = [claim.id for claim in self._shop.claim(self._gateway, A_STEP)]
-            assert len(claimed) == A_STEP
+            claimed = [claim.id for claim in self._job_rows.claim(self._gateway, JOBS_PER_STEP)]
+            assert len(claimed) == JOBS_PER_STEP
             if low in claimed:
                 return waited
         raise AssertionError("unreachable")
 
 
-def test_low_priority_job_is_claimed_within_ageing_bound(gateway, shop, move_clock):
-    waited = Stream(gateway, shop, AGEING_SECONDS).seconds_until_claimed(move_clock, BOUND_SECONDS + 2 * STEP_SECONDS)
+def test_low_priority_job_is_claimed_within_ageing_bound(gateway, job_rows, move_clock):
+    waited = Stream(gateway, job_rows, AGEING_SECONDS).seconds_until_claimed(
+        move_clock, BOUND_SECONDS + 2 * STEP_SECONDS
+    )
 
     assert waited is not None, "it starved"
     # Just after the bound, it sorts ahead of newly enqueued jobs.
     assert BOUND_SECONDS - STEP_SECONDS <= waited <= BOUND_SECONDS + STEP_SECONDS
 
 
-def test_longer_ageing_delays_low_priority_job(gateway, shop, move_clock):
-    stream = Stream(gateway, shop, 10 * AGEING_SECONDS)
+def test_longer_ageing_delays_low_priority_job(gateway, job_rows, move_clock):
+    stream = Stream(gateway, job_rows, 10 * AGEING_SECONDS)
     assert stream.seconds_until_claimed(move_clock, BOUND_SECONDS + 2 * STEP_SECONDS) is None
 
 

@@ -9,9 +9,9 @@ from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.statement import statement
 from tests.fixtures.database import empty_broker_tables
 from tests.maintenance.rows import Rows
-from tests.plans.years import Years
-from tests.store.scene import PATIENT, Scene
-from tests.store.statistics import BATCH, HONEST, NAMES, STATES, Size, most_rows
+from tests.plans.large_history import LargeHistory
+from tests.store.plan_environment import BULK_LOAD, PlanEnvironment
+from tests.store.statistics import ACCURATE_STATES, BATCH, NAMES, STATES, Size, max_rows
 
 # The django_db mark is needed to create the test database. A module-scoped fixture alone doesn't trigger that.
 pytestmark = [pytest.mark.drill, pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
@@ -33,10 +33,10 @@ SCALES = [pytest.param(Scale(1_000_000, 10_000_000), id="1M")]
 
 
 @pytest.fixture(scope="module", params=SCALES)
-def years(request, django_db_setup, django_db_blocker) -> Iterator[tuple[Scale, Years]]:
+def large_history(request, django_db_setup, django_db_blocker) -> Iterator[tuple[Scale, LargeHistory]]:
     with django_db_blocker.unblock():
-        rows = Rows(open_gateway("default", "test years", **PATIENT))
-        made = Years(rows, request.param.archived)
+        rows = Rows(open_gateway("default", "test years", **BULK_LOAD))
+        made = LargeHistory(rows, request.param.archived)
         try:
             yield request.param, made
         finally:
@@ -46,10 +46,10 @@ def years(request, django_db_setup, django_db_blocker) -> Iterator[tuple[Scale, 
 
 
 @pytest.fixture(scope="module", params=list(STATES))
-def scene(request, years, django_db_blocker) -> Iterator[Scene]:
-    scale, _ = years
+def environment(request, large_history, django_db_blocker) -> Iterator[PlanEnvironment]:
+    scale, _ = large_history
     with django_db_blocker.unblock():
-        made = Scene(request.param, size=Size(few=scale.live, many=scale.live), empties=LIVE)
+        made = PlanEnvironment(request.param, size=Size(few=scale.live, many=scale.live), empties=LIVE)
         try:
             yield made
         finally:
@@ -58,44 +58,44 @@ def scene(request, years, django_db_blocker) -> Iterator[Scene]:
 
 @pytest.mark.parametrize("mode", MODES)
 @pytest.mark.parametrize("name", NAMES)
-def test_statement_uses_its_index_and_reads_only_its_batch(scene, name, mode):
-    plan = scene.explain(scene.insured, name, mode)
+def test_statement_uses_its_index_and_reads_only_its_batch(environment, name, mode):
+    plan = environment.explain(environment.internal, name, mode)
 
     assert not plan.read_whole, plan.text
     assert set(statement(name).header["index"].split(", ")) - {""} <= plan.indexes, plan.text
     assert plan.sorted_rows <= BATCH, plan.text
-    assert plan.rows.get("job", 0) <= most_rows(name, scene.running), plan.text
+    assert plan.rows.get("job", 0) <= max_rows(name, environment.running), plan.text
     for table in ("job_payload", "archived_job", "execution"):
         assert plan.rows.get(table, 0) <= 2 * BATCH, plan.text
 
 
-@pytest.mark.parametrize("scene", sorted(HONEST), indirect=True, scope="module")
+@pytest.mark.parametrize("environment", sorted(ACCURATE_STATES), indirect=True, scope="module")
 @pytest.mark.parametrize("mode", MODES)
 @pytest.mark.parametrize("name", NAMES)
-def test_statement_needs_no_planner_settings_with_accurate_statistics(scene, name, mode):
-    plan = scene.explain(scene.plain, name, mode)
+def test_statement_needs_no_planner_settings_with_accurate_statistics(environment, name, mode):
+    plan = environment.explain(environment.plain, name, mode)
 
     assert plan.read_whole.isdisjoint({"job", "job_payload"}), plan.text
     assert plan.sorted_rows <= BATCH, plan.text
-    assert plan.rows.get("job", 0) <= most_rows(name, scene.running), plan.text
+    assert plan.rows.get("job", 0) <= max_rows(name, environment.running), plan.text
     for table in ("archived_job", "execution"):
         assert plan.rows.get(table, 0) <= 2 * BATCH, plan.text
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_find_job_reads_one_row_for_oldest_job_and_dead_letter(scene, years, mode):
-    _, history = years
+def test_find_job_reads_one_row_for_oldest_job_and_dead_letter(environment, large_history, mode):
+    _, history = large_history
     for job_id, state in ((history.oldest_id, 11), (-1, 13)):
-        scene.work.params["find_job"] = {"id": job_id}
-        [(found, *_)] = scene.insured.fetch("find_job", {"id": job_id})
-        plan = scene.explain(scene.insured, "find_job", mode)
+        environment.work.params["find_job"] = {"id": job_id}
+        [(found, *_)] = environment.internal.fetch("find_job", {"id": job_id})
+        plan = environment.explain(environment.internal, "find_job", mode)
         assert found == state
         assert not plan.read_whole, plan.text
         assert plan.rows["archived_job"] == 1, plan.text
 
 
-def test_tables_have_the_intended_size(scene, years):
-    scale, _ = years
+def test_tables_have_the_intended_size(environment, large_history):
+    scale, _ = large_history
     for table in ("archived_job", "execution"):
-        assert scene.rows.one(f"select count(*) from pgbroker.{table}") >= scale.archived
-    assert scene.rows.one("select count(*) from pgbroker.job") >= scale.live - BATCH
+        assert environment.rows.one(f"select count(*) from pgbroker.{table}") >= scale.archived
+    assert environment.rows.one("select count(*) from pgbroker.job") >= scale.live - BATCH

@@ -6,8 +6,8 @@ This is the only plan test in CI. Stale statistics, index choice and all other s
 import pytest
 from django.db import connection
 
-from tests.plans.years import Years
-from tests.store.scene import Scene
+from tests.plans.large_history import LargeHistory
+from tests.store.plan_environment import PlanEnvironment
 from tests.store.statistics import BATCH, Size
 
 pytestmark = [pytest.mark.oldest, pytest.mark.slow]
@@ -25,45 +25,47 @@ MAX_ROWS = 30 * BATCH
 
 
 @pytest.fixture(scope="module")
-def scene(django_db_setup, django_db_blocker):
+def environment(django_db_setup, django_db_blocker):
     with django_db_blocker.unblock():
         with connection.cursor() as cursor:
             # ANALYZE samples 300 rows per unit. With every row in the sample, the statistics are not random.
             cursor.execute(f"set default_statistics_target = {2 * JOBS // 300}")
-        scene = Scene("many rows", size=Size(JOBS, JOBS), before=lambda scene: Years(scene.rows, JOBS))
-        yield scene
-        scene.close()
+        environment = PlanEnvironment(
+            "many rows", size=Size(JOBS, JOBS), before=lambda environment: LargeHistory(environment.rows, JOBS)
+        )
+        yield environment
+        environment.close()
 
 
 @pytest.mark.parametrize("mode", ["custom", "generic"])
 @pytest.mark.parametrize("name", HOT_PATH)
-def test_rows_read_are_bounded_by_the_batch(scene, name, mode):
+def test_rows_read_are_bounded_by_the_batch(environment, name, mode):
     # Enqueue runs on the application's connection, without the worker's planner settings.
-    plan = scene.explain(scene.plain if name.startswith("insert_job") else scene.insured, name, mode)
+    plan = environment.explain(environment.plain if name.startswith("insert_job") else environment.internal, name, mode)
 
     assert sum(plan.rows.values()) <= MAX_ROWS, plan.text
 
 
 @pytest.mark.parametrize("name", ["find_enqueue_time", "find_job_history"])
-def test_task_lookups_are_bounded_on_the_application_connection(scene, name):
-    plan = scene.explain(scene.plain, name, "custom")
+def test_task_lookups_are_bounded_on_the_application_connection(environment, name):
+    plan = environment.explain(environment.plain, name, "custom")
 
     assert sum(plan.rows.values()) <= MAX_ROWS, plan.text
 
 
 @pytest.mark.parametrize(("name", "index"), [("claim_jobs", "job_claim"), ("expire_jobs", "job_expiring")])
-def test_a_missing_index_exceeds_the_limit(scene, name, index):
-    with scene.insured.connection.transaction(force_rollback=True):
-        scene.insured.connection.execute(f"drop index pgbroker.{index}")
-        plan = scene.explain(scene.insured, name, "generic")
+def test_a_missing_index_exceeds_the_limit(environment, name, index):
+    with environment.internal.connection.transaction(force_rollback=True):
+        environment.internal.connection.execute(f"drop index pgbroker.{index}")
+        plan = environment.explain(environment.internal, name, "generic")
 
     assert sum(plan.rows.values()) > 10 * MAX_ROWS, plan.text
 
 
 @pytest.mark.parametrize("mode", ["custom", "generic"])
-def test_omitting_history_is_bounded_by_the_batch(scene, mode):
-    with scene.insured.connection.transaction(force_rollback=True):
-        scene.insured.send("lock_successes", scene.work.params["lock_successes"])
-        plan = scene.explain(scene.insured, "omit_history", mode)
+def test_omitting_history_is_bounded_by_the_batch(environment, mode):
+    with environment.internal.connection.transaction(force_rollback=True):
+        environment.internal.send("lock_successes", environment.work.params["lock_successes"])
+        plan = environment.explain(environment.internal, "omit_history", mode)
 
     assert sum(plan.rows.values()) <= MAX_ROWS, plan.text

@@ -3,9 +3,9 @@
 import pytest
 
 from tests.fixtures.statistics import analyse_broker_tables
+from tests.store.plan_environment import PlanEnvironment
 from tests.store.plans import prepare, run_and_explain
-from tests.store.scene import Scene
-from tests.store.statistics import BATCH, HONEST, STATES, Size
+from tests.store.statistics import ACCURATE_STATES, BATCH, STATES, Size
 
 JOBS = 30_000
 
@@ -31,29 +31,31 @@ update pgbroker.job set state = 4, parked_reason = 1, parked_on = 11 + id % 5 wh
 @pytest.fixture(
     scope="module",
     params=[
-        pytest.param(name, marks=[pytest.mark.slow, pytest.mark.oldest] if name in HONEST else pytest.mark.drill)
+        pytest.param(
+            name, marks=[pytest.mark.slow, pytest.mark.oldest] if name in ACCURATE_STATES else pytest.mark.drill
+        )
         for name in STATES
     ],
 )
-def scene(request, django_db_setup, django_db_blocker):
+def environment(request, django_db_setup, django_db_blocker):
     with django_db_blocker.unblock():
-        scene = Scene(request.param, size=Size(JOBS, JOBS))
-        connection = scene.rows.gateway.connection
-        connection.execute(SETUP.format(job_type=scene.fields.shop.job_type), prepare=False)
-        if request.param in HONEST:
+        environment = PlanEnvironment(request.param, size=Size(JOBS, JOBS))
+        connection = environment.rows.gateway.connection
+        connection.execute(SETUP.format(job_type=environment.tables.job_rows.job_type), prepare=False)
+        if request.param in ACCURATE_STATES:
             analyse_broker_tables()
-        yield scene
+        yield environment
         connection.execute("truncate pgbroker.job_limit, pgbroker.limit_job_type, pgbroker.limit_key")
-        scene.close()
+        environment.close()
 
 
 @pytest.mark.parametrize("mode", ["custom", "generic"])
 @pytest.mark.parametrize("claim", ["claim_jobs", "claim_fair_jobs"])
-def test_rows_read_are_bounded_by_the_batch(scene, claim, mode):
-    gateway = scene.insured
+def test_rows_read_are_bounded_by_the_batch(environment, claim, mode):
+    gateway = environment.internal
     params = {
-        **scene.work.params["claim_jobs"], "after_tenant": 7, "phase": 0.5, "default_weight": 10, "after": 0,
-        "key_ids": "{1,2,11,12}", "queue_ids": f"{{{scene.fields.shop.queue}}}", "idle_seconds": 0.0,
+        **environment.work.params["claim_jobs"], "after_tenant": 7, "phase": 0.5, "default_weight": 10, "after": 0,
+        "key_ids": "{1,2,11,12}", "queue_ids": f"{{{environment.tables.job_rows.queue}}}", "idle_seconds": 0.0,
         "unused_ids": "{13}",
     }  # fmt: skip
     cycle = [

@@ -12,47 +12,47 @@ from django.db import connection, connections
 from django_pgbroker.runtime.announcer import close_announcer
 from tests.admin.conftest import operator
 from tests.maintenance.connections import rows
-from tests.pooler.bouncer import Bouncer
+from tests.pooler.pgbouncer import PgBouncer
 from tests.ports import reserved_port
-from tests.scenarios.conftest import Story, story
+from tests.scenarios.conftest import JobTracker, tracker
 from tests.scenarios.history import check_history
 from tests.scenarios.processes import ManageProcess
 from tests.worker.handlers import declare
 
-__all__ = ["declare", "operator", "rows", "story"]
+__all__ = ["declare", "operator", "rows", "tracker"]
 
 POOLED = {"TRANSACTION_POOLER": True}
 
 
 @pytest.fixture
-def bounce(broker_database: None, tmp_path: Path) -> Iterator[Callable[[int], Bouncer]]:
+def start_bouncer(broker_database: None, tmp_path: Path) -> Iterator[Callable[[int], PgBouncer]]:
     """Yield a function that starts PgBouncer with the given pool size. It is killed at teardown."""
-    started: list[Bouncer] = []
+    started: list[PgBouncer] = []
     ports = ExitStack()
 
-    def bounce(pool_size: int) -> Bouncer:
-        started.append(Bouncer(tmp_path, ports.enter_context(reserved_port()), pool_size))
+    def start_bouncer(pool_size: int) -> PgBouncer:
+        started.append(PgBouncer(tmp_path, ports.enter_context(reserved_port()), pool_size))
         return started[-1].start()
 
     with ports:
-        yield bounce
+        yield start_bouncer
     for bouncer in started:
         bouncer.kill()
         print(f"--- PgBouncer\n{bouncer.log}")  # noqa: T201 - shown by pytest where a test fails
 
 
 @pytest.fixture
-def bouncer(bounce: Callable[[int], Bouncer]) -> Bouncer:
+def bouncer(start_bouncer: Callable[[int], PgBouncer]) -> PgBouncer:
     """A PgBouncer with three server connections, fewer than it has clients."""
-    return bounce(3)
+    return start_bouncer(3)
 
 
 @pytest.fixture
-def start(story: Story) -> Iterator[Callable[..., ManageProcess]]:
+def start(tracker: JobTracker) -> Iterator[Callable[..., ManageProcess]]:
     """Yield a function that starts a worker behind PgBouncer. Teardown kills the workers and checks job history."""
     started: list[ManageProcess] = []
 
-    def start(bouncer: Bouncer, *arguments: str, wait: bool = True, **settings: Any) -> ManageProcess:
+    def start(bouncer: PgBouncer, *arguments: str, wait: bool = True, **settings: Any) -> ManageProcess:
         process = ManageProcess(
             ("pgbroker_worker", *arguments),
             # Heartbeats wait for a server connection like any other client.
@@ -67,11 +67,11 @@ def start(story: Story) -> Iterator[Callable[..., ManageProcess]]:
     for process in started:
         process.kill()
         print(f"--- worker {process.pid}\n{process.output}")  # noqa: T201 - shown by pytest where a test fails
-    check_history(story.job_ids)
+    check_history(tracker.job_ids)
 
 
 @contextmanager
-def moved_behind(bouncer: Bouncer) -> Iterator[None]:
+def routed_through(bouncer: PgBouncer) -> Iterator[None]:
     """Route the ``default`` alias through PgBouncer in all threads of this process."""
     given = connection.settings_dict
     before = dict(given)
@@ -87,8 +87,8 @@ def moved_behind(bouncer: Bouncer) -> Iterator[None]:
 
 
 @pytest.fixture
-def behind(bouncer: Bouncer, settings: Any) -> Iterator[Bouncer]:
+def behind_pooler(bouncer: PgBouncer, settings: Any) -> Iterator[PgBouncer]:
     """Route this process through PgBouncer and enable TRANSACTION_POOLER."""
     settings.PGBROKER = POOLED
-    with moved_behind(bouncer):
+    with routed_through(bouncer):
         yield bouncer

@@ -14,10 +14,10 @@ from django_pgbroker.operations.doctor.examination import examine
 from django_pgbroker.operations.doctor.finding import Level
 from django_pgbroker.runtime.announcer import announce, flush_announcements
 from django_pgbroker.runtime.connections import open_connection
-from tests.admin.screens import MODELS, address_of, list_url, make_row
+from tests.admin.pages import MODELS, list_url, make_row, url_of
 from tests.migrations.conftest import as_alias
-from tests.pooler.conftest import POOLED, moved_behind
-from tests.pooler.traces import CLEAN, read_traces
+from tests.pooler.conftest import POOLED, routed_through
+from tests.pooler.session_state import CLEAN, read_session_states
 from tests.worker.handlers import gate
 from tests.worker.workers import run_until_empty, start
 
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.slow
 __all__ = ["gate", "run_until_empty", "start"]
 
 
-def test_enqueue_with_new_names_follows_callers_transaction(behind, declare):
+def test_enqueue_with_new_names_follows_callers_transaction(behind_pooler, declare):
     noop = declare("tests.noop")(lambda: 1)
     with transaction.atomic():
         undone = noop.using(queue="new", tenant="first").enqueue()
@@ -36,29 +36,29 @@ def test_enqueue_with_new_names_follows_callers_transaction(behind, declare):
     with pytest.raises(JobNotFound):
         undone.status()
     assert done.status() is JobState.PENDING
-    assert all(traces == CLEAN for traces in read_traces(behind).values())
+    assert all(states == CLEAN for states in read_session_states(behind_pooler).values())
 
 
-def test_keys_and_quotas_leave_no_session_state(behind, declare, settings):
+def test_keys_and_quotas_leave_no_session_state(behind_pooler, declare, settings):
     settings.PGBROKER = {**settings.PGBROKER, "TENANTS": {"limited": {"enqueue_rate": RateLimit(1, per=3600)}}}
     sync = declare("tests.sync", debounce=Debounce(3600))(lambda k: 1)
     for producer in (sync, sync.using(tenant="limited")):
         assert producer.enqueue(k=1) == producer.enqueue(k=1)
     with pytest.raises(QuotaExceeded):
         sync.using(tenant="limited").enqueue(k=2)
-    assert all(traces == CLEAN for traces in read_traces(behind).values())
+    assert all(states == CLEAN for states in read_session_states(behind_pooler).values())
 
 
-def test_notification_sent_through_pooler_reaches_direct_listener(behind):
-    with as_alias(behind.direct) as direct, open_connection(direct, "ear") as ear:
-        ear.execute("listen pgbroker_wake")
+def test_notification_sent_through_pooler_reaches_direct_listener(behind_pooler):
+    with as_alias(behind_pooler.direct) as direct, open_connection(direct, "ear") as listener:
+        listener.execute("listen pgbroker_wake")
         announce("default", "mail")
         assert flush_announcements(10)
-        assert [notice.payload for notice in ear.notifies(timeout=60, stop_after=1)] == ["mail"]
-    assert all(traces == CLEAN for traces in read_traces(behind).values())
+        assert [notice.payload for notice in listener.notifies(timeout=60, stop_after=1)] == ["mail"]
+    assert all(states == CLEAN for states in read_session_states(behind_pooler).values())
 
 
-def test_a_worker_retries_a_failure_and_keeps_the_errors(behind, declare, run_until_empty, settings):
+def test_a_worker_retries_a_failure_and_keeps_the_errors(behind_pooler, declare, run_until_empty, settings):
     settings.PGBROKER = {**settings.PGBROKER, **POOLED}
     attempts = []
 
@@ -77,33 +77,33 @@ def test_a_worker_retries_a_failure_and_keeps_the_errors(behind, declare, run_un
     assert list(found) == [(Outcome.FAILED, 1), (Outcome.FAILED, 2), (Outcome.COMPLETED, 3)]
 
 
-def test_maintenance_leaves_no_advisory_locks(behind, declare, rows):
+def test_maintenance_leaves_no_advisory_locks(behind_pooler, declare, rows):
     call_command("pgbroker_reaper", "--once", stdout=StringIO())
     call_command("pgbroker_scheduler", "--once", stdout=StringIO())
     assert rows.one("select count(*) from pg_locks where locktype = 'advisory'") == 0
-    assert all(traces == CLEAN for traces in read_traces(behind).values())
+    assert all(states == CLEAN for states in read_session_states(behind_pooler).values())
 
 
 def test_doctor_runs_same_checks_as_on_direct_connection(bouncer, declare, settings):
     declare("tests.noop")(lambda: 1).enqueue()
     directly = examine().findings
     settings.PGBROKER = POOLED
-    with moved_behind(bouncer):
+    with routed_through(bouncer):
         through = examine().findings
     unseen = {topic for topic, finding in directly.items() if finding.level is Level.UNSEEN}
     assert {topic for topic, finding in through.items() if finding.level is Level.UNSEEN} == unseen
     assert through["claim_plan"].level is directly["claim_plan"].level is Level.OK
-    assert all(traces == CLEAN for traces in read_traces(bouncer).values())
+    assert all(states == CLEAN for states in read_session_states(bouncer).values())
 
 
 @pytest.mark.parametrize("model", MODELS)
-def test_admin_pages_load(behind, operator, model):
+def test_admin_pages_load(behind_pooler, operator, model):
     row = make_row(model)
-    for address in (list_url(model), address_of(model, row)):
+    for address in (list_url(model), url_of(model, row)):
         assert operator.get(address).status_code == 200
 
 
-def test_django_connection_goes_through_pooler(behind):
+def test_django_connection_goes_through_pooler(behind_pooler):
     """The other tests in this module rely on this."""
     connection.ensure_connection()
-    assert connections["default"].connection.info.port == behind.port
+    assert connections["default"].connection.info.port == behind_pooler.port

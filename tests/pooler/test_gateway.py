@@ -8,8 +8,8 @@ from psycopg import errors
 from django_pgbroker.runtime.connections import open_gateway
 from tests.maintenance.waiting import wait_until
 from tests.migrations.conftest import as_alias
-from tests.pooler.conftest import POOLED, moved_behind
-from tests.pooler.traces import CLEAN, read_traces
+from tests.pooler.conftest import POOLED, routed_through
+from tests.pooler.session_state import CLEAN, read_session_states
 
 pytestmark = [pytest.mark.slow, pytest.mark.oldest]
 
@@ -27,13 +27,13 @@ OURS = {
 
 
 @pytest.fixture
-def bouncer(bounce):
+def bouncer(start_bouncer):
     """A pool of one server connection, so that each client inherits the previous client's state."""
-    return bounce(1)
+    return start_bouncer(1)
 
 
 @pytest.fixture
-def gateway(behind):
+def gateway(behind_pooler):
     opened = open_gateway("default", "test")
     yield opened
     opened.connection.close()
@@ -50,7 +50,7 @@ def test_statements_leave_no_session_state(gateway, bouncer):
     with gateway.pipelined_transaction():
         answer = gateway.send("find_busiest_queue")
     assert answer.fetchall() == []
-    assert list(read_traces(bouncer).values()) == [CLEAN]
+    assert list(read_session_states(bouncer).values()) == [CLEAN]
 
 
 def test_flush_after_pipeline_does_not_pin_server_connection(gateway, bouncer, monkeypatch):
@@ -98,7 +98,7 @@ def test_gateway_is_usable_after_error(gateway, bouncer):
     with pytest.raises(errors.InvalidTextRepresentation):
         gateway.fetch("find_job", {"id": "no number", "since": None})
     assert gateway.fetch_one("is_installed") == (True,)
-    assert list(read_traces(bouncer).values()) == [CLEAN]
+    assert list(read_session_states(bouncer).values()) == [CLEAN]
 
 
 def test_nested_transaction_is_a_savepoint(gateway):
@@ -124,7 +124,7 @@ def test_application_name_is_set(gateway):
         assert show(gateway, "application_name") == "pgbroker test"
 
 
-def test_role_is_assumed_per_transaction(behind):
+def test_role_is_assumed_per_transaction(behind_pooler):
     connection.settings_dict["OPTIONS"]["assume_role"] = "pg_monitor"
     gateway = open_gateway("default", "test")
     try:
@@ -132,10 +132,10 @@ def test_role_is_assumed_per_transaction(behind):
             assert show(gateway, "role") == "pg_monitor"
     finally:
         gateway.connection.close()
-    assert list(read_traces(behind).values()) == [CLEAN]
+    assert list(read_session_states(behind_pooler).values()) == [CLEAN]
 
 
-def test_startup_options_are_not_sent_to_pooler(behind, monkeypatch):
+def test_startup_options_are_not_sent_to_pooler(behind_pooler, monkeypatch):
     monkeypatch.setenv("PGOPTIONS", "-c work_mem=6MB")
     connection.settings_dict["OPTIONS"]["options"] = "-c work_mem=5MB"
     gateway = open_gateway("default", "test")
@@ -145,12 +145,12 @@ def test_startup_options_are_not_sent_to_pooler(behind, monkeypatch):
         gateway.connection.close()
 
 
-def test_statement_and_pool_wait_time_out(behind):
+def test_statement_and_pool_wait_time_out(behind_pooler):
     gateway = open_gateway("default", "test", statement_timeout="2s")
     try:
         with pytest.raises(errors.QueryCanceled), gateway.transaction():
             gateway.connection.execute("select pg_sleep(60)")
-        with behind.connect() as other, other.transaction():
+        with behind_pooler.connect() as other, other.transaction():
             other.execute("select 1")
             with pytest.raises(psycopg.OperationalError):
                 gateway.fetch("is_installed")
@@ -176,15 +176,15 @@ def assert_is_direct(alias):
 
 def test_settings_leak_without_transaction_pooler_setting(bouncer):
     """This is why TRANSACTION_POOLER is needed: without it, the next client inherits the session settings."""
-    with moved_behind(bouncer):
+    with routed_through(bouncer):
         gateway = open_gateway("default", "test")
         gateway.connection.close()
         wait_until(lambda: bouncer.count_waiting() == 0, "nobody waits")
-        [traces] = read_traces(bouncer).values()
-    assert traces.settings["enable_seqscan"] == "off"
+        [states] = read_session_states(bouncer).values()
+    assert states.settings["enable_seqscan"] == "off"
 
 
-def test_transaction_timeout_applies_on_postgresql_17_and_later(behind):
+def test_transaction_timeout_applies_on_postgresql_17_and_later(behind_pooler):
     gateway = open_gateway("default", "test", transaction_timeout="3s")
     try:
         if gateway.connection.info.server_version < 170_000:

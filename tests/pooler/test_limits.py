@@ -4,7 +4,7 @@ import pytest
 
 from tests.maintenance.waiting import wait_until
 from tests.pooler.conftest import POOLED
-from tests.pooler.traces import CLEAN, read_traces
+from tests.pooler.session_state import CLEAN, read_session_states
 from tests.scenarios.limited.fixtures import limited, start_limited
 from tests.scenarios.limited.workload import ARGUMENTS, SETTINGS, Workload
 
@@ -13,8 +13,8 @@ __all__ = ["limited", "start_limited"]
 pytestmark = pytest.mark.extended
 
 
-def test_limits_hold_through_pgbouncer(bouncer, limited, start_limited, story, tmp_path):
-    workload = Workload(limited, story, tmp_path)
+def test_limits_hold_through_pgbouncer(bouncer, limited, start_limited, tracker, tmp_path):
+    workload = Workload(limited, tracker, tmp_path)
     workers = [start_limited(*ARGUMENTS, database=bouncer.database, **POOLED, **SETTINGS) for _ in range(2)]
     for worker in workers:
         worker.wait_until_ready()
@@ -23,5 +23,7 @@ def test_limits_hold_through_pgbouncer(bouncer, limited, start_limited, story, t
     wait_until(lambda: not workload.count_unfinished(), "every job has finished", seconds=90)
 
     workload.check()
-    assert list(read_traces(bouncer).values()) == [CLEAN] * bouncer.pool_size
-    assert [each.output for each in workers if each.says("database_lost") or each.says("maintenance.failed")] == []
+    assert list(read_session_states(bouncer).values()) == [CLEAN] * bouncer.pool_size
+    assert [
+        each.output for each in workers if each.has_logged("database_lost") or each.has_logged("maintenance.failed")
+    ] == []

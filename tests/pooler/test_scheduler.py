@@ -9,7 +9,7 @@ from django_pgbroker.models import Job, Schedule, ScheduleRun
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.maintenance_work import find_work
 from tests.fixtures.schedules import JOB, NOON, begin_scheduler
-from tests.pooler.traces import CLEAN, read_traces
+from tests.pooler.session_state import CLEAN, read_session_states
 
 pytestmark = pytest.mark.slow
 
@@ -18,13 +18,13 @@ GROUP = {"run_group": {"jobs": {"a": {"job": JOB}, "b": {"job": JOB, "depends_on
 
 
 @pytest.fixture
-def bouncer(bounce):
+def bouncer(start_bouncer):
     """A pool of one server connection, so that each client inherits the previous client's state."""
-    return bounce(1)
+    return start_bouncer(1)
 
 
 @pytest.fixture
-def gateway(behind):
+def gateway(behind_pooler):
     opened = open_gateway("default", "test")
     yield opened
     opened.connection.close()
@@ -46,4 +46,4 @@ def test_occurrences_are_created_once_and_leave_no_session_state(schedules, gate
     assert Job.objects.count() == 2 + 2 * 2
     assert ScheduleRun.objects.count() == 4
     assert set(Schedule.objects.values_list("failed_count", flat=True)) == {0}
-    assert list(read_traces(bouncer).values()) == [CLEAN]
+    assert list(read_session_states(bouncer).values()) == [CLEAN]

@@ -52,7 +52,7 @@ def test_one_command_empties_all_databases(bounce, worker):
 def test_worker_uses_its_queues_database_and_warns_without_forwarder(worker):
     process = worker("--queues", "reports").wait_until_ready()
     assert (Worker.objects.using("default").count(), Worker.objects.using("jobs").count()) == (0, 1)
-    wait_until(lambda: process.says("outbox --database default"), "the warning is logged")
+    wait_until(lambda: process.has_logged("outbox --database default"), "the warning is logged")
 
 
 def test_a_worker_killed_between_the_two_commits_creates_no_duplicates(bounce, worker):

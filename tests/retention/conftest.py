@@ -1,6 +1,6 @@
-from tests.maintenance.connections import gateway, rival, rows
-from tests.personal_data.planting import shop
+from tests.maintenance.connections import gateway, other_gateway, rows
+from tests.personal_data.sample_data import shop
 from tests.retention.history import history
 from tests.worker.handlers import declare
 
-__all__ = ["declare", "gateway", "history", "rival", "rows", "shop"]
+__all__ = ["declare", "gateway", "history", "other_gateway", "rows", "shop"]

@@ -8,7 +8,7 @@ from django_pgbroker.operations.doctor.history import examine_retention
 from django_pgbroker.operations.installation import prepare_database
 from django_pgbroker.store.retention import find_detached_partitions
 from tests.management.commands import run
-from tests.personal_data.planting import ADA, BY_MATCH, erase
+from tests.personal_data.sample_data import ADA, BY_MATCH, erase
 
 pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 

@@ -7,12 +7,12 @@ import pytest
 from django_pgbroker.maintenance.retention import Retention
 from django_pgbroker.maintenance.retention_rules import RetentionRules
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from tests.maintenance.test_retention import PARENTS, past
+from tests.maintenance.test_retention import PARENTS, make_past_partition
 from tests.management.commands import run
 from tests.retention.history import maintain
-from tests.store.jobs import Shop, completed
+from tests.store.jobs import JobRows, completed
 
-__all__ = ["past"]
+__all__ = ["make_past_partition"]
 
 pytestmark = pytest.mark.drill
 
@@ -54,12 +54,12 @@ def purge(gateway):
             reads.append(gateway.connection.execute(ROWS_READ).fetchone()[0] - before)
 
 
-def test_purging_millions_of_rows(gateway, rival, rows, past, settings):
-    shop = Shop(rows)
+def test_purging_millions_of_rows(gateway, other_gateway, rows, make_past_partition, settings):
+    job_rows = JobRows(rows)
     queues = [rows.queue(name) for name in ("mail", "ledger", "other")]
     for age in AGES:
         for parent in PARENTS:
-            past(parent, f"{parent}_{age}", age + 4, age - 4)
+            make_past_partition(parent, f"{parent}_{age}", age + 4, age - 4)
             # A running vacuum would postpone the drop.
             rows.run(f"alter table pgbroker.{parent}_{age} set (autovacuum_enabled = false)")
         rows.run(FILL, FIRST_ID - age * PER_PARTITION, *queues, PER_PARTITION, age)
@@ -75,9 +75,9 @@ def test_purging_millions_of_rows(gateway, rival, rows, past, settings):
     with ThreadPoolExecutor(1) as pool:
         purging = pool.submit(purge, gateway)
         while not purging.done():
-            shop.fill(5)
-            claims = shop.claim(rival, 5)
-            report = acknowledge_jobs(rival, [completed(claim) for claim in claims])
+            job_rows.fill(5)
+            claims = job_rows.claim(other_gateway, 5)
+            report = acknowledge_jobs(other_gateway, [completed(claim) for claim in claims])
             assert not report.busy | report.stale
             finished += len(claims)
             wait([purging], timeout=0.05)

@@ -15,7 +15,7 @@ from django_pgbroker.store.retention_rules import Pass, list_job_partitions, pur
 from tests.maintenance.connections import stopped_in_mid_statement
 from tests.maintenance.waiting import wait_until
 from tests.management.commands import run
-from tests.personal_data.planting import ADA, hold
+from tests.personal_data.sample_data import ADA, hold
 from tests.retention.history import SHORTEST, kept, maintain
 
 pytestmark = pytest.mark.oldest

@@ -8,7 +8,7 @@ from django_pgbroker.operations.doctor.finding import Level, Subject
 from django_pgbroker.operations.doctor.history import examine_retention
 from django_pgbroker.store.retention import find_detached_partitions
 from tests.management.commands import run
-from tests.personal_data.planting import ADA, hold
+from tests.personal_data.sample_data import ADA, hold
 from tests.retention.history import kept, maintain
 from tests.tenancy.roles import applied_roles, roles, run_sql
 

@@ -13,7 +13,7 @@ from django_pgbroker.operations.doctor.finding import Level, Subject
 from django_pgbroker.operations.doctor.history import examine_retention
 from django_pgbroker.testing import run_jobs
 from tests.management.commands import run
-from tests.personal_data.planting import ADA, LARGE
+from tests.personal_data.sample_data import ADA, LARGE
 from tests.retention.history import EVERY_OUTCOME, SHORTEST, kept, maintain
 
 pytestmark = [pytest.mark.oldest, pytest.mark.slow]

@@ -3,7 +3,7 @@
 import pytest
 
 from django_pgbroker.maintenance.duties import DUTIES
-from tests.personal_data.planting import ADA
+from tests.personal_data.sample_data import ADA
 from tests.retention.history import maintain
 
 pytestmark = pytest.mark.slow

@@ -21,13 +21,13 @@ BACKEND = (
 
 
 @pytest.fixture
-def heard():
+def received():
     return SimpleQueue()
 
 
 @contextmanager
-def listening(heard) -> Iterator[Listener]:
-    listener = Listener("default", "ears", heard.put)
+def listening(received) -> Iterator[Listener]:
+    listener = Listener("default", "ears", received.put)
     listener.start()
     try:
         yield listener
@@ -45,36 +45,36 @@ def notify(rows, queue):
     rows.run("select pg_notify(%s, %s)", CHANNEL, queue)
 
 
-def test_listener_wakes_all_queues_on_connect_then_notified_queues(rows, heard):
-    with listening(heard):
-        assert heard.get(timeout=60) is None
+def test_listener_wakes_all_queues_on_connect_then_notified_queues(rows, received):
+    with listening(received):
+        assert received.get(timeout=60) is None
         for queue in ("mail", "default", "mail"):
             notify(rows, queue)
-        assert [heard.get(timeout=60) for _ in range(3)] == ["mail", "default", "mail"]
+        assert [received.get(timeout=60) for _ in range(3)] == ["mail", "default", "mail"]
 
 
-def test_other_channels_are_ignored(rows, heard):
-    with listening(heard):
-        heard.get(timeout=60)
+def test_other_channels_are_ignored(rows, received):
+    with listening(received):
+        received.get(timeout=60)
         rows.run("select pg_notify('elsewhere', 'x')")
         notify(rows, "mail")
-        assert heard.get(timeout=60) == "mail"
+        assert received.get(timeout=60) == "mail"
 
 
-def test_listener_reconnects_and_wakes_all_queues(rows, heard, caplog):
-    with caplog.at_level(logging.INFO, "django_pgbroker"), listening(heard):
-        heard.get(timeout=60)
+def test_listener_reconnects_and_wakes_all_queues(rows, received, caplog):
+    with caplog.at_level(logging.INFO, "django_pgbroker"), listening(received):
+        received.get(timeout=60)
         for queue in ("first", "second"):
             rows.run(f"select pg_terminate_backend(pid, 5000) from ({BACKEND}) as victim")
-            assert heard.get(timeout=60) is None
+            assert received.get(timeout=60) is None
             notify(rows, queue)
-            assert heard.get(timeout=60) == queue
+            assert received.get(timeout=60) == queue
     assert events(caplog) == ["listener.lost", "listener.back"] * 2
 
 
-def test_reconnect_backs_off_and_logs_once(rows, heard, caplog, monkeypatch):
-    with caplog.at_level(logging.INFO, "django_pgbroker"), listening(heard) as listener:
-        heard.get(timeout=60)
+def test_reconnect_backs_off_and_logs_once(rows, received, caplog, monkeypatch):
+    with caplog.at_level(logging.INFO, "django_pgbroker"), listening(received) as listener:
+        received.get(timeout=60)
         waits = []
         next_seconds = listener._backoff.next_seconds
         monkeypatch.setattr(listener._backoff, "next_seconds", lambda: waits.append(next_seconds()) or waits[-1])
@@ -85,12 +85,12 @@ def test_reconnect_backs_off_and_logs_once(rows, heard, caplog, monkeypatch):
             )
             rows.run(f"select pg_terminate_backend(pid, 5000) from ({BACKEND}) as victim")
             wait_until(lambda: len(waits) >= 5, "several tries")
-        assert heard.get(timeout=60) is None
+        assert received.get(timeout=60) is None
     assert events(caplog) == ["listener.lost", "listener.back"]
     assert waits[-1] >= 0.8, "no busy loop"
 
 
-def test_listener_survives_non_database_error(rows, heard, monkeypatch, caplog):
+def test_listener_survives_non_database_error(rows, received, monkeypatch, caplog):
     """For example, settings might fetch the password from a service that is down."""
     failures = []
     params = DatabaseWrapper.get_connection_params
@@ -102,27 +102,27 @@ def test_listener_survives_non_database_error(rows, heard, monkeypatch, caplog):
         return params(wrapper)
 
     monkeypatch.setattr(DatabaseWrapper, "get_connection_params", fail_twice)
-    with listening(heard):
-        assert heard.get(timeout=60) is None
+    with listening(received):
+        assert received.get(timeout=60) is None
     assert len(failures) == 2
     assert "the vault is away" in caplog.text
 
 
-def test_stop_ends_thread_and_closes_connection(rows, heard):
-    with listening(heard):
-        heard.get(timeout=60)
+def test_stop_ends_thread_and_closes_connection(rows, received):
+    with listening(received):
+        received.get(timeout=60)
         assert rows.one(BACKEND)
     wait_until(lambda: rows.one(BACKEND) is None, "its backend is gone")
     with pytest.raises(Empty):
-        heard.get_nowait()
+        received.get_nowait()
 
 
-def test_stop_works_during_reconnect_backoff(heard, monkeypatch):
+def test_stop_works_during_reconnect_backoff(received, monkeypatch):
     def fail(_wrapper):
         raise RuntimeError("the vault is away")
 
     monkeypatch.setattr(DatabaseWrapper, "get_connection_params", fail)
     for _ in range(100):
-        with listening(heard) as listener:
+        with listening(received) as listener:
             wait_until(lambda listener=listener: listener._is_lost, "its first try failed")
     listener.stop()

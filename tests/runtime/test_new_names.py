@@ -19,7 +19,7 @@ from tests.messages import mentioning
 def work() -> None: ...
 
 
-class Undo(Exception):
+class Rollback(Exception):
     """Raised to roll back an atomic block."""
 
 
@@ -47,9 +47,9 @@ def names(own, table):
 
 
 def test_new_name_rows_survive_callers_rollback(other):
-    with suppress(Undo), transaction.atomic():
+    with suppress(Rollback), transaction.atomic():
         work.using(queue="fresh", tenant="acme").enqueue()
-        raise Undo
+        raise Rollback
 
     assert "fresh" in names(other, "queue")
     assert "acme" in names(other, "tenant")

@@ -25,7 +25,7 @@ create table gate (name text primary key);
 """
 
 
-class Story:
+class JobTracker:
     """Tracks a scenario's jobs and their recorded effects, and opens the gates that handlers wait at."""
 
     def __init__(self, rows: Rows) -> None:
@@ -50,16 +50,16 @@ class Story:
 
 
 @pytest.fixture
-def story(broker_database: None, rows: Rows) -> Iterator[Story]:
+def tracker(broker_database: None, rows: Rows) -> Iterator[JobTracker]:
     with connection.cursor() as cursor:
         cursor.execute(TABLES)
-    yield Story(rows)
+    yield JobTracker(rows)
     with connection.cursor() as cursor:
         cursor.execute("drop table effect, gate")
 
 
 @pytest.fixture
-def start(story: Story) -> Iterator[Callable[..., ManageProcess]]:
+def start(tracker: JobTracker) -> Iterator[Callable[..., ManageProcess]]:
     """Return a function that starts workers. After the test, kill them and check every job's history."""
     started: list[ManageProcess] = []
 
@@ -73,4 +73,4 @@ def start(story: Story) -> Iterator[Callable[..., ManageProcess]]:
         process.kill()
         if process.output:
             print(f"--- worker {process.pid}\n{process.output}")  # noqa: T201 - shown by pytest where a test fails
-    check_history(story.job_ids)
+    check_history(tracker.job_ids)

@@ -22,7 +22,7 @@ def execute(text, *params):
         return cursor.fetchall() if cursor.description else []
 
 
-def tell(what):
+def record_effect(what):
     """Record an effect of the current job. It is committed immediately, unless a transaction is open."""
     ctx = current_job()
     execute(
@@ -42,28 +42,28 @@ def wait_for_gate(name):
 
 @job("scenario.quick", retry=Constant(0))
 def quick():
-    tell("done")
+    record_effect("done")
 
 
 @job("scenario.gated", retry=Constant(0))
 def gated(gate):
-    tell("begun")
+    record_effect("begun")
     wait_for_gate(gate)
-    tell("done")
+    record_effect("done")
 
 
 @job("scenario.sleepy", retry=Constant(0))
 def sleepy(seconds):
     """Sleep without using the database, like a CPU-bound handler."""
-    tell("begun")
+    record_effect("begun")
     time.sleep(seconds)
-    tell("done")
+    record_effect("done")
     return os.getpid()
 
 
 @job("scenario.stubborn", retry=Constant(0))
 def stubborn():
-    tell("begun")
+    record_effect("begun")
     time.sleep(LIMIT_SECONDS)
 
 
@@ -76,20 +76,20 @@ def stuck_in_logging():
 
 @job("scenario.stubborn_async", retry=Constant(0), executor="thread")
 async def stubborn_async():
-    await sync_to_async(tell)("begun")
+    await sync_to_async(record_effect)("begun")
     await asyncio.sleep(LIMIT_SECONDS)
 
 
 @job("scenario.suicide", retry=Constant(0), max_attempts=3)
 def suicide():
-    tell("begun")
+    record_effect("begun")
     os.kill(os.getpid(), signal.SIGKILL)
 
 
 @job("scenario.crash_in_company", retry=Constant(0), max_attempts=1)
 def crash_in_company(jobs):
     """Wait until ``jobs`` jobs have started, then kill the process."""
-    tell("begun")
+    record_effect("begun")
     while execute("select count(distinct job_id) from effect")[0][0] < jobs:
         time.sleep(0.02)
     os.kill(os.getpid(), signal.SIGKILL)
@@ -98,7 +98,7 @@ def crash_in_company(jobs):
 @job("scenario.wait_for_file", max_attempts=1)
 def wait_for_file(path):
     """Wait for a file, without using the database after the start."""
-    tell("begun")
+    record_effect("begun")
     while not Path(path).exists():
         time.sleep(0.02)
     Path(f"{path}.{current_job().id}").touch()
@@ -106,10 +106,10 @@ def wait_for_file(path):
 
 @job("scenario.kill_the_first_time", retry=Constant(0))
 def kill_the_first_time():
-    tell("begun")
+    record_effect("begun")
     if current_job().attempt == 1:
         os.kill(os.getpid(), signal.SIGKILL)
-    tell("done")
+    record_effect("done")
 
 
 @job("scenario.stepwise", retry=Constant(0))
@@ -120,11 +120,11 @@ def stepwise(ctx, steps):
         ctx.progress(number, steps, f"step {number}")
         with ctx.step(f"step {number}") as step:
             if step.is_new:
-                tell(f"begun {number}")
+                record_effect(f"begun {number}")
                 wait_for_gate(f"step {number}")
                 if execute("delete from gate where name = %s returning name", f"die in {number}"):
                     os.kill(os.getpid(), signal.SIGKILL)
-                tell(f"done {number}")
+                record_effect(f"done {number}")
                 step.result = os.getpid()
         results.append(step.result)
     return results
@@ -135,7 +135,7 @@ def import_rows(ctx, rows, dies_at):
     """Write each row in one transaction with the cursor. The first attempt is killed inside a transaction."""
     for number in range(ctx.cursor or 0, rows):
         with transaction.atomic():
-            tell(f"row {number}")
+            record_effect(f"row {number}")
             if number == dies_at and ctx.attempt == 1:
                 os.kill(os.getpid(), signal.SIGKILL)
             ctx.save_cursor(number + 1)
@@ -145,7 +145,7 @@ def import_rows(ctx, rows, dies_at):
 def debugged():
     word = "looked at"
     breakpoint()
-    tell("done")
+    record_effect("done")
     return word
 
 
@@ -162,7 +162,7 @@ def mended(left):
 @job("scenario.disconnect_worker", max_attempts=1)
 def disconnect_worker():
     """Cut the worker's own connections just before returning."""
-    tell("begun")
+    record_effect("begun")
     wait_for_gate("outage")
     execute(
         "select pg_terminate_backend(pid, 30000) from pg_stat_activity"
@@ -176,7 +176,7 @@ def until_interrupted(path):
     """Run until interrupted, then create the file. The next run returns at once."""
     if Path(path).exists():
         return
-    tell("begun")
+    record_effect("begun")
     try:
         for _ in range(LIMIT_SECONDS * 50):
             time.sleep(0.02)

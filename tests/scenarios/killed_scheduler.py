@@ -15,7 +15,7 @@ _FINISHED, _FAILED = 0, 70
 _PATIENCE_SECONDS = 60
 
 
-class Doomed:
+class FaultInjector:
     """Counts the statements and commits sent to the server, and injects a fault after a chosen one.
 
     Args:
@@ -42,18 +42,18 @@ def kill_self() -> None:
     os.kill(os.getpid(), signal.SIGKILL)
 
 
-def tick_with(doomed: Doomed, batch: int = 1000) -> None:
+def tick_with(injector: FaultInjector, batch: int = 1000) -> None:
     """Run one tick, counting each statement and commit."""
     connection = connections["default"]
     commit = connection._commit
 
     def counted_commit() -> None:
         commit()
-        doomed.count()
+        injector.count()
 
     connection._commit = counted_commit
     try:
-        with connection.execute_wrapper(doomed):
+        with connection.execute_wrapper(injector):
             make_due_occurrences("default", batch)
     finally:
         del connection._commit
@@ -71,7 +71,7 @@ def tick_and_die(last: int) -> bool:
             kept = [connections["default"].connection]
             connections["default"].connection = None
             connections["default"].in_atomic_block = False
-            tick_with(Doomed(last, kill_self))
+            tick_with(FaultInjector(last, kill_self))
             status = _FINISHED if kept else _FAILED
         finally:
             os._exit(status)
@@ -83,7 +83,7 @@ def tick_and_die(last: int) -> bool:
     return True
 
 
-def wait_until_buried(rows: Rows) -> None:
+def wait_until_locks_released(rows: Rows) -> None:
     """Wait until the server has noticed the dead process and released its advisory locks."""
     held = "select 1 from pg_locks where locktype = 'advisory' and pid <> pg_backend_pid()"
     wait_until(lambda: not rows.one(held), "the server has noticed the death")

@@ -53,7 +53,7 @@ class ManageProcess:
         arguments: The arguments of ``manage.py``.
         settings: Overrides for the ``PGBROKER`` setting.
         database: The ``DATABASES`` entry to use.
-        more: Additional environment variables, such as another settings module.
+        extra_environment: Additional environment variables, such as another settings module.
     """
 
     def __init__(
@@ -61,7 +61,7 @@ class ManageProcess:
         arguments: tuple[str, ...],
         settings: dict[str, Any],
         database: dict[str, Any],
-        more: dict[str, str] | None = None,
+        extra_environment: dict[str, str] | None = None,
     ) -> None:
         environment = {key: value for key, value in os.environ.items() if key != "DATABASE_URL"}
         self.process = subprocess.Popen(
@@ -72,7 +72,7 @@ class ManageProcess:
                 "DJANGO_SETTINGS_MODULE": "tests.scenarios.settings",
                 "SCENARIO_DATABASE": json.dumps(database),
                 "SCENARIO_PGBROKER": json.dumps({**QUICK, **settings}),
-                **(more or {}),
+                **(extra_environment or {}),
             },
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -102,7 +102,7 @@ class ManageProcess:
     def lives(self) -> bool:
         return self.process.poll() is None
 
-    def says(self, text: str) -> bool:
+    def has_logged(self, text: str) -> bool:
         return text in self.output
 
     def wait_until_ready(self, workers: int = 1) -> "ManageProcess":

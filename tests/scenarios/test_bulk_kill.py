@@ -10,7 +10,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Execution, Job
 from django_pgbroker.operations.job_verbs import redrive_jobs
 from tests.maintenance.waiting import wait_until
-from tests.operations.verbs.crowd import add_dead_letters
+from tests.operations.verbs.bulk_rows import add_dead_letters
 
 pytestmark = pytest.mark.extended
 
@@ -28,7 +28,7 @@ def test_each_dead_letter_is_redriven_once_despite_worker_kills(start, rows):
     for kill in range(1, KILLS + 1):
         worker = start("--concurrency", "1", "--no-maintenance", wait=False)
         reached = kill * COUNT // (KILLS + 5)
-        wait_until(lambda at=reached: audited() >= at, "it has come so far", seconds=60)
+        wait_until(lambda at=reached: audited() >= at, "the redrive has progressed", seconds=60)
         worker.process.kill()
         worker.wait()
         assert bulk.status() is not JobState.COMPLETED
@@ -38,9 +38,9 @@ def test_each_dead_letter_is_redriven_once_despite_worker_kills(start, rows):
     wait_until(lambda: not Job.objects.exists(), "the redriven ones have died again", seconds=60)
 
     assert bulk.result()["changed"] == audited() == COUNT
-    told = Counter(job_id for entry in AuditEntry.objects.all() for job_id in entry.target["jobs"])
-    assert len(told) == COUNT
-    assert set(told.values()) == {1}
+    audit_counts = Counter(job_id for entry in AuditEntry.objects.all() for job_id in entry.target["jobs"])
+    assert len(audit_counts) == COUNT
+    assert set(audit_counts.values()) == {1}
     assert ArchivedJob.objects.filter(state=JobState.DEAD).count() == COUNT
     runs = Counter(Execution.objects.exclude(job_id=bulk.id).values_list("job_id", flat=True))
     assert (len(runs), set(runs.values())) == (COUNT, {1})

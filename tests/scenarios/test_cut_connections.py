@@ -31,20 +31,20 @@ def cut(rows, role):
     assert rows.one("select pg_terminate_backend(%s::int, 30000)", backend(rows, role))
 
 
-def test_cutting_each_connection_in_turn_loses_and_repeats_no_job(start, story, rows):
+def test_cutting_each_connection_in_turn_loses_and_repeats_no_job(start, tracker, rows):
     worker = start("--concurrency", "2", settings={"POLL_MAX_SECONDS": 3600})
-    long = story.enqueue(jobs.gated, gate="open")
-    wait_until(lambda: story.count("begun"), "a long job runs")
+    long = tracker.enqueue(jobs.gated, gate="open")
+    wait_until(lambda: tracker.count("begun"), "a long job runs")
     for role in ROLES:
         cut(rows, role)
-        handle = story.enqueue(jobs.quick)
+        handle = tracker.enqueue(jobs.quick)
         wait_until(lambda handle=handle: handle.status() is JobState.COMPLETED, f"a job runs after {role} was cut")
     for role in ROLES:
         wait_until(lambda role=role: backend(rows, role), f"the connection for {role} is back")
     rows.run("select pg_notify('pgbroker_wake', 'default')")
-    last = story.enqueue(jobs.quick)
+    last = tracker.enqueue(jobs.quick)
     wait_until(lambda: last.status() is JobState.COMPLETED, "it hears of new jobs")
-    story.open("open")
+    tracker.open("open")
     wait_until(lambda: long.status() is JobState.COMPLETED, "the long job is done")
 
     assert set(Execution.objects.values_list("outcome", "attempt")) == {(Outcome.COMPLETED, 1)}
@@ -52,13 +52,13 @@ def test_cutting_each_connection_in_turn_loses_and_repeats_no_job(start, story, 
     assert rows.one("select min(process_id) from effect") == worker.pid
     worker.send(signal.SIGTERM)
     assert worker.wait() == 0
-    assert not worker.says("Traceback")
+    assert not worker.has_logged("Traceback")
 
 
 @pytest.mark.extended
-def test_idle_worker_recovers_after_all_connections_are_cut(start, story, rows):
+def test_idle_worker_recovers_after_all_connections_are_cut(start, tracker, rows):
     worker = start("--concurrency", "1")
-    first = story.enqueue(jobs.quick)
+    first = tracker.enqueue(jobs.quick)
     wait_until(lambda: first.status() is JobState.COMPLETED, "it works")
     for role in ROLES:
         wait_until(lambda role=role: backend(rows, role), f"the connection for {role} is there")
@@ -66,11 +66,11 @@ def test_idle_worker_recovers_after_all_connections_are_cut(start, story, rows):
         "select pg_terminate_backend(pid) from pg_stat_activity where datname = current_database() and pid <> all (%s)",
         [rows.one("select pg_backend_pid()"), connection.connection.info.backend_pid],
     )
-    second = story.enqueue(jobs.quick)
+    second = tracker.enqueue(jobs.quick)
     wait_until(lambda: second.status() is JobState.COMPLETED, "it works again")
     assert set(Execution.objects.values_list("outcome", "attempt")) == {(Outcome.COMPLETED, 1)}
     assert worker.lives
-    assert not worker.says("Traceback")
+    assert not worker.has_logged("Traceback")
 
 
 def cpu_seconds(pid):
@@ -78,7 +78,7 @@ def cpu_seconds(pid):
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def test_worker_polls_without_a_busy_loop_until_it_can_listen_again(story, rows):
+def test_worker_polls_without_a_busy_loop_until_it_can_listen_again(tracker, rows):
     rows.run("create role pgbroker_scenario login in role current_user")
     worker = ManageProcess(
         ("pgbroker_worker", "--concurrency", "1", "--no-maintenance"),
@@ -87,17 +87,17 @@ def test_worker_polls_without_a_busy_loop_until_it_can_listen_again(story, rows)
     )
     try:
         worker.wait_until_ready()
-        first = story.enqueue(jobs.quick)
+        first = tracker.enqueue(jobs.quick)
         wait_until(lambda: first.status() is JobState.COMPLETED, "all its connections are open")
         wait_until(lambda: backend(rows, "listener") and backend(rows, "heartbeat"), "its threads have connected")
         rows.run("alter role pgbroker_scenario connection limit 0")
         cut(rows, "listener")
-        wait_until(lambda: worker.says("listener.lost"), "it cannot listen")
+        wait_until(lambda: worker.has_logged("listener.lost"), "it cannot listen")
 
         # A busy loop uses a whole core. Load on the machine can only lower the share measured here.
         began, spent = time.monotonic(), cpu_seconds(worker.pid)
         for _ in range(6):
-            handle = story.enqueue(jobs.quick)
+            handle = tracker.enqueue(jobs.quick)
             wait_until(lambda handle=handle: handle.status() is JobState.COMPLETED, "it polls")
         assert cpu_seconds(worker.pid) - spent < 0.5 * (time.monotonic() - began) + 0.1
         assert backend(rows, "listener") is None

@@ -37,7 +37,7 @@ def children_of(worker):
     return sorted({int(pid) for task in tasks for pid in (task / "children").read_text().split()})
 
 
-def lives(pid):
+def is_running(pid):
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     except OSError:
@@ -50,12 +50,12 @@ def outcomes(handle):
 
 
 @pytest.mark.extended
-def test_killed_child_costs_only_its_own_job_an_attempt(start_worker, story, executor_jobs):
+def test_killed_child_costs_only_its_own_job_an_attempt(start_worker, tracker, executor_jobs):
     worker = start_worker("children", "--child-processes", "2")
     on_children = {"queue": "children"}
-    before = [story.enqueue(jobs.quick.using(**on_children)) for _ in range(50)]
-    dying = story.enqueue(executor_jobs.die_once.using(**on_children))
-    after = [story.enqueue(jobs.quick.using(**on_children)) for _ in range(50)]
+    before = [tracker.enqueue(jobs.quick.using(**on_children)) for _ in range(50)]
+    dying = tracker.enqueue(executor_jobs.die_once.using(**on_children))
+    after = [tracker.enqueue(jobs.quick.using(**on_children)) for _ in range(50)]
 
     wait_until(lambda: all(handle.status().is_finished for handle in (*before, dying, *after)), "all end", seconds=60)
 
@@ -66,73 +66,73 @@ def test_killed_child_costs_only_its_own_job_an_attempt(start_worker, story, exe
     assert "SIGKILL" in lost.reason
     for handle in (*before, *after):
         assert outcomes(handle) == [Outcome.COMPLETED]
-    assert story.count("done") == 101
-    wait_until(lambda: worker.says("child.died"), "the death is logged")
+    assert tracker.count("done") == 101
+    wait_until(lambda: worker.has_logged("child.died"), "the death is logged")
     assert worker.lives
 
 
 @pytest.mark.extended
-def test_externally_killed_child_is_replaced_and_its_job_runs_again(start_worker, story):
+def test_externally_killed_child_is_replaced_and_its_job_runs_again(start_worker, tracker):
     worker = start_worker("children", "--child-processes", "1")
-    handle = story.enqueue(jobs.gated.using(queue="children"), gate="open")
-    wait_until(lambda: story.count("begun") == 1, "it runs")
+    handle = tracker.enqueue(jobs.gated.using(queue="children"), gate="open")
+    wait_until(lambda: tracker.count("begun") == 1, "it runs")
     [child] = children_of(worker)
     os.kill(child, signal.SIGKILL)
-    wait_until(lambda: story.count("begun") == 2, "it runs again", seconds=30)
-    story.open("open")
+    wait_until(lambda: tracker.count("begun") == 2, "it runs again", seconds=30)
+    tracker.open("open")
     wait_until(lambda: handle.status() is JobState.COMPLETED, "it is done")
 
     assert outcomes(handle) == [Outcome.LOST, Outcome.COMPLETED]
     assert children_of(worker) != [child]
 
 
-def test_killed_worker_leaves_no_child_processes(start_worker, story, executor_jobs):
+def test_killed_worker_leaves_no_child_processes(start_worker, tracker, executor_jobs):
     worker = start_worker("children", "--child-processes", "2")
-    story.enqueue(executor_jobs.busy.using(queue="children"), how="python")
-    wait_until(lambda: story.count("begun") == 1, "it runs")
+    tracker.enqueue(executor_jobs.busy.using(queue="children"), how="python")
+    wait_until(lambda: tracker.count("begun") == 1, "it runs")
     wait_until(lambda: len(children_of(worker)) == 2, "both children have started")
     children = children_of(worker)
 
     worker.send(signal.SIGKILL)
 
-    wait_until(lambda: not any(map(lives, children)), "all are gone")
+    wait_until(lambda: not any(map(is_running, children)), "all are gone")
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize(
     ("queue", "name"), [("children", "wait_for_word"), ("loop", "wait_for_word_async"), ("threads", "wait_for_word")]
 )
-def test_a_drain_reaches_the_handlers_of_every_executor(start_worker, story, queue, name, executor_jobs):
+def test_a_drain_reaches_the_handlers_of_every_executor(start_worker, tracker, queue, name, executor_jobs):
     worker = start_worker(queue)
-    handle = story.enqueue(getattr(executor_jobs, name).using(queue=queue))
-    wait_until(lambda: story.count("begun") == 1, "it runs")
+    handle = tracker.enqueue(getattr(executor_jobs, name).using(queue=queue))
+    wait_until(lambda: tracker.count("begun") == 1, "it runs")
     worker.send(signal.SIGTERM)
 
     assert worker.wait() == 0
 
-    assert story.count("told") == 1
+    assert tracker.count("told") == 1
     assert outcomes(handle) == [Outcome.INTERRUPTED]
     assert handle.status() is JobState.PENDING
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize("queue", ["children", "loop"])
-def test_drain_timeout_releases_running_jobs(start_worker, story, queue, executor_jobs):
+def test_drain_timeout_releases_running_jobs(start_worker, tracker, queue, executor_jobs):
     worker = start_worker(queue, DRAIN_SECONDS=0.5)
     job = executor_jobs.busy if queue == "children" else executor_jobs.busy_async
-    handle = story.enqueue(job.using(queue=queue), how="sleep" if queue == "children" else "await")
-    wait_until(lambda: story.count("begun") == 1, "it runs")
+    handle = tracker.enqueue(job.using(queue=queue), how="sleep" if queue == "children" else "await")
+    wait_until(lambda: tracker.count("begun") == 1, "it runs")
     children = children_of(worker)
     worker.send(signal.SIGTERM)
 
     worker.wait()
 
     assert outcomes(handle) == [Outcome.INTERRUPTED]
-    wait_until(lambda: not any(map(lives, children)), "no child is left")
+    wait_until(lambda: not any(map(is_running, children)), "no child is left")
 
 
 #: The case that blocks the event loop comes last.
-WAYS = [
+BUSY_CASES = [
     ("threads", "busy", "sql"), ("threads", "busy", "python"),
     ("children", "busy", "sleep"), ("children", "busy", "python"), ("children", "busy", "sql"),
     ("children", "busy", "c code"),
@@ -144,16 +144,16 @@ WAYS = [
 @pytest.mark.extended
 @pytest.mark.parametrize("stop", ["timed out", "cancelled"])
 def test_busy_handlers_stop_on_timeout_or_cancel_and_the_worker_continues(
-    start_worker, story, rows, stop, executor_jobs
+    start_worker, tracker, rows, stop, executor_jobs
 ):
     worker = start_worker("threads,loop,children", "--child-processes", "4", "--concurrency", "24")
     more = {"timeout": 1} if stop == "timed out" else {}
     handles = {}
-    for queue, name, how in WAYS:
-        handle = story.enqueue(getattr(executor_jobs, name).using(queue=queue, **more), how=how)
+    for queue, name, how in BUSY_CASES:
+        handle = tracker.enqueue(getattr(executor_jobs, name).using(queue=queue, **more), how=how)
         handles[queue, how] = handle
         wait_until(
-            lambda handle=handle: story.count("begun", handle.id) or handle.status().is_finished,
+            lambda handle=handle: tracker.count("begun", handle.id) or handle.status().is_finished,
             "it begins",
             seconds=30,
         )
@@ -166,8 +166,8 @@ def test_busy_handlers_stop_on_timeout_or_cancel_and_the_worker_continues(
     outcome = Outcome.TIMED_OUT if stop == "timed out" else Outcome.CANCELLED
     assert {way: handle.status() for way, handle in handles.items()} == dict.fromkeys(handles, expected)
     assert {way: outcomes(handle) for way, handle in handles.items()} == {way: [outcome] for way in handles}
-    after = [story.enqueue(jobs.quick.using(queue=queue)) for queue in ("threads", "children")]
-    after.append(story.enqueue(executor_jobs.quick_async.using(queue="loop")))
+    after = [tracker.enqueue(jobs.quick.using(queue=queue)) for queue in ("threads", "children")]
+    after.append(tracker.enqueue(executor_jobs.quick_async.using(queue="loop")))
     wait_until(lambda: all(handle.status() is JobState.COMPLETED for handle in after), "work goes on", seconds=30)
     assert worker.lives
     sleeping = "select count(*) from pg_stat_activity where query = 'select pg_sleep(120)' and state = 'active'"
@@ -176,20 +176,20 @@ def test_busy_handlers_stop_on_timeout_or_cancel_and_the_worker_continues(
 
 @pytest.mark.extended
 @pytest.mark.parametrize("ends", ["returns", "raises"])
-def test_fork_that_returns_from_the_handler_exits_and_records_nothing(start_worker, story, ends, executor_jobs):
+def test_fork_that_returns_from_the_handler_exits_and_records_nothing(start_worker, tracker, ends, executor_jobs):
     worker = start_worker("loop,threads,children", "--concurrency", "1", "--child-processes", "1")
     forking = [
-        story.enqueue(executor_jobs.come_back.using(queue="threads"), ends=ends),
-        story.enqueue(executor_jobs.come_back_atomic.using(queue="threads"), ends=ends),
-        story.enqueue(executor_jobs.come_back_atomic.using(queue="children"), ends=ends),
-        story.enqueue(executor_jobs.come_back_async, ends=ends),
-        story.enqueue(executor_jobs.come_back_loop, ends=ends),
+        tracker.enqueue(executor_jobs.come_back.using(queue="threads"), ends=ends),
+        tracker.enqueue(executor_jobs.come_back_atomic.using(queue="threads"), ends=ends),
+        tracker.enqueue(executor_jobs.come_back_atomic.using(queue="children"), ends=ends),
+        tracker.enqueue(executor_jobs.come_back_async, ends=ends),
+        tracker.enqueue(executor_jobs.come_back_loop, ends=ends),
     ]
-    behind = [story.enqueue(jobs.quick.using(queue="threads")) for _ in range(10)]
+    behind = [tracker.enqueue(jobs.quick.using(queue="threads")) for _ in range(10)]
     wait_until(lambda: all(handle.status().is_finished for handle in (*forking, *behind)), "all end", seconds=30)
 
     assert [outcomes(handle) for handle in forking] == [[Outcome.COMPLETED]] * 5
-    assert story.count("done") == 15, "no fork runs what waits behind its handler, no writes are lost"
+    assert tracker.count("done") == 15, "no fork runs what waits behind its handler, no writes are lost"
     worker.send(signal.SIGTERM)
     assert worker.wait() == 0
     assert worker.has_closed_output, "no fork is left"

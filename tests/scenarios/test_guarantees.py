@@ -12,12 +12,12 @@ from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs
 from tests.scenarios.processes import ManageProcess, database_of_this_run
 from tests.scenarios.test_kill import outcomes
-from tests.worker.test_outage import altered
+from tests.worker.test_outage import database_setting
 
 pytestmark = pytest.mark.slow
 
 
-def test_a_job_runs_only_if_its_transaction_commits(start, story, rows):
+def test_a_job_runs_only_if_its_transaction_commits(start, tracker, rows):
     start()
     handles = {}
     for commits in (False, True):
@@ -25,24 +25,24 @@ def test_a_job_runs_only_if_its_transaction_commits(start, story, rows):
             handles[commits] = jobs.quick.enqueue()
             later = rows.one("select pgbroker.enqueue('scenario.quick')")
             wait_until(lambda job_id=later: JobHandle(job_id).status() is JobState.COMPLETED, "a later job runs")
-            assert story.count("done", handles[commits].id) == 0
+            assert tracker.count("done", handles[commits].id) == 0
             transaction.set_rollback(not commits)
 
     handles[True].wait(60)
-    assert [story.count("done", handle.id) for handle in handles.values()] == [0, 1]
+    assert [tracker.count("done", handle.id) for handle in handles.values()] == [0, 1]
     with pytest.raises(JobNotFound):
         handles[False].status()
 
 
-def test_an_outage_keeps_finished_work_and_requeues_running_jobs(start, story, rows, tmp_path):
+def test_an_outage_keeps_finished_work_and_requeues_running_jobs(start, tracker, rows, tmp_path):
     interrupted = tmp_path / "interrupted"
     worker = start("--no-maintenance", settings={"LEASE_SECONDS": 12})
-    finished = story.enqueue(jobs.disconnect_worker)
-    running = story.enqueue(jobs.until_interrupted, path=str(interrupted))
-    wait_until(lambda: story.count("begun") == 2, "both jobs run")
+    finished = tracker.enqueue(jobs.disconnect_worker)
+    running = tracker.enqueue(jobs.until_interrupted, path=str(interrupted))
+    wait_until(lambda: tracker.count("begun") == 2, "both jobs run")
 
-    with altered(rows, "default_transaction_read_only = on"):
-        story.open("outage")
+    with database_setting(rows, "default_transaction_read_only = on"):
+        tracker.open("outage")
         wait_until(interrupted.exists, "the running handler is interrupted")
         assert finished.status() is JobState.RUNNING
 
@@ -53,8 +53,8 @@ def test_an_outage_keeps_finished_work_and_requeues_running_jobs(start, story, r
     assert worker.lives
 
 
-def test_a_dead_letter_outlives_the_history(start, story, schedules):
-    dead, completed = story.enqueue(jobs.hopeless, left=0), jobs.quick.enqueue()
+def test_a_dead_letter_outlives_the_history(start, tracker, schedules):
+    dead, completed = tracker.enqueue(jobs.hopeless, left=0), jobs.quick.enqueue()
     assert start("--until-empty", wait=False).wait() == 0
 
     schedules.set_clock(timezone.now() + timedelta(days=3650))

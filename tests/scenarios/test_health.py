@@ -17,7 +17,7 @@ from tests.scenarios import jobs
 pytestmark = pytest.mark.slow
 
 
-def ask(port, path):
+def http_get(port, path):
     """Return the status and the JSON body of a GET request."""
     connection = HTTPConnection("127.0.0.1", port, timeout=60)
     try:
@@ -44,22 +44,22 @@ def free_pair_of_ports():
     raise AssertionError("no two ports in a row are free")
 
 
-def test_probes_respond_from_startup_until_the_drain_ends(start, story):
-    handle = story.enqueue(jobs.gated, gate="open")
+def test_probes_respond_from_startup_until_the_drain_ends(start, tracker):
+    handle = tracker.enqueue(jobs.gated, gate="open")
     worker = start("--concurrency", "1", "--health-port", "0")
     wait_until(lambda: ports_of(worker), "it prints its port")
     [port] = ports_of(worker)
-    wait_until(lambda: story.count("begun"), "it runs")
-    wait_until(lambda: ask(port, "/readyz")[0] == 200, "it is ready")
+    wait_until(lambda: tracker.count("begun"), "it runs")
+    wait_until(lambda: http_get(port, "/readyz")[0] == 200, "it is ready")
 
     worker.send(signal.SIGTERM)
-    wait_until(lambda: worker.says("worker.draining"), "it drains")
-    status, body = ask(port, "/readyz")
+    wait_until(lambda: worker.has_logged("worker.draining"), "it drains")
+    status, body = http_get(port, "/readyz")
     assert (status, body["reason"], body["running"]) == (503, "draining", 1)
-    status, body = ask(port, "/livez")
+    status, body = http_get(port, "/livez")
     assert (status, body["draining"]) == (200, True)
     assert body["worker_id"]
-    story.open("open")
+    tracker.open("open")
 
     assert worker.wait() == 0
     assert handle.status() is JobState.COMPLETED
@@ -76,15 +76,15 @@ def test_port_in_use_is_an_error_at_startup(start, processes):
     assert "--health-port" in worker.output
     assert str(port) in worker.output
     assert "Traceback" not in worker.output
-    assert not worker.says("worker.started")
+    assert not worker.has_logged("worker.started")
 
 
 @pytest.mark.extended
 def test_each_process_has_its_own_port(start):
     first = free_pair_of_ports()
     supervisor = start("--processes", "2", "--health-port", str(first), wait=False).wait_until_ready(2)
-    wait_until(lambda: sorted(ports_of(supervisor)) == [first, first + 1], "both say where")
-    workers = {ask(port, "/livez")[1]["worker_id"] for port in (first, first + 1)}
+    wait_until(lambda: sorted(ports_of(supervisor)) == [first, first + 1], "both print their ports")
+    workers = {http_get(port, "/livez")[1]["worker_id"] for port in (first, first + 1)}
     assert len(workers) == 2
     supervisor.send(signal.SIGTERM)
     assert supervisor.wait() == 0

@@ -12,7 +12,7 @@ def ran(rows, job_id, token):
 
 
 @pytest.fixture
-def good(story, rows):
+def good(tracker, rows):
     """A job that was lost once, failed once and then completed."""
     job = ArchivedJobFactory(id=1_000)
     for token, outcome in enumerate([Outcome.LOST, Outcome.FAILED, Outcome.COMPLETED], start=10):
@@ -63,13 +63,13 @@ def test_run_without_an_execution_is_detected(good, rows):
         check_history([1_000])
 
 
-def test_completed_job_without_an_execution_is_detected(story):
+def test_completed_job_without_an_execution_is_detected(tracker):
     ArchivedJobFactory(id=1_000)
     with pytest.raises(AssertionError, match="job 1000 is completed without an execution that says so"):
         check_history([1_000])
 
 
-def test_completed_execution_of_a_live_job_is_detected(story):
+def test_completed_execution_of_a_live_job_is_detected(tracker):
     live = JobFactory()
     ExecutionFactory(job_id=live.id, outcome=Outcome.COMPLETED)
     with pytest.raises(AssertionError, match=f"job {live.id} completed in its history but not in the archive"):

@@ -8,7 +8,7 @@ import pytest
 from django.db import DatabaseError, connection
 
 from tests.fixtures.schedules import JOB, NOON
-from tests.scenarios.killed_scheduler import Doomed, tick_and_die, tick_with, wait_until_buried
+from tests.scenarios.killed_scheduler import FaultInjector, tick_and_die, tick_with, wait_until_locks_released
 
 pytestmark = [
     pytest.mark.slow,
@@ -20,7 +20,7 @@ TEMPLATE = {
     "jobs": {"a": {"job": JOB}, "b": {"job": JOB, "depends_on": "a"}},
     "on_completed": {"job": JOB},
 }
-EVERY_WORD = 400
+MAX_STATEMENTS = 400
 
 MICROSECOND = timedelta(microseconds=1)
 
@@ -29,7 +29,7 @@ MICROSECOND = timedelta(microseconds=1)
 def due(schedules):
     """Eight due schedules: five plain ones (one missed runs, one has a new queue), two run groups, one queue_behind."""
     schedules.set_clock(NOON)
-    words = [
+    definitions = [
         {"cron": "* * * * *"},
         {"cron": "* * * * *", "since": NOON - 10 * MINUTE, "misfire": "skip"},
         {"every": 60, "queue": "new"},
@@ -39,7 +39,7 @@ def due(schedules):
         {"cron": "0 12 * * *", "run_group": TEMPLATE, "overlap": "skip"},
         {"cron": "* * * * *", "overlap": "queue_behind"},
     ]
-    return [schedules.add(f"s{number}", **each) for number, each in enumerate(words)]
+    return [schedules.add(f"s{number}", **each) for number, each in enumerate(definitions)]
 
 
 def check(schedules, due, *, occurrences=(NOON,)):
@@ -67,7 +67,7 @@ def check(schedules, due, *, occurrences=(NOON,)):
     assert sum(each is None for each in waiting) == 1
 
 
-def forget(schedules, due):
+def reset(schedules, due):
     """Reset the database to its state before the first tick."""
     for table in (
         "schedule_run", "job_dependency", "job_name", "group_delta", "group_member", "job_payload", "job", "run_group",
@@ -91,15 +91,15 @@ def forget(schedules, due):
 def test_kill_after_any_statement_creates_each_occurrence_once(schedules, due):
     lasts = []
     for last in count(1):
-        forget(schedules, due)
+        reset(schedules, due)
         is_complete = tick_and_die(last)
         lasts.append(schedules.rows.one("select count(*) from pgbroker.schedule_run"))
-        wait_until_buried(schedules.rows)
+        wait_until_locks_released(schedules.rows)
         schedules.tick_until_done()
         check(schedules, due)
         if is_complete:
             break
-        assert last < EVERY_WORD
+        assert last < MAX_STATEMENTS
     # It died before anything, after the plain schedules, after the new queue, between the groups, and at the end.
     assert sorted(set(lasts)) == [0, 6, 7, 8, 9, 10], lasts
     assert last > 25
@@ -108,7 +108,7 @@ def test_kill_after_any_statement_creates_each_occurrence_once(schedules, due):
 @pytest.mark.extended
 def test_connection_cut_after_any_statement_loses_and_duplicates_nothing(schedules, due):
     for last in count(1):
-        forget(schedules, due)
+        reset(schedules, due)
         schedules.rows.run("update pgbroker.schedule set failures = 0, failed_count = 0, failure = null")
         is_cut = []
 
@@ -118,7 +118,7 @@ def test_connection_cut_after_any_statement_loses_and_duplicates_nothing(schedul
             schedules.rows.one("select pg_terminate_backend(%s, 30000)", pid)
 
         try:
-            tick_with(Doomed(last, cut))
+            tick_with(FaultInjector(last, cut))
         except (DatabaseError, psycopg.Error) as error:
             assert is_cut, error  # noqa: PT017 - only what was cut may fail
         connection.close()
@@ -130,7 +130,7 @@ def test_connection_cut_after_any_statement_loses_and_duplicates_nothing(schedul
         schedules.set_clock(NOON)
         if not is_cut:
             break
-        assert last < EVERY_WORD
+        assert last < MAX_STATEMENTS
     assert last > 25
 
 
@@ -141,7 +141,7 @@ def test_repeatedly_killed_schedulers_create_each_minute_once(schedules, due):
         for number in range(3):
             tick_and_die(1 + (minute * 17 + number * 11) % 43)
         connection.close()
-        wait_until_buried(schedules.rows)
+        wait_until_locks_released(schedules.rows)
         schedules.tick_until_done()
     for schedule in (due[0], due[2], due[5], due[7]):
         assert schedules.made(schedule) == [NOON + minute * MINUTE for minute in range(12)]

@@ -31,8 +31,8 @@ _WORKER = "select max(id) from pgbroker.worker where process_id = %s"
 
 
 @pytest.mark.parametrize("seconds", [0, pytest.param(_DRILL_SECONDS / 2, marks=pytest.mark.drill)])
-def test_no_limit_is_exceeded_and_every_job_finishes(limited, start_limited, story, rows, tmp_path, seconds):  # noqa: PLR0917
-    workload = Workload(limited, story, tmp_path)
+def test_no_limit_is_exceeded_and_every_job_finishes(limited, start_limited, tracker, rows, tmp_path, seconds):  # noqa: PLR0917
+    workload = Workload(limited, tracker, tmp_path)
     workers = [start_limited(*ARGUMENTS, **SETTINGS) for _ in range(3)]
     killed = []
 
@@ -60,4 +60,4 @@ def test_no_limit_is_exceeded_and_every_job_finishes(limited, start_limited, sto
     wait_until_left(0)
 
     workload.check()
-    assert [worker.output for worker in workers if not worker.lives or worker.says("deadlock")] == []
+    assert [worker.output for worker in workers if not worker.lives or worker.has_logged("deadlock")] == []

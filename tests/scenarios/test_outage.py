@@ -33,7 +33,7 @@ def database_of(server):
     }  # fmt: skip
 
 
-def ask(server, text):
+def query_one(server, text):
     with psycopg.connect(
         host=str(server.place.sockets), user="postgres", dbname="pgbroker", autocommit=True
     ) as connection:
@@ -52,31 +52,31 @@ def test_workers_survive_an_outage_and_handle_signals_during_it(server):
         server.command("stop")
         for event in ("worker.database_lost", "lease.renewal_failed", "listener.lost", "maintenance.database_lost"):
             for worker in (leaver, stayer):
-                wait_until(lambda worker=worker, event=event: worker.says(event), event)
+                wait_until(lambda worker=worker, event=event: worker.has_logged(event), event)
 
         leaver.send(signal.SIGTERM)
         assert leaver.wait() == 0
 
-        told = [len(worker.output.partition("worker.started")[2].splitlines()) for worker in (leaver, stayer)]
+        log_lengths = [len(worker.output.partition("worker.started")[2].splitlines()) for worker in (leaver, stayer)]
         server.attach()
         new = ManageProcess(("shell", "-c", ENQUEUE), {}, database)
         assert new.wait(60) == 0, new.output
-        wait_until(lambda: ask(server, "select count(*) from pgbroker.archived_job") == 1, "the next job ran")
+        wait_until(lambda: query_one(server, "select count(*) from pgbroker.archived_job") == 1, "the next job ran")
         assert stayer.lives
-        wait_until(lambda: stayer.says("worker.database_back"), "it says that the database is back")
+        wait_until(lambda: stayer.has_logged("worker.database_back"), "it says that the database is back")
         stayer.send(signal.SIGTERM)
         assert stayer.wait() == 0
     finally:
         for worker in (leaver, stayer):
             worker.kill()
-    assert max(told) < 20, leaver.output + stayer.output
+    assert max(log_lengths) < 20, leaver.output + stayer.output
     for worker in (leaver, stayer):
         assert worker.output.count("worker.database_lost") == 1
 
 
 @pytest.mark.extended
 def test_unmigrated_database_is_an_error_that_suggests_migrate(server):
-    ask(server, "create database unmigrated")
+    query_one(server, "create database unmigrated")
     database = {**database_of(server), "NAME": "unmigrated"}
     worker = ManageProcess(("pgbroker_worker",), {}, database)
     try:
@@ -93,7 +93,7 @@ def test_a_worker_that_starts_before_its_server_waits_for_it(server):
     server.command("stop")
     worker = ManageProcess(("pgbroker_worker", "--no-maintenance"), {}, database_of(server))
     try:
-        wait_until(lambda: worker.says("worker.database_lost"), "it waits", seconds=30)
+        wait_until(lambda: worker.has_logged("worker.database_lost"), "it waits", seconds=30)
         server.attach()
         worker.wait_until_ready()
         worker.send(signal.SIGTERM)

@@ -10,10 +10,10 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job
 from django_pgbroker.operations.job_verbs import redrive_jobs
 from tests.maintenance.waiting import wait_until
-from tests.operations.verbs.crowd import add_dead_letters
+from tests.operations.verbs.bulk_rows import add_dead_letters
 
 #: How much a worker's memory may grow between 10% and 100% of the work.
-MOST_GROWTH_MB = 24
+MAX_GROWTH_MB = 24
 
 
 def resident_mb(pid):
@@ -45,8 +45,8 @@ def test_large_redrive_keeps_its_rate_limit_with_flat_memory(start, rows, count,
     assert ArchivedJob.objects.filter(state=JobState.COMPLETED).count() == count + 1
     assert bulk.result() == {"changed": count, "refused": 0}
     assert sum(AuditEntry.objects.values_list("count", flat=True)) == count
-    assert late - early[mover] < MOST_GROWTH_MB
-    assert resident_mb(runner.pid) - early[runner] < MOST_GROWTH_MB
+    assert late - early[mover] < MAX_GROWTH_MB
+    assert resident_mb(runner.pid) - early[runner] < MAX_GROWTH_MB
     first, last = rows.gateway.connection.execute(
         "select extract(epoch from min(occurred_at)), extract(epoch from max(occurred_at)) from pgbroker.audit_entry"
     ).fetchone()

@@ -79,7 +79,7 @@ class Project:
 
 
 @pytest.fixture
-def project(tmp_path, story):
+def project(tmp_path, tracker):
     project = Project(tmp_path)
     yield project
     if project.worker:
@@ -113,10 +113,10 @@ def test_edits_restart_the_worker_and_a_syntax_error_keeps_the_old_one(project, 
     project.write("reloaded/words.py", "WORD = 'second'")
     project.wait_for_worker(2)
     assert run_word() == "second"
-    assert worker.says("words.py")
+    assert worker.has_logged("words.py")
 
     project.write_jobs("return WORD +")
-    wait_until(lambda: worker.says("SyntaxError"), "it is told", SECONDS)
+    wait_until(lambda: worker.has_logged("SyntaxError"), "the syntax error is logged", SECONDS)
     assert run_word() == "second"
 
     project.write_jobs("return WORD + ' again'")
@@ -129,17 +129,17 @@ def test_edits_restart_the_worker_and_a_syntax_error_keeps_the_old_one(project, 
 
 
 @pytest.mark.extended
-def test_running_job_finishes_before_the_restart(project, story):
+def test_running_job_finishes_before_the_restart(project, tracker):
     worker = project.start()
     project.wait_for_worker(1)
-    handle = story.enqueue(jobs.gated, gate="open")
-    wait_until(lambda: story.count("begun"), "it runs")
+    handle = tracker.enqueue(jobs.gated, gate="open")
+    wait_until(lambda: tracker.count("begun"), "it runs")
     project.write("reloaded/words.py", "WORD = 'second'")
-    wait_until(lambda: worker.says("worker.draining"), "it drains", SECONDS)
-    story.open("open")
+    wait_until(lambda: worker.has_logged("worker.draining"), "it drains", SECONDS)
+    tracker.open("open")
     project.wait_for_worker(2)
     assert handle.status() is JobState.COMPLETED
-    assert story.count("begun") == 1
+    assert tracker.count("begun") == 1
 
 
 def test_reload_cannot_be_combined_with_processes(project):

@@ -9,16 +9,16 @@ from tests.scenarios.processes import ManageProcess, database_of_this_run
 pytestmark = pytest.mark.extended
 
 
-def test_a_supervisor_reports_once_and_child_processes_log_their_jobs(story):
+def test_a_supervisor_reports_once_and_child_processes_log_their_jobs(tracker):
     jobs.quick.using(queue="mail").enqueue()
-    story.enqueue(jobs.quick)
+    tracker.enqueue(jobs.quick)
     arguments = ("--processes", "2", "--child-processes", "1", "--types", "scenario.quick", "-v", "2")
     queues = {"default": {"executor": "process"}, "mail": {}}
     process = ManageProcess(("pgbroker_worker", *arguments), {"QUEUES": queues}, database_of_this_run())
     events = ("worker.configured", "worker.unserved_queues", "job.started", "job.completed")
     try:
         process.wait_until_ready(2)
-        wait_until(lambda: all(map(process.says, events)), "the events are logged", seconds=60)
+        wait_until(lambda: all(map(process.has_logged, events)), "the events are logged", seconds=60)
     finally:
         process.process.terminate()
         process.wait()

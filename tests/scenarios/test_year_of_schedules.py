@@ -11,7 +11,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from tests.domain.cron_walker import Walker
+from tests.domain.reference_cron import ReferenceCron
 from tests.domain.test_year_of_zones import YEARS
 
 pytestmark = pytest.mark.slow
@@ -41,10 +41,10 @@ EXPRESSIONS = [
 ]
 
 #: These are also tested with each misfire policy. The other schedules have enough grace never to misfire.
-COSTLY = ("15 0-3 * * *", "0 * * * *")
+MISFIRING = ("15 0-3 * * *", "0 * * * *")
 
 
-def find_odd_nights(zone, year):
+def find_offset_changes(zone, year):
     """Return the times at which the zone's UTC offset changes, or a day in spring if it never does."""
     tz = ZoneInfo(zone)
     hours = [datetime(year, 1, 1, tzinfo=UTC) + number * HOUR for number in range(366 * 24)]
@@ -77,58 +77,58 @@ def simulate(schedules, zone, first, last, longest):
     exact = {
         schedules.add(
             f"{first} {number}", cron=text, tz=zone, missing=missing, repeated=repeated, grace=31 * 86400
-        ): Walker(text, zone, missing, repeated)
+        ): ReferenceCron(text, zone, missing, repeated)
         for number, (text, missing, repeated) in enumerate(EXPRESSIONS)
     }
-    costly = {
+    misfiring = {
         schedules.add(f"{first} {policy} {text}", cron=text, tz=zone, misfire=policy, grace=3600): (
-            policy, Walker(text, zone),
+            policy, ReferenceCron(text, zone),
         )
         for policy in ("skip", "run_once", "catch_up")
-        for text in COSTLY
+        for text in MISFIRING
     }  # fmt: skip
     for now in steps(draw, first, last, longest):
         schedules.set_clock(now)
         schedules.tick_until_done()
     for schedule, walker in exact.items():
-        owed = walker.between(first, last)
+        expected = walker.between(first, last)
         runs = schedules.runs(schedule)
-        assert [run.scheduled_for for run in runs] == owed, (zone, walker.text)
+        assert [run.scheduled_for for run in runs] == expected, (zone, walker.text)
         assert {(run.state, run.cause) for run in runs} <= {(MADE, DUE)}
-        assert schedules.state(schedule, "made_count", "missed_count", "conflict_count") == (len(owed), 0, 0)
-    for schedule, (policy, walker) in costly.items():
+        assert schedules.state(schedule, "made_count", "missed_count", "conflict_count") == (len(expected), 0, 0)
+    for schedule, (policy, walker) in misfiring.items():
         check_accounts(schedules, schedule, policy, walker.between(first, last))
     assert schedules.rows.one("select count(*) from pgbroker.job") == schedules.rows.one(
         "select sum(made_count) from pgbroker.schedule"
     )
 
 
-def check_accounts(schedules, schedule, policy, owed):
+def check_accounts(schedules, schedule, policy, expected):
     """Check that only due occurrences ran, and that exactly the others were recorded as missed."""
     runs = schedules.runs(schedule)
     made = [run.scheduled_for for run in runs if run.state == MADE]
-    assert set(made) <= set(owed)
+    assert set(made) <= set(expected)
     assert len(made) == len(set(made))
     kinds = Counter((run.state, run.cause) for run in runs)
     missed = schedules.state(schedule, "missed_count")
     if policy == "run_once":
         # A misfire run is included in the missed count that it records.
-        assert kinds[MADE, DUE] + missed == len(owed)
+        assert kinds[MADE, DUE] + missed == len(expected)
         assert kinds[MISSED, MISFIRE] == 0
     else:
-        assert len(made) + missed == len(owed)
+        assert len(made) + missed == len(expected)
         assert policy != "skip" or kinds[MADE, MISFIRE] == 0
-    told = [run.details["missed"] for run in runs if run.details]
-    assert sum(each["count"] for each in told) == missed
-    for each in told:
+    missed_ranges = [run.details["missed"] for run in runs if run.details]
+    assert sum(each["count"] for each in missed_ranges) == missed
+    for each in missed_ranges:
         first, last = (datetime.fromisoformat(each[name]) for name in ("first", "last"))
-        assert each["count"] == sum(first <= instant <= last for instant in owed)
+        assert each["count"] == sum(first <= instant <= last for instant in expected)
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize("zone", ["America/New_York", "Australia/Lord_Howe", "Pacific/Apia"])
 def test_every_occurrence_is_created_once_around_offset_changes(schedules, zone):
-    for night in find_odd_nights(zone, YEARS[zone]):
+    for night in find_offset_changes(zone, YEARS[zone]):
         schedules.rows.run("delete from pgbroker.schedule")
         schedules.rows.run("delete from pgbroker.schedule_run")
         schedules.rows.run("delete from pgbroker.job")

@@ -9,11 +9,11 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from example_project.embedded.place import Place, place_of
+from example_project.embedded.directory import ServerDirectory, server_directory
 from example_project.embedded.server import postmaster
 
 SOURCE = Path(__file__).resolve().parents[2]
-USER_OF_THE_SERVER = """
+CLIENT_SCRIPT = """
 import sys, psycopg
 from example_project import embedded
 address = embedded.attach()
@@ -35,12 +35,12 @@ def wait_until(condition: Callable[[], object], seconds: float = 60) -> None:
         time.sleep(0.01)
 
 
-class ServerUser:
+class ServerClient:
     """A process that attaches to a clone's server, stays connected, and runs the statements that it receives."""
 
     def __init__(self, clone: Path) -> None:
         self.process = subprocess.Popen(
-            [sys.executable, "-c", USER_OF_THE_SERVER],
+            [sys.executable, "-c", CLIENT_SCRIPT],
             cwd=clone,
             text=True,
             stdin=subprocess.PIPE,
@@ -49,7 +49,7 @@ class ServerUser:
             start_new_session=True,
         )
 
-    def wait_until_attached(self) -> "ServerUser":
+    def wait_until_attached(self) -> "ServerClient":
         assert self.process.stdout is not None
         assert self.process.stderr is not None
         line = self.process.stdout.readline()
@@ -76,24 +76,24 @@ class Clone:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.users: list[ServerUser] = []
+        self.users: list[ServerClient] = []
         shutil.copytree(SOURCE / "example_project/embedded", folder / "example_project/embedded")
         shutil.copy(SOURCE / "example_project/__init__.py", folder / "example_project")
 
     @property
-    def place(self) -> Place:
-        return place_of(self.folder)
+    def place(self) -> ServerDirectory:
+        return server_directory(self.folder)
 
     @property
     def url(self) -> str:
         """The clone's database as a ``DATABASE_URL``."""
         return f"postgres://postgres@/pgbroker?host={self.place.sockets}"
 
-    def attach(self) -> ServerUser:
+    def attach(self) -> ServerClient:
         return self.start_to_attach().wait_until_attached()
 
-    def start_to_attach(self) -> ServerUser:
-        self.users.append(ServerUser(self.folder))
+    def start_to_attach(self) -> ServerClient:
+        self.users.append(ServerClient(self.folder))
         return self.users[-1]
 
     def command(self, name: str) -> None:

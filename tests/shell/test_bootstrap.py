@@ -119,25 +119,25 @@ def test_a_half_built_environment_is_built_again(clone: Path, uv: str) -> None:
 def test_broken_interpreter_is_reported_with_its_error_output(clone: Path, uv: str, tmp_path: Path) -> None:
     broken = make_program(tmp_path / "python", "#!/bin/sh\necho 'libpython3.13.so.1.0: cannot open' >&2\nexit 127\n")
 
-    answer = call(clone, uv, PYTHON=str(broken))
+    result = call(clone, uv, PYTHON=str(broken))
 
-    assert answer.returncode == 1
-    assert f"PYTHON={broken}" in answer.stderr
-    assert "libpython3.13.so.1.0: cannot open" in answer.stderr
-    assert "3.11" not in answer.stderr
+    assert result.returncode == 1
+    assert f"PYTHON={broken}" in result.stderr
+    assert "libpython3.13.so.1.0: cannot open" in result.stderr
+    assert "3.11" not in result.stderr
 
 
 def test_a_named_interpreter_that_is_too_old_is_refused_with_its_version(clone: Path, uv: str, tmp_path: Path) -> None:
     old = make_python(tmp_path / "python", "3 11 7")
 
-    answer = call(clone, uv, PYTHON=str(old))
+    result = call(clone, uv, PYTHON=str(old))
 
-    assert answer.returncode == 1
-    assert answer.stderr == Mentions(f"PYTHON={old}", "3.11.7", "3.12")
+    assert result.returncode == 1
+    assert result.stderr == Mentions(f"PYTHON={old}", "3.11.7", "3.12")
 
 
 def test_make_passes_python_to_the_bootstrap_and_fails_with_it(clone: Path, uv: str) -> None:
-    answer = subprocess.run(
+    result = subprocess.run(
         ["make", "test", "PYTHON=/no/python"],
         cwd=clone,
         env={**os.environ, "UV": uv},
@@ -146,8 +146,8 @@ def test_make_passes_python_to_the_bootstrap_and_fails_with_it(clone: Path, uv: 
         check=False,
     )
 
-    assert answer.returncode == 2
-    assert "PYTHON=/no/python" in answer.stderr
+    assert result.returncode == 2
+    assert "PYTHON=/no/python" in result.stderr
 
 
 def test_changing_the_interpreter_rebuilds_the_environment(clone: Path, uv: str) -> None:

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from example_project.embedded.place import (
+from example_project.embedded.directory import (
     UNPRIVILEGED_USER,
     EmbeddedServerError,
-    Place,
+    ServerDirectory,
     make_private_folder,
 )
 from tests.messages import Mentions
@@ -83,20 +83,20 @@ def test_stale_pid_file_neither_blocks_startup_nor_kills_another_process(clone: 
     clone.attach().leave()
     wait_until(lambda: clone.server is None)
     as_the_server = {"user": UNPRIVILEGED_USER, "group": pwd.getpwnam(UNPRIVILEGED_USER).pw_gid} if as_root() else {}
-    stranger = subprocess.Popen(["sleep", "60"], cwd="/", **as_the_server)
+    unrelated = subprocess.Popen(["sleep", "60"], cwd="/", **as_the_server)
     pid_file = clone.place.data / "postmaster.pid"
-    pid_file.write_text(f"{stranger.pid}\n{clone.place.data}\n1700000000\n5432\n{clone.place.run}\n\n0 0\nready\n")
+    pid_file.write_text(f"{unrelated.pid}\n{clone.place.data}\n1700000000\n5432\n{clone.place.run}\n\n0 0\nready\n")
     shutil.copystat(clone.place.data / "PG_VERSION", pid_file)
     try:
         clone.command("stop")
-        assert stranger.poll() is None
+        assert unrelated.poll() is None
 
         assert clone.attach().ask("select 1") == "1"
         clone.command("stop")
-        assert stranger.poll() is None
+        assert unrelated.poll() is None
     finally:
-        stranger.kill()
-        stranger.wait()
+        unrelated.kill()
+        unrelated.wait()
 
 
 @pytest.mark.extended
@@ -151,11 +151,11 @@ def test_as_root_the_server_is_unprivileged_and_orphaned_data_is_deleted(new_clo
 
 
 def test_long_socket_path_is_replaced_by_a_short_one() -> None:
-    near, far = Place(Path("/srv/clone/.postgres")), Place(Path("/srv") / ("long" * 25))
+    near, far = ServerDirectory(Path("/srv/clone/.postgres")), ServerDirectory(Path("/srv") / ("long" * 25))
 
     assert near.sockets == near.run
     assert len(str(far.sockets)) < 60
-    assert far.sockets != Place(Path("/srv") / ("longer" * 25)).sockets
+    assert far.sockets != ServerDirectory(Path("/srv") / ("longer" * 25)).sockets
 
 
 @pytest.mark.extended
@@ -177,6 +177,6 @@ def test_stop_and_remove_print_their_result(new_clone: Clone, capfd: pytest.Capt
     new_clone.command("remove")
     new_clone.command("remove")
 
-    said = capfd.readouterr().out.splitlines()
+    output = capfd.readouterr().out.splitlines()
     expected = ["not running", "stopped.", "not running", "data deleted", "no data"]
-    assert said == [Mentions("PostgreSQL", words) for words in expected]
+    assert output == [Mentions("PostgreSQL", words) for words in expected]

@@ -11,24 +11,24 @@ from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
 from django_pgbroker.worker.session import Session
-from tests.maintenance.connections import gateway, rival, rows
+from tests.maintenance.connections import gateway, other_gateway, rows
 from tests.maintenance.rows import Rows
-from tests.store.gate import Gate
-from tests.store.jobs import Shop
+from tests.store.jobs import JobRows
+from tests.store.statement_gate import StatementGate
 
-__all__ = ["gateway", "rival", "rows"]
+__all__ = ["gateway", "other_gateway", "rows"]
 
 
 @pytest.fixture
-def shop(rows: Rows) -> Shop:
+def job_rows(rows: Rows) -> JobRows:
     """A helper that creates and reads jobs of one queue and job type."""
-    return Shop(rows)
+    return JobRows(rows)
 
 
 @pytest.fixture
-def gate(rows: Rows) -> Iterator[Gate]:
+def gate(rows: Rows) -> Iterator[StatementGate]:
     """A helper that pauses a statement after it has taken its snapshot."""
-    made = Gate(rows)
+    made = StatementGate(rows)
     yield made
     made.remove()
 
@@ -52,9 +52,9 @@ def move_clock(rows: Rows) -> Iterator[Callable[..., None]]:
 
 
 @pytest.fixture
-def rivals(broker_database: None) -> Iterator[list[Gateway]]:
+def gateways(broker_database: None) -> Iterator[list[Gateway]]:
     """Four separate connections, to simulate concurrent processes."""
-    opened = [open_gateway("default", f"test rival {number}") for number in range(4)]
+    opened = [open_gateway("default", f"test process {number}") for number in range(4)]
     yield opened
     for each in opened:
         each.connection.close()

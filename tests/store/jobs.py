@@ -27,7 +27,7 @@ OUTCOMES = [
 ]
 
 
-class Shop:
+class JobRows:
     """Creates, claims and reads jobs of one queue and job type."""
 
     def __init__(self, rows: Rows) -> None:
@@ -89,7 +89,7 @@ class Shop:
     def _read(self, text: str, job_id: int) -> dict[str, Any]:
         return dict(self.rows.one(text, job_id) or {})
 
-    def everything(self) -> list[Any]:
+    def snapshot(self) -> list[Any]:
         """Return all rows that finishing a claim could write, to check that nothing has changed."""
         tables = (
             "job",

@@ -9,9 +9,9 @@ from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.arrays import array_of_booleans, array_of_integers, array_of_numbers, array_of_texts
 from django_pgbroker.store.gateway import Gateway
-from tests.fixtures.statistics import analyse_broker_tables, believe_empty, forget_statistics
+from tests.fixtures.statistics import analyse_broker_tables, reset_statistics, simulate_drained_tables
 from tests.maintenance.rows import Rows
-from tests.store.jobs import Shop, completed
+from tests.store.jobs import JobRows, completed
 
 BATCH = 100
 
@@ -34,7 +34,7 @@ TABLES = (
 _LIVE = ("job", "job_payload", "job_dependency")
 
 
-class Fields:
+class Tables:
     """The connections and sizes that the functions in ``STATES`` use to fill the tables.
 
     Args:
@@ -51,53 +51,53 @@ class Fields:
         assert gateway.connection.info.dbname.startswith("test_"), "this empties tables"
         for table in empties:
             rows.run(f"truncate pgbroker.{table}")
-        forget_statistics()
-        self.shop = Shop(rows)
+        reset_statistics()
+        self.job_rows = JobRows(rows)
 
     def restore(self) -> None:
         for table in _LIVE:
             self.rows.run(f"truncate pgbroker.{table}")
-        forget_statistics()
+        reset_statistics()
 
 
-def never_analysed(fields: Fields) -> None:
-    fields.shop.fill(fields.size.few)
+def never_analysed(tables: Tables) -> None:
+    tables.job_rows.fill(tables.size.few)
 
 
-def analysed_while_empty(fields: Fields) -> None:
+def analysed_while_empty(tables: Tables) -> None:
     analyse_broker_tables()
-    fields.shop.fill(fields.size.few)
+    tables.job_rows.fill(tables.size.few)
 
 
-def all_running(fields: Fields) -> None:
-    fields.shop.fill(fields.size.few // 3)
-    fields.rows.run(
+def all_running(tables: Tables) -> None:
+    tables.job_rows.fill(tables.size.few // 3)
+    tables.rows.run(
         "update pgbroker.job set state = 1, lease_token = nextval('pgbroker.lease_token_seq'), worker_id = 9,"
         " leased_at = now(), lease_expires_at = now() + interval '1 h'"
     )
     analyse_broker_tables()
-    fields.shop.fill(fields.size.few)
+    tables.job_rows.fill(tables.size.few)
 
 
-def drained(fields: Fields) -> None:
-    fields.shop.fill(fields.size.few)
+def drained(tables: Tables) -> None:
+    tables.job_rows.fill(tables.size.few)
     for table in _LIVE:
-        fields.rows.run(f"delete from pgbroker.{table}")
-        fields.rows.run(f"vacuum (truncate off, analyze) pgbroker.{table}")
-    fields.shop.fill(fields.size.few)
+        tables.rows.run(f"delete from pgbroker.{table}")
+        tables.rows.run(f"vacuum (truncate off, analyze) pgbroker.{table}")
+    tables.job_rows.fill(tables.size.few)
 
 
-def believed_empty(fields: Fields) -> None:
-    fields.shop.fill(fields.size.few)
-    believe_empty()
+def believed_empty(tables: Tables) -> None:
+    tables.job_rows.fill(tables.size.few)
+    simulate_drained_tables()
 
 
-def many_rows(fields: Fields) -> None:
-    fields.shop.fill(fields.size.many)
+def many_rows(tables: Tables) -> None:
+    tables.job_rows.fill(tables.size.many)
     analyse_broker_tables()
 
 
-STATES: dict[str, Callable[[Fields], None]] = {
+STATES: dict[str, Callable[[Tables], None]] = {
     "never analysed": never_analysed,
     "analysed while empty, then filled": analysed_while_empty,
     "all running, then filled": all_running,
@@ -107,7 +107,7 @@ STATES: dict[str, Callable[[Fields], None]] = {
 }
 
 #: The states whose statistics are accurate.
-HONEST = {"many rows"}
+ACCURATE_STATES = {"many rows"}
 
 
 @dataclass
@@ -119,12 +119,12 @@ class Work:
     params: dict[str, dict[str, Any]]
 
 
-def add_work(fields: Fields) -> Work:
+def add_work(tables: Tables) -> Work:
     """Add running claims, finished claims with dependents, expired leases, and due and overdue jobs."""
-    shop, rows, gateway = fields.shop, fields.rows, fields.gateway
-    held, lapsed, done = (shop.claim(gateway, BATCH) for _ in range(3))
+    job_rows, rows, gateway = tables.job_rows, tables.rows, tables.gateway
+    held, lapsed, done = (job_rows.claim(gateway, BATCH) for _ in range(3))
     assert not any(acknowledge_jobs(gateway, [completed(claim) for claim in done]))
-    shop.lapse(*lapsed)
+    job_rows.lapse(*lapsed)
     for each in held[: BATCH // 2]:
         rows.run("update pgbroker.job set is_tracked = true where id = %s", each.id)
         rows.run("insert into pgbroker.job_progress values (%s, %s, 1, 2, 'load', now())", each.id, each.lease_token)
@@ -151,17 +151,17 @@ def add_work(fields: Fields) -> Work:
             " order by id desc offset %s limit %s))",
             offset * 2_000, BATCH * 2,
         )  # fmt: skip
-    return Work(held, [claim.id for claim in done], make_params(fields, held, done))
+    return Work(held, [claim.id for claim in done], make_params(tables, held, done))
 
 
-def make_params(fields: Fields, held: list[ClaimedJob], done: list[ClaimedJob]) -> dict[str, dict[str, Any]]:
+def make_params(tables: Tables, held: list[ClaimedJob], done: list[ClaimedJob]) -> dict[str, dict[str, Any]]:
     """Return the parameters of every statement whose plan is checked."""
     ordered = sorted(held)
     ids, tokens = (array_of_integers(claim[field] for claim in ordered) for field in (0, 1))
     each = range(len(ordered))
     params = {
         "claim_jobs": {
-            "queue_id": fields.shop.queue, "job_type_ids": array_of_integers([fields.shop.job_type]),
+            "queue_id": tables.job_rows.queue, "job_type_ids": array_of_integers([tables.job_rows.job_type]),
             "floor": float("-inf"), "batch": BATCH, "begin": BATCH // 2, "lease_seconds": 60.0, "worker_id": 1,
             "registration": None, "versions": "{2}", "most_suspicion": 1, "suspect_room": "{10}", "scan": BATCH,
             "needs_permit": False,
@@ -174,7 +174,7 @@ def make_params(fields: Fields, held: list[ClaimedJob], done: list[ClaimedJob]) 
             "results": array_of_texts(None for _ in each), "errors": array_of_texts(None for _ in each),
             "reasons": array_of_texts(None for _ in each), "lapsed": False, "spared": "{}",
         },
-        "lock_successes": {"ids": ids, "tokens": tokens, "job_type_ids": array_of_integers([fields.shop.job_type])},
+        "lock_successes": {"ids": ids, "tokens": tokens, "job_type_ids": array_of_integers([tables.job_rows.job_type])},
         "omit_history": {},
         "release_dependants": {"ids": array_of_integers(sorted(claim.id for claim in done)), "most": 2_000},
         "renew_leases": {
@@ -188,7 +188,7 @@ def make_params(fields: Fields, held: list[ClaimedJob], done: list[ClaimedJob]) 
         "record_step": {"id": held[0].id, "token": held[0].lease_token, "name": "step 2", "result": "[1]"},
         "find_steps": {"id": held[0].id},
         "promote_jobs": {
-            "queue_id": fields.shop.queue, "batch": BATCH, "floor": float("-inf"), "retry_share": 0.25,
+            "queue_id": tables.job_rows.queue, "batch": BATCH, "floor": float("-inf"), "retry_share": 0.25,
             "claim_floor": float("-inf"),
         },
         "find_lapsed_jobs": {"batch": BATCH, "grace": 20.0},
@@ -241,7 +241,7 @@ NAMES = [
 ]  # fmt: skip
 
 
-def most_rows(name: str, running: int) -> int:
+def max_rows(name: str, running: int) -> int:
     """Return the maximum number of live job rows that a statement may read.
 
     This is a small multiple of the batch size. The searches for expired leases and overdue jobs may read all running

@@ -25,11 +25,11 @@ BREAKER = (
 )
 
 
-def prefetch(gateway, shop, **options):
+def prefetch(gateway, job_rows, **options):
     options = {"batch": 10, "begin": 0, "lease_seconds": 60, "worker_id": 1, "is_prefetch": True, **options}
-    types = f"{{{shop.job_type}}}"
+    types = f"{{{job_rows.job_type}}}"
     return read_claimed_jobs(
-        send_claim_jobs(gateway, queue_id=shop.queue, job_type_ids=types, versions="{2}", **options)
+        send_claim_jobs(gateway, queue_id=job_rows.queue, job_type_ids=types, versions="{2}", **options)
     )
 
 
@@ -46,13 +46,13 @@ def all_rows(gateway, without=""):
     return found
 
 
-def test_both_claims_lease_and_return_the_same_jobs(gateway, shop, move_clock):
-    shop.fill(20)
-    tenant = shop.rows.one("insert into pgbroker.tenant (name) values ('acme') returning id")
-    shop.rows.run(
+def test_both_claims_lease_and_return_the_same_jobs(gateway, job_rows, move_clock):
+    job_rows.fill(20)
+    tenant = job_rows.rows.one("insert into pgbroker.tenant (name) values ('acme') returning id")
+    job_rows.rows.run(
         "update pgbroker.job set tenant_id = %s, claim_order = now() - interval '2 d' where mod(id, 3) = 0", tenant
     )
-    shop.rows.run(
+    job_rows.rows.run(
         "update pgbroker.job_payload set version = 1 + mod(job_id, 2), correlation_id = job_id,"
         " arguments = jsonb_build_object('n', job_id), headers = jsonb_build_object('h', job_id)"
     )
@@ -60,7 +60,7 @@ def test_both_claims_lease_and_return_the_same_jobs(gateway, shop, move_clock):
     results = []
     for is_prefetch in (False, True):
         with gateway.connection.transaction(force_rollback=True):
-            claims = prefetch(gateway, shop, is_prefetch=is_prefetch)
+            claims = prefetch(gateway, job_rows, is_prefetch=is_prefetch)
             assert len({claim.lease_token for claim in claims}) == 10
             claims = [claim._replace(lease_token=0, claim_seconds=0) for claim in claims]
             results.append((claims, all_rows(gateway, without="lease_token")))
@@ -82,42 +82,42 @@ def test_both_claims_lease_and_return_the_same_jobs(gateway, shop, move_clock):
         BREAKER % (0, 2, 0),
     ],
 )
-def test_a_prefetch_takes_only_ordinary_jobs(gateway, shop, change):
-    shop.fill(1)
-    shop.rows.run(change.format(type=shop.job_type))
-    before = shop.everything()
-    assert prefetch(gateway, shop) == []
-    assert shop.everything() == before
+def test_a_prefetch_takes_only_ordinary_jobs(gateway, job_rows, change):
+    job_rows.fill(1)
+    job_rows.rows.run(change.format(type=job_rows.job_type))
+    before = job_rows.snapshot()
+    assert prefetch(gateway, job_rows) == []
+    assert job_rows.snapshot() == before
 
 
-def test_a_prefetch_needs_its_permit(gateway, shop):
-    shop.fill(1)
-    assert prefetch(gateway, shop, needs_permit=True) == []
+def test_a_prefetch_needs_its_permit(gateway, job_rows):
+    job_rows.fill(1)
+    assert prefetch(gateway, job_rows, needs_permit=True) == []
 
 
-def test_concurrent_prefetches_get_different_jobs(gateway, rival, shop, gate):
-    shop.fill(30)
-    with gate.held(gateway, lambda: prefetch(gateway, shop)) as late:
-        committed = prefetch(rival, shop)
-        rival.connection.execute("begin")
-        uncommitted = prefetch(rival, shop)
-    rival.connection.commit()
+def test_concurrent_prefetches_get_different_jobs(gateway, other_gateway, job_rows, gate):
+    job_rows.fill(30)
+    with gate.held(gateway, lambda: prefetch(gateway, job_rows)) as late:
+        committed = prefetch(other_gateway, job_rows)
+        other_gateway.connection.execute("begin")
+        uncommitted = prefetch(other_gateway, job_rows)
+    other_gateway.connection.commit()
     assert len({claim.id for claim in committed + uncommitted + late.result()}) == 30
 
 
-def test_a_prefetch_skips_a_job_that_changed_after_its_snapshot(gateway, shop, gate):
-    shop.fill(1)
-    with gate.held(gateway, lambda: prefetch(gateway, shop)) as late:
-        shop.rows.run("update pgbroker.job set priority = 1")
-        shop.rows.run("update pgbroker.job_payload set arguments = '{}'")
+def test_a_prefetch_skips_a_job_that_changed_after_its_snapshot(gateway, job_rows, gate):
+    job_rows.fill(1)
+    with gate.held(gateway, lambda: prefetch(gateway, job_rows)) as late:
+        job_rows.rows.run("update pgbroker.job set priority = 1")
+        job_rows.rows.run("update pgbroker.job_payload set arguments = '{}'")
     assert late.result() == []
-    assert [claim.arguments for claim in prefetch(gateway, shop)] == ["{}"]
+    assert [claim.arguments for claim in prefetch(gateway, job_rows)] == ["{}"]
 
 
-def test_both_acknowledgements_write_the_same_rows(gateway, shop, move_clock):
-    shop.fill(10)
-    claims = shop.claim(gateway)
-    run = shop.rows.run
+def test_both_acknowledgements_write_the_same_rows(gateway, job_rows, move_clock):
+    job_rows.fill(10)
+    claims = job_rows.claim(gateway)
+    run = job_rows.rows.run
     run("update pgbroker.job set run_group_id = nullif(mod(id, 3), 0), attempt = 3, deaths = 1, interruptions = 2")
     run("delete from pgbroker.job_payload where job_id = %s", claims[0].id)
     for claim, total in zip(claims, (5, None, 7), strict=False):
@@ -139,45 +139,47 @@ def test_both_acknowledgements_write_the_same_rows(gateway, shop, move_clock):
     assert len(results[1]["archived_job"]) == 9
 
 
-def test_stale_locked_and_cancelled_jobs_are_left_unchanged(gateway, rival, shop):
-    shop.fill(4)
-    stale, locked, cancelled, plain = shop.claim(gateway)
+def test_stale_locked_and_cancelled_jobs_are_left_unchanged(gateway, other_gateway, job_rows):
+    job_rows.fill(4)
+    stale, locked, cancelled, plain = job_rows.claim(gateway)
     left = [stale._replace(lease_token=1), locked, cancelled]
     cancel_job(cancelled.id, actor="test")
-    before = shop.everything()
-    with rival.transaction():
-        rival.connection.execute("select from pgbroker.job where id = %s for key share", [locked.id])
+    before = job_rows.snapshot()
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select from pgbroker.job where id = %s for key share", [locked.id])
         complete(gateway, *left)
-        assert shop.everything() == before
+        assert job_rows.snapshot() == before
         assert complete(gateway, plain, *left).busy == {claim.id for claim in left}
-    assert shop.rows.state_of(plain.id) is JobState.COMPLETED
+    assert job_rows.rows.state_of(plain.id) is JobState.COMPLETED
 
 
 @pytest.mark.parametrize("change", ["renew", "cancel", "complete", "reclaim"])
-def test_job_changed_during_acknowledgement_is_reported_busy(gateway, rival, shop, gate, monkeypatch, *, change):
-    claim = shop.claim_one(rival)
+def test_job_changed_during_acknowledgement_is_reported_busy(
+    gateway, other_gateway, job_rows, gate, monkeypatch, *, change
+):
+    claim = job_rows.claim_one(other_gateway)
     # The statement reads the clock only after it has locked its rows, which is too late to pause it.
     original = statement("acknowledge_successes")
     text = original.text.replace("and cancel_requested_at", "and pgbroker.clock() is not null and cancel_requested_at")
     monkeypatch.setitem(_STATEMENTS, original.name, replace(original, text=text))
     with gate.held(gateway, lambda: complete(gateway, claim)) as late:
         {
-            "renew": lambda: renew_leases(rival, [claim], {claim.id}, 600),
+            "renew": lambda: renew_leases(other_gateway, [claim], {claim.id}, 600),
             "cancel": lambda: cancel_job(claim.id, actor="test"),
-            "complete": lambda: acknowledge_jobs(rival, [completed(claim)]),
-            "reclaim": lambda: shop.rows.run("update pgbroker.job set lease_token = lease_token + 1"),
+            "complete": lambda: acknowledge_jobs(other_gateway, [completed(claim)]),
+            "reclaim": lambda: job_rows.rows.run("update pgbroker.job set lease_token = lease_token + 1"),
         }[change]()
-        before = shop.everything()
+        before = job_rows.snapshot()
     assert late.result().busy == {claim.id}
-    assert shop.everything() == before
+    assert job_rows.snapshot() == before
 
 
-def test_history_is_written_in_id_order(gateway, shop):
-    shop.rows.run("truncate pgbroker.execution")
-    shop.fill(10)
-    claims = shop.claim(gateway)
+def test_history_is_written_in_id_order(gateway, job_rows):
+    job_rows.rows.run("truncate pgbroker.execution")
+    job_rows.fill(10)
+    claims = job_rows.claim(gateway)
     renew_leases(gateway, claims[:5], set(), 600)
     complete(gateway, *claims)
-    assert shop.rows.one("select array_agg(job_id order by ctid) from pgbroker.execution") == [
+    assert job_rows.rows.one("select array_agg(job_id order by ctid) from pgbroker.execution") == [
         each.id for each in claims
     ]

@@ -13,7 +13,7 @@ from django_pgbroker.operations.workflows.signal_locks import MOST_SIGNAL_LOCKS
 from django_pgbroker.store.workflows.deferred_edges import try_dependencies_of_tenant
 from django_pgbroker.store.workflows.settle import settle_late_edges
 from tests.operations.test_signals import approval
-from tests.store.test_dependency_races import beside, end_with
+from tests.store.test_dependency_races import blocked_in_thread, end_transaction
 
 pytestmark = pytest.mark.usefixtures("broker_database")
 
@@ -111,11 +111,11 @@ def test_missed_signal_is_delivered_by_maintenance_after_deadline(gateway, rows)
     assert child.status() is JobState.PENDING
 
 
-def test_a_sender_of_the_previous_release_still_waits_for_a_waiter(rival):
+def test_a_sender_of_the_previous_release_still_waits_for_a_waiter(other_gateway):
     with transaction.atomic():
         wait_for("paid")
         locked = "select pg_try_advisory_xact_lock(hashtextextended('pgbroker.signal default paid', 0))"
-        assert rival.connection.execute(locked).fetchone() == (False,)
+        assert other_gateway.connection.execute(locked).fetchone() == (False,)
 
 
 def test_global_cycle_check_lock_replaces_tenant_locks_beyond_limit(gateway, rows, monkeypatch):
@@ -132,7 +132,7 @@ def test_global_cycle_check_lock_replaces_tenant_locks_beyond_limit(gateway, row
             add_member()
         assert count_locks() == 3
         assert not try_dependencies_of_tenant(gateway, "tenant-4")
-        with beside(rows, other) as answer:
-            end_with("commit")
+        with blocked_in_thread(rows, other) as answer:
+            end_transaction("commit")
 
     assert answer.exception() is None

@@ -30,57 +30,57 @@ ERROR = ErrorRecord("builtins.ValueError", "no", "", 4711)
 
 
 @pytest.fixture
-def breaker(gateway, shop, rows):
-    rows.worker(knows=[shop.job_type])
+def breaker(gateway, job_rows, rows):
+    rows.worker(knows=[job_rows.job_type])
     [stored] = declare_breakers(gateway, [DECLARED])
     return stored
 
 
 @pytest.fixture
-def ten(broker_database):
+def ten_gateways(broker_database):
     opened = [open_gateway("default", f"test worker {number}") for number in range(10)]
     yield opened
     for each in opened:
         each.connection.close()
 
 
-def test_concurrent_workers_open_breaker_once(ten, rows, breaker):
-    def tell(gateway):
+def test_concurrent_workers_open_breaker_once(ten_gateways, rows, breaker):
+    def record(gateway):
         noted = []
         while not noted:
             noted = note_results(gateway, {breaker.id: Counts(5, 0)})
         return noted[0].is_opened
 
     with ThreadPoolExecutor(10) as pool:
-        answers = list(pool.map(tell, ten))
+        answers = list(pool.map(record, ten_gateways))
     assert answers.count(True) == 1
     assert rows.one("select count(*) from pgbroker.breaker_change") == 1
     assert rows.one("select state from pgbroker.breaker") == BreakerState.OPEN
 
 
-def test_concurrent_counts_add_up(ten, rows, breaker):
-    def tell(gateway):
+def test_concurrent_counts_add_up(ten_gateways, rows, breaker):
+    def record(gateway):
         for _ in range(20):
             while not note_results(gateway, {breaker.id: Counts(0, 3)}):
                 pass
 
     with ThreadPoolExecutor(10) as pool:
-        list(pool.map(tell, ten))
+        list(pool.map(record, ten_gateways))
     assert rows.one("select window_successes from pgbroker.breaker") == 10 * 20 * 3
 
 
-def test_recording_results_skips_locked_breaker(gateway, rival, breaker):
-    with rival.transaction():
-        rival.connection.execute("select from pgbroker.breaker for update")
+def test_recording_results_skips_locked_breaker(gateway, other_gateway, breaker):
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select from pgbroker.breaker for update")
         assert note_results(gateway, {breaker.id: Counts(5, 0)}) == []
     [noted] = note_results(gateway, {breaker.id: Counts(5, 0)})
     assert noted.is_opened
 
 
-def test_concurrent_declarations_create_each_breaker_once_without_deadlock(ten, rows, shop):
+def test_concurrent_declarations_create_each_breaker_once_without_deadlock(ten_gateways, rows, job_rows):
     declared = [DeclaredBreaker(f"type:{letter}", CircuitBreaker()) for letter in "abcdef"]
     with ThreadPoolExecutor(10) as pool:
-        found = list(pool.map(lambda gateway: declare_breakers(gateway, declared), ten))
+        found = list(pool.map(lambda gateway: declare_breakers(gateway, declared), ten_gateways))
     assert {len(each) for each in found} == {6}
     assert rows.one("select count(*) from pgbroker.breaker") == 6
 
@@ -113,112 +113,112 @@ def test_results_are_ignored_while_breaker_is_open(gateway, rows, breaker):
     assert rows.gateway.connection.execute("select * from pgbroker.breaker").fetchone() == before
 
 
-def test_claim_skips_quarantined_job_type(gateway, shop, rows):
-    shop.fill(5)
+def test_claim_skips_quarantined_job_type(gateway, job_rows, rows):
+    job_rows.fill(5)
     rows.run("update pgbroker.job_type set quarantined_at = now()")
-    assert shop.claim(gateway) == []
+    assert job_rows.claim(gateway) == []
     rows.run("update pgbroker.job_type set quarantined_at = null")
-    assert len(shop.claim(gateway)) == 5
+    assert len(job_rows.claim(gateway)) == 5
 
 
-def test_claim_racing_with_quarantine_keeps_its_jobs_running(gateway, rival, shop, gate, rows):
-    shop.fill(3)
-    with gate.held(gateway, lambda: shop.claim(gateway)) as answer:
+def test_claim_racing_with_quarantine_keeps_its_jobs_running(gateway, other_gateway, job_rows, gate, rows):
+    job_rows.fill(3)
+    with gate.held(gateway, lambda: job_rows.claim(gateway)) as answer:
         rows.run("update pgbroker.job_type set quarantined_at = now()")
     claims = answer.result()
     assert len(claims) == 3
-    assert park_barred_jobs(rival, 10) == []
+    assert park_barred_jobs(other_gateway, 10) == []
     assert {rows.state_of(claim.id) for claim in claims} == {JobState.RUNNING}
 
 
-def test_parking_skips_locked_jobs(gateway, rival, shop, gate, rows):
-    shop.fill(4)
+def test_parking_skips_locked_jobs(gateway, other_gateway, job_rows, gate, rows):
+    job_rows.fill(4)
     rows.run("update pgbroker.job_type set quarantined_at = now()")
-    with rival.transaction():
-        rival.connection.execute("select from pgbroker.job order by id limit 2 for update")
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select from pgbroker.job order by id limit 2 for update")
         assert sum(each.jobs for each in park_barred_jobs(gateway, 10)) == 2
     assert sum(each.jobs for each in park_barred_jobs(gateway, 10)) == 2
 
 
-def test_concurrent_unparking_wakes_each_job_once(gateway, rival, shop, rows):
-    shop.fill(4)
+def test_concurrent_unparking_wakes_each_job_once(gateway, other_gateway, job_rows, rows):
+    job_rows.fill(4)
     rows.run("update pgbroker.job_type set quarantined_at = now()")
     park_barred_jobs(gateway, 10)
     rows.run("update pgbroker.job_type set quarantined_at = null")
     with gateway.transaction():
-        first = wake_barred_jobs(gateway, [-shop.job_type], 3)
-        second = wake_barred_jobs(rival, [-shop.job_type], 10)
+        first = wake_barred_jobs(gateway, [-job_rows.job_type], 3)
+        second = wake_barred_jobs(other_gateway, [-job_rows.job_type], 10)
     assert [each.jobs for each in (*first, *second)] == [3, 1]
 
 
-def test_job_promoted_during_quarantine_is_parked_not_claimed(gateway, rival, shop, rows):
-    job = shop.job(JobState.SCHEDULED)
+def test_job_promoted_during_quarantine_is_parked_not_claimed(gateway, other_gateway, job_rows, rows):
+    job = job_rows.job(JobState.SCHEDULED)
     rows.run("update pgbroker.job_type set quarantined_at = now()")
     rows.run("update pgbroker.job set state = 0 where id = %s", job)
-    assert shop.claim(rival) == []
+    assert job_rows.claim(other_gateway) == []
     park_barred_jobs(gateway, 10)
     assert rows.state_of(job) is JobState.PARKED
 
 
-def test_concurrent_breaker_ticks_allow_one_probe(gateway, rival, shop, rows, breaker):
-    shop.fill(3)
+def test_concurrent_breaker_ticks_allow_one_probe(gateway, other_gateway, job_rows, rows, breaker):
+    job_rows.fill(3)
     note_results(gateway, {breaker.id: Counts(5, 0)})
     rows.run("update pgbroker.breaker set probes_at = now()")
     with gateway.transaction():
         assert Gatekeeper().tick(gateway, 10).has_gate_news
-        assert find_tripped_breakers(rival, 10) == []
+        assert find_tripped_breakers(other_gateway, 10) == []
     assert rows.one("select cardinality(probe_ids) from pgbroker.breaker") == 1
     assert rows.one("select sum(max_attempts) from pgbroker.job") == 3 * 3 + 1
 
 
-def test_manual_close_wins_over_later_automatic_transition(gateway, rival, rows, breaker):
+def test_manual_close_wins_over_later_automatic_transition(gateway, other_gateway, rows, breaker):
     note_results(gateway, {breaker.id: Counts(5, 0)})
-    assert change_breaker(rival, breaker.id, BreakerState.OPEN, BreakerState.CLOSED, reason=None, actor="ada")
+    assert change_breaker(other_gateway, breaker.id, BreakerState.OPEN, BreakerState.CLOSED, reason=None, actor="ada")
     assert not change_breaker(gateway, breaker.id, BreakerState.OPEN, BreakerState.HALF_OPEN, reason="late")
     assert rows.one("select state from pgbroker.breaker") == BreakerState.CLOSED
 
 
-def test_probe_is_claimed_once_and_not_again_after_failing(gateway, rival, shop, rows, breaker):
-    shop.fill(3)
+def test_probe_is_claimed_once_and_not_again_after_failing(gateway, other_gateway, job_rows, rows, breaker):
+    job_rows.fill(3)
     note_results(gateway, {breaker.id: Counts(5, 0)})
     rows.run("update pgbroker.breaker set probes_at = now()")
     Gatekeeper().tick(gateway, 10)
     [probe] = rows.one("select probe_ids from pgbroker.breaker")
-    [claim] = shop.claim(gateway)
+    [claim] = job_rows.claim(gateway)
     assert claim.id == probe
-    assert shop.claim(rival) == []
+    assert job_rows.claim(other_gateway) == []
     with gateway.transaction():
         acknowledge_jobs(gateway, [Verdict(claim.id, claim.lease_token, Outcome.FAILED, JobState.PENDING, error=ERROR)])
-        assert shop.claim(gateway) == []
-    assert shop.claim(rival) == []
+        assert job_rows.claim(gateway) == []
+    assert job_rows.claim(other_gateway) == []
     Gatekeeper().tick(gateway, 10)
     assert rows.one("select state from pgbroker.breaker") == BreakerState.OPEN
 
 
 @pytest.mark.parametrize("opened", ["type", "queue"])
-def test_probe_is_blocked_by_other_breakers_and_quarantine(gateway, shop, rows, breaker, opened):
+def test_probe_is_blocked_by_other_breakers_and_quarantine(gateway, job_rows, rows, breaker, opened):
     [other] = declare_breakers(gateway, [DeclaredBreaker("queue:default", CircuitBreaker(), queue="default")])
     held, tried = (breaker.id, other.id) if opened == "type" else (other.id, breaker.id)
-    job = shop.job()
+    job = job_rows.job()
     rows.run("update pgbroker.breaker set state = 2, probe_ids = array[%s]::bigint[] where id = %s", job, tried)
     rows.run("update pgbroker.breaker set state = 1 where id = %s", held)
-    assert shop.claim(gateway) == []
-    assert probes_told(gateway, rows) == frozenset()
+    assert job_rows.claim(gateway) == []
+    assert reported_probes(gateway, rows) == frozenset()
     rows.run("update pgbroker.breaker set state = 2, probe_ids = array[%s]::bigint[] where id = %s", job, held)
-    assert probes_told(gateway, rows) == {job}
+    assert reported_probes(gateway, rows) == {job}
     rows.run("update pgbroker.job_type set quarantined_at = now()")
-    assert probes_told(gateway, rows) == frozenset()
+    assert reported_probes(gateway, rows) == frozenset()
     rows.run("update pgbroker.job_type set quarantined_at = null")
-    assert [claim.id for claim in shop.claim(gateway)] == [job]
+    assert [claim.id for claim in job_rows.claim(gateway)] == [job]
 
 
-def probes_told(gateway, rows):
+def reported_probes(gateway, rows):
     worker = rows.one("select min(id) from pgbroker.worker")
     return beat_worker(gateway, worker, running_count=0, concurrency=1, wall_clock=0.0).gates.probes
 
 
-def test_run_claimed_before_half_open_is_not_a_probe_result(gateway, shop, rows, breaker):
-    claim = shop.claim_one(gateway)
+def test_run_claimed_before_half_open_is_not_a_probe_result(gateway, job_rows, rows, breaker):
+    claim = job_rows.claim_one(gateway)
     note_results(gateway, {breaker.id: Counts(5, 0)})
     rows.run("update pgbroker.breaker set probes_at = now()")
     Gatekeeper().tick(gateway, 10)
@@ -227,54 +227,54 @@ def test_run_claimed_before_half_open_is_not_a_probe_result(gateway, shop, rows,
     assert rows.one("select probe_ids from pgbroker.breaker") == [claim.id]
     Gatekeeper().tick(gateway, 10)
     assert rows.one("select state from pgbroker.breaker") == BreakerState.HALF_OPEN
-    assert [each.id for each in shop.claim(gateway)] == [claim.id]
+    assert [each.id for each in job_rows.claim(gateway)] == [claim.id]
 
 
-def test_lost_probe_reopens_breaker(gateway, rival, shop, rows, breaker):
-    shop.fill(1)
+def test_lost_probe_reopens_breaker(gateway, other_gateway, job_rows, rows, breaker):
+    job_rows.fill(1)
     note_results(gateway, {breaker.id: Counts(5, 0)})
     rows.run("update pgbroker.breaker set probes_at = now()")
     Gatekeeper().tick(gateway, 10)
-    [claim] = shop.claim(gateway)
-    Gatekeeper().tick(rival, 10)
+    [claim] = job_rows.claim(gateway)
+    Gatekeeper().tick(other_gateway, 10)
     assert rows.one("select state from pgbroker.breaker") == BreakerState.HALF_OPEN
     acknowledge_jobs(gateway, [Verdict(claim.id, claim.lease_token, Outcome.LOST, JobState.SCHEDULED, 5.0)])
-    Gatekeeper().tick(rival, 10)
+    Gatekeeper().tick(other_gateway, 10)
     assert rows.one("select state from pgbroker.breaker") == BreakerState.OPEN
 
 
-def test_a_completed_probe_closes_the_breaker(gateway, shop, rows, breaker):
-    shop.fill(2)
+def test_a_completed_probe_closes_the_breaker(gateway, job_rows, rows, breaker):
+    job_rows.fill(2)
     note_results(gateway, {breaker.id: Counts(5, 0)})
     rows.run("update pgbroker.breaker set probes_at = now()")
     Gatekeeper().tick(gateway, 10)
-    [claim] = shop.claim(gateway)
+    [claim] = job_rows.claim(gateway)
     acknowledge_jobs(gateway, [completed(claim)])
     Gatekeeper().tick(gateway, 10)
     assert rows.one("select state from pgbroker.breaker") == BreakerState.CLOSED
     Gatekeeper().tick(gateway, 10)
-    assert len(shop.claim(gateway)) == 1
+    assert len(job_rows.claim(gateway)) == 1
 
 
-def test_concurrent_choose_probes_picks_different_jobs(gateway, rival, shop, rows, breaker):
-    shop.fill(2)
+def test_concurrent_choose_probes_picks_different_jobs(gateway, other_gateway, job_rows, rows, breaker):
+    job_rows.fill(2)
     note_results(gateway, {breaker.id: Counts(5, 0)})
     rows.run("update pgbroker.breaker set probes_at = now()")
     park_barred_jobs(gateway, 10)
     [tripped] = find_tripped_breakers(gateway, 10)
     with gateway.transaction():
         [first] = choose_probes(gateway, tripped, 1)
-        [second] = choose_probes(rival, tripped, 1)
+        [second] = choose_probes(other_gateway, tripped, 1)
     assert first.id != second.id
 
 
-def test_count_deaths_skips_locked_types_and_returns_them(gateway, rival, rows, shop):
+def test_count_deaths_skips_locked_types_and_returns_them(gateway, other_gateway, rows, job_rows):
     rows.job_type("shop.other")
-    rival.connection.execute("set lock_timeout = '2s'")
+    other_gateway.connection.execute("set lock_timeout = '2s'")
     with gateway.transaction():
         count_deaths(gateway, ["shop.send_receipt"], 2, 60)
-        assert count_deaths(rival, ["shop.other", "shop.send_receipt"], 2, 60) == ((), {"shop.send_receipt"})
-    assert count_deaths(rival, ["shop.send_receipt"], 2, 60) == ((("shop.send_receipt", 2),), frozenset())
+        assert count_deaths(other_gateway, ["shop.other", "shop.send_receipt"], 2, 60) == ((), {"shop.send_receipt"})
+    assert count_deaths(other_gateway, ["shop.send_receipt"], 2, 60) == ((("shop.send_receipt", 2),), frozenset())
     # Job types that are already quarantined or don't exist need no retry.
     assert count_deaths(gateway, ["shop.send_receipt", "shop.gone"], 2, 60) == ((), frozenset())
     assert rows.one("select death_count from pgbroker.job_type where name = 'shop.other'") == 1
@@ -282,12 +282,12 @@ def test_count_deaths_skips_locked_types_and_returns_them(gateway, rival, rows, 
 
 
 @pytest.mark.parametrize("cache_mode", ["force_custom_plan", "force_generic_plan"])
-def test_claim_reads_no_jobs_when_queue_breaker_is_open(gateway, shop, cache_mode):
-    shop.fill(2_000)
+def test_claim_reads_no_jobs_when_queue_breaker_is_open(gateway, job_rows, cache_mode):
+    job_rows.fill(2_000)
     declared = DeclaredBreaker("queue:default", CircuitBreaker(failures=1), queue="default")
     [stored] = declare_breakers(gateway, [declared])
     params = {
-        "queue_id": shop.queue, "job_type_ids": f"{{{shop.job_type}}}", "floor": 0.0, "batch": 10, "begin": 10,
+        "queue_id": job_rows.queue, "job_type_ids": f"{{{job_rows.job_type}}}", "floor": 0.0, "batch": 10, "begin": 10,
         "lease_seconds": 60.0, "worker_id": 1, "registration": None, "versions": "{}", "most_suspicion": 1,
         "suspect_room": "{}", "needs_permit": False,
         "scan": 10,
@@ -297,8 +297,8 @@ def test_claim_reads_no_jobs_when_queue_breaker_is_open(gateway, shop, cache_mod
     assert plan_of(gateway, "claim_jobs", params, cache_mode).rows_read.get("job", 0) == 0
 
 
-def test_parking_reads_no_jobs_when_nothing_is_suspended(gateway, shop, breaker):
-    shop.fill(2_000)
+def test_parking_reads_no_jobs_when_nothing_is_suspended(gateway, job_rows, breaker):
+    job_rows.fill(2_000)
     plan = plan_of(gateway, "park_barred_jobs", {"batch": 100, "head": 1_000}, "force_generic_plan")
     assert plan.rows_read.get("job", 0) == 0
     note_results(gateway, {breaker.id: Counts(5, 0)})

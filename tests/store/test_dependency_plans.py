@@ -7,9 +7,9 @@ import pytest
 
 from django_pgbroker.store.statement import statement
 from tests.fixtures.statistics import STATISTICS
-from tests.store.jobs import Shop
+from tests.store.jobs import JobRows
 from tests.store.plans import explain
-from tests.store.test_group_plans import set_session
+from tests.store.test_error_group_plans import set_session
 
 pytestmark = [pytest.mark.drill, pytest.mark.usefixtures("without_autovacuum")]
 
@@ -26,7 +26,7 @@ LINKS = {
 }
 
 #: Statements that only maintenance tasks run, on connections with sorts disabled.
-OF_DUTIES = {
+MAINTENANCE_ONLY = {
     "hold_parents", "find_missed_signals", "find_resolvable_edges", "resolve_edge", "refuse_edge",
     "hold_overdue_groups", "hold_waiting_members", "has_waiting_members",
 }  # fmt: skip
@@ -74,8 +74,8 @@ STATEMENTS: list[tuple[str, dict[str, Any], int]] = [
 
 def fill(rows):
     """Create jobs, groups, names and signals. Half of the jobs get dependencies of various kinds."""
-    shop = Shop(rows)
-    shop.fill(COUNT)
+    job_rows = JobRows(rows)
+    job_rows.fill(COUNT)
     rows.run("update pgbroker.job set run_group_id = 1 + id %% 2000 where id %% 2 = 0")
     rows.run("update pgbroker.job set state = 3, unmet = 1 where id > 15000")
     rows.run(
@@ -110,7 +110,7 @@ def fill(rows):
         " select 1000000 + n, 1, %s, %s, now(), now(), now() - interval '1 min', 10 + n %% 4, 0, 1, 3, 0, 0, 1, '{}',"
         "  case when n %% 2 = 0 then 1 + n / 2 %% 2000 end"
         " from generate_series(1, 20000) as n",
-        shop.queue, shop.job_type,
+        job_rows.queue, job_rows.job_type,
     )  # fmt: skip
 
 
@@ -127,14 +127,14 @@ def test_statements_use_their_indexes_and_read_few_rows(gateway, filled, mode, a
     """Enqueue statements run on the caller's connection, which doesn't have the internal planner settings."""
     set_session(gateway, mode, as_caller)
     wrong, used = [], defaultdict(set)
-    for name, params, most in STATEMENTS:
-        if as_caller and name in OF_DUTIES:
+    for name, params, max_rows in STATEMENTS:
+        if as_caller and name in MAINTENANCE_ONLY:
             continue
         plan = explain(gateway, name, params)
         used[name] |= plan.indexes
-        touched = {table: count for table, count in plan.rows.items() if table in TABLES and count > most}
+        touched = {table: count for table, count in plan.rows.items() if table in TABLES and count > max_rows}
         read_whole = plan.read_whole - {"archived_job"}  # empty partitions may be scanned sequentially
-        if touched or read_whole or plan.blocks > 4 * most + 250:
+        if touched or read_whole or plan.blocks > 4 * max_rows + 250:
             wrong.append((name, touched, read_whole, plan.blocks))
     assert not wrong, wrong
     if not as_caller:  # the caller's connection may scan small tables sequentially

@@ -39,7 +39,7 @@ def pack(broker_database):
 
 
 @contextmanager
-def beside(rows, operation: Callable[[], Any]) -> Iterator[Future[Any]]:
+def blocked_in_thread(rows, operation: Callable[[], Any]) -> Iterator[Future[Any]]:
     """Run ``operation`` in a thread and enter the block once it waits for a lock. Yields its future."""
 
     def run() -> Any:
@@ -49,17 +49,17 @@ def beside(rows, operation: Callable[[], Any]) -> Iterator[Future[Any]]:
             connection.close()
 
     with ThreadPoolExecutor(1) as pool:
-        answer = pool.submit(run)
-        wait_until(lambda: answer.done() or rows.has_lock_waiter(), "it waits for a lock")
-        assert not answer.done(), f"it did not wait: {answer.exception() or answer.result()}"
-        yield answer
-        answer.exception(timeout=60)
+        future = pool.submit(run)
+        wait_until(lambda: future.done() or rows.has_lock_waiter(), "it waits for a lock")
+        assert not future.done(), f"it did not wait: {future.exception() or future.result()}"
+        yield future
+        future.exception(timeout=60)
 
 
-def end_with(verdict: str) -> None:
+def end_transaction(command: str) -> None:
     """Commit or roll back the current transaction and start a new one for the rest of the block."""
     with connection.cursor() as cursor:
-        cursor.execute(f"{verdict}; begin")
+        cursor.execute(f"{command}; begin")
 
 
 def signal(name="approved"):
@@ -69,29 +69,29 @@ def signal(name="approved"):
 # Parent jobs
 
 
-def test_enqueue_sees_parent_completed_while_it_waited(gateway, rows, shop, pack):
-    claim = shop.claim_one(gateway)
+def test_enqueue_sees_parent_completed_while_it_waited(gateway, rows, job_rows, pack):
+    claim = job_rows.claim_one(gateway)
     gateway.connection.execute("begin")
     assert not any(acknowledge_jobs(gateway, [completed(claim)]))
     send_release_dependants(gateway, [claim.id]).fetchall()
-    with beside(rows, lambda: pack.using(depends_on=claim.id).enqueue()) as answer:
+    with blocked_in_thread(rows, lambda: pack.using(depends_on=claim.id).enqueue()) as future:
         gateway.connection.execute("commit")
-    child = answer.result()
+    child = future.result()
     assert child.status() is JobState.PENDING
     assert list(JobDependency.objects.values_list("depends_on_job_id", "satisfied")) == [(claim.id, True)]
 
 
-def test_enqueue_blocks_child_if_parent_acknowledgement_rolls_back(gateway, rows, shop, pack):
-    claim = shop.claim_one(gateway)
+def test_enqueue_blocks_child_if_parent_acknowledgement_rolls_back(gateway, rows, job_rows, pack):
+    claim = job_rows.claim_one(gateway)
     gateway.connection.execute("begin")
     assert not any(acknowledge_jobs(gateway, [completed(claim)]))
-    with beside(rows, lambda: pack.using(depends_on=claim.id).enqueue()) as answer:
+    with blocked_in_thread(rows, lambda: pack.using(depends_on=claim.id).enqueue()) as future:
         gateway.connection.execute("rollback")
-    assert answer.result().status() is JobState.BLOCKED
+    assert future.result().status() is JobState.BLOCKED
 
 
-def test_acknowledge_skips_parent_locked_by_enqueue_and_releases_later(gateway, shop, pack):
-    claim = shop.claim_one(gateway)
+def test_acknowledge_skips_parent_locked_by_enqueue_and_releases_later(gateway, job_rows, pack):
+    claim = job_rows.claim_one(gateway)
     with transaction.atomic():
         child = pack.using(depends_on=claim.id).enqueue()
         assert acknowledge_jobs(gateway, [completed(claim)]).busy == {claim.id}
@@ -101,17 +101,17 @@ def test_acknowledge_skips_parent_locked_by_enqueue_and_releases_later(gateway, 
     assert child.status() is JobState.PENDING
 
 
-def test_acknowledge_skips_parent_locked_by_deferred_resolver(gateway, rival, shop, pack):
+def test_acknowledge_skips_parent_locked_by_deferred_resolver(gateway, other_gateway, job_rows, pack):
     waiter = pack.using(depends_on=deferred("load")).enqueue()
     pack.using(key="load").enqueue()
-    shop.rows.run("update pgbroker.job set job_type_id = %s where state = 0", shop.job_type)
-    [claim] = shop.claim(rival, 1)
+    job_rows.rows.run("update pgbroker.job set job_type_id = %s where state = 0", job_rows.job_type)
+    [claim] = job_rows.claim(other_gateway, 1)
     with gateway.transaction():
         assert DeferredResolver().tick(gateway, 10).moved == 1
-        assert acknowledge_jobs(rival, [completed(claim)]).busy == {claim.id}
-    with rival.transaction():
-        assert not any(acknowledge_jobs(rival, [completed(claim)]))
-        send_release_dependants(rival, [claim.id]).fetchall()
+        assert acknowledge_jobs(other_gateway, [completed(claim)]).busy == {claim.id}
+    with other_gateway.transaction():
+        assert not any(acknowledge_jobs(other_gateway, [completed(claim)]))
+        send_release_dependants(other_gateway, [claim.id]).fetchall()
     assert waiter.status() is JobState.PENDING
 
 
@@ -126,9 +126,9 @@ def test_second_of_two_concurrent_enqueues_forming_cycle_is_rejected(rows, pack)
     first, second = open_group("first"), open_group("second")
     with transaction.atomic():
         pack.using(group=first, depends_on=second).enqueue()
-        with beside(rows, lambda: pack.using(group=second, depends_on=first).enqueue()) as answer:
-            end_with("commit")
-    assert isinstance(answer.exception(), CyclicDependency)
+        with blocked_in_thread(rows, lambda: pack.using(group=second, depends_on=first).enqueue()) as future:
+            end_transaction("commit")
+    assert isinstance(future.exception(), CyclicDependency)
     assert Job.objects.count() == 1
 
 
@@ -151,10 +151,10 @@ def test_seal_waits_for_member_being_added(rows, pack):
     group = open_group("stream")
     with transaction.atomic():
         group.enqueue(pack)
-        with beside(rows, group.seal) as answer:
+        with blocked_in_thread(rows, group.seal) as future:
             assert RunGroup.objects.get().sealed_at is None
-            end_with("commit")
-    assert answer.result() is True
+            end_transaction("commit")
+    assert future.result() is True
     assert sum(RunGroupDelta.objects.values_list("members", flat=True)) == 1
 
 
@@ -162,9 +162,9 @@ def test_member_is_rejected_after_concurrent_seal_commits(rows, pack):
     group = open_group("stream")
     with transaction.atomic():
         group.seal()
-        with beside(rows, lambda: group.enqueue(pack)) as answer:
-            end_with("commit")
-    assert isinstance(answer.exception(), GroupSealed)
+        with blocked_in_thread(rows, lambda: group.enqueue(pack)) as future:
+            end_transaction("commit")
+    assert isinstance(future.exception(), GroupSealed)
     assert not Job.objects.exists()
     assert list(RunGroupDelta.objects.values_list("members", flat=True)) == [0]
 
@@ -173,12 +173,12 @@ def test_member_is_added_after_concurrent_seal_rolls_back(rows, pack):
     group = open_group("stream")
     with transaction.atomic():
         group.seal()
-        with beside(rows, lambda: group.enqueue(pack)) as answer:
-            end_with("rollback")
-    assert isinstance(answer.result(), JobHandle)
+        with blocked_in_thread(rows, lambda: group.enqueue(pack)) as future:
+            end_transaction("rollback")
+    assert isinstance(future.result(), JobHandle)
 
 
-def test_producers_add_to_same_group_without_blocking(rival, pack):
+def test_producers_add_to_same_group_without_blocking(other_gateway, pack):
     group = open_group("stream")
     with transaction.atomic(), ThreadPoolExecutor(1) as pool:
         group.enqueue(pack)
@@ -192,26 +192,26 @@ def test_producers_add_to_same_group_without_blocking(rival, pack):
 def test_send_signal_waits_for_concurrent_enqueue(rows, pack):
     with transaction.atomic():
         child = pack.using(depends_on=signal()).enqueue()
-        with beside(rows, lambda: send_signal("approved")) as answer:
-            end_with("commit")
-    assert answer.result() is True
+        with blocked_in_thread(rows, lambda: send_signal("approved")) as future:
+            end_transaction("commit")
+    assert future.result() is True
     assert child.status() is JobState.PENDING
 
 
 def test_enqueue_sees_concurrently_sent_signal(rows, pack):
     with transaction.atomic():
         send_signal("approved")
-        with beside(rows, lambda: pack.using(depends_on=signal()).enqueue()) as answer:
-            end_with("commit")
-    assert answer.result().status() is JobState.PENDING
+        with blocked_in_thread(rows, lambda: pack.using(depends_on=signal()).enqueue()) as future:
+            end_transaction("commit")
+    assert future.result().status() is JobState.PENDING
 
 
 def test_first_of_two_concurrent_senders_wins(rows, pack):
     with transaction.atomic():
         send_signal("approved", 1)
-        with beside(rows, lambda: send_signal("approved", 2)) as answer:
-            end_with("commit")
-    assert answer.result() is False
+        with blocked_in_thread(rows, lambda: send_signal("approved", 2)) as future:
+            end_transaction("commit")
+    assert future.result() is False
     assert rows.one("select payload from pgbroker.signal") == 1
 
 
@@ -232,25 +232,25 @@ def test_concurrent_signals_for_one_job_are_both_delivered(gateway, rows, pack):
 def test_key_is_taken_after_concurrent_enqueue_commits(rows, pack):
     with transaction.atomic():
         first = pack.using(key="k").enqueue()
-        with beside(rows, lambda: pack.using(key="k").enqueue()) as answer:
-            end_with("commit")
-    assert isinstance(answer.exception(), NameTaken)
-    assert mentions(answer.exception(), first.id)
+        with blocked_in_thread(rows, lambda: pack.using(key="k").enqueue()) as future:
+            end_transaction("commit")
+    assert isinstance(future.exception(), NameTaken)
+    assert mentions(future.exception(), first.id)
     assert Job.objects.count() == JobName.objects.count() == 1
 
 
 def test_key_is_free_after_concurrent_enqueue_rolls_back(rows, pack):
     with transaction.atomic():
         pack.using(key="k").enqueue()
-        with beside(rows, lambda: pack.using(key="k").enqueue()) as answer:
-            end_with("rollback")
-    assert JobName.objects.get().job_id == answer.result().id
+        with blocked_in_thread(rows, lambda: pack.using(key="k").enqueue()) as future:
+            end_transaction("rollback")
+    assert JobName.objects.get().job_id == future.result().id
 
 
 def test_a_group_name_is_taken_by_the_first_to_commit(rows):
     with transaction.atomic():
         open_group("daily")
-        with beside(rows, lambda: open_group("daily")) as answer:
-            end_with("commit")
-    assert isinstance(answer.exception(), NameTaken)
+        with blocked_in_thread(rows, lambda: open_group("daily")) as future:
+            end_transaction("commit")
+    assert isinstance(future.exception(), NameTaken)
     assert RunGroup.objects.count() == 1

@@ -7,7 +7,7 @@ from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.overview import find_unknown_types
 from django_pgbroker.store.statement import statement
 from tests import factories
-from tests.fixtures.statistics import STATISTICS, forget_statistics
+from tests.fixtures.statistics import STATISTICS, reset_statistics
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
@@ -28,7 +28,7 @@ def fill(job_type_id: int) -> None:
 @pytest.mark.drill
 @pytest.mark.parametrize("statistics", STATISTICS)
 def test_the_search_reads_the_live_table_by_its_indexes(statistics: str):
-    forget_statistics()
+    reset_statistics()
     fill(factories.JobTypeFactory().pk)
     factories.WorkerFactory()
     STATISTICS[statistics]()

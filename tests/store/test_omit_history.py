@@ -14,73 +14,77 @@ from tests.store.test_races import add_child
 
 
 @pytest.fixture
-def claim(session, shop):
+def claim(session, job_rows):
     types = session.directory.job_types
-    types[shop.job_type] = replace(types[shop.job_type], keep="failures")
-    return shop.claim_one(session.gateway)
+    types[job_rows.job_type] = replace(types[job_rows.job_type], keep="failures")
+    return job_rows.claim_one(session.gateway)
 
 
 def complete(session, claim):
     return run_cycle(session, [completed(claim)], ()).acknowledged
 
 
-def test_a_stale_token_changes_nothing(session, shop, claim):
-    before = shop.everything()
+def test_a_stale_token_changes_nothing(session, job_rows, claim):
+    before = job_rows.snapshot()
     assert complete(session, claim._replace(lease_token=1)).stale == {claim.id}
-    assert shop.everything() == before
+    assert job_rows.snapshot() == before
 
 
-def test_a_requested_cancellation_is_kept(session, shop, claim):
+def test_a_requested_cancellation_is_kept(session, job_rows, claim):
     cancel_job(claim.id, actor="test")
     complete(session, claim)
-    assert shop.rows.state_of(claim.id) is JobState.CANCELLED
+    assert job_rows.rows.state_of(claim.id) is JobState.CANCELLED
 
 
-def test_a_legal_hold_keeps_the_job(session, shop, claim):
-    shop.rows.run("insert into pgbroker.legal_hold (tenant_id, placed_by, reason) values (%s, '', '')", claim.tenant_id)
+def test_a_legal_hold_keeps_the_job(session, job_rows, claim):
+    job_rows.rows.run(
+        "insert into pgbroker.legal_hold (tenant_id, placed_by, reason) values (%s, '', '')", claim.tenant_id
+    )
     complete(session, claim)
-    assert shop.rows.state_of(claim.id) is JobState.COMPLETED
+    assert job_rows.rows.state_of(claim.id) is JobState.COMPLETED
 
 
-def test_a_probe_is_kept_for_its_breaker(session, shop, claim):
-    shop.rows.run(
+def test_a_probe_is_kept_for_its_breaker(session, job_rows, claim):
+    job_rows.rows.run(
         "insert into pgbroker.breaker (name, queue_id, failure_count, failure_share, window_seconds, open_seconds,"
         " probe_count, state, probe_ids) values ('queue:default', %s, 5, 0.5, 60, 60, 1, 2, %s)",
-        shop.queue, [claim.id],
+        job_rows.queue, [claim.id],
     )  # fmt: skip
     complete(session, claim)
-    assert shop.rows.state_of(claim.id) is JobState.COMPLETED
+    assert job_rows.rows.state_of(claim.id) is JobState.COMPLETED
 
 
 @pytest.mark.parametrize("before", ["lock_successes", "omit_history", "acknowledge_jobs", "release_dependants"])
-def test_a_dependency_that_commits_during_the_cycle_is_released(session, rival, shop, claim, monkeypatch, *, before):
-    rival.connection.execute("begin")
-    rival.connection.execute("select from pgbroker.job where id = %s for key share", [claim.id])
-    child = add_child(shop, claim.id, gateway=rival)
+def test_a_dependency_that_commits_during_the_cycle_is_released(
+    session, other_gateway, job_rows, claim, monkeypatch, *, before
+):
+    other_gateway.connection.execute("begin")
+    other_gateway.connection.execute("select from pgbroker.job where id = %s for key share", [claim.id])
+    child = add_child(job_rows, claim.id, gateway=other_gateway)
     send = session.gateway.send
 
     def send_and_wait(name, params=None):
         if name == before:
             session.gateway.connection.execute("select 1").fetchall()
-            rival.connection.commit()
+            other_gateway.connection.commit()
         return send(name, params)
 
     monkeypatch.setattr(session.gateway, "send", send_and_wait)
     if complete(session, claim).busy:
         complete(session, claim)
-    assert (shop.rows.state_of(claim.id), shop.rows.state_of(child)) == (JobState.COMPLETED, JobState.PENDING)
+    assert (job_rows.rows.state_of(claim.id), job_rows.rows.state_of(child)) == (JobState.COMPLETED, JobState.PENDING)
 
 
-def test_commit_recovery_recognizes_a_deleted_success(session, shop, claim):
+def test_commit_recovery_recognizes_a_deleted_success(session, job_rows, claim):
     assert recover_commit(session, [claim], [completed(claim)]) == set()
     assert not any(complete(session, claim))
-    assert shop.rows.state_of(claim.id) is None
+    assert job_rows.rows.state_of(claim.id) is None
     assert recover_commit(session, [claim], [completed(claim)]) == {claim.id}
 
 
-def test_commit_recovery_does_not_credit_another_workers_success(session, rival, shop, claim):
-    shop.lapse(claim)
-    reclaim_jobs(rival, 10)
-    shop.rows.run("update pgbroker.job set state = 0")
-    complete(session, *shop.claim(rival))
+def test_commit_recovery_does_not_credit_another_workers_success(session, other_gateway, job_rows, claim):
+    job_rows.lapse(claim)
+    reclaim_jobs(other_gateway, 10)
+    job_rows.rows.run("update pgbroker.job set state = 0")
+    complete(session, *job_rows.claim(other_gateway))
     assert recover_commit(session, [claim], [completed(claim)]) == set()

@@ -5,14 +5,14 @@ import pytest
 from tests.fixtures.statistics import STATISTICS
 from tests.store.plans import explain
 from tests.store.test_dependency_plans import fill
-from tests.store.test_group_plans import set_session
+from tests.store.test_error_group_plans import set_session
 
 pytestmark = [pytest.mark.drill, pytest.mark.usefixtures("without_autovacuum")]
 
 BATCH = 20
 
 #: Tables that stay small and may be scanned sequentially.
-SHORT = {"queue", "tenant", "job_type", "worker"}
+SMALL_TABLES = {"queue", "tenant", "job_type", "worker"}
 
 ARCHIVED = 1_000_000
 SCHEDULED, RUNNING = 11_000, 10_000
@@ -119,9 +119,9 @@ def filled(request, rows):
 def test_operator_statements_read_few_rows(gateway, filled, mode):
     set_session(gateway, mode, as_caller=True)
     wrong = []
-    for name, params, most in STATEMENTS:
+    for name, params, max_rows in STATEMENTS:
         plan = explain(gateway, name, params)
-        touched = {table: count for table, count in plan.rows.items() if count > most and table not in SHORT}
+        touched = {table: count for table, count in plan.rows.items() if count > max_rows and table not in SMALL_TABLES}
         if touched:
             wrong.append((name, params, touched, plan.read_whole, plan.indexes))
     assert not wrong, wrong
@@ -130,9 +130,9 @@ def test_operator_statements_read_few_rows(gateway, filled, mode):
 @pytest.mark.parametrize("filled", ["analysed"], indirect=True)
 def test_a_window_of_the_archive_is_read_in_order(gateway, filled):
     set_session(gateway, "force_custom_plan", as_caller=True)
-    for name, params, most in WINDOWS:
+    for name, params, max_rows in WINDOWS:
         plan = explain(gateway, name, params)
-        assert plan.rows["archived_job"] <= most, plan.text
+        assert plan.rows["archived_job"] <= max_rows, plan.text
 
 
 def test_each_statement_has_something_to_find(gateway, filled):

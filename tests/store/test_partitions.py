@@ -62,7 +62,7 @@ def put_execution(gateway: Gateway, finished_at: str, token: int = 1) -> None:
     gateway.connection.execute(INSERT_EXECUTION, [token, finished_at, finished_at])
 
 
-def home_of(gateway: Gateway, table: str) -> list[str]:
+def partitions_of_rows(gateway: Gateway, table: str) -> list[str]:
     """Return the name of the partition of each row."""
     rows = gateway.connection.execute(f"select tableoid::regclass::text from pgbroker.{table} order by finished_at")  # type: ignore[arg-type]
     return [name.removeprefix("pgbroker.") for (name,) in rows]
@@ -72,7 +72,7 @@ def names(gateway: Gateway, parent: str = "execution") -> list[str]:
     return [each.name for each in list_partitions(gateway) if each.parent == parent and not each.is_default]
 
 
-def spans(gateway: Gateway, parent: str) -> list[tuple[datetime | None, datetime | None]]:
+def bounds(gateway: Gateway, parent: str) -> list[tuple[datetime | None, datetime | None]]:
     return [
         (each.lower, each.upper) for each in list_partitions(gateway) if each.parent == parent and not each.is_default
     ]
@@ -117,7 +117,7 @@ def test_bounds_are_utc_and_weeks_start_monday_in_any_session_time_zone(bare: Ga
     assert "execution_2026w49" in ensure_partitions(bare, "week")
 
     bare.connection.execute("set local datestyle = 'ISO'")
-    assert spans(bare, "execution")[0] == (datetime(2026, 11, 30, tzinfo=UTC), datetime(2026, 12, 7, tzinfo=UTC))
+    assert bounds(bare, "execution")[0] == (datetime(2026, 11, 30, tzinfo=UTC), datetime(2026, 12, 7, tzinfo=UTC))
 
 
 def test_bounds_do_not_move_with_daylight_saving(bare: Gateway) -> None:
@@ -127,7 +127,7 @@ def test_bounds_do_not_move_with_daylight_saving(bare: Gateway) -> None:
     ensure_partitions(bare, "day", days_ahead=3)
 
     # Compare in UTC: in Python, times in the repeated DST hour never equal times in another zone.
-    assert [lower for lower, _ in spans(bare, "execution")] == [
+    assert [lower for lower, _ in bounds(bare, "execution")] == [
         datetime(2026, 10, day, tzinfo=UTC) for day in range(24, 28)
     ]
 
@@ -144,7 +144,7 @@ def test_changing_period_adds_only_uncovered_ranges(bare: Gateway, first: str, t
 
     assert before < set(names(bare))
     for parent in ("execution", "archived_job_finished"):
-        covered = spans(bare, parent)
+        covered = bounds(bare, parent)
         assert all(upper == following for (_, upper), (following, _) in pairwise(covered))
         assert covered[0][0] <= datetime(2026, 11, 27, tzinfo=UTC)
         assert covered[-1][1] > datetime(2027, 1, 6, tzinfo=UTC)
@@ -153,7 +153,7 @@ def test_changing_period_adds_only_uncovered_ranges(bare: Gateway, first: str, t
 def test_rows_in_default_partition_move_to_new_partition(bare: Gateway) -> None:
     put_execution(bare, "2026-12-02 12:00+00")
     bare.connection.execute(INSERT_ARCHIVED, [7, *["2026-12-06 23:59:59.999999+00"] * 3])
-    assert (home_of(bare, "execution"), home_of(bare, "archived_job")) == (
+    assert (partitions_of_rows(bare, "execution"), partitions_of_rows(bare, "archived_job")) == (
         ["execution_default"],
         ["archived_job_finished_default"],
     )
@@ -161,8 +161,8 @@ def test_rows_in_default_partition_move_to_new_partition(bare: Gateway) -> None:
 
     ensure_partitions(bare, "week")
 
-    assert home_of(bare, "execution") == ["execution_2026w49"]
-    assert home_of(bare, "archived_job") == ["archived_job_finished_2026w49"]
+    assert partitions_of_rows(bare, "execution") == ["execution_2026w49"]
+    assert partitions_of_rows(bare, "archived_job") == ["archived_job_finished_2026w49"]
 
 
 def test_past_periods_with_rows_get_partitions_later(bare: Gateway) -> None:
@@ -172,7 +172,7 @@ def test_past_periods_with_rows_get_partitions_later(bare: Gateway) -> None:
 
     created = ensure_partitions(bare, "week")
 
-    assert home_of(bare, "execution") == ["execution_2026w42", "execution_2026w47", "execution_2026w47"]
+    assert partitions_of_rows(bare, "execution") == ["execution_2026w42", "execution_2026w47", "execution_2026w47"]
     assert "archived_job_finished_2026w42" not in created
 
 
@@ -185,7 +185,7 @@ def test_rows_with_extreme_dates_stay_in_default_partition(bare: Gateway) -> Non
 
     assert ensure_partitions(bare, "week") != []
 
-    assert home_of(bare, "execution") == ["execution_default"] * 4
+    assert partitions_of_rows(bare, "execution") == ["execution_default"] * 4
 
 
 @pytest.mark.parametrize("now", ["9999-12-30 12:00+00", "200000-02-29 12:00+00"])
@@ -205,7 +205,7 @@ def test_period_over_move_limit_is_skipped(bare: Gateway) -> None:
     created = ensure_partitions(bare, "week", move_limit=3)
 
     assert created == ["archived_job_finished_2026w49", "archived_job_finished_2026w50", "execution_2026w50"]
-    assert home_of(bare, "execution") == ["execution_default"] * 4
+    assert partitions_of_rows(bare, "execution") == ["execution_default"] * 4
     assert ensure_partitions(bare, "week", move_limit=4) == ["execution_2026w49"]
 
 

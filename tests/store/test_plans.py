@@ -9,20 +9,20 @@ from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.statement import statement
 from tests.fixtures.database import empty_broker_tables
 from tests.fixtures.statistics import analyse_broker_tables
+from tests.store.plan_environment import PlanEnvironment
 from tests.store.plans import explain_prepared, prepare
-from tests.store.scene import Scene
-from tests.store.statistics import BATCH, HONEST, NAMES, STATES, STEPS, make_params, most_rows
+from tests.store.statistics import ACCURATE_STATES, BATCH, NAMES, STATES, STEPS, make_params, max_rows
 
 # The django_db mark is needed to create the test database. A module-scoped fixture alone doesn't trigger that.
 pytestmark = [pytest.mark.drill, pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
-NOBODY = ClaimedJob(1, 1, 1, 1, 1, 1, 3, 0, 60, 0, 0, 0, None, 0.0, None, True, 1, "{}", None, None, 0.0, 0)
+PLACEHOLDER_CLAIM = ClaimedJob(1, 1, 1, 1, 1, 1, 3, 0, 60, 0, 0, 0, None, 0.0, None, True, 1, "{}", None, None, 0.0, 0)
 
 
 @pytest.fixture(scope="module", params=list(STATES))
-def scene(request, django_db_setup, django_db_blocker) -> Iterator[Scene]:
+def environment(request, django_db_setup, django_db_blocker) -> Iterator[PlanEnvironment]:
     with django_db_blocker.unblock():
-        made = Scene(request.param)
+        made = PlanEnvironment(request.param)
         try:
             yield made
         finally:
@@ -32,42 +32,42 @@ def scene(request, django_db_setup, django_db_blocker) -> Iterator[Scene]:
 
 @pytest.mark.parametrize("mode", ["custom", "generic"])
 @pytest.mark.parametrize("name", NAMES)
-def test_statement_uses_its_index_and_reads_only_its_batch(scene, name, mode):
-    plan = scene.explain(scene.insured, name, mode)
+def test_statement_uses_its_index_and_reads_only_its_batch(environment, name, mode):
+    plan = environment.explain(environment.internal, name, mode)
 
     assert not plan.read_whole, plan.text
     assert set(statement(name).header["index"].split(", ")) - {""} <= plan.indexes, plan.text
     assert plan.sorted_rows <= BATCH, plan.text
-    assert plan.rows.get("job", 0) <= most_rows(name, scene.running), plan.text
+    assert plan.rows.get("job", 0) <= max_rows(name, environment.running), plan.text
 
 
-@pytest.mark.parametrize("scene", sorted(HONEST), indirect=True, scope="module")
+@pytest.mark.parametrize("environment", sorted(ACCURATE_STATES), indirect=True, scope="module")
 @pytest.mark.parametrize("mode", ["custom", "generic"])
 @pytest.mark.parametrize("name", NAMES)
-def test_statement_needs_no_planner_settings_with_accurate_statistics(scene, name, mode):
-    plan = scene.explain(scene.plain, name, mode)
+def test_statement_needs_no_planner_settings_with_accurate_statistics(environment, name, mode):
+    plan = environment.explain(environment.plain, name, mode)
 
     assert plan.read_whole.isdisjoint({"job", "job_payload"}), plan.text
     assert plan.sorted_rows <= BATCH, plan.text
-    assert plan.rows.get("job", 0) <= most_rows(name, scene.running), plan.text
+    assert plan.rows.get("job", 0) <= max_rows(name, environment.running), plan.text
 
 
 @pytest.mark.parametrize("mode", ["custom", "generic"])
-def test_claim_reads_no_jobs_in_paused_queue(scene, mode):
-    scene.rows.run("update pgbroker.queue set paused_at = now()")
+def test_claim_reads_no_jobs_in_paused_queue(environment, mode):
+    environment.rows.run("update pgbroker.queue set paused_at = now()")
     try:
-        plan = scene.explain(scene.insured, "claim_jobs", mode)
+        plan = environment.explain(environment.internal, "claim_jobs", mode)
     finally:
-        scene.rows.run("update pgbroker.queue set paused_at = null")
+        environment.rows.run("update pgbroker.queue set paused_at = null")
     assert plan.rows.get("job", 0) == 0, plan.text
 
 
-def test_every_statement_has_a_batch_to_work_on_in_this_state(scene):
+def test_every_statement_has_a_batch_to_work_on_in_this_state(environment):
     """Otherwise the plan checks above would pass trivially."""
     answers = {}
     for name in NAMES:
-        with scene.insured.connection.transaction(force_rollback=True):
-            answers[name] = scene.insured.fetch(name, scene.work.params[name])
+        with environment.internal.connection.transaction(force_rollback=True):
+            answers[name] = environment.internal.fetch(name, environment.work.params[name])
     rows = {name: len(answer) for name, answer in answers.items()}
     assert rows == {
         "claim_jobs": BATCH, "acknowledge_jobs": 0, "release_dependants": 1, "renew_leases": 0, "promote_jobs": 1,
@@ -85,21 +85,21 @@ def test_plans_cached_on_empty_table_stay_efficient_when_it_fills(broker_databas
     early = open_gateway("default", "test early", plan_cache_mode="force_generic_plan")
     early.connection.prepare_threshold = None  # otherwise psycopg deallocates prepared statements on rollback
 
-    def plan_for_good(scene: Scene) -> None:
+    def cache_plans(environment: PlanEnvironment) -> None:
         analyse_broker_tables()
-        for name, params in make_params(scene.fields, [NOBODY], [NOBODY]).items():
+        for name, params in make_params(environment.tables, [PLACEHOLDER_CLAIM], [PLACEHOLDER_CLAIM]).items():
             prepare(early, name)
             explain_prepared(early, name, params)
 
-    scene = Scene("analysed while empty, then filled", before=plan_for_good)
+    environment = PlanEnvironment("analysed while empty, then filled", before=cache_plans)
     try:
         for name in NAMES:
-            plan = explain_prepared(early, name, scene.work.params[name])
+            plan = explain_prepared(early, name, environment.work.params[name])
             assert not plan.read_whole, plan.text
             assert plan.sorted_rows <= BATCH, plan.text
-            assert plan.rows.get("job", 0) <= most_rows(name, scene.running), plan.text
+            assert plan.rows.get("job", 0) <= max_rows(name, environment.running), plan.text
         generic = "select min(generic_plans), max(custom_plans) from pg_prepared_statements where name = any(%s)"
         assert early.connection.execute(generic, [NAMES]).fetchone() == (2, 0)
     finally:
-        scene.close()
+        environment.close()
         early.connection.close()

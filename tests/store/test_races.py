@@ -19,140 +19,142 @@ def find_lapsed(gateway):
     return [judge_loss(LapsedJob(*row), 5.0) for row in gateway.fetch("find_lapsed_jobs", {"batch": 10, "grace": 0.0})]
 
 
-def test_job_completed_between_reclaim_search_and_update_stays_completed(gateway, rival, shop):
+def test_job_completed_between_reclaim_search_and_update_stays_completed(gateway, other_gateway, job_rows):
     """B039: the reclaimer finds the job, then its worker finishes it."""
-    claim = shop.claim_one(rival)
-    shop.lapse(claim)
+    claim = job_rows.claim_one(other_gateway)
+    job_rows.lapse(claim)
     found = find_lapsed(gateway)
     assert [each.job_id for each in found] == [claim.id]
 
-    assert not any(acknowledge_jobs(rival, [completed(claim, result='"done"')]))
-    before = shop.everything()
+    assert not any(acknowledge_jobs(other_gateway, [completed(claim, result='"done"')]))
+    before = job_rows.snapshot()
 
     assert acknowledge_jobs(gateway, found, lapsed=True).stale == {claim.id}
-    assert shop.everything() == before
-    assert shop.archived(claim.id)["deaths"] == 0
+    assert job_rows.snapshot() == before
+    assert job_rows.archived(claim.id)["deaths"] == 0
 
 
-def test_job_completed_during_reclaim_update_stays_completed(gateway, rival, shop, gate):
+def test_job_completed_during_reclaim_update_stays_completed(gateway, other_gateway, job_rows, gate):
     """B039 within one statement, whose snapshot still shows the job as running with an expired lease."""
-    claim = shop.claim_one(rival)
-    shop.lapse(claim)
-    found = find_lapsed(rival)
-    with gate.held(gateway, lambda: acknowledge_jobs(gateway, found, lapsed=True)) as answer:
-        assert not any(acknowledge_jobs(rival, [completed(claim)]))
-        before = shop.everything()
-    report = answer.result()
+    claim = job_rows.claim_one(other_gateway)
+    job_rows.lapse(claim)
+    found = find_lapsed(other_gateway)
+    with gate.held(gateway, lambda: acknowledge_jobs(gateway, found, lapsed=True)) as future:
+        assert not any(acknowledge_jobs(other_gateway, [completed(claim)]))
+        before = job_rows.snapshot()
+    report = future.result()
     assert claim.id in report.busy | report.stale  # busy if the snapshot still had the row; a retry finds it stale
-    assert shop.everything() == before
-    assert [row["outcome"] for row in shop.executions(claim.id)] == [Outcome.COMPLETED]
+    assert job_rows.snapshot() == before
+    assert [row["outcome"] for row in job_rows.executions(claim.id)] == [Outcome.COMPLETED]
 
 
-def test_job_renewed_during_reclaim_update_keeps_its_lease(gateway, rival, shop, gate):
-    claim = shop.claim_one(rival)
-    shop.lapse(claim)
-    found = find_lapsed(rival)
-    with gate.held(gateway, lambda: acknowledge_jobs(gateway, found, lapsed=True)) as answer:
-        assert not any(renew_leases(rival, [claim], {claim.id}, 600))
-    assert answer.result().busy == {claim.id}
-    assert shop.rows.state_of(claim.id) is JobState.RUNNING
-    assert not any(acknowledge_jobs(rival, [completed(claim)]))
+def test_job_renewed_during_reclaim_update_keeps_its_lease(gateway, other_gateway, job_rows, gate):
+    claim = job_rows.claim_one(other_gateway)
+    job_rows.lapse(claim)
+    found = find_lapsed(other_gateway)
+    with gate.held(gateway, lambda: acknowledge_jobs(gateway, found, lapsed=True)) as future:
+        assert not any(renew_leases(other_gateway, [claim], {claim.id}, 600))
+    assert future.result().busy == {claim.id}
+    assert job_rows.rows.state_of(claim.id) is JobState.RUNNING
+    assert not any(acknowledge_jobs(other_gateway, [completed(claim)]))
 
 
-def test_job_claimed_again_during_reclaim_update_keeps_new_claim(gateway, rival, shop, gate):
-    first = shop.claim_one(rival, max_attempts=5)
-    shop.lapse(first)
-    found = find_lapsed(rival)
-    with gate.held(gateway, lambda: acknowledge_jobs(gateway, found, lapsed=True)) as answer:
-        assert not any(acknowledge_jobs(rival, [verdict(first, Outcome.FAILED, JobState.PENDING)]))
-        [second] = shop.claim(rival, worker_id=2)
-        before = shop.everything()
-    report = answer.result()
+def test_job_claimed_again_during_reclaim_update_keeps_new_claim(gateway, other_gateway, job_rows, gate):
+    first = job_rows.claim_one(other_gateway, max_attempts=5)
+    job_rows.lapse(first)
+    found = find_lapsed(other_gateway)
+    with gate.held(gateway, lambda: acknowledge_jobs(gateway, found, lapsed=True)) as future:
+        assert not any(acknowledge_jobs(other_gateway, [verdict(first, Outcome.FAILED, JobState.PENDING)]))
+        [second] = job_rows.claim(other_gateway, worker_id=2)
+        before = job_rows.snapshot()
+    report = future.result()
     assert first.id in report.busy | report.stale
-    assert shop.everything() == before
-    assert (second.attempt, shop.live(second.id)["worker_id"]) == (2, 2)
-    assert not any(acknowledge_jobs(rival, [completed(second)]))
+    assert job_rows.snapshot() == before
+    assert (second.attempt, job_rows.live(second.id)["worker_id"]) == (2, 2)
+    assert not any(acknowledge_jobs(other_gateway, [completed(second)]))
 
 
-def test_concurrent_reclaimers_reclaim_job_once(gateway, rival, shop, gate):
-    claim = shop.claim_one(rival)
-    shop.lapse(claim)
-    with gate.held(gateway, lambda: reclaim_jobs(gateway, 10)) as answer:
-        assert [each.id for each in reclaim_jobs(rival, 10)] == [claim.id]
-    assert answer.result() == []
-    assert [row["outcome"] for row in shop.executions(claim.id)] == [Outcome.LOST]
-    assert (shop.live(claim.id)["deaths"], shop.live(claim.id)["attempt"]) == (1, 1)
+def test_concurrent_reclaimers_reclaim_job_once(gateway, other_gateway, job_rows, gate):
+    claim = job_rows.claim_one(other_gateway)
+    job_rows.lapse(claim)
+    with gate.held(gateway, lambda: reclaim_jobs(gateway, 10)) as future:
+        assert [each.id for each in reclaim_jobs(other_gateway, 10)] == [claim.id]
+    assert future.result() == []
+    assert [row["outcome"] for row in job_rows.executions(claim.id)] == [Outcome.LOST]
+    assert (job_rows.live(claim.id)["deaths"], job_rows.live(claim.id)["attempt"]) == (1, 1)
 
 
-def test_slow_workers_result_is_stale_after_reclaim(gateway, rival, shop):
-    claim = shop.claim_one(gateway)
-    shop.lapse(claim)
-    assert [each.id for each in reclaim_jobs(rival, 10)] == [claim.id]
-    before = shop.everything()
+def test_slow_workers_result_is_stale_after_reclaim(gateway, other_gateway, job_rows):
+    claim = job_rows.claim_one(gateway)
+    job_rows.lapse(claim)
+    assert [each.id for each in reclaim_jobs(other_gateway, 10)] == [claim.id]
+    before = job_rows.snapshot()
 
     assert acknowledge_jobs(gateway, [completed(claim)]).stale == {claim.id}
     assert renew_leases(gateway, [claim], {claim.id}, 60).stale == {claim.id}
     assert acknowledge_jobs(gateway, [Verdict(*claim[:2], Outcome.RELEASED, JobState.PENDING)]).stale == {claim.id}
-    assert shop.everything() == before
+    assert job_rows.snapshot() == before
 
 
-def test_job_with_expired_lease_can_complete_until_reclaimed(gateway, shop):
-    claim = shop.claim_one(gateway)
-    shop.lapse(claim)
+def test_job_with_expired_lease_can_complete_until_reclaimed(gateway, job_rows):
+    claim = job_rows.claim_one(gateway)
+    job_rows.lapse(claim)
     assert not any(acknowledge_jobs(gateway, [completed(claim)]))
-    assert shop.rows.state_of(claim.id) is JobState.COMPLETED
+    assert job_rows.rows.state_of(claim.id) is JobState.COMPLETED
 
 
-def test_only_expired_leases_are_reclaimed(gateway, rival, shop):
-    shop.fill(2)
-    kept, lapsed = shop.claim(rival)
-    shop.lapse(lapsed)
+def test_only_expired_leases_are_reclaimed(gateway, other_gateway, job_rows):
+    job_rows.fill(2)
+    kept, lapsed = job_rows.claim(other_gateway)
+    job_rows.lapse(lapsed)
     as_if_lapsed = [
         judge_loss(LapsedJob(each.id, each.lease_token, 1, 3, True, 1, "default", "shop.send"), 5.0)
         for each in (kept, lapsed)
     ]
     assert acknowledge_jobs(gateway, as_if_lapsed, lapsed=True).busy == {kept.id}
-    assert shop.rows.state_of(kept.id) is JobState.RUNNING
+    assert job_rows.rows.state_of(kept.id) is JobState.RUNNING
 
 
 # Claims and promotions
 
 
-def test_concurrent_claims_get_different_jobs(gateway, rival, shop, gate):
-    shop.fill(3)
-    with gate.held(gateway, lambda: shop.claim(gateway, 3)) as answer:
-        taken = shop.claim(rival, 2)
+def test_concurrent_claims_get_different_jobs(gateway, other_gateway, job_rows, gate):
+    job_rows.fill(3)
+    with gate.held(gateway, lambda: job_rows.claim(gateway, 3)) as future:
+        taken = job_rows.claim(other_gateway, 2)
         assert len(taken) == 2
-    left = answer.result()
+    left = future.result()
     assert {claim.id for claim in left}.isdisjoint({claim.id for claim in taken})
-    assert shop.rows.one("select count(*) from pgbroker.job where state = 1 and attempt = 1") == len(taken) + len(left)
+    assert job_rows.rows.one("select count(*) from pgbroker.job where state = 1 and attempt = 1") == len(taken) + len(
+        left
+    )
 
 
-def test_job_expired_during_claim_is_not_claimed(gateway, rival, shop, gate):
-    job_id = shop.job(expires_in=60)
-    with gate.held(gateway, lambda: shop.claim(gateway)) as answer:
-        shop.rows.run("update pgbroker.job set expires_at = now() - interval '1 s'")
-        assert expire_jobs(rival, 10) == [job_id]
-    assert answer.result() == []
-    assert shop.rows.state_of(job_id) is JobState.EXPIRED
+def test_job_expired_during_claim_is_not_claimed(gateway, other_gateway, job_rows, gate):
+    job_id = job_rows.job(expires_in=60)
+    with gate.held(gateway, lambda: job_rows.claim(gateway)) as future:
+        job_rows.rows.run("update pgbroker.job set expires_at = now() - interval '1 s'")
+        assert expire_jobs(other_gateway, 10) == [job_id]
+    assert future.result() == []
+    assert job_rows.rows.state_of(job_id) is JobState.EXPIRED
 
 
-def test_concurrent_promotions_move_each_job_once(gateway, rival, shop, gate):
+def test_concurrent_promotions_move_each_job_once(gateway, other_gateway, job_rows, gate):
     for _ in range(4):
-        shop.job(JobState.SCHEDULED)
-    with gate.held(gateway, lambda: promote_jobs(gateway, shop.queue, 10)) as answer:
-        assert promote_jobs(rival, shop.queue, 3).moved == 3
-    assert answer.result().moved <= 1
-    assert promote_jobs(rival, shop.queue, 10).moved + answer.result().moved == 1
-    assert shop.rows.one("select count(*) from pgbroker.job where state = 0") == 4
+        job_rows.job(JobState.SCHEDULED)
+    with gate.held(gateway, lambda: promote_jobs(gateway, job_rows.queue, 10)) as future:
+        assert promote_jobs(other_gateway, job_rows.queue, 3).moved == 3
+    assert future.result().moved <= 1
+    assert promote_jobs(other_gateway, job_rows.queue, 10).moved + future.result().moved == 1
+    assert job_rows.rows.one("select count(*) from pgbroker.job where state = 0") == 4
 
 
 # Dependencies
 
 
-def add_child(shop, *parents, gateway=None):
+def add_child(job_rows, *parents, gateway=None):
     """Insert a blocked job that depends on ``parents``, as enqueue would."""
-    connection = (gateway or shop.rows.gateway).connection
+    connection = (gateway or job_rows.rows.gateway).connection
     child = connection.execute(
         "insert into pgbroker.job ("
         "tenant_id, queue_id, job_type_id, state, created_at, available_at, claim_order, unmet)"
@@ -171,66 +173,66 @@ def release(gateway, *ids):
     return read_released(send_release_dependants(gateway, sorted(ids))).queues
 
 
-def test_dependency_committed_during_acknowledge_is_released(gateway, rival, shop, gate):
+def test_dependency_committed_during_acknowledge_is_released(gateway, other_gateway, job_rows, gate):
     """If the release were part of the acknowledge statement, the child would stay blocked forever."""
-    parent = shop.claim_one(gateway)
-    shop.lapse(parent)  # makes the statement read the clock, where it can be paused
-    rival.connection.execute("begin")
-    rival.connection.execute("select from pgbroker.job where id = %s for key share", [parent.id])
-    child = add_child(shop, parent.id, gateway=rival)
+    parent = job_rows.claim_one(gateway)
+    job_rows.lapse(parent)  # makes the statement read the clock, where it can be paused
+    other_gateway.connection.execute("begin")
+    other_gateway.connection.execute("select from pgbroker.job where id = %s for key share", [parent.id])
+    child = add_child(job_rows, parent.id, gateway=other_gateway)
     gateway.connection.execute("begin")
-    with gate.held(gateway, lambda: acknowledge_jobs(gateway, [completed(parent)], lapsed=True)) as answer:
-        rival.connection.execute("commit")
-    assert not any(answer.result())
+    with gate.held(gateway, lambda: acknowledge_jobs(gateway, [completed(parent)], lapsed=True)) as future:
+        other_gateway.connection.execute("commit")
+    assert not any(future.result())
     assert release(gateway, parent.id) == ["default"]
     gateway.connection.execute("commit")
 
-    assert shop.rows.state_of(parent.id) is JobState.COMPLETED
-    assert shop.live(child)["unmet"] == 0
-    assert shop.rows.state_of(child) is JobState.PENDING
+    assert job_rows.rows.state_of(parent.id) is JobState.COMPLETED
+    assert job_rows.live(child)["unmet"] == 0
+    assert job_rows.rows.state_of(child) is JobState.PENDING
 
 
-def test_a_child_of_two_parents_waits_for_both_and_counts_each_once(gateway, shop):
-    shop.fill(2)
-    first, second = shop.claim(gateway)
-    child = add_child(shop, first.id, second.id)
+def test_a_child_of_two_parents_waits_for_both_and_counts_each_once(gateway, job_rows):
+    job_rows.fill(2)
+    first, second = job_rows.claim(gateway)
+    child = add_child(job_rows, first.id, second.id)
     acknowledge_jobs(gateway, [completed(first)])
     assert release(gateway, first.id) == []
     assert release(gateway, first.id) == []
-    assert (shop.live(child)["unmet"], shop.rows.state_of(child)) == (1, JobState.BLOCKED)
+    assert (job_rows.live(child)["unmet"], job_rows.rows.state_of(child)) == (1, JobState.BLOCKED)
 
     acknowledge_jobs(gateway, [completed(second)])
     assert release(gateway, second.id) == ["default"]
     assert release(gateway, first.id, second.id) == []
-    assert (shop.live(child)["unmet"], shop.rows.state_of(child)) == (0, JobState.PENDING)
+    assert (job_rows.live(child)["unmet"], job_rows.rows.state_of(child)) == (0, JobState.PENDING)
 
 
-def test_two_parents_finishing_in_one_batch_both_count(gateway, shop):
-    shop.fill(2)
-    claims = shop.claim(gateway)
-    child = add_child(shop, *(claim.id for claim in claims))
+def test_two_parents_finishing_in_one_batch_both_count(gateway, job_rows):
+    job_rows.fill(2)
+    claims = job_rows.claim(gateway)
+    child = add_child(job_rows, *(claim.id for claim in claims))
     acknowledge_jobs(gateway, [completed(claim) for claim in claims])
     release(gateway, *(claim.id for claim in claims))
-    assert (shop.live(child)["unmet"], shop.rows.state_of(child)) == (0, JobState.PENDING)
+    assert (job_rows.live(child)["unmet"], job_rows.rows.state_of(child)) == (0, JobState.PENDING)
 
 
-def test_two_parents_finishing_concurrently_unblock_child(gateway, rival, shop):
+def test_two_parents_finishing_concurrently_unblock_child(gateway, other_gateway, job_rows):
     """The second release skips the locked child, records a finished parent for later, and returns its ID."""
-    shop.fill(2)
-    [first], [second] = shop.claim(gateway, 1), shop.claim(rival, 1, worker_id=2)
-    child = add_child(shop, first.id, second.id)
-    for connection, parent in ((gateway, first), (rival, second)):
+    job_rows.fill(2)
+    [first], [second] = job_rows.claim(gateway, 1), job_rows.claim(other_gateway, 1, worker_id=2)
+    child = add_child(job_rows, first.id, second.id)
+    for connection, parent in ((gateway, first), (other_gateway, second)):
         connection.connection.execute("begin")
         assert not any(acknowledge_jobs(connection, [completed(parent)]))
-    assert release(rival, second.id) == []
+    assert release(other_gateway, second.id) == []
     assert read_released(send_release_dependants(gateway, [first.id])) == ([], [first.id])
-    for connection in (rival, gateway):
+    for connection in (other_gateway, gateway):
         connection.connection.execute("commit")
-    assert (shop.live(child)["unmet"], shop.rows.state_of(child)) == (1, JobState.BLOCKED)
+    assert (job_rows.live(child)["unmet"], job_rows.rows.state_of(child)) == (1, JobState.BLOCKED)
 
     with gateway.transaction():
         assert settle_endings_of(gateway, 10, [first.id]).woken_queues == {"default"}
-    assert (shop.live(child)["unmet"], shop.rows.state_of(child)) == (0, JobState.PENDING)
+    assert (job_rows.live(child)["unmet"], job_rows.rows.state_of(child)) == (0, JobState.PENDING)
 
 
 @pytest.mark.parametrize(
@@ -242,39 +244,41 @@ def test_two_parents_finishing_concurrently_unblock_child(gateway, rival, shop):
         (Outcome.RELEASED, JobState.PENDING),
     ],
 )
-def test_parent_that_did_not_complete_releases_no_dependents(gateway, shop, outcome, next_state):
-    parent = shop.claim_one(gateway)
-    child = add_child(shop, parent.id)
+def test_parent_that_did_not_complete_releases_no_dependents(gateway, job_rows, outcome, next_state):
+    parent = job_rows.claim_one(gateway)
+    child = add_child(job_rows, parent.id)
     acknowledge_jobs(gateway, [verdict(parent, outcome, next_state)])
     assert release(gateway, parent.id) == []
-    assert (shop.live(child)["unmet"], shop.rows.state_of(child)) == (1, JobState.BLOCKED)
+    assert (job_rows.live(child)["unmet"], job_rows.rows.state_of(child)) == (1, JobState.BLOCKED)
 
 
-def test_stale_completion_releases_no_dependents(gateway, rival, shop):
-    parent = shop.claim_one(gateway, max_attempts=5)
-    child = add_child(shop, parent.id)
-    shop.lapse(parent)
-    reclaim_jobs(rival, 10)
+def test_stale_completion_releases_no_dependents(gateway, other_gateway, job_rows):
+    parent = job_rows.claim_one(gateway, max_attempts=5)
+    child = add_child(job_rows, parent.id)
+    job_rows.lapse(parent)
+    reclaim_jobs(other_gateway, 10)
     with gateway.transaction():
         assert acknowledge_jobs(gateway, [completed(parent)]).stale == {parent.id}
         assert release(gateway, parent.id) == []
-    assert shop.rows.state_of(child) is JobState.BLOCKED
+    assert job_rows.rows.state_of(child) is JobState.BLOCKED
 
 
-def test_delayed_child_is_scheduled_when_parent_completes(gateway, shop):
-    parent = shop.claim_one(gateway)
-    child = add_child(shop, parent.id)
-    shop.rows.run("update pgbroker.job set available_at = now() + interval '1 h' where id = %s", child)
+def test_delayed_child_is_scheduled_when_parent_completes(gateway, job_rows):
+    parent = job_rows.claim_one(gateway)
+    child = add_child(job_rows, parent.id)
+    job_rows.rows.run("update pgbroker.job set available_at = now() + interval '1 h' where id = %s", child)
     acknowledge_jobs(gateway, [completed(parent)])
     assert release(gateway, parent.id) == []
-    assert shop.rows.state_of(child) is JobState.SCHEDULED
+    assert job_rows.rows.state_of(child) is JobState.SCHEDULED
 
 
-def test_job_updated_after_acknowledge_snapshot_is_still_archived(gateway, shop, gate):
-    shop.fill(2)
-    claims = shop.claim(gateway)
-    shop.lapse(*claims)  # makes the statement read the clock, where it can be paused
-    with gate.held(gateway, lambda: acknowledge_jobs(gateway, [*map(completed, claims)], lapsed=True)) as answer:
-        shop.lapse(claims[0])
-    assert not any(answer.result())
-    assert [(shop.live(each.id), shop.archived(each.id)["state"]) for each in claims] == [({}, JobState.COMPLETED)] * 2
+def test_job_updated_after_acknowledge_snapshot_is_still_archived(gateway, job_rows, gate):
+    job_rows.fill(2)
+    claims = job_rows.claim(gateway)
+    job_rows.lapse(*claims)  # makes the statement read the clock, where it can be paused
+    with gate.held(gateway, lambda: acknowledge_jobs(gateway, [*map(completed, claims)], lapsed=True)) as future:
+        job_rows.lapse(claims[0])
+    assert not any(future.result())
+    assert [(job_rows.live(each.id), job_rows.archived(each.id)["state"]) for each in claims] == [
+        ({}, JobState.COMPLETED)
+    ] * 2

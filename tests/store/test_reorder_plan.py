@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.fixtures.statistics import forget_statistics
+from tests.fixtures.statistics import reset_statistics
 from tests.maintenance import plans
 
 pytestmark = [pytest.mark.drill, pytest.mark.usefixtures("without_autovacuum")]
@@ -13,7 +13,7 @@ BATCH = 500
 
 @pytest.fixture
 def seeded(rows, request):
-    forget_statistics()
+    reset_statistics()
     request.param(rows, JOBS_A_STATE)
     rows.run("update pgbroker.queue set ageing_seconds = 7 where name = 'first'")
     rows.run("update pgbroker.job set priority = 1 where id %% 2 = 0")

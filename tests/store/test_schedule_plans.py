@@ -8,10 +8,10 @@ from django_pgbroker.models import ScheduleRun
 from django_pgbroker.operations.schedules.schedule_history import MOST_IN_STRIP
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.statement import statement
-from tests.fixtures.statistics import STATISTICS, analyse_broker_tables, forget_statistics
+from tests.fixtures.statistics import STATISTICS, analyse_broker_tables, reset_statistics
 from tests.maintenance.rows import Rows
+from tests.store.plan_environment import BULK_LOAD, PLAIN
 from tests.store.plans import explain
-from tests.store.scene import PATIENT, PLAIN
 
 pytestmark = [pytest.mark.drill, pytest.mark.usefixtures("without_autovacuum")]
 
@@ -116,7 +116,7 @@ STATES = {"analysed while empty": analysed_while_empty, **{name: full(name) for 
 
 @pytest.fixture(params=STATES)
 def filled(broker_database, request):
-    opened = open_gateway("default", "test rows", **PLAIN, **PATIENT)
+    opened = open_gateway("default", "test rows", **PLAIN, **BULK_LOAD)
     rows = Rows(opened)
     for table in TABLES[:4]:
         rows.run(f"truncate pgbroker.{table}")
@@ -125,7 +125,7 @@ def filled(broker_database, request):
     yield rows, request.param
     for table in TABLES[:4]:
         rows.run(f"truncate pgbroker.{table}")
-    forget_statistics()
+    reset_statistics()
     opened.connection.close()
 
 

@@ -28,7 +28,7 @@ def due(schedules):
     return schedules.add(cron="* * * * *")
 
 
-class Borrowed(Gateway):
+class EnqueueGateway(Gateway):
     """Adapts a plain connection for enqueueing, so that a test can enqueue on two connections."""
 
     fetch_guarded = Gateway.fetch
@@ -42,7 +42,7 @@ def make(gateway, held):
     """Store the due occurrences as a tick would, without taking its locks."""
     plan = plan_schedule(held)
     new = [describe_new("default", plan.schedule, plan.spec, planned) for planned in plan.occurrences]
-    return make_plain(Borrowed(gateway), new), plan
+    return make_plain(EnqueueGateway(gateway), new), plan
 
 
 def add_names(rows):
@@ -80,25 +80,25 @@ def test_concurrent_ticks_create_each_occurrence_once(schedules, due):
     assert schedules.state(due, "conflict_count") == 0
 
 
-def test_locked_schedule_is_skipped_even_without_tick_lock(gateway, rival, due):
+def test_locked_schedule_is_skipped_even_without_tick_lock(gateway, other_gateway, due):
     with gateway.transaction():
         assert [each.id for each in store.find_due_schedules(gateway, 10).plain] == [due]
-        with rival.transaction():
-            assert store.find_due_schedules(rival, 10) == ([], [])
-            assert store.hold_due_schedules(rival, [due]) == []
-    assert len(store.hold_due_schedules(rival, [due])) == 1
+        with other_gateway.transaction():
+            assert store.find_due_schedules(other_gateway, 10) == ([], [])
+            assert store.hold_due_schedules(other_gateway, [due]) == []
+    assert len(store.hold_due_schedules(other_gateway, [due])) == 1
 
 
-def test_concurrently_stored_occurrence_creates_one_job(gateway, rival, schedules, due, rows):
+def test_concurrently_stored_occurrence_creates_one_job(gateway, other_gateway, schedules, due, rows):
     """The occurrence's unique key is the last safeguard: both connections have read the schedule without locking it."""
     add_names(rows)
     [held] = store.find_due_schedules(gateway, 10).plain
     answers = []
 
-    def store_beside():
-        answers.append(make(rival, held)[0])
+    def store_concurrently():
+        answers.append(make(other_gateway, held)[0])
 
-    thread = threading.Thread(target=store_beside)
+    thread = threading.Thread(target=store_concurrently)
     with gateway.transaction():
         made, _ = make(gateway, held)
         thread.start()
@@ -114,41 +114,41 @@ def test_concurrently_stored_occurrence_creates_one_job(gateway, rival, schedule
 
 @pytest.mark.parametrize("hold", ["find_due_schedules", "hold_due_schedules"])
 def test_schedule_advanced_during_query_is_no_longer_due(  # noqa: PLR0917
-    gateway, rival, schedules, rows, gate, hold
+    gateway, other_gateway, schedules, rows, gate, hold
 ):
     """The statement takes its snapshot before the other connection commits."""
     add_names(rows)
     schedule = schedules.add(at=NOON, since=NOON)
-    with gate.held(gateway, lambda: getattr(store, hold)(gateway, 10 if hold[0] == "f" else [schedule])) as answer:
-        [held] = store.find_due_schedules(rival, 10).plain
-        _, plan = make(rival, held)
-        store.advance_schedules(rival, [store.Advance(schedule, NOON, plan.next_run_at, NOON, 1, 0, 0, 0)])
-    assert not any(answer.result())
+    with gate.held(gateway, lambda: getattr(store, hold)(gateway, 10 if hold[0] == "f" else [schedule])) as future:
+        [held] = store.find_due_schedules(other_gateway, 10).plain
+        _, plan = make(other_gateway, held)
+        store.advance_schedules(other_gateway, [store.Advance(schedule, NOON, plan.next_run_at, NOON, 1, 0, 0, 0)])
+    assert not any(future.result())
 
 
-def test_run_started_during_query_is_seen_after_lock(gateway, rival, schedules, rows, gate):
+def test_run_started_during_query_is_seen_after_lock(gateway, other_gateway, schedules, rows, gate):
     """The next occurrence is due immediately, so live runs must be read after the lock is taken."""
     add_names(rows)
     start = schedules.now - MINUTE
     schedule = schedules.add(every=1, anchor=start, since=start, overlap="skip", grace=3600)
-    with gate.held(gateway, lambda: store.hold_due_schedules(gateway, [schedule])) as answer:
-        [held] = store.find_due_schedules(rival, 10).plain
+    with gate.held(gateway, lambda: store.hold_due_schedules(gateway, [schedule])) as future:
+        [held] = store.find_due_schedules(other_gateway, 10).plain
         assert held.has_live_run is False
         plan = plan_schedule(held)
         [first] = [planned for planned in plan.occurrences if planned.is_made]
-        made = make_plain(Borrowed(rival), [describe_new("default", held, plan.spec, first)])
+        made = make_plain(EnqueueGateway(other_gateway), [describe_new("default", held, plan.spec, first)])
         assert made[0]
         made_at, following = first.scheduled_for, first.scheduled_for + timedelta(seconds=1)
-        store.advance_schedules(rival, [store.Advance(schedule, made_at, following, made_at, 1, 0, 0, 0)])
-    [held] = answer.result()
+        store.advance_schedules(other_gateway, [store.Advance(schedule, made_at, following, made_at, 1, 0, 0, 0)])
+    [held] = future.result()
     assert held.counts_from == made_at
     assert held.has_live_run is True
 
 
-def test_schedule_being_edited_is_skipped_and_edit_applies_after_commit(rival, schedules, due):
+def test_schedule_being_edited_is_skipped_and_edit_applies_after_commit(other_gateway, schedules, due):
     other = schedules.add("other", cron="* * * * *")
-    with rival.transaction():
-        rival.connection.execute(
+    with other_gateway.transaction():
+        other_gateway.connection.execute(
             "update pgbroker.schedule set next_run_at = %s, wake_at = %s,"
             ' definition = definition || \'{"cron": "5 * * * *"}\' where id = %s',
             [NOON + 5 * MINUTE, NOON + 5 * MINUTE, due],
@@ -162,23 +162,25 @@ def test_schedule_being_edited_is_skipped_and_edit_applies_after_commit(rival, s
     assert len(schedules.made(other)) > 1
 
 
-def test_rolled_back_edit_leaves_occurrence_for_next_tick(rival, schedules, due):
-    with rival.connection.transaction(force_rollback=True):
-        rival.connection.execute("update pgbroker.schedule set wake_at = null, next_run_at = null where id = %s", [due])
+def test_rolled_back_edit_leaves_occurrence_for_next_tick(other_gateway, schedules, due):
+    with other_gateway.connection.transaction(force_rollback=True):
+        other_gateway.connection.execute(
+            "update pgbroker.schedule set wake_at = null, next_run_at = null where id = %s", [due]
+        )
         assert schedules.tick().made == 0
     assert schedules.tick().made == 1
     assert schedules.made(due) == [NOON]
 
 
-def test_schedule_being_deleted_is_skipped_and_creates_no_runs(rival, schedules, due):
-    with rival.transaction():
-        rival.connection.execute("delete from pgbroker.schedule where id = %s", [due])
+def test_schedule_being_deleted_is_skipped_and_creates_no_runs(other_gateway, schedules, due):
+    with other_gateway.transaction():
+        other_gateway.connection.execute("delete from pgbroker.schedule where id = %s", [due])
         assert schedules.tick().made == 0
     assert schedules.tick().made == 0
     assert schedules.runs(due) == []
 
 
-def test_schedule_deleted_between_tick_transactions_is_ignored(rival, schedules, due):
+def test_schedule_deleted_between_tick_transactions_is_ignored(other_gateway, schedules, due):
     """Run groups are created in a separate transaction, after plain jobs."""
     group = schedules.add("group", cron="* * * * *", run_group={"jobs": {"a": {"job": JOB}}})
 
@@ -186,7 +188,7 @@ def test_schedule_deleted_between_tick_transactions_is_ignored(rival, schedules,
 
     def delete(execute, sql, params, many, context):
         if "skip locked" in sql and "where schedule.id = item.id" in sql:
-            rival.connection.execute("delete from pgbroker.schedule where id = %s", [group])
+            other_gateway.connection.execute("delete from pgbroker.schedule where id = %s", [group])
             seen.append(sql)
         return execute(sql, params, many, context)
 
@@ -196,30 +198,30 @@ def test_schedule_deleted_between_tick_transactions_is_ignored(rival, schedules,
     assert (tick.made, tick.failed) == (1, [])
 
 
-def test_edit_waits_for_tick_and_sees_advanced_schedule(gateway, rival, schedules, due, rows):
+def test_edit_waits_for_tick_and_sees_advanced_schedule(gateway, other_gateway, schedules, due, rows):
     add_names(rows)
     with gateway.transaction():
         [held] = store.find_due_schedules(gateway, 10).plain
-        rival.connection.execute("set lock_timeout = '100ms'")
+        other_gateway.connection.execute("set lock_timeout = '100ms'")
         with pytest.raises(errors.LockNotAvailable):
-            rival.connection.execute("update pgbroker.schedule set is_enabled = false where id = %s", [due])
+            other_gateway.connection.execute("update pgbroker.schedule set is_enabled = false where id = %s", [due])
         _, plan = make(gateway, held)
         store.advance_schedules(gateway, [store.Advance(due, NOON, plan.next_run_at, NOON, 1, 0, 0, 0)])
-    rival.connection.execute("update pgbroker.schedule set is_enabled = false where id = %s", [due])
+    other_gateway.connection.execute("update pgbroker.schedule set is_enabled = false where id = %s", [due])
     assert schedules.state(due, "is_enabled", "next_run_at", "made_count") == (False, NOON + MINUTE, 1)
 
 
-def test_failure_is_not_recorded_for_schedule_advanced_elsewhere(gateway, rival, schedules, due):
-    store.advance_schedules(rival, [store.Advance(due, NOON, NOON + MINUTE, NOON, 1, 0, 0, 0)])
+def test_failure_is_not_recorded_for_schedule_advanced_elsewhere(gateway, other_gateway, schedules, due):
+    store.advance_schedules(other_gateway, [store.Advance(due, NOON, NOON + MINUTE, NOON, 1, 0, 0, 0)])
     assert store.fail_schedules(gateway, [(due, "too late")]) == {}
     assert schedules.state(due, "failures", "wake_at") == (0, NOON + MINUTE)
 
 
-def test_tick_succeeds_when_queue_is_created_concurrently(rival, schedules, due, monkeypatch):
+def test_tick_succeeds_when_queue_is_created_concurrently(other_gateway, schedules, due, monkeypatch):
     monkeypatch.setattr(scheduling, "PATIENCE_MILLISECONDS", 60_000)
-    with rival.transaction():
-        rival.connection.execute("insert into pgbroker.queue (name) values ('default') on conflict do nothing")
-        rival.connection.execute("select 1")
+    with other_gateway.transaction():
+        other_gateway.connection.execute("insert into pgbroker.queue (name) values ('default') on conflict do nothing")
+        other_gateway.connection.execute("select 1")
         tick_thread = []
 
         def tick():

@@ -26,7 +26,7 @@ def caller(broker_database) -> CallerGateway:
     return CallerGateway()
 
 
-def remember(caller, claim, name="load", result="7"):
+def save_step(caller, claim, name="load", result="7"):
     return record_step(caller, claim.id, claim.lease_token, name, result)
 
 
@@ -36,83 +36,83 @@ def mark(gateway, claim):
     )
 
 
-def test_steps_and_cursor_round_trip(gateway, caller, shop):
-    claim, other = shop.claim_one(gateway), shop.claim_one(gateway)
-    assert remember(caller, claim, "load", '{"rows": 3}')
-    assert remember(caller, claim, 'an "odd" name', "null")
-    assert remember(caller, claim, CURSOR, "41")
-    assert remember(caller, claim, CURSOR, "42")
-    assert remember(caller, other, "load", "1")
+def test_steps_and_cursor_round_trip(gateway, caller, job_rows):
+    claim, other = job_rows.claim_one(gateway), job_rows.claim_one(gateway)
+    assert save_step(caller, claim, "load", '{"rows": 3}')
+    assert save_step(caller, claim, 'an "odd" name', "null")
+    assert save_step(caller, claim, CURSOR, "41")
+    assert save_step(caller, claim, CURSOR, "42")
+    assert save_step(caller, other, "load", "1")
     assert find_steps(caller, claim.id) == {"load": '{"rows": 3}', 'an "odd" name': "null", CURSOR: "42"}
 
 
-def test_stale_claim_cannot_record_steps(gateway, rival, caller, shop):
-    old = shop.claim_one(gateway)
-    assert remember(caller, old, "load", "1")
-    shop.lapse(old)
-    assert len(reclaim_jobs(rival, 10)) == 1
-    assert not remember(caller, old, "send", "1")
-    shop.rows.run("update pgbroker.job set state = 0")
-    [new] = shop.claim(rival)
-    assert not remember(caller, old, "load", "666")
-    assert not remember(caller, old, CURSOR, "666")
+def test_stale_claim_cannot_record_steps(gateway, other_gateway, caller, job_rows):
+    old = job_rows.claim_one(gateway)
+    assert save_step(caller, old, "load", "1")
+    job_rows.lapse(old)
+    assert len(reclaim_jobs(other_gateway, 10)) == 1
+    assert not save_step(caller, old, "send", "1")
+    job_rows.rows.run("update pgbroker.job set state = 0")
+    [new] = job_rows.claim(other_gateway)
+    assert not save_step(caller, old, "load", "666")
+    assert not save_step(caller, old, CURSOR, "666")
     assert find_steps(caller, old.id) == {"load": "1"}
-    assert remember(caller, new, "send", "2")
+    assert save_step(caller, new, "send", "2")
     assert find_steps(caller, old.id) == {"load": "1", "send": "2"}
 
 
-def test_step_is_saved_only_if_handler_transaction_commits(gateway, caller, shop):
-    claim = shop.claim_one(gateway)
+def test_step_is_saved_only_if_handler_transaction_commits(gateway, caller, job_rows):
+    claim = job_rows.claim_one(gateway)
     with transaction.atomic():
-        assert remember(caller, claim, "undone")
+        assert save_step(caller, claim, "undone")
         transaction.set_rollback(True)
     with transaction.atomic():
-        assert remember(caller, claim, "done")
+        assert save_step(caller, claim, "done")
     assert set(find_steps(caller, claim.id)) == {"done"}
 
 
-def test_unstorable_step_does_not_break_handler_transaction(gateway, caller, shop):
-    claim = shop.claim_one(gateway)
+def test_unstorable_step_does_not_break_handler_transaction(gateway, caller, job_rows):
+    claim = job_rows.claim_one(gateway)
     with transaction.atomic(), connection.cursor() as cursor:
         cursor.execute("create temporary table mine (id int) on commit drop")
         with pytest.raises(DatabaseError):
-            remember(caller, claim, "x" * 201)
+            save_step(caller, claim, "x" * 201)
         cursor.execute("insert into mine values (1)")
-        assert remember(caller, claim, "load")
+        assert save_step(caller, claim, "load")
     assert set(find_steps(caller, claim.id)) == {"load"}
 
 
-def test_uncommitted_step_allows_renewal_but_prevents_reclaim(gateway, rival, caller, shop):
+def test_uncommitted_step_allows_renewal_but_prevents_reclaim(gateway, other_gateway, caller, job_rows):
     """Otherwise the step's effects could commit after another worker has repeated them."""
-    claim = shop.claim_one(gateway)
+    claim = job_rows.claim_one(gateway)
     with transaction.atomic():
-        assert remember(caller, claim)
+        assert save_step(caller, claim)
         assert renew_leases(gateway, [claim], {claim.id}, 60) == (frozenset(),) * 3
         mark(gateway, claim)
-        shop.rows.run("update pgbroker.job set cancel_requested_at = now() where id = %s", claim.id)
-        shop.rows.run("update pgbroker.job set cancel_requested_at = null where id = %s", claim.id)
-        shop.lapse(claim)
-        assert reclaim_jobs(rival, 10) == []
+        job_rows.rows.run("update pgbroker.job set cancel_requested_at = now() where id = %s", claim.id)
+        job_rows.rows.run("update pgbroker.job set cancel_requested_at = null where id = %s", claim.id)
+        job_rows.lapse(claim)
+        assert reclaim_jobs(other_gateway, 10) == []
         assert acknowledge_jobs(gateway, [completed(claim)]).busy == {claim.id}
     assert acknowledge_jobs(gateway, [completed(claim)]) == NOTHING
     assert find_steps(caller, claim.id) == {}
 
 
-def test_step_waits_for_concurrent_reclaim_and_is_rejected(gateway, rival, caller, shop):
-    claim = shop.claim_one(gateway)
-    shop.lapse(claim)
+def test_step_waits_for_concurrent_reclaim_and_is_rejected(gateway, other_gateway, caller, job_rows):
+    claim = job_rows.claim_one(gateway)
+    job_rows.lapse(claim)
     answers = []
 
-    def try_to_remember():
-        answers.append(remember(CallerGateway(), claim))
+    def try_to_save():
+        answers.append(save_step(CallerGateway(), claim))
         connection.close()
 
-    thread = threading.Thread(target=try_to_remember)
-    with rival.transaction():
-        assert len(reclaim_jobs(rival, 10)) == 1
+    thread = threading.Thread(target=try_to_save)
+    with other_gateway.transaction():
+        assert len(reclaim_jobs(other_gateway, 10)) == 1
         thread.start()
         waiting = "select 1 from pg_stat_activity where wait_event_type = 'Lock' and query like '%%job_step as step%%'"
-        wait_until(lambda: shop.rows.one(waiting), "the step waits")
+        wait_until(lambda: job_rows.rows.one(waiting), "the step waits")
     thread.join(60)
     assert answers == [False]
     assert find_steps(caller, claim.id) == {}
@@ -129,22 +129,22 @@ def test_step_waits_for_concurrent_reclaim_and_is_rejected(gateway, rival, calle
         ((Outcome.LOST, JobState.SCHEDULED), True),
     ],
 )
-def test_steps_are_kept_only_for_retries_and_dead_letters(gateway, caller, shop, ending, is_kept):
-    claim, other = shop.claim_one(gateway), shop.claim_one(gateway)
+def test_steps_are_kept_only_for_retries_and_dead_letters(gateway, caller, job_rows, ending, is_kept):
+    claim, other = job_rows.claim_one(gateway), job_rows.claim_one(gateway)
     for each in (claim, other):
         mark(gateway, each)
-        remember(caller, each)
-        remember(caller, each, CURSOR, "42")
+        save_step(caller, each)
+        save_step(caller, each, CURSOR, "42")
     acknowledge_jobs(gateway, [verdict(claim, *ending)])
     assert bool(find_steps(caller, claim.id)) is is_kept
     assert len(find_steps(caller, other.id)) == 2
 
 
-def test_steps_are_deleted_when_job_expires(gateway, caller, shop):
-    claim = shop.claim_one(gateway)
+def test_steps_are_deleted_when_job_expires(gateway, caller, job_rows):
+    claim = job_rows.claim_one(gateway)
     mark(gateway, claim)
-    remember(caller, claim)
+    save_step(caller, claim)
     acknowledge_jobs(gateway, [verdict(claim, Outcome.FAILED, JobState.SCHEDULED)])
-    shop.rows.run("update pgbroker.job set expires_at = now() - interval '1 s'")
+    job_rows.rows.run("update pgbroker.job set expires_at = now() - interval '1 s'")
     assert expire_jobs(gateway, 10) == [claim.id]
     assert find_steps(caller, claim.id) == {}

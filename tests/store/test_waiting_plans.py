@@ -8,7 +8,7 @@ from django_pgbroker.store.statement import statement
 from tests.fixtures.database import empty_broker_tables
 from tests.fixtures.statistics import STATISTICS, analyse_broker_tables
 from tests.maintenance.rows import Rows
-from tests.store.jobs import Shop
+from tests.store.jobs import JobRows
 from tests.store.plans import explain
 
 pytestmark = [pytest.mark.drill, pytest.mark.django_db]
@@ -37,12 +37,12 @@ def gateway(without_autovacuum, django_db_blocker):
     with django_db_blocker.unblock():
         empty_broker_tables()
         rows = Rows(open_gateway("default", "test plans", statement_timeout="0"))
-        shop = Shop(rows)
+        job_rows = JobRows(rows)
         analyse_broker_tables()
-        rows.run(JOBS, shop.queue, shop.job_type, JobState.BLOCKED, 1, None, None, 50_001, 1_050_000)
+        rows.run(JOBS, job_rows.queue, job_rows.job_type, JobState.BLOCKED, 1, None, None, 50_001, 1_050_000)
         rows.run(EDGES)
-        parked = shop.queue, shop.job_type, JobState.PARKED, 0, ParkedReason.QUARANTINE
-        rows.run(JOBS, *parked, -shop.job_type, 2_000_001, 2_050_000)
+        parked = job_rows.queue, job_rows.job_type, JobState.PARKED, 0, ParkedReason.QUARANTINE
+        rows.run(JOBS, *parked, -job_rows.job_type, 2_000_001, 2_050_000)
         rows.run(JOBS, *parked, -(2**60), 2_050_001, 2_100_000)
         yield rows.gateway
         rows.gateway.connection.close()

@@ -18,7 +18,7 @@ from django_pgbroker.store.unknown_types import park_unknown_jobs, wake_known_jo
 from django_pgbroker.store.workflows.dependants import read_released, send_release_dependants
 from tests.factories import insert_job
 from tests.maintenance.rows import Rows
-from tests.store.jobs import Shop, completed, verdict
+from tests.store.jobs import JobRows, completed, verdict
 
 LAST_NARROW = 2**31 - 1
 START = LAST_NARROW - 2
@@ -32,7 +32,7 @@ NARROW_COLUMNS = """
 
 
 @pytest.fixture
-def wide(rows: Rows) -> Iterator[Shop]:
+def wide(rows: Rows) -> Iterator[JobRows]:
     """A job helper for a database whose sequences are about to exceed 32 bits."""
     token = rows.one("select last_value from pgbroker.lease_token_seq")
     for (name,) in rows.gateway.connection.execute(SEQUENCES).fetchall():
@@ -45,7 +45,7 @@ def wide(rows: Rows) -> Iterator[Shop]:
         rows.queue(name)
         rows.job_type(name)
         rows.worker()
-    yield Shop(rows)
+    yield JobRows(rows)
     rows.run("select setval('pgbroker.lease_token_seq', %s)", token)
 
 
@@ -68,7 +68,7 @@ def test_id_and_token_columns_and_sequences_are_bigint(rows):
     )
 
 
-def test_job_lifecycle_with_64_bit_ids(gateway, rival, wide):
+def test_job_lifecycle_with_64_bit_ids(gateway, other_gateway, wide):
     caller = CallerGateway()
     ids = [insert_job(caller, spec(), "{}") for _ in range(5)]
     assert max(ids) > LAST_NARROW
@@ -96,7 +96,7 @@ def test_job_lifecycle_with_64_bit_ids(gateway, rival, wide):
         claim[:2] for claim in (finished, retried, dead, snoozed)
     }
     wide.lapse(lapsed)
-    assert [job.id for job in reclaim_jobs(rival, 10)] == [lapsed.id]
+    assert [job.id for job in reclaim_jobs(other_gateway, 10)] == [lapsed.id]
     wide.rows.run("update pgbroker.job set available_at = now()")
     assert promote_jobs(gateway, wide.queue, 10).moved == 3
     again = wide.claim(gateway, 10, worker_id=worker_id)

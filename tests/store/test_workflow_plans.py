@@ -7,9 +7,9 @@ import pytest
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.statement import statement
 from tests.fixtures.database import empty_broker_tables
-from tests.fixtures.statistics import STATISTICS, analyse_broker_tables, forget_statistics
+from tests.fixtures.statistics import STATISTICS, analyse_broker_tables, reset_statistics
 from tests.maintenance.rows import Rows
-from tests.store.jobs import Shop
+from tests.store.jobs import JobRows
 from tests.store.plans import explain
 
 # The django_db mark is needed to create the test database. A module-scoped fixture alone doesn't trigger that.
@@ -133,13 +133,16 @@ PARAMS = {
 def gateway(request, django_db_setup, django_db_blocker) -> Iterator[object]:
     with django_db_blocker.unblock():
         empty_broker_tables()
-        forget_statistics()
+        reset_statistics()
         rows = Rows(open_gateway("default", "test rows", statement_timeout="0", enable_seqscan="on"))
-        shop = Shop(rows)
+        job_rows = JobRows(rows)
         if request.param == "analysed while empty":
             analyse_broker_tables()
         for each in FILL.format(
-            tenant=rows.one("select min(id) from pgbroker.tenant"), queue=shop.queue, job_type=shop.job_type, jobs=JOBS
+            tenant=rows.one("select min(id) from pgbroker.tenant"),
+            queue=job_rows.queue,
+            job_type=job_rows.job_type,
+            jobs=JOBS,
         ).split(";\n"):
             rows.run(each)
         if request.param in STATISTICS:
@@ -149,7 +152,7 @@ def gateway(request, django_db_setup, django_db_blocker) -> Iterator[object]:
         opened.connection.close()
         rows.gateway.connection.close()
         empty_broker_tables()
-        forget_statistics()
+        reset_statistics()
 
 
 @pytest.mark.parametrize("mode", ["custom", "generic"])

@@ -38,8 +38,8 @@ def test_a_worker_and_its_children_run_only_the_discovered_tasks(broker_database
 
     assert in_child.result() not in (None, worker.pid)
     assert (redirected.result(), listed.result()) == ("redirected", "listed")
-    assert worker.says(f"id={crashed.id} path=tests.tasks.app.tasks.crash state=FAILED")
+    assert worker.has_logged(f"id={crashed.id} path=tests.tasks.app.tasks.crash state=FAILED")
     assert not late.status().is_finished
     [warning] = [line for line in producer.lines if "task.undiscovered" in line]
     assert "'tests.tasks.functions'" in warning
-    assert worker.says("(django_pgbroker.W008) tests.tasks.celery_app.tasks")
+    assert worker.has_logged("(django_pgbroker.W008) tests.tasks.celery_app.tasks")

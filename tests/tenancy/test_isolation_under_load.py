@@ -10,7 +10,7 @@ from collections import Counter
 import pytest
 from django.db import transaction
 
-from tests.histories.test_histories import DRILL_SECONDS
+from tests.histories.test_job_lifecycle import DRILL_SECONDS
 from tests.scenarios.processes import ManageProcess, database_of_this_run
 from tests.tenancy.roles import run_sql
 

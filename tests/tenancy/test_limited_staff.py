@@ -14,7 +14,7 @@ from django_pgbroker import ConfigurationError, JobFilter, NotPermitted, all_ten
 from django_pgbroker.admin.submissions import TOKEN
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.testing import run_jobs
-from tests.admin.screens import detail_url, list_url
+from tests.admin.pages import detail_url, list_url
 from tests.cases.test_b083_names import HOSTILE
 from tests.worker.handlers import declare
 

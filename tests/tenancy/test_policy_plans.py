@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.plans.test_hot_path import HOT_PATH, MAX_ROWS, scene
+from tests.plans.test_hot_path import HOT_PATH, MAX_ROWS, environment
 
-__all__ = ["scene"]
+__all__ = ["environment"]
 
 pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 
@@ -13,12 +13,12 @@ CALLS = "select coalesce(sum(calls), 0) from pg_stat_xact_user_functions where f
 
 @pytest.mark.parametrize("mode", ["custom", "generic"])
 @pytest.mark.parametrize("name", HOT_PATH)
-def test_a_worker_uses_the_same_indexes_and_looks_up_no_tenant(applied_roles, scene, name, mode):
-    client = scene.insured.connection
-    plain = scene.explain(scene.insured, name, mode)
+def test_a_worker_uses_the_same_indexes_and_looks_up_no_tenant(applied_roles, environment, name, mode):
+    client = environment.internal.connection
+    plain = environment.explain(environment.internal, name, mode)
     with client.transaction(force_rollback=True):
         client.execute(f"set local track_functions = pl; set local role {applied_roles.user('worker')}", prepare=False)
-        plan = scene.explain(scene.insured, name, mode)
+        plan = environment.explain(environment.internal, name, mode)
         assert client.execute(CALLS, ["^(active_|may_link_|sees_(?!all))"]).fetchone() == (0,)
         assert client.execute(CALLS, ["sees_all"]).fetchone() > (0,)
 

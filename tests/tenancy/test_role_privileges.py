@@ -211,7 +211,7 @@ def test_every_statement_is_granted_to_the_worker_or_the_operator(roles):
     assert not set(denied("owner", erasure_only))
 
 
-NOBODY = [
+FORBIDDEN_FOR_ALL = [
     "update job set tenant_id = 1", "update archived_job set tenant_id = 1", "update job_payload set created_by = ''",
     "update archived_job set created_by = ''", "update job_payload set job_id = 1", "update tenant set name = 'x'",
     "update audit_entry set actor = ''", "delete from audit_entry", "truncate job", "create table pgbroker.mine ()",
@@ -239,7 +239,7 @@ WORKERS_ONLY = [
 def test_forbidden_statements(roles, role, forbidden):
     with roles.connect(role) as client:
         client.execute("set search_path = pgbroker; set pgbroker.tenants = '*'")
-        for text in (*NOBODY, *forbidden):
+        for text in (*FORBIDDEN_FOR_ALL, *forbidden):
             with pytest.raises(psycopg.errors.InsufficientPrivilege):
                 client.execute(text)
 

@@ -144,12 +144,12 @@ def test_enqueue_without_tenant_in_mixed_chunk_warns(declare, child, settings):
 def test_hooks_and_receivers_run_in_the_jobs_tenant(declare, run_until_empty, request, is_lost):
     seen = []
 
-    def note(*args, **kwargs):
+    def record_tenant(*args, **kwargs):
         seen.append(read_setting())
 
-    job_dead.connect(note)
-    request.addfinalizer(lambda: job_dead.disconnect(note))
-    declare("tests.fail", max_attempts=1, on_dead=note)(lambda: 1 / 0).using(tenant="acme").enqueue()
+    job_dead.connect(record_tenant)
+    request.addfinalizer(lambda: job_dead.disconnect(record_tenant))
+    declare("tests.fail", max_attempts=1, on_dead=record_tenant)(lambda: 1 / 0).using(tenant="acme").enqueue()
     if is_lost:
         gateway = SharedGateway("default")
         InlineWorker(gateway, []).claim()

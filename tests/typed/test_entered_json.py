@@ -16,7 +16,7 @@ from django.core.management import CommandError, call_command
 from django_pgbroker import InvalidArguments, create_schedule, run_schedule_now
 from django_pgbroker.models import Job, Schedule
 from django_pgbroker.testing import assert_enqueued, run_jobs
-from tests.admin.screens import list_url
+from tests.admin.pages import list_url
 from tests.typed.values import Line
 
 if TYPE_CHECKING:
@@ -91,8 +91,8 @@ def test_extra_keywords_are_converted(declare):
     assert declare()(report).bind_stored({"first": "2024-01-31"}) == {"first": date(2024, 1, 31)}
 
 
-def run(*words):
-    call_command(*map(str, words), stdout=StringIO())
+def run(*arguments):
+    call_command(*map(str, arguments), stdout=StringIO())
 
 
 def enter(way, job_type, text):

@@ -13,7 +13,7 @@ from django.core.management import CommandError, call_command
 from django_pgbroker import ConfigurationError, JobFailed, create_schedule
 from django_pgbroker.models import JobPayload
 from django_pgbroker.registry import registry
-from tests.admin.screens import list_url
+from tests.admin.pages import list_url
 from tests.typed.values import Line
 
 pytestmark = [pytest.mark.oldest, pytest.mark.usefixtures("broker_database")]

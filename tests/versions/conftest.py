@@ -12,7 +12,7 @@ import psycopg
 import pytest
 from psycopg import sql
 
-from tests.drills.crew import Crew
+from tests.drills.harness import DrillHarness
 from tests.migrations.conftest import newest_params
 from tests.outbox.endpoint import serve
 from tests.scenarios.processes import LONG_LEASE
@@ -44,24 +44,24 @@ def owned_database(newest_params):
 
 @contextmanager
 def closing_crew(database):
-    crew = Crew(database, LONG_LEASE)
-    yield crew
-    crew.end()
-    crew.show()
+    harness = DrillHarness(database, LONG_LEASE)
+    yield harness
+    harness.end()
+    harness.show()
 
 
 @pytest.fixture
 def owner_crew(owned_database):
     """Processes that work as the owner."""
-    with closing_crew(owned_database) as crew:
-        yield crew
+    with closing_crew(owned_database) as harness:
+        yield harness
 
 
 @pytest.fixture
 def second_crew(newest_params):
     """The same for a second database."""
-    with create_owned_database(newest_params) as database, closing_crew(database) as crew:
-        yield crew
+    with create_owned_database(newest_params) as database, closing_crew(database) as harness:
+        yield harness
 
 
 @pytest.fixture(scope="session")

@@ -6,9 +6,9 @@ where relnamespace = 'pgbroker'::regnamespace and relkind in ('r', 'p') and not 
 """
 
 
-def read_tables(crew):
+def read_tables(harness):
     query = "select jsonb_agg(to_jsonb(each) - 'declared_at') from {} as each"  # every migrate updates declared_at
-    return {table: crew.one(query.format(table)) or [] for table in crew.one(TABLES)}
+    return {table: harness.one(query.format(table)) or [] for table in harness.one(TABLES)}
 
 
 def assert_rows_kept(before, after):

@@ -25,8 +25,8 @@ where result::text = '"live"' and attempt = 1
 """
 
 
-def assert_finished(crew):
-    jobs = read_tables(crew)["pgbroker.archived_job"]
+def assert_finished(harness):
+    jobs = read_tables(harness)["pgbroker.archived_job"]
     results = [job["result"] for job in jobs if job["state"] == JobState.COMPLETED]
     assert "due schedule" in results
     assert sorted(result for result in results if result not in {"live", "due schedule"}) == RESULTS
@@ -34,15 +34,17 @@ def assert_finished(crew):
     assert others == [JobState.CANCELLED, JobState.CANCELLED, JobState.EXPIRED]
 
 
-def wait_for_new_jobs(crew, *processes):
+def wait_for_new_jobs(harness, *processes):
     """Wait until jobs enqueued from now on have completed."""
-    newest = crew.one("select max(id) from (select id from pgbroker.job union select id from pgbroker.archived_job) j")
+    newest = harness.one(
+        "select max(id) from (select id from pgbroker.job union select id from pgbroker.archived_job) j"
+    )
 
     def have_completed():
         for process in processes:
             assert process.poll() is None, process.output
         # More than psycopg's threshold for preparing a statement.
-        return sum(job_id > newest for job_id in crew.one(LIVE_COMPLETED)) > 12
+        return sum(job_id > newest for job_id in harness.one(LIVE_COMPLETED)) > 12
 
     wait_until(have_completed, "new jobs complete")
 

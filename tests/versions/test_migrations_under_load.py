@@ -7,8 +7,8 @@ from tests.maintenance.waiting import wait_until
 pytestmark = pytest.mark.drill
 
 
-def run_migrates_at_once(crew, count):
-    for migrate in [crew.start("migrate", "--verbosity", "1") for _ in range(count)]:
+def run_migrates_at_once(harness, count):
+    for migrate in [harness.start("migrate", "--verbosity", "1") for _ in range(count)]:
         assert migrate.wait(60) == 0, migrate.output
 
 
@@ -32,8 +32,8 @@ def test_workers_do_not_notice_two_migrates_at_once_and_the_owner_needs_no_privi
     owner_crew.check()
     assert owner_crew.one("select max(attempt) from pgbroker.archived_job") == 1
     for worker in workers:
-        assert not worker.says("ERROR"), worker.output
-        assert not worker.says("database_lost"), worker.output
+        assert not worker.has_logged("ERROR"), worker.output
+        assert not worker.has_logged("database_lost"), worker.output
 
     backwards = owner_crew.start("migrate", "django_pgbroker", "zero")
     assert backwards.wait(60) == 0, backwards.output

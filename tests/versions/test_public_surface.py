@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.maintenance.waiting import wait_until
-from tests.scenarios.test_health import ask, ports_of
+from tests.scenarios.test_health import http_get, ports_of
 from tests.versions.release import RELEASES, ROOT
 from tests.versions.shop.key_paths import keys
 
@@ -21,20 +21,20 @@ pytestmark = pytest.mark.slow
 SNAPSHOTS = Path(__file__).with_name("public_surface")
 
 
-def read_surface(shop, billing, crew):
+def read_surface(shop, billing, harness):
     log = shop.run("shop migrate populate hold")
     worker = shop.start("django pgbroker_worker --queues live --no-maintenance --health-port 0")
-    wait_until(lambda: crew.one("select 1 from pgbroker.job_progress"), "a job reports progress")
-    wait_until(lambda: crew.one("select 1 from pgbroker.job_step"), "it stores a step")
+    wait_until(lambda: harness.one("select 1 from pgbroker.job_progress"), "a job reports progress")
+    wait_until(lambda: harness.one("select 1 from pgbroker.job_step"), "it stores a step")
     shop.run("shop describe")
     lines = set((shop.folder / "surface.txt").read_text().splitlines())
 
-    wait_until(lambda: ask(ports_of(worker)[0], "/backlog")[0] == 200, "the backlog is known")
-    lines.update(keys("json /backlog ", ask(ports_of(worker)[0], "/backlog")[1]))
+    wait_until(lambda: http_get(ports_of(worker)[0], "/backlog")[0] == 200, "the backlog is known")
+    lines.update(keys("json /backlog ", http_get(ports_of(worker)[0], "/backlog")[1]))
     worker.terminate()  # /readyz includes a reason only while it fails
     wait_until(lambda: "worker.draining" in worker.output, "the worker drains")
     for path in ("/livez", "/readyz", "/unknown"):
-        lines.update(keys(f"json {path} ", ask(ports_of(worker)[0], path)[1]))
+        lines.update(keys(f"json {path} ", http_get(ports_of(worker)[0], path)[1]))
     (shop.folder / "stop").touch()
     assert worker.wait(60) == 0
     billing.run("shop billing.migrate billing.describe")

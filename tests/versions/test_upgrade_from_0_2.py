@@ -57,25 +57,27 @@ def test_the_other_version_finishes_the_stored_jobs(billing, releases, owner_cre
         "shop billing.enqueue_batch billing.check_batches billing.take_keys billing.enqueue_forwarded"
         " billing.take_slot billing.park billing.populate"
     )
-    for crew in (owner_crew, second_crew):
-        wait_until(lambda c=crew: c.one(UNFINISHED, [JobState.PENDING, JobState.RUNNING]) == 0, "the workers are idle")
+    for harness in (owner_crew, second_crew):
+        wait_until(
+            lambda c=harness: c.one(UNFINISHED, [JobState.PENDING, JobState.RUNNING]) == 0, "the workers are idle"
+        )
     for worker in workers:
         worker.kill()
         worker.wait()
     writer.run("shop billing.enqueue_batch")
-    before = [read_tables(crew) for crew in (owner_crew, second_crew)]
+    before = [read_tables(harness) for harness in (owner_crew, second_crew)]
 
     new.run("shop billing.migrate")
 
-    for rows, crew in zip(before, (owner_crew, second_crew), strict=True):
-        assert_rows_kept(rows, read_tables(crew))
+    for rows, harness in zip(before, (owner_crew, second_crew), strict=True):
+        assert_rows_kept(rows, read_tables(harness))
     workers = start_workers(reader)
     reader.run("shop billing.check_keys billing.check_batches billing.finish")
     for worker in workers:
         worker.terminate()
         assert worker.wait(60) == 0, worker.output
     assert_delivered(webhook, batches=2)
-    assert [crew.one("select count(*) from pgbroker.job") for crew in (owner_crew, second_crew)] == [0, 0]
+    assert [harness.one("select count(*) from pgbroker.job") for harness in (owner_crew, second_crew)] == [0, 0]
 
 
 def test_workers_of_both_versions_share_jobs_limits_and_keys(billing, releases, owner_crew, webhook, tmp_path):

@@ -16,10 +16,10 @@ from django_pgbroker import Constant, current_job, job
 LIMIT_SECONDS = 120
 
 
-def note(path: str, word: str) -> None:
+def record_event(path: str, event: str) -> None:
     """Append the job ID and an event to a file. Appending a line is atomic."""
     with Path(path).open("a") as file:
-        file.write(f"{current_job().id} {word}\n")
+        file.write(f"{current_job().id} {event}\n")
 
 
 def run_statement(text: str) -> Any:
@@ -48,7 +48,7 @@ BUSY = {
 }
 
 #: Ways for a handler to terminate its process.
-ENDS = {
+CRASHES = {
     "kill": lambda: os.kill(os.getpid(), signal.SIGKILL),
     "exit": lambda: os._exit(0),
     "abort": os.abort,
@@ -87,48 +87,48 @@ def where() -> dict[str, Any]:
 @job("children.end", retry=Constant(0))
 def end(path: str, how: str) -> None:
     """Terminate the process on the job's first attempt."""
-    note(path, "begun")
-    if how in ENDS and current_job().attempt == 1:
-        ENDS[how]()
-    note(path, "done")
+    record_event(path, "begun")
+    if how in CRASHES and current_job().attempt == 1:
+        CRASHES[how]()
+    record_event(path, "done")
 
 
 @job("children.busy", retry=Constant(0))
 def busy(path: str, how: str) -> None:
-    note(path, "begun")
+    record_event(path, "begun")
     try:
         BUSY[how]()
     finally:
-        note(path, "left")
+        record_event(path, "left")
 
 
 @job("children.hash", retry=Constant(0))
 def hash_for_long(path: str) -> None:
     """Run C code that doesn't handle signals until it returns."""
-    note(path, "begun")
+    record_event(path, "begun")
     hashlib.pbkdf2_hmac("sha256", b"x", b"y", 200_000_000)
-    note(path, "done")
+    record_event(path, "done")
 
 
 @job("children.swallow", retry=Constant(0))
 def swallow(path: str) -> None:
     """Swallow every exception, so that only killing the process stops the handler."""
-    note(path, "begun")
+    record_event(path, "begun")
     while True:
         try:
             time.sleep(LIMIT_SECONDS)
         except BaseException:
-            note(path, "swallowed")
+            record_event(path, "swallowed")
 
 
 @job("children.polite", retry=Constant(0))
 def polite(path: str) -> str:
     """Poll should_stop() and stop when asked."""
     ctx = current_job()
-    note(path, "begun")
+    record_event(path, "begun")
     while not ctx.should_stop():
         time.sleep(0.01)
-    note(path, "told")
+    record_event(path, "told")
     ctx.raise_if_stopped()
     return "unreachable"
 
@@ -136,15 +136,15 @@ def polite(path: str) -> str:
 @job("children.beating", retry=Constant(0), heartbeat_timeout=2)
 def beating(path: str) -> None:
     """Send heartbeats until the job is stopped."""
-    note(path, "begun")
+    record_event(path, "begun")
     while not current_job().should_stop():
         current_job().heartbeat()
         time.sleep(0.05)
-    note(path, "told")
+    record_event(path, "told")
 
 
 @job("children.hungry", retry=Constant(0))
-def eat(megabytes: int) -> int:
+def allocate(megabytes: int) -> int:
     return len(bytearray(megabytes * 1_048_576))
 
 
@@ -155,13 +155,13 @@ def leave_open() -> None:
 
 
 @job("children.pid", retry=Constant(0))
-def tell_pid() -> int:
+def get_pid() -> int:
     return os.getpid()
 
 
 @job("children.slow", retry=Constant(0))
 def wait_for_file(path: str, gate: str) -> int:
-    note(path, "begun")
+    record_event(path, "begun")
     while not Path(gate).exists():
         time.sleep(0.01)
     return os.getpid()

@@ -1,6 +1,6 @@
 """Fixtures for the worker tests."""
 
-from tests.maintenance.connections import gateway, rival, rows
+from tests.maintenance.connections import gateway, other_gateway, rows
 from tests.worker.handlers import declare, gate
 from tests.worker.timing import prompt_interrupts, tolerate_late_heartbeats
 from tests.worker.workers import quick_settings, run_until_empty, start
@@ -9,9 +9,9 @@ __all__ = [
     "declare",
     "gate",
     "gateway",
+    "other_gateway",
     "prompt_interrupts",
     "quick_settings",
-    "rival",
     "rows",
     "run_until_empty",
     "start",

@@ -11,7 +11,7 @@ from django_pgbroker.operations.job_types import DeclaredJob, job
 from django_pgbroker.registry import registry
 
 #: The maximum time that a handler and its test wait for each other.
-PATIENCE_SECONDS = 60
+TIMEOUT_SECONDS = 60
 
 
 class Gate:
@@ -24,12 +24,12 @@ class Gate:
     def wait(self) -> None:
         """Block the calling handler until the gate opens."""
         self.arrived.release()
-        assert self._opened.wait(PATIENCE_SECONDS), "the test never opened the gate"
+        assert self._opened.wait(TIMEOUT_SECONDS), "the test never opened the gate"
 
     def wait_until_arrived(self, count: int = 1) -> None:
         """Block until ``count`` handlers have reached the gate."""
         for _ in range(count):
-            assert self.arrived.acquire(timeout=PATIENCE_SECONDS), "no handler came to the gate"
+            assert self.arrived.acquire(timeout=TIMEOUT_SECONDS), "no handler came to the gate"
 
     def open(self) -> None:
         """Release all current and future waiters."""

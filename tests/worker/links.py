@@ -13,13 +13,13 @@ from django_pgbroker.worker.handlers.steps import JobMemory
 DRAINING = Stop(StopKind.DRAINING, "the test ends")
 
 
-class LooseLink(JobLink):
+class FakeLink(JobLink):
     """Records heartbeats and progress, and asks claims with the lease tokens in ``stopping`` to stop."""
 
     def __init__(self, stopping: Collection[int] = (), stop: Stop = DRAINING) -> None:
         self.stopping = stopping
         self.stop = stop
-        self.heard: list[int] = []
+        self.heartbeats: list[int] = []
         self.reports: list[ProgressReport] = []
 
     def find_stop(self, lease_token: int) -> Stop | None:
@@ -29,7 +29,7 @@ class LooseLink(JobLink):
         return None
 
     def beat(self, lease_token: int) -> None:
-        self.heard.append(lease_token)
+        self.heartbeats.append(lease_token)
 
     def report_progress(self, job_id: int, lease_token: int, progress: Progress) -> None:
         self.reports.append(ProgressReport(job_id, lease_token, progress))
@@ -38,9 +38,9 @@ class LooseLink(JobLink):
         self.reports.append(ProgressReport(job_id, lease_token, None))
 
 
-def make_loose_context(claim: ClaimedJob) -> JobContext:
+def make_fake_context(claim: ClaimedJob) -> JobContext:
     """Return the context that the claim's handler would receive."""
-    link = LooseLink()
+    link = FakeLink()
 
     def make_memory(claim: ClaimedJob) -> JobMemory:
         return JobMemory(claim.id, claim.lease_token, link, "default", 65_536)

@@ -11,7 +11,7 @@ from django_pgbroker.worker.handlers.executor import Executor  # noqa: E402
 from django_pgbroker.worker.handlers.interruption import Interruptible  # noqa: E402
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats  # noqa: E402
 from tests.worker.claims import make_claim  # noqa: E402
-from tests.worker.links import LooseLink  # noqa: E402
+from tests.worker.links import FakeLink  # noqa: E402
 
 
 def charge() -> None:
@@ -28,7 +28,7 @@ def main(recipe: str, dsn: str) -> None:
     scope = {"SENTRY_DSN": dsn}
     exec(recipe, scope)
     directory = Directory({1: JobType("shop.charge", charge)}, {1: "money"})
-    executor = Executor(directory, 1000, LooseLink(), HandlerHeartbeats())
+    executor = Executor(directory, 1000, FakeLink(), HandlerHeartbeats())
     for attempt in (2, 3):
         executor.execute(make_claim(4711, attempt=attempt), Interruptible())
     scope["sentry_sdk"].flush(60)

@@ -17,10 +17,10 @@ BREAKER = StoredBreaker(3, "type:a", 60.0, None, (1,))
 
 
 def adopted(gates: Gates, highest_token: int = 1_000) -> BreakerState:
-    known = BreakerState()
-    known.note(gates)
-    known.adopt(highest_token)
-    return known
+    state = BreakerState()
+    state.note(gates)
+    state.adopt(highest_token)
+    return state
 
 
 def failed(next_state=JobState.SCHEDULED, outcome=Outcome.FAILED, fingerprint=5) -> Verdict:
@@ -37,52 +37,52 @@ def test_suspended_types_and_queues_block_claims_except_probes():
 
 
 def test_claims_made_after_a_suspension_are_not_blocked_locally():
-    known = adopted(Gates(barred_types=frozenset({1})), highest_token=69)
-    assert known.may_begin(make_claim(7))
-    assert not known.may_begin(make_claim(6))
+    state = adopted(Gates(barred_types=frozenset({1})), highest_token=69)
+    assert state.may_begin(make_claim(7))
+    assert not state.may_begin(make_claim(6))
 
 
 def test_state_change_is_reported_once_and_applies_after_adopt():
-    known, gates = BreakerState(), Gates(barred_types=frozenset({1}))
-    assert known.note(gates)
-    assert known.may_begin(make_claim(7))
-    known.adopt(1_000)
-    assert not known.note(gates)
-    assert not known.may_begin(make_claim(7))
+    state, gates = BreakerState(), Gates(barred_types=frozenset({1}))
+    assert state.note(gates)
+    assert state.may_begin(make_claim(7))
+    state.adopt(1_000)
+    assert not state.note(gates)
+    assert not state.may_begin(make_claim(7))
 
 
 def test_breaker_opened_by_this_worker_is_a_state_change():
-    known = BreakerState()
-    known.shut([BREAKER, StoredBreaker(4, "queue:q", 60.0, 9, ())])
-    assert known.has_news
-    known.adopt(1_000)
-    assert not known.may_begin(make_claim(7))
-    assert not known.may_begin(make_claim(7, job_type_id=2, queue_id=9))
+    state = BreakerState()
+    state.shut([BREAKER, StoredBreaker(4, "queue:q", 60.0, 9, ())])
+    assert state.has_news
+    state.adopt(1_000)
+    assert not state.may_begin(make_claim(7))
+    assert not state.may_begin(make_claim(7, job_type_id=2, queue_id=9))
 
 
 def test_probe_of_another_breaker_is_blocked_by_newly_opened_breaker():
-    known = adopted(Gates(barred_queues=frozenset({1}), probes=frozenset({7})))
-    assert known.may_begin(make_claim(7))
-    known.shut([BREAKER])
-    known.adopt(1_000)
-    assert not known.may_begin(make_claim(7))
+    state = adopted(Gates(barred_queues=frozenset({1}), probes=frozenset({7})))
+    assert state.may_begin(make_claim(7))
+    state.shut([BREAKER])
+    state.adopt(1_000)
+    assert not state.may_begin(make_claim(7))
 
 
 def test_only_retries_of_quarantined_errors_are_parked():
-    known = adopted(Gates(quarantined=frozenset({5})))
-    [parked] = known.divert([failed()], InFlightJobs().identify)
+    state = adopted(Gates(quarantined=frozenset({5})))
+    [parked] = state.divert([failed()], InFlightJobs().identify)
     assert (parked.next_state, parked.delay_seconds) == (JobState.PARKED, 0)
     assert mentions(parked.reason, "0000000000000005")
     others = [
         failed(JobState.DEAD), failed(fingerprint=6), failed(JobState.COMPLETED, Outcome.COMPLETED),
         failed(JobState.SCHEDULED, Outcome.SNOOZED), failed()._replace(error=None),
     ]  # fmt: skip
-    assert known.divert(others, InFlightJobs().identify) == others
+    assert state.divert(others, InFlightJobs().identify) == others
 
 
 def test_is_muted_matches_muted_fingerprints():
-    known = adopted(Gates(muted=frozenset({5})))
-    assert (known.is_muted(5), known.is_muted(6)) == (True, False)
+    state = adopted(Gates(muted=frozenset({5})))
+    assert (state.is_muted(5), state.is_muted(6)) == (True, False)
 
 
 @pytest.mark.parametrize(

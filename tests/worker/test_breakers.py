@@ -19,7 +19,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def keep_gates(broker_database):
+def start_breaker_task(broker_database):
     """Return a function that starts the breaker maintenance task. Call it after declaring the job types.
 
     The first tick finishes before the function returns. That tick creates the breakers and locks their rows, so a
@@ -27,12 +27,12 @@ def keep_gates(broker_database):
     """
     stopping, runners = threading.Event(), []
 
-    def keep_gates():
+    def start_breaker_task():
         runners.append(MaintenanceRunner("default", [Gatekeeper], stopping))
         runners[-1].run_once()
         runners[-1].start()
 
-    yield keep_gates
+    yield start_breaker_task
     stopping.set()
     for runner in runners:
         assert runner.join()
@@ -43,7 +43,7 @@ def run(statement, *params):
         cursor.execute(statement, params)
 
 
-def test_consecutive_failures_open_breaker_and_jobs_keep_their_attempts(declare, start, keep_gates):
+def test_consecutive_failures_open_breaker_and_jobs_keep_their_attempts(declare, start, start_breaker_task):
     calls = []
 
     @declare(breaker=CircuitBreaker(failures=3, open_for=3600), max_attempts=1)
@@ -53,9 +53,9 @@ def test_consecutive_failures_open_breaker_and_jobs_keep_their_attempts(declare,
 
     for _ in range(500):
         charge.enqueue()
-    keep_gates()
+    start_breaker_task()
     worker = start(concurrency=1)
-    wait_until(lambda: Job.objects.filter(state=JobState.PARKED).exists(), "jobs are set aside")
+    wait_until(lambda: Job.objects.filter(state=JobState.PARKED).exists(), "jobs are parked")
     worker.drain()
 
     breaker = Breaker.objects.get()
@@ -71,7 +71,7 @@ def test_consecutive_failures_open_breaker_and_jobs_keep_their_attempts(declare,
 @pytest.mark.parametrize(
     "options", [{}, {"sequence_key": "all"}, {"concurrency": 1}, {"rate_limit": RateLimit(20, per=1, burst=1)}], ids=str
 )
-def test_successful_probe_closes_breaker_and_remaining_jobs_run(declare, start, keep_gates, options):
+def test_successful_probe_closes_breaker_and_remaining_jobs_run(declare, start, start_breaker_task, options):
     is_down, done = [True], []
 
     @declare(breaker=CircuitBreaker(failures=2, open_for=1), max_attempts=5, **options)
@@ -81,7 +81,7 @@ def test_successful_probe_closes_breaker_and_remaining_jobs_run(declare, start, 
         done.append(number)
 
     handles = [charge.enqueue(number) for number in range(5)]
-    keep_gates()
+    start_breaker_task()
     start(concurrency=1)
     wait_until(BreakerChange.objects.exists, "the breaker opens")
     is_down[0] = False
@@ -93,15 +93,15 @@ def test_successful_probe_closes_breaker_and_remaining_jobs_run(declare, start, 
     assert (done if "sequence_key" in options else sorted(done)) == [0, 1, 2, 3, 4]
 
 
-def test_failed_probe_reopens_breaker_without_using_an_attempt(declare, start, keep_gates):
+def test_failed_probe_reopens_breaker_without_using_an_attempt(declare, start, start_breaker_task):
     @declare(breaker=CircuitBreaker(failures=1, open_for=1), max_attempts=3)
     def charge():
         raise ConnectionError("refused")
 
     job = charge.enqueue()
-    keep_gates()
+    start_breaker_task()
     start(concurrency=1)
-    wait_until(lambda: BreakerChange.objects.filter(from_state=2, to_state=1).count() >= 2, "two trials have failed")
+    wait_until(lambda: BreakerChange.objects.filter(from_state=2, to_state=1).count() >= 2, "two probes have failed")
     assert job.status() is not JobState.DEAD
     live = Job.objects.get(pk=job.id)
     assert live.max_attempts - live.attempt >= 2
@@ -147,7 +147,7 @@ def test_breaker_stays_closed_below_failure_share(declare, run_until_empty):
     assert Breaker.objects.get().state == BreakerState.CLOSED
 
 
-def test_job_types_with_same_resource_share_a_breaker(declare, start, keep_gates):
+def test_job_types_with_same_resource_share_a_breaker(declare, start, start_breaker_task):
     stripe = CircuitBreaker(failures=1, open_for=3600, resource="stripe")
 
     @declare(breaker=stripe, max_attempts=1)
@@ -159,11 +159,11 @@ def test_job_types_with_same_resource_share_a_breaker(declare, start, keep_gates
         raise AssertionError("must not run")
 
     charge.enqueue()
-    keep_gates()
+    start_breaker_task()
     worker = start(concurrency=1)
     wait_until(lambda: Breaker.objects.filter(state=BreakerState.OPEN).exists(), "the breaker opens")
     refund.enqueue()
-    wait_until(lambda: Job.objects.filter(state=JobState.PARKED).exists(), "the refund is set aside")
+    wait_until(lambda: Job.objects.filter(state=JobState.PARKED).exists(), "the refund is parked")
     worker.drain()
     breaker = Breaker.objects.get(state=BreakerState.OPEN)
     assert breaker.name == "resource:stripe"
@@ -256,7 +256,7 @@ def test_deleted_breaker_is_recreated_and_can_open(declare, start):
     wait_until(Breaker.objects.exists, "it is declared")
     Breaker.objects.all().delete()
     charge.enqueue()
-    wait_until(Breaker.objects.exists, "the worker misses it")
+    wait_until(Breaker.objects.exists, "the worker recreates the breaker")
     for _ in range(3):
         charge.enqueue()
     wait_until(lambda: Breaker.objects.get().state == 1, "it opens")
@@ -264,21 +264,21 @@ def test_deleted_breaker_is_recreated_and_can_open(declare, start):
 
 
 @pytest.mark.extended
-def test_always_failing_job_does_not_block_other_jobs_forever(declare, start, keep_gates):
-    is_well = threading.Event()
+def test_always_failing_job_does_not_block_other_jobs_forever(declare, start, start_breaker_task):
+    is_healthy = threading.Event()
 
     @declare(breaker=CircuitBreaker(failures=2, open_for=1), max_attempts=20)
     def charge(poison=False):
-        if poison or not is_well.is_set():
+        if poison or not is_healthy.is_set():
             raise ConnectionError("refused")
 
     poison = charge.enqueue(poison=True)
     others = [charge.enqueue() for _ in range(4)]
     worker = start(concurrency=1)
     wait_until(lambda: Breaker.objects.filter(state=1).exists(), "it opens")
-    is_well.set()
-    keep_gates()
+    is_healthy.set()
+    start_breaker_task()
     done = {JobState.COMPLETED}
-    wait_until(lambda: {handle.status() for handle in others} == done, "the others get their turn", seconds=30)
+    wait_until(lambda: {handle.status() for handle in others} == done, "the other jobs complete", seconds=30)
     assert poison.status() is not JobState.COMPLETED
     worker.drain()

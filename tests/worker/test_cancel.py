@@ -23,7 +23,7 @@ def long_grace(settings):
     settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "DRAIN_SECONDS": 10, "STOP_GRACE_SECONDS": LONG_GRACE_SECONDS}
 
 
-def end_of(handle):
+def wait_for_outcome(handle):
     """Wait for the job to finish, then return its state and the outcome of its last execution."""
     wait_until(lambda: ArchivedJob.objects.filter(pk=handle.id).exists(), "the job has ended")
     archived = ArchivedJob.objects.get(pk=handle.id)
@@ -39,7 +39,7 @@ def test_cooperative_handler_is_cancelled_with_actor_and_reason(declare, start, 
     @declare()
     def patient(ctx):
         gate.wait()
-        wait_until(ctx.should_stop, "it is told")
+        wait_until(ctx.should_stop, "the handler is asked to stop")
         asked.append(ctx.id)
         ctx.raise_if_stopped()
 
@@ -48,7 +48,7 @@ def test_cooperative_handler_is_cancelled_with_actor_and_reason(declare, start, 
     gate.wait_until_arrived()
     gate.open()
     assert handle.cancel(actor="ada", reason="wrong customer") is CancelResult.REQUESTED
-    assert end_of(handle) == CANCELLED
+    assert wait_for_outcome(handle) == CANCELLED
     assert asked == [handle.id]
     assert mentions(ArchivedJob.objects.get().reason, "ada", "wrong customer")
 
@@ -60,7 +60,7 @@ def test_cancel_reaches_handler_before_next_heartbeat(declare, start, gate, sett
     @declare()
     def patient(ctx):
         gate.wait()
-        wait_until(ctx.should_stop, "it is told")
+        wait_until(ctx.should_stop, "the handler is asked to stop")
         stopped.set()
 
     handle = patient.enqueue()
@@ -103,7 +103,7 @@ def write_and_wait_in_a_transaction():
         cursor.execute("select pg_sleep(60)")
 
 
-def test_late_query_cancel_does_not_affect_next_job(declare, start, *, gate, rival, rows, monkeypatch):
+def test_late_query_cancel_does_not_affect_next_job(declare, start, *, gate, other_gateway, rows, monkeypatch):
     is_time, late = threading.Event(), []
 
     class LateThread(threading.Thread):
@@ -117,14 +117,14 @@ def test_late_query_cancel_does_not_affect_next_job(declare, start, *, gate, riv
     @declare()
     def patient(ctx):
         gate.wait()
-        wait_until(ctx.should_stop, "it is told")
+        wait_until(ctx.should_stop, "the handler is asked to stop")
 
     @declare(max_attempts=1)
     def wait_for_a_lock():
         with connection.cursor() as cursor:
             cursor.execute("select pg_advisory_xact_lock(63)")
 
-    rival.connection.execute("select pg_advisory_lock(63)")
+    other_gateway.connection.execute("select pg_advisory_lock(63)")
     first, following = patient.enqueue(), wait_for_a_lock.enqueue()
     start(concurrency=1)
     gate.wait_until_arrived()
@@ -137,8 +137,8 @@ def test_late_query_cancel_does_not_affect_next_job(declare, start, *, gate, riv
     for thread in late:
         thread.join(60)
 
-    rival.connection.execute("select pg_advisory_unlock(63)")
-    assert end_of(following) == (JobState.COMPLETED, Outcome.COMPLETED)
+    other_gateway.connection.execute("select pg_advisory_unlock(63)")
+    assert wait_for_outcome(following) == (JobState.COMPLETED, Outcome.COMPLETED)
 
 
 LOOPS = [loop_in_python, loop_over_sleeps, wait_in_sql, wait_in_sql_and_swallow, write_and_wait_in_a_transaction]
@@ -165,9 +165,9 @@ def test_uncooperative_handler_is_interrupted_and_slot_is_reusable(
     gate.open()
     wait_until(worker._pools.running_ids, "it runs")
     handle.cancel(actor="ada")
-    assert end_of(handle) == CANCELLED
+    assert wait_for_outcome(handle) == CANCELLED
     following = next_one.enqueue()
-    wait_until(lambda: following.status() is JobState.COMPLETED, "the slot goes on")
+    wait_until(lambda: following.status() is JobState.COMPLETED, "the slot runs the next job")
     assert following.result() == 42
     assert worker._pools.hung_count == 0
     assert rows.one("select count(*) from pg_class where relname = 'pgbroker_never_committed'") == 0
@@ -192,14 +192,14 @@ def test_handler_blocked_in_c_is_abandoned_and_its_late_result_ignored(declare, 
     worker = start(concurrency=1, max_hung=2).worker
     assert begun.wait(60)
     handle.cancel(actor="ada")
-    assert end_of(handle) == CANCELLED
+    assert wait_for_outcome(handle) == CANCELLED
     following = next_one.enqueue()
     wait_until(lambda: following.status() is JobState.COMPLETED, "the slot was replaced")
     assert worker._pools.hung_count == 1
     assert "handler.abandoned" in [getattr(record, "event", "") for record in caplog.records]
     may_end.set()
     wait_until(lambda: worker._pools.hung_count == 0, "its thread has ended")
-    assert end_of(handle) == CANCELLED
+    assert wait_for_outcome(handle) == CANCELLED
     assert Execution.objects.filter(job_id=handle.id).count() == 1
 
 
@@ -226,7 +226,7 @@ def test_b094_cancelled_job_is_not_retried_whatever_the_handler_outcome(declare,
     handle.cancel(actor="ada")
     gate.open()
     expected = {"succeeds": Outcome.COMPLETED, "fails": Outcome.FAILED, "snoozes": Outcome.SNOOZED}[ending]
-    assert end_of(handle) == (JobState.CANCELLED, expected)
+    assert wait_for_outcome(handle) == (JobState.CANCELLED, expected)
     assert not Job.objects.exists()
     with pytest.raises(JobFinished, match=mentioning("cancelled")):
         cancel_job(handle.id, actor="ada")
@@ -244,7 +244,7 @@ def test_draining_worker_does_not_requeue_cancelled_job(declare, start, gate):
     handle.cancel(actor="ada")
     gate.open()
     worker.join()
-    assert end_of(handle)[0] is JobState.CANCELLED
+    assert wait_for_outcome(handle)[0] is JobState.CANCELLED
 
 
 def test_job_stopped_exception_has_cancelled_kind(declare, start, gate):
@@ -253,7 +253,7 @@ def test_job_stopped_exception_has_cancelled_kind(declare, start, gate):
     @declare()
     def curious(ctx):
         gate.wait()
-        wait_until(ctx.should_stop, "it is told")
+        wait_until(ctx.should_stop, "the handler is asked to stop")
         try:
             ctx.raise_if_stopped()
         except JobStopped as stopped:
@@ -265,7 +265,7 @@ def test_job_stopped_exception_has_cancelled_kind(declare, start, gate):
     gate.wait_until_arrived()
     gate.open()
     handle.cancel(actor="ada")
-    end_of(handle)
+    wait_for_outcome(handle)
     assert kinds == [StopKind.CANCELLED]
 
 
@@ -276,7 +276,7 @@ def test_exception_after_cancel_is_logged_as_cancelled_not_failed(declare, start
     @declare()
     def cut_off(ctx):
         gate.wait()
-        wait_until(ctx.should_stop, "it is told")
+        wait_until(ctx.should_stop, "the handler is asked to stop")
         raise ConnectionError("as a statement that was ended")
 
     handle = cut_off.enqueue()
@@ -284,7 +284,7 @@ def test_exception_after_cancel_is_logged_as_cancelled_not_failed(declare, start
     gate.wait_until_arrived()
     handle.cancel(actor="ada")
     gate.open()
-    assert end_of(handle) == CANCELLED
+    assert wait_for_outcome(handle) == CANCELLED
     worker.drain()
     assert "job.failed" not in caplog.text
     [record] = [each for each in caplog.records if getattr(each, "event", "") == "job.cancelled"]

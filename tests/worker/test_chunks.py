@@ -197,7 +197,7 @@ def test_hung_chunk_is_abandoned_once_and_worker_continues(push, start, settings
     for number in range(3):
         job_type.enqueue(number)
     worker = start(concurrency=1, max_hung=5)
-    wait_until(lambda: len(states()) == 3, "the three are given up")
+    wait_until(lambda: len(states()) == 3, "the three jobs are abandoned")
     handle = ordinary.enqueue()
     wait_until(lambda: handle.status() is JobState.COMPLETED, "the slot works again")
     assert worker.worker._pools.hung_count == 1
@@ -232,10 +232,10 @@ def test_arguments_are_validated_on_enqueue(push):
 
 
 @pytest.mark.parametrize(
-    "spoil", [list.clear, lambda jobs: jobs.pop(0), lambda jobs: jobs.append(jobs[0]), lambda jobs: jobs.append("x")]
+    "mutate", [list.clear, lambda jobs: jobs.pop(0), lambda jobs: jobs.append(jobs[0]), lambda jobs: jobs.append("x")]
 )
-def test_each_job_gets_one_outcome_if_handler_mutates_list(push, run_until_empty, spoil):
-    job_type = push(spoil)
+def test_each_job_gets_one_outcome_if_handler_mutates_list(push, run_until_empty, mutate):
+    job_type = push(mutate)
     for number in range(3):
         job_type.enqueue(number)
     run_until_empty(concurrency=1)
@@ -243,7 +243,7 @@ def test_each_job_gets_one_outcome_if_handler_mutates_list(push, run_until_empty
     assert Execution.objects.count() == 3
 
 
-class Liar:
+class Uninspectable:
     """An object that raises when its class is inspected."""
 
     @property
@@ -251,13 +251,15 @@ class Liar:
         raise SystemExit("no class")
 
 
-class LyingError(Exception):
+class UninspectableError(Exception):
     @property
     def __class__(self):
         raise SystemExit("no class")
 
 
-@pytest.mark.parametrize("decide", [lambda job: job.complete(Liar()), lambda job: job.fail(ValueError(Liar()))])
+@pytest.mark.parametrize(
+    "decide", [lambda job: job.complete(Uninspectable()), lambda job: job.fail(ValueError(Uninspectable()))]
+)
 def test_uninspectable_result_fails_only_its_job(push, run_until_empty, decide):
     job_type = push(lambda jobs: decide(jobs[0]))
     first, second = job_type.enqueue(1), job_type.enqueue(2)
@@ -267,7 +269,7 @@ def test_uninspectable_result_fails_only_its_job(push, run_until_empty, decide):
 
 def test_uninspectable_exception_fails_whole_chunk(push, run_until_empty):
     def fail(jobs):
-        raise LyingError
+        raise UninspectableError
 
     job_type = push(fail)
     handles = [job_type.enqueue(number) for number in range(2)]

@@ -10,14 +10,14 @@ from django_pgbroker.worker.handlers.executor import Executor
 from django_pgbroker.worker.handlers.interruption import Interruptible
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats
 from tests.worker.claims import make_claim
-from tests.worker.links import LooseLink
+from tests.worker.links import FakeLink
 
 
 def run(handler, *, arguments=None, stopping=(), **columns):
     """Run ``handler`` and return the result. Claims with lease tokens in ``stopping`` are asked to stop."""
     directory = Directory({1: JobType("tests.any", handler)}, {1: "mail"})
     claim = make_claim(arguments=arguments, **columns)
-    executor = Executor(directory, 1000, LooseLink(stopping), HandlerHeartbeats())
+    executor = Executor(directory, 1000, FakeLink(stopping), HandlerHeartbeats())
     return executor.execute(claim, Interruptible())
 
 

@@ -10,11 +10,11 @@ from asgiref.sync import sync_to_async
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.domain.stops import Stop, StopKind
 from tests.maintenance.waiting import wait_until
-from tests.worker.loop_trials import CANCELLED, TIMED_OUT, make_trial, statement
+from tests.worker.asyncio_pool_harness import CANCELLED, TIMED_OUT, make_harness, query_value
 
 pytestmark = pytest.mark.slow
 
-__all__ = ["make_trial"]
+__all__ = ["make_harness"]
 
 #: Ends the blocking call that a stop cannot interrupt.
 RELEASED = threading.Event()
@@ -25,7 +25,7 @@ async def wait_by_await():
 
 
 async def wait_by_sql():
-    await sync_to_async(statement)("select pg_sleep(60)")
+    await sync_to_async(query_value)("select pg_sleep(60)")
 
 
 async def wait_by_sleep_in_a_thread():
@@ -41,7 +41,7 @@ async def loop_in_a_thread():
 
 
 async def wait_in_to_thread():
-    await asyncio.to_thread(statement, "select pg_sleep(60)")
+    await asyncio.to_thread(query_value, "select pg_sleep(60)")
 
 
 WAYS = [wait_by_await, wait_by_sql, wait_by_sleep_in_a_thread, loop_in_a_thread, wait_in_to_thread]
@@ -49,30 +49,30 @@ WAYS = [wait_by_await, wait_by_sql, wait_by_sleep_in_a_thread, loop_in_a_thread,
 
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("stop", [CANCELLED, TIMED_OUT], ids=["cancelled", "timed out"])
-def test_awaiting_handler_stops_on_first_interrupt_and_frees_its_thread(broker_database, make_trial, rows, way, stop):
+def test_awaiting_handler_stops_on_first_interrupt_and_frees_its_thread(broker_database, make_harness, rows, way, stop):
     async def handler(ctx):
         if ctx.id == 1:
             await way()
-        return await sync_to_async(statement)("select 1")
+        return await sync_to_async(query_value)("select 1")
 
-    trial = make_trial(handler, sync_threads=1)
+    harness = make_harness(handler, sync_threads=1)
     RELEASED.clear()
-    trial.give(1)
-    wait_until(trial.pool.running_ids, "it runs")
+    harness.give(1)
+    wait_until(harness.pool.running_ids, "it runs")
     if "sql" in way.__name__ or "to_thread" in way.__name__:
         wait_until(
             lambda: rows.one("select count(*) from pg_stat_activity where query = 'select pg_sleep(60)'"), "it waits"
         )
 
-    trial.stop(1, stop)
+    harness.stop(1, stop)
 
-    [verdict] = trial.take()
+    [verdict] = harness.take()
     assert verdict.outcome is (Outcome.CANCELLED if stop is CANCELLED else Outcome.TIMED_OUT)
     assert verdict.reason == stop.reason
     RELEASED.set()
-    trial.give(2)
-    assert trial.take()[0].outcome is Outcome.COMPLETED
-    wait_until(lambda: trial.pool.hung_count == 0, "no thread is left")
+    harness.give(2)
+    assert harness.take()[0].outcome is Outcome.COMPLETED
+    wait_until(lambda: harness.pool.hung_count == 0, "no thread is left")
     # The server ends a session some time after the client closes it.
     wait_until(
         lambda: rows.one("select count(*) from pg_stat_activity where query = 'select pg_sleep(60)'") == 0,
@@ -81,7 +81,7 @@ def test_awaiting_handler_stops_on_first_interrupt_and_frees_its_thread(broker_d
     )
 
 
-def test_stop_raised_in_task_group_is_interruption_not_failure(make_trial):
+def test_stop_raised_in_task_group_is_interruption_not_failure(make_harness):
     async def notice(ctx):
         while not ctx.should_stop():
             await asyncio.sleep(0.01)
@@ -92,61 +92,61 @@ def test_stop_raised_in_task_group_is_interruption_not_failure(make_trial):
             group.create_task(notice(ctx))
             group.create_task(asyncio.sleep(60))
 
-    trial = make_trial(handler)
-    trial.give(1)
-    wait_until(trial.pool.running_ids, "it runs")
-    trial.link.stop = Stop(StopKind.DRAINING, "the worker had to stop")
-    trial.link.stopping.add(10)
+    harness = make_harness(handler)
+    harness.give(1)
+    wait_until(harness.pool.running_ids, "it runs")
+    harness.link.stop = Stop(StopKind.DRAINING, "the worker had to stop")
+    harness.link.stopping.add(10)
 
-    [verdict] = trial.take()
+    [verdict] = harness.take()
     assert (verdict.outcome, verdict.reason) == (Outcome.INTERRUPTED, "the worker had to stop")
 
 
-def test_stopping_job_does_not_cancel_other_jobs_query_in_same_thread(broker_database, make_trial, rows):
+def test_stopping_job_does_not_cancel_other_jobs_query_in_same_thread(broker_database, make_harness, rows):
     async def handler(ctx):
         if ctx.id == 1:
-            await sync_to_async(statement)("select 1")
+            await sync_to_async(query_value)("select 1")
             await asyncio.sleep(60)
-        return await sync_to_async(statement)("select 7 from pg_advisory_xact_lock(64)")
+        return await sync_to_async(query_value)("select 7 from pg_advisory_xact_lock(64)")
 
-    trial = make_trial(handler, sync_threads=1)
+    harness = make_harness(handler, sync_threads=1)
     rows.run("select pg_advisory_lock(64)")
-    trial.give(1, 2)
+    harness.give(1, 2)
     wait_until(lambda: rows.one("select count(*) from pg_stat_activity where query like 'select 7%%'"), "2 waits")
 
-    trial.stop(1)
+    harness.stop(1)
 
-    [stopped] = trial.take()
+    [stopped] = harness.take()
     rows.run("select pg_advisory_unlock(64) from pg_sleep(0.2)")  # leave time for a stray cancel request to arrive
-    [other] = trial.take()
+    [other] = harness.take()
     assert (stopped.job_id, stopped.outcome) == (1, Outcome.CANCELLED)
     assert (other.outcome, other.result) == (Outcome.COMPLETED, "7")
 
 
-def test_handler_that_swallows_cancellation_can_be_abandoned(make_trial):
+def test_handler_that_swallows_cancellation_can_be_abandoned(make_harness):
     async def handler(ctx):
         if ctx.id == 1:
-            while not trial.pool.hung_count or not ctx.should_stop():
+            while not harness.pool.hung_count or not ctx.should_stop():
                 try:
                     await asyncio.sleep(0.05)
                 except asyncio.CancelledError:
                     continue
 
-    trial = make_trial(handler, capacity=1)
-    trial.give(1, 2)
-    wait_until(lambda: trial.pool.running_ids() == {1}, "it runs")
-    trial.stop(1)
-    trial.stop(1, is_last_call=True)
-    assert trial.pool.running_ids() == {1}
+    harness = make_harness(handler, capacity=1)
+    harness.give(1, 2)
+    wait_until(lambda: harness.pool.running_ids() == {1}, "it runs")
+    harness.stop(1)
+    harness.stop(1, is_last_call=True)
+    assert harness.pool.running_ids() == {1}
 
-    assert trial.pool.abandon(10)
+    assert harness.pool.abandon(10)
 
-    assert not trial.pool.abandon(10), "once"
-    assert [verdict.job_id for verdict in trial.take()] == [2], "its place is free, and its own verdict is not heard"
-    wait_until(lambda: trial.pool.hung_count == 0, "it has ended")
+    assert not harness.pool.abandon(10), "once"
+    assert [verdict.job_id for verdict in harness.take()] == [2], "the slot is free and the result is discarded"
+    wait_until(lambda: harness.pool.hung_count == 0, "it has ended")
 
 
-def test_handler_blocking_loop_is_logged_and_abandoned_for_new_loop(make_trial, caplog):
+def test_handler_blocking_loop_is_logged_and_abandoned_for_new_loop(make_harness, caplog):
     is_over = threading.Event()
     resumed = []
 
@@ -159,33 +159,33 @@ def test_handler_blocking_loop_is_logged_and_abandoned_for_new_loop(make_trial, 
                 await asyncio.sleep(0.01)
             resumed.append(ctx.id)
 
-    trial = make_trial(handler, capacity=3)
-    trial.give(2)
-    trial.give(1)
-    wait_until(lambda: trial.pool.running_ids() == {1, 2}, "both run")
-    wait_until(lambda: trial.pool.running() and "async.blocked" in caplog.text, "it is told")
-    trial.stop(1)
-    trial.stop(1, is_last_call=True)
+    harness = make_harness(handler, capacity=3)
+    harness.give(2)
+    harness.give(1)
+    wait_until(lambda: harness.pool.running_ids() == {1, 2}, "both run")
+    wait_until(lambda: harness.pool.running() and "async.blocked" in caplog.text, "the blocked loop is logged")
+    harness.stop(1)
+    harness.stop(1, is_last_call=True)
 
-    assert trial.pool.abandon(10)
-    trial.give(3)
+    assert harness.pool.abandon(10)
+    harness.give(3)
 
-    assert [verdict.job_id for verdict in trial.take()] == [3]
-    assert trial.pool.running_ids() == {2}
+    assert [verdict.job_id for verdict in harness.take()] == [3]
+    assert harness.pool.running_ids() == {2}
     assert caplog.text.count("async.blocked") == 1
     assert "job=1 " in caplog.text
-    assert trial.pool.hung_count == 1
+    assert harness.pool.hung_count == 1
     is_over.set()
-    assert [verdict.job_id for verdict in trial.take()] == [2], "the job that was held up ends as well"
+    assert [verdict.job_id for verdict in harness.take()] == [2], "the job that was held up ends as well"
     assert resumed == [2]
-    wait_until(lambda: trial.pool.hung_count == 0, "the other one has ended")
+    wait_until(lambda: harness.pool.hung_count == 0, "the other one has ended")
 
 
-def test_close_cancels_running_handlers_and_leaves_no_threads(broker_database, make_trial):
+def test_close_cancels_running_handlers_and_leaves_no_threads(broker_database, make_harness):
     cleaned, asleep = [], []
 
     async def handler(ctx):
-        await sync_to_async(statement)("select 1")
+        await sync_to_async(query_value)("select 1")
         try:
             asleep.append(ctx.id)
             await asyncio.sleep(60)
@@ -193,11 +193,11 @@ def test_close_cancels_running_handlers_and_leaves_no_threads(broker_database, m
             cleaned.append(ctx.id)
 
     before = set(threading.enumerate())
-    trial = make_trial(handler)
-    trial.give(1, 2)
+    harness = make_harness(handler)
+    harness.give(1, 2)
     wait_until(lambda: len(asleep) == 2, "both run")
-    trial.pool.close(30.0)
+    harness.pool.close(30.0)
 
     assert sorted(cleaned) == [1, 2]
     assert not {thread for thread in set(threading.enumerate()) - before if thread.name.startswith("pgbroker")}
-    trial.take(2)
+    harness.take(2)

@@ -18,7 +18,7 @@ from django_pgbroker.worker.handlers.interruption import Interruptible
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats
 from tests.messages import mentions
 from tests.worker.claims import make_claim
-from tests.worker.links import LooseLink
+from tests.worker.links import FakeLink
 
 HALF_A_MINUTE = Constant(30, jitter=0)
 
@@ -26,7 +26,7 @@ HALF_A_MINUTE = Constant(30, jitter=0)
 def execute(handler, arguments=None, *, limit=65_536, retry=HALF_A_MINUTE, store_result=True, **columns):
     """Run ``handler`` as one claimed job and return the execution result."""
     job_type = JobType("tests.any", handler, retry_policy=retry, store_result=store_result)
-    executor = Executor(Directory({1: job_type}, {1: "default"}), limit, LooseLink(), HandlerHeartbeats())
+    executor = Executor(Directory({1: job_type}, {1: "default"}), limit, FakeLink(), HandlerHeartbeats())
     return executor.execute(make_claim(arguments=arguments, **columns), Interruptible())
 
 
@@ -39,7 +39,7 @@ class Unprintable(Exception):
         raise RuntimeError("no text")
 
 
-class Deadly(Exception):
+class ExitsOnStr(Exception):
     def __str__(self):
         raise SystemExit(3)
 
@@ -60,7 +60,7 @@ ERRORS = [
     (StopIteration(1), "builtins.StopIteration", "1"),
     (Odd("strange"), f"{__name__}.Odd", "strange"),
     (Unprintable(), f"{__name__}.Unprintable", "RuntimeError"),
-    (Deadly(), f"{__name__}.Deadly", "SystemExit"),
+    (ExitsOnStr(), f"{__name__}.ExitsOnStr", "SystemExit"),
     (ValueError("nul \x00 byte"), "builtins.ValueError", r"nul \x00 byte"),
     (ValueError("lone \ud800"), "builtins.ValueError", r"lone \ud800"),
     (ExceptionGroup("two", [ValueError("1"), KeyError("2")]), "builtins.ExceptionGroup", "two (2 sub-exceptions)"),
@@ -80,7 +80,7 @@ def test_any_exception_is_a_failure_with_class_and_message(error, error_class, m
 
     assert (verdict.outcome, verdict.next_state, verdict.delay_seconds) == (Outcome.FAILED, JobState.SCHEDULED, 30)
     assert verdict.error.error_class == error_class
-    if isinstance(error, Unprintable | Deadly):
+    if isinstance(error, Unprintable | ExitsOnStr):
         assert message in verdict.error.message
     else:
         assert verdict.error.message == message
@@ -100,7 +100,7 @@ def test_any_exception_in_async_handler_is_a_failure(error, error_class):
     verdict = execute(handler)
     assert verdict.outcome is Outcome.FAILED
     assert verdict.error.error_class == error_class
-    assert execute(lambda: 5).outcome is Outcome.COMPLETED, "the slot goes on"
+    assert execute(lambda: 5).outcome is Outcome.COMPLETED, "the slot is still usable"
 
 
 def test_infinite_recursion_fails_job_and_slot_survives():
@@ -218,18 +218,18 @@ def test_snooze_with_non_string_reason_reschedules_job():
     assert verdict.next_state in {JobState.SCHEDULED, JobState.PENDING}
 
 
-class Broken:
+class BrokenPolicy:
     def delay_seconds(self, attempt, random):
         raise ZeroDivisionError("a bug in the policy")
 
 
 def test_broken_retry_policy_falls_back_to_exponential(caplog):
-    verdict = execute(raising(ValueError("first")), retry=Broken())
+    verdict = execute(raising(ValueError("first")), retry=BrokenPolicy())
     assert verdict.next_state is JobState.SCHEDULED
     assert 0 < verdict.delay_seconds <= 1
     assert mentions(verdict.reason, "ZeroDivisionError", "Exponential")
     assert verdict.reason in caplog.records[0].getMessage()
-    assert execute(raising(ValueError()), retry=Broken(), attempt=3).next_state is JobState.DEAD
+    assert execute(raising(ValueError()), retry=BrokenPolicy(), attempt=3).next_state is JobState.DEAD
 
 
 def test_signature_mismatch_error_names_handler_and_argument(monkeypatch):
@@ -246,7 +246,7 @@ def test_signature_mismatch_error_names_handler_and_argument(monkeypatch):
 
 def test_missing_payload_error_names_job_and_table():
     job_type = JobType("tests.any", lambda: 1)
-    executor = Executor(Directory({1: job_type}, {1: "default"}), 1000, LooseLink(), HandlerHeartbeats())
+    executor = Executor(Directory({1: job_type}, {1: "default"}), 1000, FakeLink(), HandlerHeartbeats())
     verdict = executor.execute(make_claim()._replace(arguments=None), Interruptible())
     assert mentions(verdict.error.message, 7, "pgbroker.job_payload")
 
@@ -315,7 +315,7 @@ def test_dead_letter_with_muted_error_is_logged_as_info(caplog):
     caplog.clear()
     for muted in ({known}, {known + 1}):
         directory = Directory({1: job_type}, {1: "default"})
-        executor = Executor(directory, 1000, LooseLink(), HandlerHeartbeats(), is_muted=muted.__contains__)
+        executor = Executor(directory, 1000, FakeLink(), HandlerHeartbeats(), is_muted=muted.__contains__)
         with caplog.at_level(logging.INFO, "django_pgbroker"):
             executor.execute(make_claim(attempt=3), Interruptible())
     assert events(caplog) == [("job.dead", "INFO"), ("job.dead", "ERROR")]
@@ -325,7 +325,7 @@ def test_pgbroker_error_is_an_ordinary_failure():
     assert execute(raising(PgbrokerError("no"))).error.error_class == "django_pgbroker.domain.errors.PgbrokerError"
 
 
-class Unshowable(Exception):
+class BrokenNotes(Exception):
     """An exception whose traceback can't be formatted."""
 
     @property
@@ -333,13 +333,13 @@ class Unshowable(Exception):
         raise SystemExit("no notes")
 
 
-class Lying(Exception):
+class BrokenClass(Exception):
     @property
     def __class__(self):
         raise SystemExit("no class")
 
 
-@pytest.mark.parametrize("kind", [Unshowable, Lying])
+@pytest.mark.parametrize("kind", [BrokenNotes, BrokenClass])
 def test_unformattable_exception_is_logged_once(caplog, kind):
     with caplog.at_level(logging.INFO, "django_pgbroker"):
         verdict = execute(raising(kind("x")), attempt=3)

@@ -117,7 +117,7 @@ def test_discard_keeps_cause_and_redrive_resets_snooze_count(declare, run_until_
     assert len(runs) == 4
 
 
-def wait_of(handle):
+def retry_delay_of(handle):
     wait_until(lambda: handle.status() is JobState.SCHEDULED, "it waits")
     return (Job.objects.get(pk=handle.id).available_at - timezone.now()).total_seconds()
 
@@ -133,7 +133,7 @@ def test_per_job_policy_overrides_job_type_policy(declare, start):
         fail.enqueue(),
     ]
     start()
-    waits = [wait_of(handle) for handle in handles]
+    waits = [retry_delay_of(handle) for handle in handles]
     assert all(least - 60 < wait <= least * 1.2 for wait, least in zip(waits, (5_000, 9_000, 600), strict=True))
 
 
@@ -149,14 +149,14 @@ def test_per_job_policy_applies_to_async_manual_and_later_attempts(declare, star
     by_hand = fail.using(retry=Constant(5_000, jitter=0), queue="by_hand").enqueue()
     with pytest.raises(SystemExit):
         call_command("pgbroker_run", str(by_hand.id), stdout=StringIO())
-    assert 4_900 < wait_of(by_hand) <= 5_000
+    assert 4_900 < retry_delay_of(by_hand) <= 5_000
 
     handle = fail_async.using(retry=Linear(2_000, cap_seconds=90_000, jitter=0)).enqueue()
     start()
-    assert 1_900 < wait_of(handle) <= 2_000
+    assert 1_900 < retry_delay_of(handle) <= 2_000
     Job.objects.filter(pk=handle.id).update(available_at=timezone.now() - timedelta(seconds=1))
     wait_until(lambda: Execution.objects.filter(job_id=handle.id).count() == 2, "it fails again")
-    assert 3_900 < wait_of(handle) <= 4_000
+    assert 3_900 < retry_delay_of(handle) <= 4_000
 
 
 def test_per_job_policy_is_shown_by_command_but_hidden_from_handler(declare, run_until_empty):
@@ -195,12 +195,12 @@ def test_unreadable_per_job_policy_falls_back_to_job_type_policy(declare, start)
     handle = fail.using(retry=Constant(5)).enqueue()
     JobPayload.objects.filter(pk=handle.id).update(headers={RETRY_HEADER: {"kind": "of a later release"}})
     start()
-    assert 500 < wait_of(handle) <= 600
+    assert 500 < retry_delay_of(handle) <= 600
     failed = Execution.objects.get(job_id=handle.id)
     assert mentions(failed.reason, "KeyError")
 
 
-class TakesTheHeader:
+class ReservedHeaderMiddleware:
     """Middleware that tries to set a reserved header."""
 
     def __init__(self, call):
@@ -219,7 +219,7 @@ def test_middleware_cannot_set_retry_header(declare, broker_database, settings):
     def noop():
         """Do nothing."""
 
-    settings.PGBROKER = {"MIDDLEWARE": [f"{__name__}.TakesTheHeader"]}
+    settings.PGBROKER = {"MIDDLEWARE": [f"{__name__}.ReservedHeaderMiddleware"]}
     with pytest.raises(InvalidPayload, match=mentioning(RETRY_HEADER)):
         noop.enqueue()
 
@@ -237,7 +237,7 @@ def test_reclaimed_job_uses_job_or_job_type_retry_policy(declare, gateway, rows,
         handle.id,
     )
     Reclaimer().tick(gateway, batch=10)
-    assert low - 60 < wait_of(handle) <= low
+    assert low - 60 < retry_delay_of(handle) <= low
 
 
 def test_show_json_includes_retry_policy_and_delays(declare, broker_database):

@@ -20,7 +20,7 @@ def poller(name="default", weight=1):
     return QueuePoller(name, weight, 1, 0.01, 5.0)
 
 
-def fetcher(*pollers, concurrency=4, prefetch_limit=100, is_strict=False):
+def make_fetcher(*pollers, concurrency=4, prefetch_limit=100, is_strict=False):
     return Fetcher(pollers or [poller()], concurrency, prefetch_limit, is_strict=is_strict)
 
 
@@ -56,13 +56,13 @@ def test_single_slot_is_assigned_in_proportion_to_weight():
 
 
 def test_without_a_known_rate_only_the_free_slots_are_filled():
-    assert batches(fetcher(concurrency=4)) == {"default": 4}
-    assert batches(fetcher(concurrency=4), held=3) == {"default": 1}
-    assert batches(fetcher(concurrency=4), held=4) == {}
+    assert batches(make_fetcher(concurrency=4)) == {"default": 4}
+    assert batches(make_fetcher(concurrency=4), held=3) == {"default": 1}
+    assert batches(make_fetcher(concurrency=4), held=4) == {}
 
 
 def test_prefetch_target_is_100ms_of_work_up_to_limit():
-    made = fetcher(concurrency=4, prefetch_limit=100)
+    made = make_fetcher(concurrency=4, prefetch_limit=100)
     made.measure(calls=500, run_seconds=4)
     assert made.target == 4 + 50
     targets = []
@@ -74,7 +74,7 @@ def test_prefetch_target_is_100ms_of_work_up_to_limit():
 
 
 def test_backlog_is_too_long_above_one_second_of_work():
-    made = fetcher(concurrency=4, prefetch_limit=1000)
+    made = make_fetcher(concurrency=4, prefetch_limit=1000)
     assert not made.is_too_long(4)
     made.measure(calls=500, run_seconds=4)
     assert not made.is_too_long(500)
@@ -85,14 +85,14 @@ def test_backlog_is_too_long_above_one_second_of_work():
 
 
 def test_slow_handlers_get_no_prefetch():
-    made = fetcher(concurrency=4)
+    made = make_fetcher(concurrency=4)
     for _ in range(30):
         made.measure(calls=4, run_seconds=4)
     assert made.target == 4
 
 
 def test_falling_rate_reduces_prefetch():
-    made = fetcher(concurrency=4)
+    made = make_fetcher(concurrency=4)
     for _ in range(30):
         made.measure(calls=5000, run_seconds=4)
     assert made.target == 104
@@ -102,7 +102,7 @@ def test_falling_rate_reduces_prefetch():
 
 
 def test_forget_rate_resets_prefetch():
-    made = fetcher(concurrency=4)
+    made = make_fetcher(concurrency=4)
     made.measure(calls=5000, run_seconds=4)
     assert made.target > 4
     made.forget_rate()
@@ -110,7 +110,7 @@ def test_forget_rate_resets_prefetch():
 
 
 def test_small_claim_is_deferred_while_all_slots_are_busy():
-    made = fetcher(concurrency=4, prefetch_limit=100)
+    made = make_fetcher(concurrency=4, prefetch_limit=100)
     for _ in range(30):
         made.measure(calls=5000, run_seconds=4)
     assert not made.has_room(103)
@@ -123,20 +123,20 @@ def test_only_due_queues_share_capacity():
     busy, idle = poller("busy", 1), poller("idle", 1)
     idle.learn(idle.poll(4, now=0.0), [], Promotion(0, None), now=0.0)
     assert idle.next_poll_at > 0
-    assert batches(fetcher(busy, idle), now=0.0) == {"busy": 4}
-    assert batches(fetcher(busy, idle), now=60.0) == {"busy": 2, "idle": 2}
+    assert batches(make_fetcher(busy, idle), now=0.0) == {"busy": 4}
+    assert batches(make_fetcher(busy, idle), now=60.0) == {"busy": 2, "idle": 2}
 
 
 def test_next_poll_time_is_that_of_earliest_queue():
     first, second = poller("first"), poller("second")
     first.next_poll_at, second.next_poll_at = 12.0, 10.5
-    made = fetcher(first, second)
+    made = make_fetcher(first, second)
     assert made.seconds_to_next_poll(10.0) == 0.5
     assert made.seconds_to_next_poll(11.0) == 0.0
 
 
 def test_free_slots_go_to_polls_in_order_and_rest_is_prefetched():
-    made = fetcher(poller("first"), poller("second"), concurrency=4, prefetch_limit=100)
+    made = make_fetcher(poller("first"), poller("second"), concurrency=4, prefetch_limit=100)
     for _ in range(40):
         made.measure(calls=100, run_seconds=4)
     assert made.target == 14
@@ -147,7 +147,7 @@ def test_free_slots_go_to_polls_in_order_and_rest_is_prefetched():
 
 def test_no_prefetch_while_a_job_needs_a_free_slot():
     only = poller()
-    made = fetcher(only, concurrency=4, prefetch_limit=100)
+    made = make_fetcher(only, concurrency=4, prefetch_limit=100)
     for _ in range(30):
         made.measure(calls=5000, run_seconds=4)
     assert made.plan(held=4, now=0.0)
@@ -159,7 +159,7 @@ def test_no_prefetch_while_a_job_needs_a_free_slot():
     assert made.plan(held=4, now=120.0)
 
 
-def asked(made, jobs, now=0.0, held=0):
+def run_polls(made, jobs, now=0.0, held=0):
     """Run one poll cycle, taking jobs from the per-queue counts in ``jobs``. Return (queue, batch, found) tuples."""
     names = []
     for poll in made.plan(held, now):
@@ -170,55 +170,55 @@ def asked(made, jobs, now=0.0, held=0):
     return names
 
 
-def strict(*names, concurrency=4):
-    return fetcher(*map(poller, names), concurrency=concurrency, is_strict=True)
+def make_strict_fetcher(*names, concurrency=4):
+    return make_fetcher(*map(poller, names), concurrency=concurrency, is_strict=True)
 
 
 def test_strict_order_gives_first_nonempty_queue_all_capacity():
-    made, jobs = strict("first", "second"), {"first": 10, "second": 10}
-    assert asked(made, jobs) == [("first", 4, 4)]
-    assert asked(made, jobs) == [("first", 4, 4)]
-    assert asked(made, jobs) == [("first", 4, 2)]
+    made, jobs = make_strict_fetcher("first", "second"), {"first": 10, "second": 10}
+    assert run_polls(made, jobs) == [("first", 4, 4)]
+    assert run_polls(made, jobs) == [("first", 4, 4)]
+    assert run_polls(made, jobs) == [("first", 4, 2)]
     assert made.seconds_to_next_poll(0.0) == 0
-    assert asked(made, jobs, held=2) == [("second", 2, 2)]
+    assert run_polls(made, jobs, held=2) == [("second", 2, 2)]
 
 
 def test_strict_order_polls_earlier_queues_before_each_later_poll():
-    made, jobs = strict("first", "second", "third"), {"third": 12}
+    made, jobs = make_strict_fetcher("first", "second", "third"), {"third": 12}
     [first, *_] = made.pollers
     one_round = [("first", 4, 0), ("second", 4, 0), ("third", 4, 4)]
-    assert [asked(made, jobs) for _ in range(3)] == [[each] for each in one_round]
-    assert first.next_poll_at > 0, "it is not due, and asked all the same"
-    assert [asked(made, jobs) for _ in range(3)] == [[each] for each in one_round]
+    assert [run_polls(made, jobs) for _ in range(3)] == [[each] for each in one_round]
+    assert first.next_poll_at > 0, "it is polled although it isn't due"
+    assert [run_polls(made, jobs) for _ in range(3)] == [[each] for each in one_round]
     jobs["first"] = 3
-    assert asked(made, jobs) == [("first", 4, 3)]
+    assert run_polls(made, jobs) == [("first", 4, 3)]
 
 
 def test_strict_order_restarts_after_wakeup_or_full_batch():
-    made, jobs = strict("first", "second", "third"), {"second": 4, "third": 4}
-    assert [asked(made, jobs)[0][0] for _ in range(3)] == ["first", "second", "first"]
+    made, jobs = make_strict_fetcher("first", "second", "third"), {"second": 4, "third": 4}
+    assert [run_polls(made, jobs)[0][0] for _ in range(3)] == ["first", "second", "first"]
     made.pollers[0].wake(0.0)
-    assert asked(made, jobs)[0][0] == "first"
+    assert run_polls(made, jobs)[0][0] == "first"
 
 
 def test_strict_order_restarts_after_waiting_for_capacity():
-    made, jobs = strict("first", "second"), {"second": 8}
-    assert asked(made, jobs)[0][0] == "first"
-    assert asked(made, jobs, held=4) == []
-    assert asked(made, jobs)[0][0] == "first"
+    made, jobs = make_strict_fetcher("first", "second"), {"second": 8}
+    assert run_polls(made, jobs)[0][0] == "first"
+    assert run_polls(made, jobs, held=4) == []
+    assert run_polls(made, jobs)[0][0] == "first"
 
 
 def test_strict_order_does_not_poll_until_a_queue_is_due():
-    made, jobs = strict("first", "second"), {}
-    assert [asked(made, jobs)[0][0] for _ in range(2)] == ["first", "second"]
-    assert asked(made, jobs) == []
+    made, jobs = make_strict_fetcher("first", "second"), {}
+    assert [run_polls(made, jobs)[0][0] for _ in range(2)] == ["first", "second"]
+    assert run_polls(made, jobs) == []
     assert made.seconds_to_next_poll(0.0) > 0
 
 
 def test_stall_is_measured_from_when_backlog_was_last_empty(monkeypatch):
     clock, pool = ManualClock(), Mock(backlog_size=0, take_back=Mock(return_value=[]))
     monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher.time", Mock(monotonic=clock))
-    feeder = PoolFeeder(pool, fetcher())
+    feeder = PoolFeeder(pool, make_fetcher())
     clock.now += 60
     feeder.measure([], Mock())
     pool.backlog_size = 1
@@ -233,7 +233,7 @@ def test_stall_is_measured_from_when_backlog_was_last_empty(monkeypatch):
 def test_slow_poll_is_a_stall_only_for_jobs_already_waiting(monkeypatch, already_waiting):
     clock, pool = ManualClock(), Mock(backlog_size=already_waiting, take_back=Mock(return_value=[]))
     monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher.time", Mock(monotonic=clock))
-    feeder = PoolFeeder(pool, fetcher())
+    feeder = PoolFeeder(pool, make_fetcher())
     clock.now += 2
     feeder.give([make_claim()])
     pool.backlog_size += 1
@@ -243,21 +243,21 @@ def test_slow_poll_is_a_stall_only_for_jobs_already_waiting(monkeypatch, already
 
 @pytest.mark.parametrize(("concurrency", "prefetch_limit", "batch"), [(10, 1000, 505), (900, 100, 900)])
 def test_a_claim_takes_half_the_target_but_fills_every_free_slot(concurrency, prefetch_limit, batch):
-    made = fetcher(concurrency=concurrency, prefetch_limit=prefetch_limit)
+    made = make_fetcher(concurrency=concurrency, prefetch_limit=prefetch_limit)
     made.measure(100, 0.001)
     assert batches(made) == {"default": batch}
 
 
 @pytest.mark.parametrize("is_strict", [False, True])
 def test_strict_order_never_waits_for_a_permit(is_strict):
-    made = fetcher(concurrency=100, is_strict=is_strict)
+    made = make_fetcher(concurrency=100, is_strict=is_strict)
     [first] = made.plan(0, 0.0)
     first.poller.learn(first, [make_claim()] * 100, None, 0.0)
     assert [poll.needs_permit for poll in made.plan(0, 0.0)] == [not is_strict]
 
 
 def test_prefetch_survives_one_slow_job_but_not_two():
-    made = fetcher()
+    made = make_fetcher()
     made.measure(500, 0.01)
     made.measure(1, 0.5)
     assert made.target == 104
@@ -267,7 +267,7 @@ def test_prefetch_survives_one_slow_job_but_not_two():
 
 @pytest.mark.parametrize(("handler_seconds", "backlog", "lasts"), [(0.01, 17, True), (0.01, 15, False), (60, 3, False)])
 def test_successes_are_only_collected_while_every_slot_has_work(handler_seconds, backlog, lasts):
-    made = fetcher()
+    made = make_fetcher()
     assert not made.lasts(backlog, 0.04)
     made.measure(1, handler_seconds)
     assert made.lasts(backlog, 0.04) is lasts

@@ -5,7 +5,7 @@ import pytest
 from django_pgbroker import redrive_jobs
 from django_pgbroker.migrations._schema_change import SchemaChange
 from django_pgbroker.store.claim import claim_jobs
-from tests.worker.links import make_loose_context
+from tests.worker.links import make_fake_context
 
 IDENTITY = SchemaChange("0011_identity", migration="0011_identity")
 
@@ -51,7 +51,7 @@ def has_plain_key(rows, *, created_in=None):
         job_id = rows.job(rows.queue())
         rows.run("update pgbroker.job set created_at = now() + %s * interval '1 s' where id = %s", created_in, job_id)
     claimed = claim(rows)
-    return make_loose_context(claimed).idempotency_key == f"pgbroker-job-{claimed.id}"
+    return make_fake_context(claimed).idempotency_key == f"pgbroker-job-{claimed.id}"
 
 
 def test_only_jobs_created_before_migration_keep_the_plain_key(rows, upgrade):

@@ -27,12 +27,12 @@ def second(first):
 @pytest.fixture
 def in_flight(first, second):
     """In-flight jobs where the second claim arrives while the first claim's result is being acknowledged."""
-    made = InFlightJobs()
-    made.add([first, make_claim(8)])
-    made.accept([completed(first)])
-    assert len(made.begin_cycle(10)) == 1
-    made.add([second])
-    return made
+    jobs = InFlightJobs()
+    jobs.add([first, make_claim(8)])
+    jobs.accept([completed(first)])
+    assert len(jobs.begin_cycle(10)) == 1
+    jobs.add([second])
+    return jobs
 
 
 def test_end_cycle_drops_only_the_old_claim(in_flight, second):
@@ -82,21 +82,21 @@ def test_abandoned_and_late_results_are_reported_as_refused(in_flight, first, se
 
 
 def test_cycle_ending_during_renewal_does_not_mark_lease_lost(first):
-    made = InFlightJobs()
-    made.add([first])
-    made.accept([completed(first)])
-    made.begin_cycle(10)
+    jobs = InFlightJobs()
+    jobs.add([first])
+    jobs.accept([completed(first)])
+    jobs.begin_cycle(10)
 
     class EndsCycle(dict):
         def get(self, job_id):
-            made._claims = dict(self)
-            made.end_cycle(AckReport(NOTHING, NOTHING))
+            jobs._claims = dict(self)
+            jobs.end_cycle(AckReport(NOTHING, NOTHING))
             return super().get(job_id)
 
-    made._claims = EndsCycle(made._claims)
-    made.note_lost(first.id, first.lease_token)
-    assert made.is_empty
-    assert not made.is_lost(first.lease_token)
+    jobs._claims = EndsCycle(jobs._claims)
+    jobs.note_lost(first.id, first.lease_token)
+    assert jobs.is_empty
+    assert not jobs.is_lost(first.lease_token)
 
 
 def test_a_busy_outcome_of_a_replaced_claim_is_refused(in_flight, first):

@@ -17,7 +17,7 @@ QUICK_LEASES = {"POLL_MAX_SECONDS": 0.1, "LEASE_SECONDS": 120, "HEARTBEAT_SECOND
 
 BACKENDS = "select pid from pg_stat_activity where datname = current_database() and application_name like "
 HEARTBEAT = f"{BACKENDS} 'pgbroker heartbeat%%'"
-TURNS = f"{BACKENDS} 'pgbroker worker%%'"
+WORKER_BACKENDS = f"{BACKENDS} 'pgbroker worker%%'"
 
 
 @pytest.fixture(autouse=True)
@@ -30,17 +30,17 @@ def events(caplog, *names):
 
 
 @pytest.fixture
-def lose(rows):
+def reclaim_job(rows):
     """Return a function that expires a job's lease and reclaims the job from another connection."""
 
-    def lose(handle):
+    def reclaim_job(handle):
         def reclaim():
             rows.run("update pgbroker.job set lease_expires_at = now() - interval '1 s' where id = %s", handle.id)
             return [taken.id for taken in reclaim_jobs(rows.gateway, batch=10)] == [handle.id]
 
-        wait_until(reclaim, "the job is taken back, although its worker may just renew the lease")
+        wait_until(reclaim, "the job is reclaimed before its worker renews the lease")
 
-    return lose
+    return reclaim_job
 
 
 def outcomes(handle):
@@ -78,7 +78,10 @@ def test_claims_behind_stuck_handler_are_released_without_using_attempt(declare,
             quick.enqueue(number=number)
     start(concurrency=1)
     gate.wait_until_arrived()
-    wait_until(lambda: rows.one("select count(*) from pgbroker.job where state = 1") == 1, "only what runs is held")
+    wait_until(
+        lambda: rows.one("select count(*) from pgbroker.job where state = 1") == 1,
+        "only the running job is still claimed",
+    )
     start(concurrency=1)
     wait_until(lambda: rows.one("select count(*) from pgbroker.job") == 1, "the other worker ran all the others")
     assert rows.one("select count(*) from pgbroker.execution where attempt = 1 and outcome = 1") == 399
@@ -98,7 +101,7 @@ def test_renewal_resumes_after_connection_loss(declare, start, gate, rows, caplo
             rows.run(f"select pg_terminate_backend(pid, 5000) from ({HEARTBEAT}) as victim")
         wait_until(lambda: "lease.renewal_resumed" in events(caplog, "lease.renewal_resumed"), "it renews again")
         expires = rows.one("select lease_expires_at from pgbroker.job")
-        wait_until(lambda: rows.one("select lease_expires_at > %s from pgbroker.job", expires), "it really does")
+        wait_until(lambda: rows.one("select lease_expires_at > %s from pgbroker.job", expires), "the lease is extended")
         assert reclaim_jobs(rows.gateway, batch=10) == []
         gate.open()
         wait_until(lambda: handle.status() is JobState.COMPLETED, "it finished")
@@ -107,7 +110,7 @@ def test_renewal_resumes_after_connection_loss(declare, start, gate, rows, caplo
     assert events(caplog, "lease.lost") == []
 
 
-def test_locked_job_row_does_not_block_other_renewals(declare, start, gate, rows, rival):
+def test_locked_job_row_does_not_block_other_renewals(declare, start, gate, rows, other_gateway):
     @declare()
     def slow():
         gate.wait()
@@ -115,8 +118,8 @@ def test_locked_job_row_does_not_block_other_renewals(declare, start, gate, rows
     held, other = slow.enqueue(), slow.enqueue()
     start(concurrency=2)
     gate.wait_until_arrived(2)
-    with rival.transaction():
-        rival.connection.execute("select 1 from pgbroker.job where id = %s for update", [held.id])
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select 1 from pgbroker.job where id = %s for update", [held.id])
         before = rows.one("select lease_expires_at from pgbroker.job where id = %s", other.id)
         renewed = "select lease_expires_at > %s::timestamptz from pgbroker.job where id = %s"
         for _ in range(2):
@@ -127,14 +130,14 @@ def test_locked_job_row_does_not_block_other_renewals(declare, start, gate, rows
     assert outcomes(held) == outcomes(other) == [Outcome.COMPLETED]
 
 
-def test_lost_lease_stops_handler_and_its_result_is_rejected(declare, start, gate, lose, caplog):
-    told = threading.Event()
+def test_lost_lease_stops_handler_and_its_result_is_rejected(declare, start, gate, reclaim_job, caplog):
+    stopped = threading.Event()
 
     @declare(queue="lost")
     def slow(ctx):
         gate.wait()
-        wait_until(ctx.should_stop, "the handler is told")
-        told.set()
+        wait_until(ctx.should_stop, "the handler is asked to stop")
+        stopped.set()
         return "of a zombie"
 
     handle = slow.enqueue()
@@ -142,9 +145,9 @@ def test_lost_lease_stops_handler_and_its_result_is_rejected(declare, start, gat
         worker = start("lost")
         gate.wait_until_arrived()
         pause_queue("lost", actor="test")
-        lose(handle)
+        reclaim_job(handle)
         gate.open()
-        wait_until(told.is_set, "the handler ended")
+        wait_until(stopped.is_set, "the handler ended")
         wait_until(lambda: len(events(caplog, "lease.lost")) == 2, "the loss and the refusal are logged")
         worker.drain()
     assert handle.status() in {JobState.PENDING, JobState.SCHEDULED}
@@ -154,7 +157,7 @@ def test_lost_lease_stops_handler_and_its_result_is_rejected(declare, start, gat
     assert mentions(lost[-1].getMessage(), Outcome.COMPLETED.label)
 
 
-def test_failure_of_lost_claim_does_not_use_another_attempt(declare, start, gate, lose):
+def test_failure_of_lost_claim_does_not_use_another_attempt(declare, start, gate, reclaim_job):
     @declare(queue="lost", max_attempts=2)
     def slow():
         gate.wait()
@@ -164,54 +167,54 @@ def test_failure_of_lost_claim_does_not_use_another_attempt(declare, start, gate
     worker = start("lost")
     gate.wait_until_arrived()
     pause_queue("lost", actor="test")
-    lose(handle)
+    reclaim_job(handle)
     gate.open()
     worker.drain()
     assert Job.objects.get(pk=handle.id).attempt == 1
     assert outcomes(handle) == [Outcome.LOST]
 
 
-def test_late_result_does_not_affect_other_workers_claim(declare, start, lose, caplog):
-    runs, let_go = [], [threading.Event(), threading.Event()]
+def test_late_result_does_not_affect_other_workers_claim(declare, start, reclaim_job, caplog):
+    runs, release = [], [threading.Event(), threading.Event()]
 
     @declare()
     def slow():
         number = len(runs)
         runs.append(number)
-        assert let_go[number].wait(60)
+        assert release[number].wait(60)
         return f"run {number}"
 
     handle = slow.enqueue()
     start(concurrency=1)
     wait_until(lambda: runs == [0], "it runs")
-    lose(handle)
+    reclaim_job(handle)
     start(concurrency=1)
     wait_until(lambda: runs == [0, 1], "another worker runs it")
     token = Job.objects.get(pk=handle.id).lease_token
-    let_go[0].set()
+    release[0].set()
     wait_until(
         lambda: any(mentions(line, "lease.lost", Outcome.COMPLETED.label) for line in caplog.messages),
         "the result of the first run is rejected",
     )
     job = Job.objects.get(pk=handle.id)
     assert (job.state, job.lease_token) == (JobState.RUNNING, token)
-    let_go[1].set()
+    release[1].set()
     wait_until(lambda: handle.status() is JobState.COMPLETED, "the second run counts")
     assert handle.result() == "run 1"
     assert outcomes(handle) == [Outcome.LOST, Outcome.COMPLETED]
 
 
-def test_worker_that_claims_lost_job_again_keeps_only_second_result(declare, start, lose, caplog, settings):
+def test_worker_that_claims_lost_job_again_keeps_only_second_result(declare, start, reclaim_job, caplog, settings):
     # With heartbeats this far apart, the worker only learns of the lost lease from the second claim.
     settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "LEASE_SECONDS": 600, "HEARTBEAT_SECONDS": 300}
-    runs, let_go = [], [threading.Event(), threading.Event()]
+    runs, release = [], [threading.Event(), threading.Event()]
     stops = {}
 
     @declare()
     def slow(ctx):
         number = len(runs)
         runs.append(ctx.lease_token)
-        assert let_go[number].wait(60)
+        assert release[number].wait(60)
         stops[number] = ctx.should_stop()
         return f"run {number}"
 
@@ -219,13 +222,13 @@ def test_worker_that_claims_lost_job_again_keeps_only_second_result(declare, sta
     with caplog.at_level(logging.INFO, "django_pgbroker"):
         worker = start(concurrency=2)
         wait_until(lambda: len(runs) == 1, "it runs")
-        lose(handle)
+        reclaim_job(handle)
         wait_until(lambda: len(runs) == 2, "the same worker runs it again", seconds=30)
-        let_go[0].set()
+        release[0].set()
         wait_until(lambda: 0 in stops, "the first run ended")
-        wait_until(lambda: events(caplog, "lease.lost"), "its verdict is refused")
+        wait_until(lambda: events(caplog, "lease.lost"), "its result is rejected")
         assert handle.status() is JobState.RUNNING
-        let_go[1].set()
+        release[1].set()
         wait_until(lambda: handle.status() is JobState.COMPLETED, "the second run counts")
         worker.drain()
     assert handle.result() == "run 1"
@@ -233,7 +236,7 @@ def test_worker_that_claims_lost_job_again_keeps_only_second_result(declare, sta
     assert stops == {0: True, 1: False}
 
 
-def test_results_of_two_claims_of_one_job_can_arrive_together(declare, start, lose, gate):
+def test_results_of_two_claims_of_one_job_can_arrive_together(declare, start, reclaim_job, gate):
     runs = []
 
     @declare()
@@ -245,7 +248,7 @@ def test_results_of_two_claims_of_one_job_can_arrive_together(declare, start, lo
     handle = slow.enqueue()
     worker = start(concurrency=2)
     gate.wait_until_arrived()
-    lose(handle)
+    reclaim_job(handle)
     gate.wait_until_arrived()
     gate.open()
     wait_until(lambda: handle.status() is JobState.COMPLETED, "it is done")
@@ -253,7 +256,7 @@ def test_results_of_two_claims_of_one_job_can_arrive_together(declare, start, lo
     assert outcomes(handle) == [Outcome.LOST, Outcome.COMPLETED]
 
 
-def test_result_is_recorded_once_job_row_is_unlocked(declare, start, gate, rows, rival):
+def test_result_is_recorded_once_job_row_is_unlocked(declare, start, gate, rows, other_gateway):
     @declare()
     def slow():
         gate.wait()
@@ -262,8 +265,8 @@ def test_result_is_recorded_once_job_row_is_unlocked(declare, start, gate, rows,
     handle, other = slow.enqueue(), slow.enqueue()
     start(concurrency=2)
     gate.wait_until_arrived(2)
-    with rival.transaction():
-        rival.connection.execute("select 1 from pgbroker.job where id = %s for update", [handle.id])
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select 1 from pgbroker.job where id = %s for update", [handle.id])
         gate.open()
         wait_until(lambda: other.status() is JobState.COMPLETED, "its neighbour is recorded")
         assert handle.status() is JobState.RUNNING
@@ -273,7 +276,7 @@ def test_result_is_recorded_once_job_row_is_unlocked(declare, start, gate, rows,
 
 
 def test_job_finishing_while_interruption_waits_for_lock_is_recorded_once(
-    declare, start, gate, rival, *, settings, monkeypatch
+    declare, start, gate, other_gateway, *, settings, monkeypatch
 ):
     settings.PGBROKER = {**QUICK_LEASES, "DRAIN_SECONDS": 0.1}
     monkeypatch.setattr("django_pgbroker.worker.shutdown._LAST_SECONDS", 60)
@@ -286,13 +289,13 @@ def test_job_finishing_while_interruption_waits_for_lock_is_recorded_once(
     handle = slow.enqueue()
     worker = start(concurrency=1)
     gate.wait_until_arrived()
-    with rival.transaction():
-        rival.connection.execute("select 1 from pgbroker.job where id = %s for update", [handle.id])
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select 1 from pgbroker.job where id = %s for update", [handle.id])
         worker.worker.stopping.request_drain()
         wait_until(lambda: worker.worker._state.in_flight.has_verdicts or not worker.lives, "the interruption waits")
         gate.open()
         wait_until(lambda: not worker.worker._pools.running_ids(), "the handler ended")
-        wait_until(worker.worker._state.inbox._items.empty, "the verdict has arrived")
+        wait_until(worker.worker._state.inbox._items.empty, "the result has arrived")
     assert worker.join() == 0
     assert outcomes(handle) in ([Outcome.INTERRUPTED], [Outcome.COMPLETED])
     assert handle.status() in {JobState.PENDING, JobState.COMPLETED}
@@ -308,7 +311,7 @@ def test_worker_reconnects_and_records_results_after_connection_loss(declare, st
     with caplog.at_level(logging.INFO, "django_pgbroker"):
         start(concurrency=1)
         gate.wait_until_arrived()
-        rows.run(f"select pg_terminate_backend(pid, 5000) from ({TURNS}) as victim")
+        rows.run(f"select pg_terminate_backend(pid, 5000) from ({WORKER_BACKENDS}) as victim")
         gate.open()
         wait_until(lambda: handle.status() is JobState.COMPLETED, "it is recorded on a new connection")
         wait_until(lambda: events(caplog, "worker.database_back"), "the worker says that the database is back")

@@ -19,13 +19,13 @@ from django_pgbroker.worker.handlers.middleware import load_chain
 from tests.messages import mentioning
 from tests.worker import middleware
 from tests.worker.claims import make_claim
-from tests.worker.links import make_loose_context
+from tests.worker.links import make_fake_context
 from tests.worker.middleware import BUILT, SEEN
 from tests.worker.workers import QUICK
 
 
 @pytest.fixture(autouse=True)
-def _forget():
+def _clear_records():
     SEEN.clear()
     BUILT.clear()
 
@@ -41,7 +41,7 @@ def use(settings):
     return use
 
 
-READY = "django_pgbroker.middleware."
+BUILT_IN = "django_pgbroker.middleware."
 
 
 def test_first_middleware_is_outermost_and_is_built_once(declare, run_until_empty, use):
@@ -201,7 +201,7 @@ def test_captured_headers_are_stored_and_passed_to_handler(declare, run_until_em
 
 
 def test_locale_middleware_restores_language_and_time_zone(declare, run_until_empty, use, settings):
-    use(READY + "LocaleMiddleware")
+    use(BUILT_IN + "LocaleMiddleware")
 
     @declare()
     def locale():
@@ -227,26 +227,26 @@ def test_locale_middleware_restores_language_and_time_zone(declare, run_until_em
 
 
 def test_connection_hygiene_middleware_resets_session_settings(declare, run_until_empty, use):
-    def ask(text):
+    def query(text):
         with connection.cursor() as cursor:
             cursor.execute(text)
             return cursor.fetchone()[0]
 
     @declare()
     def spoil():
-        ask("select set_config('work_mem', '7MB', false)")
-        return ask("select set_config('timezone', 'Asia/Tokyo', false)")
+        query("select set_config('work_mem', '7MB', false)")
+        return query("select set_config('timezone', 'Asia/Tokyo', false)")
 
     @declare()
     def look():
-        return [ask("show work_mem"), ask("show timezone"), ask("select pg_backend_pid()")]
+        return [query("show work_mem"), query("show timezone"), query("select pg_backend_pid()")]
 
     spoil.enqueue()
     spoilt = look.enqueue()
     run_until_empty(concurrency=1, types=("tests.*",))
     assert spoilt.result()[:2] == ["7MB", "Asia/Tokyo"]
 
-    use(READY + "ConnectionHygieneMiddleware")
+    use(BUILT_IN + "ConnectionHygieneMiddleware")
     before = look.enqueue()
     spoil.enqueue()
     after = look.enqueue()
@@ -257,7 +257,7 @@ def test_connection_hygiene_middleware_resets_session_settings(declare, run_unti
 
 
 def test_logging_middleware_logs_start_and_finish_with_job_id(declare, run_until_empty, use, caplog):
-    use(READY + "LoggingMiddleware")
+    use(BUILT_IN + "LoggingMiddleware")
 
     @declare(max_attempts=1)
     def fail():
@@ -302,13 +302,13 @@ def test_context_logger_and_log_filter_add_job_fields(declare, run_until_empty, 
 
 
 def test_middleware_chain_is_awaited_on_event_loop(use):
-    use("both", READY + "LocaleMiddleware", READY + "LoggingMiddleware", READY + "ConnectionHygieneMiddleware")
+    use("both", BUILT_IN + "LocaleMiddleware", BUILT_IN + "LoggingMiddleware", BUILT_IN + "ConnectionHygieneMiddleware")
 
     async def fetch(ctx, number: int):
         return [number, ctx.id, translation.get_language()]
 
     claim = make_claim(number=8, headers='{"language": "fr"}')
-    ctx = make_loose_context(claim)
+    ctx = make_fake_context(claim)
     value = asyncio.run(load_chain().arun(JobType("tests.fetch", fetch), ctx, {"number": 3}))
 
     assert value == [3, 8, "fr"]

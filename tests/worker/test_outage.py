@@ -10,14 +10,14 @@ from tests.maintenance.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
-TURNS = (
+WORKER_BACKENDS = (
     "select pid from pg_stat_activity "
     "where datname = current_database() and application_name like 'pgbroker worker%%' and pid <> pg_backend_pid()"
 )
 
 
 @contextmanager
-def altered(rows, setting):
+def database_setting(rows, setting):
     """Change a setting for new connections to the test database. Existing connections aren't affected."""
     name = rows.one("select current_database()")
     rows.run(f'alter database "{name}" set {setting}')
@@ -27,8 +27,8 @@ def altered(rows, setting):
         rows.run(f'alter database "{name}" reset {setting.split()[0]}')
 
 
-def cut(rows):
-    rows.run(f"select pg_terminate_backend(pid, 5000) from ({TURNS}) as victim")
+def disconnect_worker(rows):
+    rows.run(f"select pg_terminate_backend(pid, 5000) from ({WORKER_BACKENDS}) as victim")
 
 
 def events(caplog):
@@ -42,11 +42,14 @@ def test_worker_survives_temporarily_read_only_server(declare, start, rows, capl
         worker = start(concurrency=1)
         first = noop.enqueue()
         wait_until(lambda: first.status() is JobState.COMPLETED, "it works")
-        with altered(rows, "default_transaction_read_only = on"):
-            cut(rows)
+        with database_setting(rows, "default_transaction_read_only = on"):
+            disconnect_worker(rows)
             second = noop.enqueue()
             backends = set()
-            wait_until(lambda: backends.add(rows.one(TURNS)) or len(backends - {None}) >= 3, "it tries again and again")
+            wait_until(
+                lambda: backends.add(rows.one(WORKER_BACKENDS)) or len(backends - {None}) >= 3,
+                "it tries again and again",
+            )
         wait_until(lambda: second.status() is JobState.COMPLETED or not worker.lives, "it works again")
         assert worker.drain() == 0
     assert second.status() is JobState.COMPLETED
@@ -63,8 +66,8 @@ def test_drain_during_outage_times_out_and_leaves_jobs_leased(declare, start, ga
     handle = stuck.enqueue()
     worker = start(concurrency=1)
     gate.wait_until_arrived()
-    with altered(rows, "default_transaction_read_only = on"):
-        cut(rows)
+    with database_setting(rows, "default_transaction_read_only = on"):
+        disconnect_worker(rows)
         assert worker.drain() == 1
     assert handle.status() is JobState.RUNNING
     assert rows.one("select lease_expires_at is not null from pgbroker.job")

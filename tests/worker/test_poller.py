@@ -25,12 +25,12 @@ def claim(number=1, claim_order=1000.0, claim_seconds=0.001, left_behind=0):
 
 def poll(poller, now, found=0, batch=10, promotion=None, **columns):
     """Simulate a poll at ``now`` that finds ``found`` jobs."""
-    made = poller.poll(batch, now)
-    poller.learn(made, [claim(number, **columns) for number in range(found)], promotion, now)
-    return made
+    planned = poller.poll(batch, now)
+    poller.learn(planned, [claim(number, **columns) for number in range(found)], promotion, now)
+    return planned
 
 
-def make_dear(poller, claim_seconds=0.02):
+def make_claims_slow(poller, claim_seconds=0.02):
     """Simulate three consecutive slow polls at time 100.0."""
     for _ in range(3):
         poll(poller, 100.0, found=10, claim_order=5000.0, claim_seconds=claim_seconds)
@@ -132,37 +132,37 @@ def test_lower_bound_is_used_after_three_slow_claims(poller):
 
 
 def test_slow_claims_resume_near_last_claim_with_full_scan_each_second(poller):
-    make_dear(poller)
+    make_claims_slow(poller)
     assert poller.poll(10, 100.1).floor == 4999.75
     assert poll(poller, 100.9, found=10, claim_order=5001.0).floor == 4999.75
     assert poller.poll(10, 100.95).floor == 5000.75
     assert poller.poll(10, 101.0).floor == NO_FLOOR
 
 
-def heads(poller, times, **columns):
+def full_scan_times(poller, times, **columns):
     """Make claims slow, poll at the given times, and return the times of the polls without a lower bound."""
-    make_dear(poller)
+    make_claims_slow(poller)
     return [now for now in times if poll(poller, now, found=10, **columns).floor == NO_FLOOR]
 
 
 def test_frequent_claims_do_full_scan_less_than_once_in_100(poller):
     times = [100 + step / 50 for step in range(1, 1001)]
-    found = heads(poller, times, claim_seconds=0.02)
+    found = full_scan_times(poller, times, claim_seconds=0.02)
     assert 4 <= len(found) <= 5
 
 
 def test_full_scan_happens_at_least_every_ten_seconds(poller):
     times = [100 + step / 5 for step in range(1, 151)]
-    assert heads(poller, times, claim_seconds=0.02) == [110.0, 120.0, 130.0]
+    assert full_scan_times(poller, times, claim_seconds=0.02) == [110.0, 120.0, 130.0]
 
 
 def test_full_scans_take_at_most_five_percent_of_time(poller):
     times = [100 + step / 2 for step in range(1, 61)]
-    assert heads(poller, times, claim_seconds=0.2) == [101.0, 105.0, 109.0, 113.0, 117.0, 121.0, 125.0, 129.0]
+    assert full_scan_times(poller, times, claim_seconds=0.2) == [101.0, 105.0, 109.0, 113.0, 117.0, 121.0, 125.0, 129.0]
 
 
 def test_waking_busy_poller_does_not_trigger_full_scan(poller):
-    make_dear(poller)
+    make_claims_slow(poller)
     for step in range(1, 100):
         poller.wake(100 + step / 100)
         assert poll(poller, 100 + step / 100, found=10).floor != NO_FLOOR
@@ -170,7 +170,7 @@ def test_waking_busy_poller_does_not_trigger_full_scan(poller):
 
 
 def test_lower_bound_moves_back_to_urgent_jobs_found_by_full_scan(poller):
-    make_dear(poller)
+    make_claims_slow(poller)
     assert poll(poller, 101.0, found=10, claim_order=2000.0, claim_seconds=0.02).floor == NO_FLOOR
     assert poller.poll(10, 101.1).floor == 1999.75
 
@@ -182,14 +182,14 @@ def test_slow_claim_threshold_grows_with_batch_size(poller):
 
 
 def test_fast_full_scan_removes_lower_bound(poller):
-    make_dear(poller, 0.05)
+    make_claims_slow(poller, 0.05)
     assert poll(poller, 101.5, found=10, claim_seconds=0.001).floor == NO_FLOOR
     assert poller.poll(10, 101.6).floor == NO_FLOOR
 
 
 @pytest.mark.parametrize("promotion", [None, Promotion(1, None)], ids=["woken", "promoted"])
 def test_wake_or_promotion_triggers_full_scan_when_idle(poller, promotion):
-    make_dear(poller)
+    make_claims_slow(poller)
     assert poll(poller, 100.1, promotion=promotion).floor != NO_FLOOR
     if promotion is None:
         poller.wake(100.4)
@@ -197,16 +197,16 @@ def test_wake_or_promotion_triggers_full_scan_when_idle(poller, promotion):
 
 
 def test_full_scans_from_repeated_wakes_are_rate_limited(poller):
-    make_dear(poller)
-    dear = 0
+    make_claims_slow(poller)
+    full_scans = 0
     for step in range(1, 101):
         poller.wake(100 + step / 100)
-        dear += poll(poller, 100 + step / 100).floor == NO_FLOOR
-    assert dear == 2
+        full_scans += poll(poller, 100 + step / 100).floor == NO_FLOOR
+    assert full_scans == 2
 
 
 def test_empty_bounded_poll_does_not_mark_queue_empty(poller):
-    make_dear(poller, 0.05)
+    make_claims_slow(poller, 0.05)
     for step in range(1, 8):
         poll(poller, 100.0 + step / 10)
         assert not poller.is_empty
@@ -227,7 +227,7 @@ def test_no_due_time_is_set_without_scheduled_jobs(poller):
     assert poller._next_due_at == math.inf
 
 
-def wake_in_vain(poller, times, now=100.0):
+def wake_and_find_nothing(poller, times, now=100.0):
     for _ in range(times):
         poller.wake(now)
         poll(poller, now)
@@ -246,16 +246,16 @@ def pauses_after_a_wake(poller, now=100.0):
 
 def test_wakes_that_find_nothing_add_jitter_to_avoid_thundering_herd(poller):
     assert set(pauses_after_a_wake(poller)) == {0.0}
-    wake_in_vain(poller, 4)
+    wake_and_find_nothing(poller, 4)
     pauses = pauses_after_a_wake(poller)
     assert 0 <= min(pauses) < 0.002
     assert 0.004 < max(pauses) <= 0.008
-    wake_in_vain(poller, 20)
+    wake_and_find_nothing(poller, 20)
     assert 0.2 < max(pauses_after_a_wake(poller)) <= 0.25
 
 
 def test_wakes_that_find_jobs_remove_jitter(poller):
-    wake_in_vain(poller, 20)
+    wake_and_find_nothing(poller, 20)
     for _ in range(9):
         poller._is_idle = True
         poller.wake(100.0)
@@ -264,7 +264,7 @@ def test_wakes_that_find_jobs_remove_jitter(poller):
 
 
 def test_repeated_wakes_do_not_move_poll_earlier(poller):
-    wake_in_vain(poller, 20)
+    wake_and_find_nothing(poller, 20)
     poller.next_poll_at = 105.0
     poller.wake(100.0)
     first = poller.next_poll_at

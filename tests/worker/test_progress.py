@@ -18,7 +18,7 @@ from django_pgbroker.worker.handlers.steps import JobMemory
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentions
 from tests.worker.claims import make_claim
-from tests.worker.links import LooseLink
+from tests.worker.links import FakeLink
 
 pytestmark = pytest.mark.slow
 
@@ -46,7 +46,7 @@ def count_writes(rows):
         rows.run(statement)
 
 
-def told(job_id):
+def stored_progress(job_id):
     """Return the stored progress of an unfinished job."""
     found = JobProgress.objects.filter(pk=job_id).first()
     return found and found.told
@@ -67,7 +67,7 @@ def test_progress_is_visible_while_running_and_full_on_completion(declare, start
 
     handle = load.enqueue()
     worker = start()
-    wait_until(lambda: told(handle.id) == Progress(3, 10, "read"), "the progress is stored")
+    wait_until(lambda: stored_progress(handle.id) == Progress(3, 10, "read"), "the progress is stored")
     gate.open()
     worker.drain()
     assert archived(handle.id) == {"done": 10, "total": 10, "stage": "read"}
@@ -181,12 +181,12 @@ def test_progress_of_lost_claim_is_rejected_and_logged_once(declare, start, gate
 
     handle = load.enqueue()
     worker = start()
-    wait_until(lambda: told(handle.id) == Progress(1, 10), "the first is stored")
+    wait_until(lambda: stored_progress(handle.id) == Progress(1, 10), "the first is stored")
     rows.run("update pgbroker.job set lease_token = nextval('pgbroker.lease_token_seq') where id = %s", handle.id)
     gate.open()
     wait_until(lambda: "progress.refused" in caplog.text, "the later ones are refused")
     worker.drain()
-    assert told(handle.id) == Progress(1, 10)
+    assert stored_progress(handle.id) == Progress(1, 10)
     assert sum(getattr(record, "event", None) == "progress.refused" for record in caplog.records) == 1
 
 
@@ -203,15 +203,15 @@ def context(link):
 
 
 def test_progress_is_a_heartbeat_and_runs_no_sql():
-    link = LooseLink()
+    link = FakeLink()
     context(link).progress(1, 2, "x")
-    assert link.heard == [70]
+    assert link.heartbeats == [70]
     assert link.reports == [ProgressReport(7, 70, Progress(1, 2, "x"))]
 
 
 @pytest.mark.parametrize("kind", [StopKind.CANCELLED, StopKind.TIMED_OUT])
 def test_progress_raises_for_cancelled_or_timed_out_job(kind):
-    link = LooseLink([70], Stop(kind, "because"))
+    link = FakeLink([70], Stop(kind, "because"))
     with pytest.raises(JobStopped) as caught:
         context(link).progress(1)
     assert caught.value.kind is kind
@@ -219,7 +219,7 @@ def test_progress_raises_for_cancelled_or_timed_out_job(kind):
 
 
 def test_progress_does_not_raise_while_worker_drains():
-    context(LooseLink([70])).progress(1)
+    context(FakeLink([70])).progress(1)
 
 
 # ProgressBuffer
@@ -239,60 +239,60 @@ def clock():
 
 
 @pytest.fixture
-def board(clock):
+def buffer(clock):
     return ProgressBuffer(clock)
 
 
-def test_only_the_newest_report_of_a_claim_is_taken(board):
+def test_only_the_newest_report_of_a_claim_is_taken(buffer):
     for done in range(5):
-        board.report(1, 10, Progress(done))
-    board.report(2, 20, Progress(7))
-    assert board.take([]) == [ProgressReport(1, 10, Progress(4)), ProgressReport(2, 20, Progress(7))]
+        buffer.report(1, 10, Progress(done))
+    buffer.report(2, 20, Progress(7))
+    assert buffer.take([]) == [ProgressReport(1, 10, Progress(4)), ProgressReport(2, 20, Progress(7))]
 
 
-def test_only_finished_jobs_are_flushed_between_intervals(board, clock):
-    board.report(1, 10, Progress(1))
-    board.take([])
-    board.settle(AckReport(frozenset(), frozenset()), InFlightJobs().identify)
+def test_only_finished_jobs_are_flushed_between_intervals(buffer, clock):
+    buffer.report(1, 10, Progress(1))
+    buffer.take([])
+    buffer.settle(AckReport(frozenset(), frozenset()), InFlightJobs().identify)
     clock.now += INTERVAL_SECONDS / 2
-    board.report(1, 10, Progress(2))
-    board.report(2, 20, Progress(2))
-    assert board.take([judge_result(make_claim(2), None, 1, 9)]) == [ProgressReport(2, 20, Progress(2))]
+    buffer.report(1, 10, Progress(2))
+    buffer.report(2, 20, Progress(2))
+    assert buffer.take([judge_result(make_claim(2), None, 1, 9)]) == [ProgressReport(2, 20, Progress(2))]
     clock.now += INTERVAL_SECONDS / 2
-    assert board.take([]) == [ProgressReport(1, 10, Progress(2))]
+    assert buffer.take([]) == [ProgressReport(1, 10, Progress(2))]
 
 
-def test_put_back_restores_reports_unless_newer_ones_exist(board, clock):
-    board.report(1, 10, Progress(1))
-    board.report(2, 20, Progress(1))
-    board.take([])
-    board.report(2, 20, Progress(2))
-    board.put_back()
+def test_put_back_restores_reports_unless_newer_ones_exist(buffer, clock):
+    buffer.report(1, 10, Progress(1))
+    buffer.report(2, 20, Progress(1))
+    buffer.take([])
+    buffer.report(2, 20, Progress(2))
+    buffer.put_back()
     clock.now += INTERVAL_SECONDS
-    assert set(board.take([])) == {ProgressReport(1, 10, Progress(1)), ProgressReport(2, 20, Progress(2))}
+    assert set(buffer.take([])) == {ProgressReport(1, 10, Progress(1)), ProgressReport(2, 20, Progress(2))}
 
 
-def test_busy_reports_are_retried_and_stale_ones_dropped(board, clock):
-    board.report(1, 10, Progress(1))
-    board.report(2, 20, Progress(1))
-    board.take([])
-    board.settle(AckReport(busy=frozenset({1}), stale=frozenset({2})), InFlightJobs().identify)
-    board.report(2, 20, Progress(2))
+def test_busy_reports_are_retried_and_stale_ones_dropped(buffer, clock):
+    buffer.report(1, 10, Progress(1))
+    buffer.report(2, 20, Progress(1))
+    buffer.take([])
+    buffer.settle(AckReport(busy=frozenset({1}), stale=frozenset({2})), InFlightJobs().identify)
+    buffer.report(2, 20, Progress(2))
     clock.now += INTERVAL_SECONDS
-    assert board.take([]) == [ProgressReport(1, 10, Progress(1))]
+    assert buffer.take([]) == [ProgressReport(1, 10, Progress(1))]
 
 
-def test_report_with_later_lease_token_wins(board):
-    board.report(1, 11, Progress(2))
-    board.report(1, 10, Progress(9))
-    assert board.take([]) == [ProgressReport(1, 11, Progress(2))]
+def test_report_with_later_lease_token_wins(buffer):
+    buffer.report(1, 11, Progress(2))
+    buffer.report(1, 10, Progress(9))
+    assert buffer.take([]) == [ProgressReport(1, 11, Progress(2))]
 
 
-def test_mark_is_buffered_but_never_replaces_progress(board, clock):
-    board.mark(1, 10)
-    assert board.take([]) == [ProgressReport(1, 10, None)]
-    board.settle(AckReport(busy=frozenset({1}), stale=frozenset()), InFlightJobs().identify)
-    board.report(1, 10, Progress(1))
-    board.mark(1, 10)
+def test_mark_is_buffered_but_never_replaces_progress(buffer, clock):
+    buffer.mark(1, 10)
+    assert buffer.take([]) == [ProgressReport(1, 10, None)]
+    buffer.settle(AckReport(busy=frozenset({1}), stale=frozenset()), InFlightJobs().identify)
+    buffer.report(1, 10, Progress(1))
+    buffer.mark(1, 10)
     clock.now += INTERVAL_SECONDS
-    assert board.take([]) == [ProgressReport(1, 10, Progress(1))]
+    assert buffer.take([]) == [ProgressReport(1, 10, Progress(1))]

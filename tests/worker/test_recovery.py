@@ -51,14 +51,14 @@ def test_recover_commit_returns_only_recorded_results(session, noop):
 
 def test_claims_worker_never_received_are_released_without_using_attempt(session, noop):
     handles = [noop.enqueue() for _ in range(3)]
-    heard, *unheard = claim(session)
+    received, *missed = claim(session)
     session.reconnect()
 
-    assert recover_commit(session, [heard], []) == set()
+    assert recover_commit(session, [received], []) == set()
 
-    assert Job.objects.get(pk=heard.id).state == JobState.RUNNING
-    given_back = Job.objects.filter(pk__in=[each.id for each in unheard])
-    assert set(given_back.values_list("state", "attempt")) == {(JobState.PENDING, 0)}
+    assert Job.objects.get(pk=received.id).state == JobState.RUNNING
+    released = Job.objects.filter(pk__in=[each.id for each in missed])
+    assert set(released.values_list("state", "attempt")) == {(JobState.PENDING, 0)}
     assert Execution.objects.count() == 0
     assert len(handles) == 3
 

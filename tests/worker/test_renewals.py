@@ -63,14 +63,14 @@ def break_renewals(rows, monkeypatch):
 def test_three_failed_renewals_stop_handlers_and_worker_before_expiry(
     declare, start, gate, rows, break_renewals, *, caplog
 ):
-    told, seen = [], []
+    was_running, seen = [], []
 
     @declare()
     def polite(ctx):
         seen.append(ctx.should_stop())
         gate.wait()
-        wait_until(ctx.should_stop, "the handler is told", seconds=30)
-        told.append(rows.state_of(ctx.id) is JobState.RUNNING)
+        wait_until(ctx.should_stop, "the handler is asked to stop", seconds=30)
+        was_running.append(rows.state_of(ctx.id) is JobState.RUNNING)
         # An idle worker would wait for another heartbeat interval before it gives up.
         wait_until(lambda: events(caplog, "worker.gave_up"), "the worker gives up")
         return "kept"
@@ -82,7 +82,7 @@ def test_three_failed_renewals_stop_handlers_and_worker_before_expiry(
     backdate_failure(worker.worker, 3 * HEARTBEAT_SECONDS)
     gate.open()
     assert worker.join() == LEASES_NOT_KEPT
-    assert (seen, told) == ([False], [True])
+    assert (seen, was_running) == ([False], [True])
     assert handle.result() == "kept"
     assert rows.one("select stop_reason from pgbroker.worker") == "stopped"
 
@@ -132,12 +132,12 @@ def test_worker_survives_two_failed_renewals(declare, start, gate, break_renewal
 def test_cpu_bound_handlers_do_not_starve_renewals(declare, start, rows, settings, tolerate_late_heartbeats):
     # With ten busy threads besides this one, getting the GIL takes about 50 ms each time.
     settings.PGBROKER = QUICK_LEASES
-    let_go = threading.Event()
+    release = threading.Event()
 
     @declare()
     def burn():
         number = 0
-        while not let_go.is_set():
+        while not release.is_set():
             number += 1
 
     handles = [burn.enqueue() for _ in range(10)]
@@ -148,7 +148,7 @@ def test_cpu_bound_handlers_do_not_starve_renewals(declare, start, rows, setting
         renewed = "select min(lease_expires_at) >= %s::timestamptz + interval '1 s' from pgbroker.job"
         wait_until(lambda: rows.one(renewed, first), "every lease is renewed")
     finally:
-        let_go.set()
+        release.set()
     wait_until(lambda: not Job.objects.exists(), "all finished")
     assert {tuple(outcomes(handle)) for handle in handles} == {(Outcome.COMPLETED,)}
 
@@ -159,12 +159,12 @@ def test_heartbeat_keeps_lease_and_stalled_handler_loses_it(
     settings.PGBROKER = QUICK_LEASES
     clock, beats = ManualClock(), set()
     monkeypatch.setattr(HandlerHeartbeats.__init__, "__defaults__", (clock,))
-    let_go = threading.Event()
+    release = threading.Event()
     runs = []
 
     @declare(heartbeat_timeout=1)
     def diligent(ctx):
-        while not let_go.wait(0.05):
+        while not release.wait(0.05):
             now = clock.now
             ctx.heartbeat()
             beats.add(now)
@@ -174,8 +174,8 @@ def test_heartbeat_keeps_lease_and_stalled_handler_loses_it(
     def stuck(ctx):
         runs.append(ctx.attempt)
         if ctx.attempt == 1:
-            wait_until(ctx.should_stop, "it is told")
-            assert let_go.wait(60)
+            wait_until(ctx.should_stop, "the handler is asked to stop")
+            assert release.wait(60)
 
     kept, lost = diligent.enqueue(), stuck.enqueue()
     start(concurrency=2)
@@ -188,14 +188,14 @@ def test_heartbeat_keeps_lease_and_stalled_handler_loses_it(
     renewed = "select lease_expires_at > now() from pgbroker.job where id = %s"
     wait_until(lambda: rows.one(renewed, kept.id), "the diligent handler's lease is renewed")
 
-    def is_taken_back():
+    def is_reclaimed():
         return [taken.id for taken in reclaim_jobs(rows.gateway, batch=10)] == [lost.id]
 
-    wait_until(is_taken_back, "the lease of the stalled one has lapsed")
+    wait_until(is_reclaimed, "the stalled job's lease has expired")
     assert [record.fields["job"] for record in caplog.records if getattr(record, "event", "") == "lease.stalled"] == [
         lost.id
     ]
-    let_go.set()
+    release.set()
     wait_until(lambda: lost.status() is JobState.COMPLETED, "the second attempt ran")
     wait_until(lambda: kept.status().is_finished, "the diligent one has ended too")
     assert kept.result() == "kept"

@@ -14,7 +14,7 @@ from tests.maintenance.waiting import wait_until
 
 
 @pytest.fixture(autouse=True)
-def quick_beats(settings, tolerate_late_heartbeats):
+def quick_heartbeats(settings, tolerate_late_heartbeats):
     settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "LEASE_SECONDS": 120, "HEARTBEAT_SECONDS": 0.5, "DRAIN_SECONDS": 10}
 
 

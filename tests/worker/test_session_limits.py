@@ -84,14 +84,14 @@ def test_statement_timeout_is_recorded_as_timed_out(declare, run_in_turn):
     assert mentions(ArchivedJob.objects.get().reason, "statement_timeout")
 
 
-def test_lock_timeout_is_recorded_as_timed_out(declare, run_in_turn, rival):
+def test_lock_timeout_is_recorded_as_timed_out(declare, run_in_turn, other_gateway):
     @declare(lock_timeout=0.1, max_attempts=1)
     def waits():
         with transaction.atomic(), connection.cursor() as cursor:
             cursor.execute("lock table pgbroker.audit_entry in access exclusive mode")
 
-    with rival.transaction():
-        rival.connection.execute("lock table pgbroker.audit_entry in access exclusive mode")
+    with other_gateway.transaction():
+        other_gateway.connection.execute("lock table pgbroker.audit_entry in access exclusive mode")
         [handle] = run_in_turn(waits)
     assert outcome_of(handle) is Outcome.TIMED_OUT
     assert mentions(ArchivedJob.objects.get().reason, "lock_timeout")

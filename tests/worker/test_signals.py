@@ -18,12 +18,12 @@ from django_pgbroker.runtime.signal_sender import Sending, SignalSender, flush_s
 from django_pgbroker.worker.handlers.events import asend_started
 from tests.maintenance.waiting import wait_until
 from tests.worker.claims import make_claim
-from tests.worker.links import make_loose_context
+from tests.worker.links import make_fake_context
 
 NAMES = [name for name in vars(signals) if name.startswith("job_")]
 
 
-class Heard(list):
+class ReceivedSignals(list):
     """Records signals as (name, kwargs) pairs, in order."""
 
     @property
@@ -35,17 +35,17 @@ class Heard(list):
 
 
 @pytest.fixture
-def heard():
-    heard = Heard()
+def received():
+    received = ReceivedSignals()
     receivers = {}
     for name in NAMES:
 
         def receive(sender, signal, name=name, **kwargs):
-            heard.append((name, {"sender": sender, "state": state_of(kwargs["job_id"]), **kwargs}))
+            received.append((name, {"sender": sender, "state": state_of(kwargs["job_id"]), **kwargs}))
 
         receivers[name] = receive
         getattr(signals, name).connect(receive)
-    yield heard
+    yield received
     for name, receive in receivers.items():
         getattr(signals, name).disconnect(receive)
 
@@ -57,18 +57,18 @@ def state_of(job_id):
     return JobState(row[0]) if row else None
 
 
-def test_signals_for_successful_job(declare, run_until_empty, heard):
+def test_signals_for_successful_job(declare, run_until_empty, received):
     @declare()
     def noop(ctx):
         return threading.get_ident()
 
     handle = noop.using(queue="mail", tenant="acme").enqueue()
-    assert heard.names == ["job_enqueued"]
+    assert received.names == ["job_enqueued"]
     run_until_empty("mail")
 
-    assert heard.names == ["job_enqueued", "job_started", "job_succeeded"]
+    assert received.names == ["job_enqueued", "job_started", "job_succeeded"]
     common = {"sender": noop, "job_id": handle.id, "job_type": "tests.noop", "queue": "mail", "tenant": "acme"}
-    enqueued, started, succeeded = (kwargs for _, kwargs in heard)
+    enqueued, started, succeeded = (kwargs for _, kwargs in received)
     assert enqueued == {**common, "attempt": 0, "using": "default", "state": JobState.PENDING}
     assert started == {**common, "attempt": 1, "state": JobState.RUNNING}
     assert succeeded.pop("run_seconds") > 0
@@ -78,7 +78,7 @@ def test_signals_for_successful_job(declare, run_until_empty, heard):
     }  # fmt: skip
 
 
-def test_signals_for_failed_retried_and_dead_job(declare, run_until_empty, heard):
+def test_signals_for_failed_retried_and_dead_job(declare, run_until_empty, received):
     @declare(max_attempts=2)
     def fail():
         raise ValueError("wrong")
@@ -87,20 +87,20 @@ def test_signals_for_failed_retried_and_dead_job(declare, run_until_empty, heard
     run_until_empty()
 
     # The next attempt may start before the signals for the previous one are sent.
-    after = [name for name in heard.names if name not in ("job_enqueued", "job_started")]
+    after = [name for name in received.names if name not in ("job_enqueued", "job_started")]
     assert after == ["job_failed", "job_retried", "job_failed", "job_dead"]
-    assert [told["attempt"] for told in heard.of("job_started")] == [1, 2]
-    assert heard.of("job_failed")[0]["error"].message == "wrong"
-    assert heard.of("job_retried")[0]["delay_seconds"] == 0
-    assert heard.of("job_dead")[0]["state"] is JobState.DEAD
+    assert [kwargs["attempt"] for kwargs in received.of("job_started")] == [1, 2]
+    assert received.of("job_failed")[0]["error"].message == "wrong"
+    assert received.of("job_retried")[0]["delay_seconds"] == 0
+    assert received.of("job_dead")[0]["state"] is JobState.DEAD
 
 
-def test_signals_for_cancel_and_snooze(declare, run_until_empty, heard):
+def test_signals_for_cancel_and_snooze(declare, run_until_empty, received):
     @declare()
     def decide(ctx, how: str):
         if how == "cancel":
             raise Cancel("not wanted")
-        if Counter(heard.names)["job_started"] == 2:
+        if Counter(received.names)["job_started"] == 2:
             raise Snooze(1)
 
     decide.enqueue("cancel")
@@ -108,15 +108,15 @@ def test_signals_for_cancel_and_snooze(declare, run_until_empty, heard):
     decide.enqueue("snooze")
     run_until_empty()
 
-    assert heard.names == [
+    assert received.names == [
         "job_enqueued", "job_started", "job_cancelled",
         "job_enqueued", "job_started", "job_started", "job_succeeded",
     ]  # fmt: skip
-    assert heard.of("job_cancelled")[0]["reason"] == "not wanted"
+    assert received.of("job_cancelled")[0]["reason"] == "not wanted"
 
 
 def test_cancelling_running_job_sends_job_cancelled_once(
-    declare, start, heard, gate, rows, *, tolerate_late_heartbeats
+    declare, start, received, gate, rows, *, tolerate_late_heartbeats
 ):
     @declare()
     def wait(ctx):
@@ -132,54 +132,54 @@ def test_cancelling_running_job_sends_job_cancelled_once(
     wait_until(lambda: handle.status() is JobState.CANCELLED, "it ends")
     worker.drain()
 
-    assert heard.names[-1] == "job_cancelled"
-    assert Counter(heard.names)["job_cancelled"] == 1
+    assert received.names[-1] == "job_cancelled"
+    assert Counter(received.names)["job_cancelled"] == 1
 
 
 def quick_heartbeats():
     return replace(get_settings(), heartbeat_seconds=0.5, lease_seconds=120.0)
 
 
-def test_signals_for_async_handler(declare, run_until_empty, heard):
+def test_signals_for_async_handler(declare, run_until_empty, received):
     @declare()
     async def noop():
         """Do nothing."""
 
     noop.enqueue()
     run_until_empty()
-    assert heard.names == ["job_enqueued", "job_started", "job_succeeded"]
+    assert received.names == ["job_enqueued", "job_started", "job_succeeded"]
 
 
 def test_job_started_awaits_async_receivers_on_event_loop():
-    heard = []
+    received = []
 
     async def receive(sender, **kwargs):
-        heard.append((sender, kwargs["job_id"], kwargs["tenant"]))
+        received.append((sender, kwargs["job_id"], kwargs["tenant"]))
 
     async def fetch():
         """Do nothing."""
 
     signals.job_started.connect(receive)
-    ctx = make_loose_context(make_claim(number=8))
+    ctx = make_fake_context(make_claim(number=8))
     job_type = JobType("tests.fetch", fetch)
     asyncio.run(asend_started(job_type, lambda: ctx))
-    assert heard == [(job_type, 8, "acme")]
+    assert received == [(job_type, 8, "acme")]
 
 
-def test_job_enqueued_is_sent_in_callers_transaction(declare, broker_database, heard):
+def test_job_enqueued_is_sent_in_callers_transaction(declare, broker_database, received):
     @declare()
     def noop():
         """Do nothing."""
 
     with transaction.atomic():
         handle = noop.enqueue()
-        assert heard.of("job_enqueued")[0]["state"] is JobState.PENDING
+        assert received.of("job_enqueued")[0]["state"] is JobState.PENDING
         transaction.set_rollback(True)
     assert state_of(handle.id) is None
 
 
 def test_receiver_can_filter_by_job_type_sender(declare, run_until_empty):
-    heard = []
+    received = []
 
     @declare()
     def one():
@@ -190,16 +190,16 @@ def test_receiver_can_filter_by_job_type_sender(declare, run_until_empty):
         """Do nothing."""
 
     def receive(job_id, **kwargs):
-        heard.append(job_id)
+        received.append(job_id)
 
     signals.job_succeeded.connect(receive, sender=one)
     wanted = one.enqueue()
     other.enqueue()
     run_until_empty()
-    assert heard == [wanted.id]
+    assert received == [wanted.id]
 
 
-def test_faulty_receivers_do_not_affect_jobs_or_other_receivers(declare, run_until_empty, heard, caplog):
+def test_faulty_receivers_do_not_affect_jobs_or_other_receivers(declare, run_until_empty, received, caplog):
     @declare()
     def noop():
         """Do nothing."""
@@ -222,13 +222,13 @@ def test_faulty_receivers_do_not_affect_jobs_or_other_receivers(declare, run_unt
             signal.disconnect(bad)
 
     assert {handle.status() for handle in handles} == {JobState.COMPLETED}
-    assert Counter(heard.names)["job_succeeded"] == 3
+    assert Counter(received.names)["job_succeeded"] == 3
     assert caplog.text.count("Error calling") == 9
 
 
 def test_slow_receiver_does_not_block_jobs(declare, run_until_empty, start):
     release = threading.Event()
-    heard = []
+    received = []
 
     @declare()
     def noop():
@@ -236,24 +236,24 @@ def test_slow_receiver_does_not_block_jobs(declare, run_until_empty, start):
 
     def slow(job_id, **kwargs):
         assert release.wait(60)
-        heard.append(job_id)
+        received.append(job_id)
 
     signals.job_succeeded.connect(slow)
     handles = [noop.enqueue() for _ in range(50)]
     worker = start()
     wait_until(lambda: all(handle.status() is JobState.COMPLETED for handle in handles), "all are done")
-    assert not heard
+    assert not received
     release.set()
     worker.drain()
-    assert sorted(heard) == [handle.id for handle in handles]
+    assert sorted(received) == [handle.id for handle in handles]
 
 
 def test_signals_are_dropped_and_logged_once_when_buffer_is_full(caplog):
-    release, heard = threading.Event(), []
+    release, received = threading.Event(), []
 
     def slow(number, **kwargs):
         assert release.wait(60)
-        heard.append(number)
+        received.append(number)
 
     signals.job_dead.connect(slow)
     sender = SignalSender(most_waiting=3)
@@ -264,11 +264,11 @@ def test_signals_are_dropped_and_logged_once_when_buffer_is_full(caplog):
     assert not sender.flush(0.01)
     release.set()
     assert sender.flush(60)
-    assert heard == [0, 1, 2, 3]
+    assert received == [0, 1, 2, 3]
     assert caplog.text.count("signals.dropped") == 1
 
 
-def test_signals_for_expired_lease(broker_database, gateway, rows, declare, heard):
+def test_signals_for_expired_lease(broker_database, gateway, rows, declare, received):
     @declare(max_attempts=1)
     def noop():
         """Do nothing."""
@@ -281,12 +281,12 @@ def test_signals_for_expired_lease(broker_database, gateway, rows, declare, hear
         handle.id,
     )
     swept = Reclaimer().tick(gateway, 10)
-    assert heard.names == ["job_enqueued"]
+    assert received.names == ["job_enqueued"]
     for report in swept.reports:
         report()
     assert flush_signals(60)
 
-    assert heard.names == ["job_enqueued", "job_lost", "job_dead"]
-    lost, dead = heard.of("job_lost")[0], heard.of("job_dead")[0]
+    assert received.names == ["job_enqueued", "job_lost", "job_dead"]
+    lost, dead = received.of("job_lost")[0], received.of("job_dead")[0]
     assert (lost["sender"], lost["job_id"], lost["worker_id"]) == (noop, handle.id, 77)
     assert (lost["next_state"], dead["state"], dead["outcome"]) == (JobState.DEAD, JobState.DEAD, Outcome.LOST)

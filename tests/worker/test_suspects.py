@@ -21,7 +21,7 @@ from django_pgbroker.worker.fetching.poller import QueuePoller
 from django_pgbroker.worker.state import WorkerState
 from django_pgbroker.worker.suspects import Suspects
 from tests.maintenance.waiting import wait_until
-from tests.store.jobs import Shop, completed
+from tests.store.jobs import JobRows, completed
 from tests.worker.timing import ManualClock
 
 #: With this many crashes, a job runs alone in a pool of up to seven slots.
@@ -29,8 +29,8 @@ ALONE = 3
 
 
 @pytest.fixture
-def shop(broker_database, rows):
-    return Shop(rows)
+def job_rows(broker_database, rows):
+    return JobRows(rows)
 
 
 @pytest.fixture(autouse=True)
@@ -47,77 +47,80 @@ def suspect(rows, *handles, crashes=1):
     )
 
 
-def charges(shop, claims):
+def charges(job_rows, claims):
     return [
-        (shop.live(each.id)["attempt"], shop.live(each.id)["deaths"], shop.live(each.id)["suspicion"])
+        (job_rows.live(each.id)["attempt"], job_rows.live(each.id)["deaths"], job_rows.live(each.id)["suspicion"])
         for each in claims
     ]
 
 
 @pytest.mark.parametrize("batch", [1, 10])
-def test_jobs_that_are_lost_together_keep_their_attempts_and_their_place(gateway, shop, batch):
-    before = [shop.live(shop.job(max_attempts=1))["claim_order"] for _ in range(3)]
-    claims = shop.claim(gateway, begin=2, worker_id=shop.rows.worker())
-    shop.lapse(*claims)
+def test_jobs_that_are_lost_together_keep_their_attempts_and_their_place(gateway, job_rows, batch):
+    before = [job_rows.live(job_rows.job(max_attempts=1))["claim_order"] for _ in range(3)]
+    claims = job_rows.claim(gateway, begin=2, worker_id=job_rows.rows.worker())
+    job_rows.lapse(*claims)
     while reclaim_jobs(gateway, batch):
         pass
-    assert charges(shop, claims) == [(0, 0, 1), (0, 0, 1), (0, 0, 0)]
-    assert [shop.live(each.id)["claim_order"] for each in claims[:2]] == before[:2]
+    assert charges(job_rows, claims) == [(0, 0, 1), (0, 0, 1), (0, 0, 0)]
+    assert [job_rows.live(each.id)["claim_order"] for each in claims[:2]] == before[:2]
 
 
-def test_jobs_whose_leases_expire_at_different_times_were_still_lost_together(gateway, shop):
-    shop.fill(2)
-    claims = shop.claim(gateway, worker_id=shop.rows.worker(silent_for=60))
+def test_jobs_whose_leases_expire_at_different_times_were_still_lost_together(gateway, job_rows):
+    job_rows.fill(2)
+    claims = job_rows.claim(gateway, worker_id=job_rows.rows.worker(silent_for=60))
     for claim in claims:
-        shop.lapse(claim)
+        job_rows.lapse(claim)
         assert len(reclaim_jobs(gateway, 10)) == 1
-    assert charges(shop, claims) == [(0, 0, 1)] * 2
+    assert charges(job_rows, claims) == [(0, 0, 1)] * 2
 
 
-def test_jobs_that_are_lost_in_different_workers_are_each_charged(gateway, shop):
-    claims = [shop.claim(gateway, 1, worker_id=shop.rows.worker(silent_for=60))[0] for _ in (shop.job(), shop.job())]
-    shop.lapse(*claims)
+def test_jobs_that_are_lost_in_different_workers_are_each_charged(gateway, job_rows):
+    claims = [
+        job_rows.claim(gateway, 1, worker_id=job_rows.rows.worker(silent_for=60))[0]
+        for _ in (job_rows.job(), job_rows.job())
+    ]
+    job_rows.lapse(*claims)
     reclaim_jobs(gateway, 10)
-    assert charges(shop, claims) == [(1, 1, 1)] * 2
+    assert charges(job_rows, claims) == [(1, 1, 1)] * 2
 
 
-def test_a_stalled_job_of_a_live_worker_is_charged(gateway, shop):
-    shop.fill(2)
-    stalled, _ = shop.claim(gateway, worker_id=shop.rows.worker())
-    shop.lapse(stalled)
+def test_a_stalled_job_of_a_live_worker_is_charged(gateway, job_rows):
+    job_rows.fill(2)
+    stalled, _ = job_rows.claim(gateway, worker_id=job_rows.rows.worker())
+    job_rows.lapse(stalled)
     reclaim_jobs(gateway, 10)
-    assert charges(shop, [stalled]) == [(1, 1, 1)]
+    assert charges(job_rows, [stalled]) == [(1, 1, 1)]
 
 
-def claim(gateway, shop, batch, worker_id=1, **options):
-    given = {"queue_id": shop.queue, "job_type_ids": f"{{{shop.job_type}}}", "lease_seconds": 60, **options}
+def claim(gateway, job_rows, batch, worker_id=1, **options):
+    given = {"queue_id": job_rows.queue, "job_type_ids": f"{{{job_rows.job_type}}}", "lease_seconds": 60, **options}
     return read_claimed_jobs(send_claim_jobs(gateway, batch=batch, begin=batch, worker_id=worker_id, **given))
 
 
-def test_concurrent_claims_each_respect_their_suspect_limit(gateway, rival, shop):
-    shop.fill(20)
-    shop.rows.run("update pgbroker.job set lapses = 1, suspicion = 2")
+def test_concurrent_claims_each_respect_their_suspect_limit(gateway, other_gateway, job_rows):
+    job_rows.fill(20)
+    job_rows.rows.run("update pgbroker.job set lapses = 1, suspicion = 2")
     with ThreadPoolExecutor() as pool:
-        found = list(pool.map(lambda each: claim(each, shop, 10, suspect_room="{10,5}"), (gateway, rival)))
+        found = list(pool.map(lambda each: claim(each, job_rows, 10, suspect_room="{10,5}"), (gateway, other_gateway)))
     assert [len(claims) for claims in found] == [5, 5]
     assert Job.objects.filter(state=JobState.RUNNING).count() == 10
 
 
-def test_a_claim_takes_the_most_suspect_jobs_first(gateway, shop):
-    shop.fill(6)
-    shop.rows.run(
+def test_a_claim_takes_the_most_suspect_jobs_first(gateway, job_rows):
+    job_rows.fill(6)
+    job_rows.rows.run(
         "update pgbroker.job set lapses = 1, suspicion = 1 + (id > (select min(id) + 2 from pgbroker.job))::int"
     )
-    assert [each.suspicion for each in claim(gateway, shop, 6, suspect_room="{6,2}")] == [2, 2]
+    assert [each.suspicion for each in claim(gateway, job_rows, 6, suspect_room="{6,2}")] == [2, 2]
 
 
 class SteppedWorker:
     """The claims of a worker without its threads. A test decides when its jobs finish and when it crashes."""
 
-    def __init__(self, gateway, shop, slots, chunk=1):
-        self.gateway, self.shop, self.slots = gateway, shop, slots * chunk
-        self.id = shop.rows.worker(silent_for=60)
-        self.poller = QueuePoller("default", 1, shop.queue, 1, 1, chunk=chunk)
+    def __init__(self, gateway, job_rows, slots, chunk=1):
+        self.gateway, self.job_rows, self.slots = gateway, job_rows, slots * chunk
+        self.id = job_rows.rows.worker(silent_for=60)
+        self.poller = QueuePoller("default", 1, job_rows.queue, 1, 1, chunk=chunk)
         state = WorkerState(Stopping())
         self.in_flight = state.in_flight
         options = SimpleNamespace(settings=SimpleNamespace(lease_seconds=60))
@@ -130,7 +133,7 @@ class SteppedWorker:
         while not self.suspects.is_exclusive and (free := self.slots - len(self.in_flight)):
             poll = self.suspects.restrict(self.poller.poll(1, 0))
             limits = {"most_suspicion": poll.most_suspicion, "suspect_room": poll.suspect_room}
-            if not (claims := claim(self.gateway, self.shop, free, self.id, **limits)):
+            if not (claims := claim(self.gateway, self.job_rows, free, self.id, **limits)):
                 break
             self.in_flight.add(claims)
             started += self.suspects.hold(self.poller, claims)
@@ -147,7 +150,7 @@ class SteppedWorker:
         self.suspects.make_room()
 
     def crash(self):
-        self.shop.lapse(*self.in_flight.claims)
+        self.job_rows.lapse(*self.in_flight.claims)
         reclaim_jobs(self.gateway, 1_000)
 
 
@@ -162,13 +165,13 @@ class SteppedWorker:
         (1, 40, 1, 3, [20, 20]),
     ],
 )
-def test_healthy_jobs_run_together_after_crashes(gateway, shop, *, workers, slots, chunk, crashes, expected):
-    shop.fill(sum(expected))
+def test_healthy_jobs_run_together_after_crashes(gateway, job_rows, *, workers, slots, chunk, crashes, expected):
+    job_rows.fill(sum(expected))
     for _ in range(crashes):
-        doomed = [SteppedWorker(gateway, shop, slots, chunk) for _ in range(workers)]
+        doomed = [SteppedWorker(gateway, job_rows, slots, chunk) for _ in range(workers)]
         for step in (SteppedWorker.fill, SteppedWorker.crash):
             list(map(step, doomed))
-    survivors, rounds = [SteppedWorker(gateway, shop, slots, chunk) for _ in range(workers)], []
+    survivors, rounds = [SteppedWorker(gateway, job_rows, slots, chunk) for _ in range(workers)], []
     while any(started := [each.fill() for each in survivors]):
         rounds.append(sum(map(len, started)))
         list(map(SteppedWorker.complete, survivors, started))
@@ -179,16 +182,18 @@ def test_healthy_jobs_run_together_after_crashes(gateway, shop, *, workers, slot
     ("jobs", "slots", "positions", "most_crashes"),
     [(10, 10, [0], 5), (100, 100, [0], 8), (100, 100, [99], 8), (100, 100, [3, 70], 14), (40, 10, [0, 1], 6)],
 )
-def test_halving_finds_the_crashing_jobs_and_charges_no_other(gateway, shop, *, jobs, slots, positions, most_crashes):
-    shop.fill(jobs)
-    shop.rows.run("update pgbroker.job set max_attempts = 1")
+def test_halving_finds_the_crashing_jobs_and_charges_no_other(
+    gateway, job_rows, *, jobs, slots, positions, most_crashes
+):
+    job_rows.fill(jobs)
+    job_rows.rows.run("update pgbroker.job set max_attempts = 1")
     ids = list(Job.objects.order_by("id").values_list("id", flat=True))
     crashing, crashes = {ids[each] for each in positions}, 0
-    worker = SteppedWorker(gateway, shop, slots)
+    worker = SteppedWorker(gateway, job_rows, slots)
     while started := worker.start_suspects() or worker.fill():
         if crashing & {each.id for each in started}:
             worker.crash()
-            worker, crashes = SteppedWorker(gateway, shop, slots), crashes + 1
+            worker, crashes = SteppedWorker(gateway, job_rows, slots), crashes + 1
             assert crashes <= most_crashes
         else:
             worker.complete(started)
@@ -241,7 +246,7 @@ def test_two_crash_suspects_get_half_the_pool_while_other_jobs_run(declare, star
 @pytest.fixture
 def isolated(declare, start, gate, rows):
     """A job that was in many crashes, claimed by a worker that is still running another job."""
-    first_done, company = threading.Event(), []
+    first_done, observed = threading.Event(), []
 
     @declare()
     def ordinary():
@@ -250,7 +255,7 @@ def isolated(declare, start, gate, rows):
 
     @declare()
     def dangerous():
-        company.append((first_done.is_set(), Job.objects.filter(state=JobState.RUNNING).count()))
+        observed.append((first_done.is_set(), Job.objects.filter(state=JobState.RUNNING).count()))
 
     ordinary.enqueue()
     worker = start(concurrency=3)
@@ -259,19 +264,19 @@ def isolated(declare, start, gate, rows):
     suspect(rows, handle, crashes=ALONE)
     rows.run("update pgbroker.job set state = 0 where id = %s", handle.id)
     wait_until(lambda: worker.worker._suspects.is_exclusive, "it is claimed")
-    return worker, handle, ordinary, company
+    return worker, handle, ordinary, observed
 
 
 def test_a_suspect_runs_alone_when_its_group_cannot_be_halved(isolated, gate):
-    _, _, ordinary, company = isolated
+    _, _, ordinary, observed = isolated
     ordinary.enqueue()
     gate.open()
     wait_until(lambda: not Job.objects.exists(), "all complete")
-    assert company == [(True, 1)]
+    assert observed == [(True, 1)]
 
 
 def test_worker_with_long_job_releases_suspect_and_continues(isolated, gate, clock):
-    _, handle, ordinary, company = isolated
+    _, handle, ordinary, observed = isolated
     clock.now += 11
     wait_until(lambda: handle.status() is JobState.PENDING, "it is released")
     ordinary.enqueue()
@@ -279,24 +284,24 @@ def test_worker_with_long_job_releases_suspect_and_continues(isolated, gate, clo
     assert handle.status() is JobState.PENDING
     gate.open()
     wait_until(lambda: not Job.objects.exists(), "all complete")
-    assert company == [(True, 1)]
+    assert observed == [(True, 1)]
 
 
 def test_a_waiting_suspect_is_released_when_its_worker_drains(isolated):
-    worker, handle, _, company = isolated
+    worker, handle, _, observed = isolated
     worker.worker.stopping.request_drain()
     wait_until(lambda: handle.status() is JobState.PENDING, "it is released")
-    assert (company, Job.objects.get(pk=handle.id).suspicion) == ([], ALONE)
+    assert (observed, Job.objects.get(pk=handle.id).suspicion) == ([], ALONE)
 
 
 def test_a_waiting_suspect_can_be_cancelled(isolated):
-    worker, handle, ordinary, company = isolated
+    worker, handle, ordinary, observed = isolated
     cancel_jobs([handle.id], actor="alice")
     worker.worker._keeper.beat_now()
     wait_until(lambda: handle.status() is JobState.CANCELLED, "it is cancelled")
     ordinary.enqueue()
     wait_until(lambda: Job.objects.filter(state=JobState.RUNNING).count() == 2, "the worker claims again")
-    assert company == []
+    assert observed == []
 
 
 def test_suspicion_is_cleared_when_attempt_finishes(declare, run_until_empty, rows):

@@ -18,7 +18,7 @@ def done(claim):
     return Verdict(claim.id, claim.lease_token, Outcome.COMPLETED, JobState.COMPLETED)
 
 
-class Trial:
+class ThreadPoolHarness:
     """A thread pool whose handlers record their job IDs and wait at the gate, if there is one."""
 
     def __init__(self, concurrency, gate=None):
@@ -44,87 +44,87 @@ class Trial:
 
 
 @pytest.fixture
-def make_trial():
-    made = []
+def make_harness():
+    harnesses = []
 
-    def make_trial(concurrency, gate=None):
-        made.append(Trial(concurrency, gate))
-        return made[-1]
+    def make_harness(concurrency, gate=None):
+        harnesses.append(ThreadPoolHarness(concurrency, gate))
+        return harnesses[-1]
 
-    yield make_trial
-    for trial in made:
-        if trial.gate:
-            trial.gate.open()
-        trial.slots.close(5.0)
-
-
-def test_one_slot_runs_claims_in_their_order(make_trial):
-    trial = make_trial(1)
-    trial.slots.give([make_claim(number) for number in (5, 3, 9, 1)])
-    assert trial.take(4) == [5, 3, 9, 1]
+    yield make_harness
+    for harness in harnesses:
+        if harness.gate:
+            harness.gate.open()
+        harness.slots.close(5.0)
 
 
-def test_all_slots_run_concurrently(make_trial, gate):
-    trial = make_trial(4, gate)
-    trial.slots.give([make_claim(number) for number in range(4)])
+def test_one_slot_runs_claims_in_their_order(make_harness):
+    harness = make_harness(1)
+    harness.slots.give([make_claim(number) for number in (5, 3, 9, 1)])
+    assert harness.take(4) == [5, 3, 9, 1]
+
+
+def test_all_slots_run_concurrently(make_harness, gate):
+    harness = make_harness(4, gate)
+    harness.slots.give([make_claim(number) for number in range(4)])
     gate.wait_until_arrived(4)
-    assert trial.slots.running_ids() == {0, 1, 2, 3}
-    assert len(trial.threads) == 4
+    assert harness.slots.running_ids() == {0, 1, 2, 3}
+    assert len(harness.threads) == 4
 
 
-def test_result_is_delivered_for_every_claim(make_trial):
-    trial = make_trial(16)
+def test_result_is_delivered_for_every_claim(make_harness):
+    harness = make_harness(16)
     for start in range(0, 3000, 30):
-        trial.slots.give([make_claim(number) for number in range(start, start + 30)])
-    assert sorted(trial.take(3000)) == list(range(3000))
-    assert trial.slots.backlog_size == 0
-    wait_until(lambda: not trial.slots.running_ids(), "nothing runs")
+        harness.slots.give([make_claim(number) for number in range(start, start + 30)])
+    assert sorted(harness.take(3000)) == list(range(3000))
+    assert harness.slots.backlog_size == 0
+    wait_until(lambda: not harness.slots.running_ids(), "nothing runs")
 
 
-def test_take_back_returns_waiting_jobs_but_not_running_ones(make_trial, gate):
-    trial = make_trial(2, gate)
-    trial.slots.give([make_claim(number) for number in range(10)])
+def test_take_back_returns_waiting_jobs_but_not_running_ones(make_harness, gate):
+    harness = make_harness(2, gate)
+    harness.slots.give([make_claim(number) for number in range(10)])
     gate.wait_until_arrived(2)
-    assert trial.slots.backlog_size == 8
+    assert harness.slots.backlog_size == 8
 
-    back = trial.slots.take_back()
+    back = harness.slots.take_back()
 
     assert sorted(claim.id for claim in back) == list(range(2, 10))
-    assert trial.slots.running_ids() == {0, 1}
+    assert harness.slots.running_ids() == {0, 1}
     gate.open()
-    assert sorted(trial.take(2)) == [0, 1]
-    assert sorted(trial.ran) == [0, 1]
+    assert sorted(harness.take(2)) == [0, 1]
+    assert sorted(harness.ran) == [0, 1]
 
 
-def test_claim_is_either_taken_back_or_run_exactly_once(make_trial):
-    trial = make_trial(8)
+def test_claim_is_either_taken_back_or_run_exactly_once(make_harness):
+    harness = make_harness(8)
     back = []
     for start in range(0, 4000, 40):
-        trial.slots.give([make_claim(number) for number in range(start, start + 40)])
-        back += [claim.id for claim in trial.slots.take_back()]
-    ran = trial.take(4000 - len(back))
+        harness.slots.give([make_claim(number) for number in range(start, start + 40)])
+        back += [claim.id for claim in harness.slots.take_back()]
+    ran = harness.take(4000 - len(back))
     assert sorted(ran + back) == list(range(4000))
 
 
-def test_pool_keeps_working_after_take_back(make_trial):
-    trial = make_trial(3)
-    trial.slots.give([make_claim(number) for number in range(50)])
-    trial.take(50 - len(trial.slots.take_back()))
-    trial.slots.give([make_claim(99)])
-    assert trial.take(1) == [99]
+def test_pool_keeps_working_after_take_back(make_harness):
+    harness = make_harness(3)
+    harness.slots.give([make_claim(number) for number in range(50)])
+    harness.take(50 - len(harness.slots.take_back()))
+    harness.slots.give([make_claim(99)])
+    assert harness.take(1) == [99]
 
 
-def test_closing_idle_pool_stops_all_threads(make_trial):
-    trial = make_trial(5)
-    trial.slots.give([make_claim(1)])
-    trial.take(1)
-    trial.slots.close(5.0)
-    assert trial.alive() == []
+def test_closing_idle_pool_stops_all_threads(make_harness):
+    harness = make_harness(5)
+    harness.slots.give([make_claim(1)])
+    harness.take(1)
+    harness.slots.close(5.0)
+    assert harness.alive() == []
 
 
-def test_close_shares_one_timeout_between_hung_handlers(make_trial, gate, monkeypatch):
-    trial = make_trial(6, gate)
-    trial.slots.give([make_claim(number) for number in range(6)])
+def test_close_shares_one_timeout_between_hung_handlers(make_harness, gate, monkeypatch):
+    harness = make_harness(6, gate)
+    harness.slots.give([make_claim(number) for number in range(6)])
     gate.wait_until_arrived(6)
     clock, waits = ManualClock(), []
 
@@ -134,61 +134,61 @@ def test_close_shares_one_timeout_between_hung_handlers(make_trial, gate, monkey
 
     with monkeypatch.context() as patch:
         patch.setattr(f"{ThreadPool.__module__}.time", SimpleNamespace(monotonic=clock))
-        for thread in trial.alive():
+        for thread in harness.alive():
             patch.setattr(thread, "join", join)
-        trial.slots.close(5)
+        harness.slots.close(5)
     assert sum(waits) == 5, "all handlers share one timeout"
-    assert len(trial.alive()) == 6
+    assert len(harness.alive()) == 6
 
 
-def test_slot_threads_are_daemons(make_trial):
-    assert all(thread.daemon for thread in make_trial(3).slots._threads.values())
+def test_slot_threads_are_daemons(make_harness):
+    assert all(thread.daemon for thread in make_harness(3).slots._threads.values())
 
 
-def test_growing_starts_waiting_jobs_and_shrinking_lets_jobs_finish(make_trial, gate):
-    trial = make_trial(2, gate)
-    trial.slots.give([make_claim(number) for number in range(6)])
+def test_growing_starts_waiting_jobs_and_shrinking_lets_jobs_finish(make_harness, gate):
+    harness = make_harness(2, gate)
+    harness.slots.give([make_claim(number) for number in range(6)])
     gate.wait_until_arrived(2)
-    trial.slots.resize(4)
+    harness.slots.resize(4)
     gate.wait_until_arrived(2)
-    assert (trial.slots.capacity, trial.slots.running_ids()) == (4, {0, 1, 2, 3})
+    assert (harness.slots.capacity, harness.slots.running_ids()) == (4, {0, 1, 2, 3})
 
-    trial.slots.resize(1)
-    assert trial.slots.running_ids() == {0, 1, 2, 3}
+    harness.slots.resize(1)
+    assert harness.slots.running_ids() == {0, 1, 2, 3}
     gate.open()
-    assert sorted(trial.take(6)) == list(range(6))
-    wait_until(lambda: len(trial.alive()) == 1, "three slots have gone")
+    assert sorted(harness.take(6)) == list(range(6))
+    wait_until(lambda: len(harness.alive()) == 1, "three slots have gone")
 
 
-def test_shrinking_stops_idle_slots_and_remaining_slot_runs_all_jobs(make_trial):
-    trial = make_trial(8)
-    trial.slots.resize(1)
-    wait_until(lambda: len(trial.alive()) == 1, "seven slots have gone")
+def test_shrinking_stops_idle_slots_and_remaining_slot_runs_all_jobs(make_harness):
+    harness = make_harness(8)
+    harness.slots.resize(1)
+    wait_until(lambda: len(harness.alive()) == 1, "seven slots have gone")
     for number in range(50):
-        trial.slots.give([make_claim(number)])
-        assert trial.take(1) == [number]
+        harness.slots.give([make_claim(number)])
+        assert harness.take(1) == [number]
 
 
-def test_constant_resizing_runs_every_claim_once(make_trial):
-    trial = make_trial(1)
+def test_constant_resizing_runs_every_claim_once(make_harness):
+    harness = make_harness(1)
     for number in range(2000):
-        trial.slots.resize(1 + number * 7 % 5)
-        trial.slots.give([make_claim(number)])
+        harness.slots.resize(1 + number * 7 % 5)
+        harness.slots.give([make_claim(number)])
         if number % 50 == 0:
-            wait_until(lambda number=number: len(trial.ran) == number + 1, "all are run before the next come")
-    assert sorted(trial.take(2000)) == list(range(2000))
-    trial.slots.resize(3)
-    wait_until(lambda: len(trial.alive()) == 3, "as many as were asked for last")
+            wait_until(lambda number=number: len(harness.ran) == number + 1, "all are run before the next come")
+    assert sorted(harness.take(2000)) == list(range(2000))
+    harness.slots.resize(3)
+    wait_until(lambda: len(harness.alive()) == 3, "as many as were asked for last")
 
 
-def test_abandoning_slots_while_shrinking_keeps_requested_size(make_trial, gate):
-    trial = make_trial(3, gate)
-    trial.slots.give([make_claim(number) for number in range(3)])
+def test_abandoning_slots_while_shrinking_keeps_requested_size(make_harness, gate):
+    harness = make_harness(3, gate)
+    harness.slots.give([make_claim(number) for number in range(3)])
     gate.wait_until_arrived(3)
-    trial.slots.resize(1)
+    harness.slots.resize(1)
     for number in range(3):
-        assert trial.slots.abandon(make_claim(number).lease_token)
-    wait_until(lambda: len(trial.alive()) == 1, "of three fresh slots two have gone")
+        assert harness.slots.abandon(make_claim(number).lease_token)
+    wait_until(lambda: len(harness.alive()) == 1, "of three fresh slots two have gone")
     gate.open()
-    trial.slots.give([make_claim(7)])
-    assert trial.take(1) == [7]
+    harness.slots.give([make_claim(7)])
+    assert harness.take(1) == [7]

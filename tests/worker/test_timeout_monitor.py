@@ -16,9 +16,9 @@ def test_a_handler_is_interrupted_half_a_grace_period_before_it_is_abandoned(pol
         abandon=lambda token: events.append(("abandoned", now)),
     )
     stops = Mock(find=lambda token: Stop(StopKind.CANCELLED, "test"))
-    overseer = TimeoutMonitor(pools, stops, Mock(), grace_seconds=10, identify=Mock(), judge=Mock(), deliver=Mock())
+    monitor = TimeoutMonitor(pools, stops, Mock(), grace_seconds=10, identify=Mock(), judge=Mock(), deliver=Mock())
 
     for now in polls:
-        overseer._check(now)
+        monitor._check(now)
 
     assert events == [("asked", polls[0]), ("interrupted", polls[1]), ("abandoned", polls[3])]

@@ -49,7 +49,7 @@ def test_context_exposes_deadline_and_timed_out_stop(declare, run_until_empty):
     @declare(timeout=1, max_attempts=1)
     def slow(ctx):
         deadline = ctx.deadline
-        wait_until(ctx.should_stop, "it is told")
+        wait_until(ctx.should_stop, "the handler is asked to stop")
         seen.append((deadline, ctx._link.find_stop(ctx.lease_token).kind))
         ctx.raise_if_stopped()
 
@@ -64,7 +64,7 @@ def test_context_exposes_deadline_and_timed_out_stop(declare, run_until_empty):
 def test_handler_returning_within_grace_period_completes(declare, run_until_empty):
     @declare(timeout=1, max_attempts=1)
     def late(ctx):
-        wait_until(ctx.should_stop, "it is told")
+        wait_until(ctx.should_stop, "the handler is asked to stop")
         return "just in time"
 
     handle = late.enqueue()
@@ -75,7 +75,7 @@ def test_handler_returning_within_grace_period_completes(declare, run_until_empt
 def test_exception_after_timeout_is_recorded_as_timed_out(declare, run_until_empty):
     @declare(timeout=1, max_attempts=1)
     def failing(ctx):
-        wait_until(ctx.should_stop, "it is told")
+        wait_until(ctx.should_stop, "the handler is asked to stop")
         raise ValueError("broken by the stop")
 
     handle = failing.enqueue()
@@ -88,7 +88,7 @@ def test_deadline_stops_running_job(declare, start, gate, monkeypatch):
     @declare(max_attempts=1)
     def slow(ctx):
         gate.wait()
-        wait_until(ctx.should_stop, "it is told")
+        wait_until(ctx.should_stop, "the handler is asked to stop")
         ctx.raise_if_stopped()
 
     handle = slow.using(deadline=3600).enqueue()
@@ -132,7 +132,7 @@ def test_heartbeat_timeout_is_recorded_as_timed_out_attempt(
 
     @declare(heartbeat_timeout=1, max_attempts=1)
     def stalls(ctx):
-        wait_until(ctx.should_stop, "it is told")
+        wait_until(ctx.should_stop, "the handler is asked to stop")
         ctx.raise_if_stopped()
 
     handle = stalls.enqueue()

@@ -21,7 +21,7 @@ from django_pgbroker.worker.session import Session
 from django_pgbroker.worker.state import WorkerState
 from tests.maintenance.waiting import wait_until
 from tests.worker.test_leases import outcomes
-from tests.worker.test_outage import altered, cut
+from tests.worker.test_outage import database_setting, disconnect_worker
 from tests.worker.test_renewals import HEARTBEAT_SECONDS, LEASE_SECONDS, backdate_failure, long_leases
 from tests.worker.timing import ManualClock
 
@@ -32,7 +32,7 @@ __all__ = ["long_leases"]
 def outage(rows, worker):
     """Terminate the worker's connections and make new connections read-only."""
     wait_until(lambda: worker.worker._keeper._gateway, "the heartbeat is connected")
-    with altered(rows, "default_transaction_read_only = on"):
+    with database_setting(rows, "default_transaction_read_only = on"):
         rows.run(
             "select pg_terminate_backend(pid, 5000) from pg_stat_activity"
             " where datname = current_database() and application_name ~ '^pgbroker (worker|heartbeat) '"
@@ -43,7 +43,7 @@ def outage(rows, worker):
 
 @pytest.mark.slow
 def test_outage_keeps_finished_results_and_stops_running_jobs(declare, start, gate, rows):
-    let_go, runs = threading.Event(), []
+    release, runs = threading.Event(), []
 
     @declare(max_attempts=1)
     def short():
@@ -54,14 +54,14 @@ def test_outage_keeps_finished_results_and_stops_running_jobs(declare, start, ga
     @declare(max_attempts=1)
     def blocked_in_c():
         gate.arrived.release()
-        let_go.wait(60)
+        release.wait(60)
         runs.append("blocked")
 
     @declare(max_attempts=1)
     async def waiting():
         gate.arrived.release()
         try:
-            await asyncio.sleep(0 if let_go.is_set() else 60)
+            await asyncio.sleep(0 if release.is_set() else 60)
         finally:
             runs.append("waiting")
 
@@ -74,7 +74,7 @@ def test_outage_keeps_finished_results_and_stops_running_jobs(declare, start, ga
         backdate_failure(worker.worker, 2 * LEASE_SECONDS)
         wait_until(lambda: "waiting" in runs, "the async handler is cancelled")
         assert worker.worker.health.liveness_failure() is None
-        let_go.set()
+        release.set()
     worker.worker._keeper.beat_now()
 
     wait_until(lambda: all(each.status() is JobState.COMPLETED for each in (kept, *stopped)), "all complete")
@@ -102,19 +102,19 @@ def test_worker_exits_before_lease_of_unstoppable_handler_expires(declare, start
 @contextmanager
 def blocked_logging(caplog, event):
     """Block the thread that logs ``event``, like a hung log handler. Yields a flag that is set when it blocks."""
-    is_blocked, let_go = threading.Event(), threading.Event()
+    is_blocked, release = threading.Event(), threading.Event()
 
     def block(record):
         if getattr(record, "event", None) == event:
             is_blocked.set()
-            let_go.wait()
+            release.wait()
         return True
 
     with caplog.at_level(logging.INFO, "django_pgbroker"), caplog.filtering(block):
         try:
             yield is_blocked
         finally:
-            let_go.set()
+            release.set()
 
 
 def assert_exits_as_stuck(worker, is_blocked, caplog):
@@ -147,7 +147,7 @@ def test_worker_stuck_in_logging_after_reconnect_exits(start, rows, caplog):
     worker = start(concurrency=1)
     wait_until(lambda: worker.worker.health.readiness_failure() is None, "it is ready")
     with blocked_logging(caplog, "worker.database_back") as is_blocked:
-        cut(rows)
+        disconnect_worker(rows)
         assert_exits_as_stuck(worker, is_blocked, caplog)
 
 
@@ -157,7 +157,7 @@ def test_a_worker_that_waits_for_a_connection_is_not_stuck(start, rows, gate, mo
     health, reconnect = worker.worker.health, Session.reconnect
     wait_until(lambda: health.readiness_failure() is None, "it is ready")
     monkeypatch.setattr(Session, "reconnect", lambda session: (gate.wait(), reconnect(session)))
-    cut(rows)
+    disconnect_worker(rows)
     gate.wait_until_arrived()
 
     health.loop_limit_seconds = 0.0

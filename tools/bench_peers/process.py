@@ -9,7 +9,7 @@ from collections import deque
 from contextlib import suppress
 from typing import Any, Self
 
-from example_project.embedded.place import CLONE
+from example_project.embedded.directory import CLONE
 
 TIMEOUT_SECONDS = 180
 

@@ -13,7 +13,7 @@ from urllib.parse import quote, urlsplit
 import psycopg
 
 from example_project.embedded import server, users
-from example_project.embedded.place import place_of
+from example_project.embedded.directory import server_directory
 from tools.bench_peers.process import BenchmarkError, Process
 from tools.bench_peers.systems import HOME
 
@@ -55,7 +55,7 @@ def postgres() -> Iterator[str]:
         return
     # The system's temporary directory may be in memory, where fsync is free.
     with TemporaryDirectory(dir=HOME) as directory:
-        place = place_of(Path(directory))
+        place = server_directory(Path(directory))
         users.hold(place)
         try:
             server.start(place)

@@ -8,7 +8,7 @@ from importlib import metadata
 from pathlib import Path
 from typing import Any
 
-from example_project.embedded.place import CLONE
+from example_project.embedded.directory import CLONE
 
 HOME = CLONE / ".tools" / "bench"
 # The last version that runs on Node.js 20.

@@ -77,7 +77,7 @@ def second_vendor(settings):
     settings["DATABASES"]["other"] = sqlite(settings, "other")
 
 
-def jobs_beside(make_default):
+def separate_jobs_database(make_default):
     def configure(settings):
         settings["DATABASES"] = {"default": make_default(settings), "jobs": settings["DATABASES"]["default"]}
         settings["PGBROKER"]["DATABASE"] = "jobs"
@@ -135,6 +135,6 @@ CONFIGURATIONS = {
     "credentials_in_params": credentials_from("get_connection_params"),
     "replica": replica,
     "second_vendor": second_vendor,
-    "sqlite_default": jobs_beside(lambda settings: sqlite(settings, "default")),
-    "empty_default": jobs_beside(lambda settings: {}),
+    "sqlite_default": separate_jobs_database(lambda settings: sqlite(settings, "default")),
+    "empty_default": separate_jobs_database(lambda settings: {}),
 }  # fmt: skip

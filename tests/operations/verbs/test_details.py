@@ -165,10 +165,10 @@ def test_edited_arguments_are_validated_stored_and_audited(is_dead):
     assert (entry.before["arguments"], entry.after["arguments"]) == ({"left": 1}, {"left": 5})
 
 
-def test_an_edit_wakes_the_workers_of_its_queue(heard):
+def test_an_edit_wakes_the_workers_of_its_queue(notified_queues):
     job = JobFactory(job_type__name="tests.any", queue__name="mail")
     edit_job(job.pk, {}, actor="ada")
-    assert heard() == {"mail"}
+    assert notified_queues() == {"mail"}
 
 
 def test_edit_rejects_unknown_type_missing_job_and_oversized_payload(settings):

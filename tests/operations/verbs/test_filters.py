@@ -26,7 +26,7 @@ from django_pgbroker.operations.job_verbs import (
 from tests.factories import ArchivedJobFactory, JobFactory, WorkerFactory
 from tests.maintenance.connections import rows
 from tests.messages import mentioning, mentions
-from tests.operations.verbs.crowd import add_dead_letters, add_waiting_jobs
+from tests.operations.verbs.bulk_rows import add_dead_letters, add_waiting_jobs
 
 __all__ = ["rows"]
 

@@ -14,11 +14,11 @@ from django_pgbroker.operations.job_verbs import cancel_jobs, clone_job, edit_jo
 from django_pgbroker.operations.permissions import may
 from tests.factories import ArchivedJobFactory, JobFactory, QueueFactory
 from tests.messages import mentioning
-from tests.operations.verbs.acts import ACTS, make_job
+from tests.operations.verbs.cases import ACTION_CASES, make_job
 
 pytestmark = pytest.mark.django_db
 
-HERE = f"{__name__}.allow_mail"
+HOOK_PATH = f"{__name__}.allow_mail"
 
 
 def allow_mail(user, verb, *, queue, tenant):
@@ -36,20 +36,20 @@ def user_with():
     return make
 
 
-@pytest.mark.parametrize("act", ACTS, ids=lambda act: act.verb.name)
-def test_action_requires_only_its_own_permission(act, user_with):
-    job_id = make_job(min(act.verb.states))
+@pytest.mark.parametrize("case", ACTION_CASES, ids=lambda case: case.verb.name)
+def test_action_requires_only_its_own_permission(case, user_with):
+    job_id = make_job(min(case.verb.states))
     every = {verb.permission for verb in VERBS} | {"change_job", "delete_job", "add_job", "view_job"}
-    user = user_with(*every - {act.verb.permission})
+    user = user_with(*every - {case.verb.permission})
     before = list(Job.objects.values()), list(ArchivedJob.objects.values())
-    with pytest.raises(NotPermitted, match=mentioning(f"django_pgbroker.{act.verb.permission}")):
-        act.call(job_id, actor=user)
+    with pytest.raises(NotPermitted, match=mentioning(f"django_pgbroker.{case.verb.permission}")):
+        case.call(job_id, actor=user)
     assert (list(Job.objects.values()), list(ArchivedJob.objects.values())) == before
     assert not AuditEntry.objects.exists()
 
-    user.user_permissions.set([Permission.objects.get(codename=act.verb.permission)])
+    user.user_permissions.set([Permission.objects.get(codename=case.verb.permission)])
     user = get_user_model().objects.get(pk=user.pk)
-    assert act.call(job_id, actor=user).changed == 1
+    assert case.call(job_id, actor=user).changed == 1
     assert AuditEntry.objects.get().actor == "grace"
 
 
@@ -77,7 +77,7 @@ def test_a_refused_user_does_not_learn_whether_a_job_exists(user_with):
 
 
 def test_hook_checks_queue_and_tenant_of_each_job(settings, user_with):
-    settings.PGBROKER = {"PERMISSION_HOOK": HERE}
+    settings.PGBROKER = {"PERMISSION_HOOK": HOOK_PATH}
     allowed = JobFactory(queue__name="mail").pk
     elsewhere, secret = JobFactory().pk, JobFactory(queue__name="mail", tenant__name="secret").pk
     user = user_with("cancel_job")
@@ -95,7 +95,7 @@ def test_hook_checks_queue_and_tenant_of_each_job(settings, user_with):
 
 
 def test_hook_checks_target_queue_of_move(settings, user_with):
-    settings.PGBROKER = {"PERMISSION_HOOK": HERE}
+    settings.PGBROKER = {"PERMISSION_HOOK": HOOK_PATH}
     QueueFactory(name="default")
     job = JobFactory(queue__name="mail")
     with pytest.raises(NotPermitted, match=mentioning("'default'")):
@@ -117,7 +117,7 @@ def allow_by_both(user, verb, *, queue, tenant):
 
 
 def test_edit_checks_permission_before_validating_arguments(settings, user_with):
-    settings.PGBROKER = {"PERMISSION_HOOK": HERE}
+    settings.PGBROKER = {"PERMISSION_HOOK": HOOK_PATH}
     secret = JobFactory(job_type__name="tests.add")
     [refusal] = edit_job(secret.pk, {"wrong": 1}, actor=user_with("edit_job")).refusals
     assert refusal.kind is RefusalKind.NOT_PERMITTED
@@ -142,7 +142,7 @@ def allow_all(user, verb, **place):
     return True
 
 
-@pytest.mark.parametrize("path", ["nowhere.hook", f"{__name__}.HERE"])
+@pytest.mark.parametrize("path", ["nowhere.hook", f"{__name__}.HOOK_PATH"])
 def test_invalid_hook_raises_configuration_error(path, settings, user_with):
     settings.PGBROKER = {"PERMISSION_HOOK": path}
     with pytest.raises(ConfigurationError, match="PERMISSION_HOOK"):

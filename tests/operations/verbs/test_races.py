@@ -17,15 +17,15 @@ from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.one_job import claim_one_job
 from django_pgbroker.store.renew import renew_leases
-from tests.maintenance.connections import rival, rows
+from tests.maintenance.connections import other_gateway, rows
 from tests.maintenance.waiting import wait_until
-from tests.operations.verbs.acts import ACTS, make_job, state_of
+from tests.operations.verbs.cases import ACTION_CASES, make_job, state_of
 
 pytestmark = pytest.mark.slow
 
-__all__ = ["rival", "rows"]
+__all__ = ["other_gateway", "rows"]
 
-EVERY_ACT = pytest.mark.parametrize("act", ACTS, ids=lambda act: act.verb.name)
+EVERY_ACTION = pytest.mark.parametrize("case", ACTION_CASES, ids=lambda case: case.verb.name)
 
 
 def claim(gateway, job_id):
@@ -60,11 +60,11 @@ def expire(gateway, job_id):
 
 
 def verb(name, **more):
-    def act(gateway, job_id):
+    def racer(gateway, job_id):
         return bool(gateway.fetch(name, {"ids": array_of_integers([job_id]), **more}))
 
-    act.__name__ = name
-    return act
+    racer.__name__ = name
+    return racer
 
 
 WHO = {"actor": "grace", "reason": None}
@@ -101,22 +101,22 @@ AFTER = {
 
 #: Races in which the action applies to the job before or after the racer. test_matrix.py covers the other refusals.
 EVERY_RACE = pytest.mark.parametrize(
-    ("act", "state", "racer"),
+    ("case", "state", "racer"),
     [
-        pytest.param(act, state, racer, id=f"{state.label}-{racer.__name__}-{act.verb.name}")
+        pytest.param(case, state, racer, id=f"{state.label}-{racer.__name__}-{case.verb.name}")
         for state, racers in RACERS.items()
         for racer in racers
-        for act in ACTS
-        if act.verb.applies_to(state) or act.verb.applies_to(AFTER[racer.__name__])
+        for case in ACTION_CASES
+        if case.verb.applies_to(state) or case.verb.applies_to(AFTER[racer.__name__])
     ],
 )
 
 
-def check(report, act, job_id, met):
+def check(report, case, job_id, met):
     """Check that the action changed the job once or refused it, as expected for a job in state ``met``."""
-    if act.verb.applies_to(met):
+    if case.verb.applies_to(met):
         assert (report.changed, report.refused) == (1, 0)
-        assert state_of(job_id) is act.target(met)
+        assert state_of(job_id) is case.target(met)
     else:
         assert (report.changed, report.refused) == (0, 1)
         assert state_of(job_id) is met
@@ -126,55 +126,55 @@ def check(report, act, job_id, met):
 
 @EVERY_RACE
 def test_action_waits_for_competing_transaction_and_sees_its_result(  # noqa: PLR0917
-    act, state, racer, broker_database, rival, rows
+    case, state, racer, broker_database, other_gateway, rows
 ):
     job_id = make_job(state)
 
     def call():
         try:
-            return act.call(job_id, actor="ada")
+            return case.call(job_id, actor="ada")
         finally:
             connection.close()
 
     waiting = "select count(*) from pg_stat_activity where wait_event_type = 'Lock' and query like '%%for update%%'"
     with ThreadPoolExecutor(1) as pool:
-        with rival.transaction():
-            assert racer(rival, job_id), "the racer has the job"
-            answer = pool.submit(call)
-            wait_until(lambda: answer.done() or rows.one(waiting), "the verb waits")
-            assert not answer.done(), "the verb did not wait for the one who was first"
-        report = answer.result(timeout=60)
-    check(report, act, job_id, AFTER[racer.__name__])
+        with other_gateway.transaction():
+            assert racer(other_gateway, job_id), "the racer has the job"
+            future = pool.submit(call)
+            wait_until(lambda: future.done() or rows.one(waiting), "the action waits")
+            assert not future.done(), "the action did not wait for the competing transaction"
+        report = future.result(timeout=60)
+    check(report, case, job_id, AFTER[racer.__name__])
 
 
-@EVERY_ACT
+@EVERY_ACTION
 @pytest.mark.parametrize("state", [JobState.PENDING, JobState.SCHEDULED, JobState.RUNNING], ids=str)
-def test_worker_skips_job_locked_by_action_and_succeeds_after_commit(act, state, broker_database, rival):
+def test_worker_skips_job_locked_by_action_and_succeeds_after_commit(case, state, broker_database, other_gateway):
     job_id = make_job(state)
     token = Job.objects.get(pk=job_id).lease_token
     with transaction.atomic():
-        report = act.call(job_id, actor="ada")
+        report = case.call(job_id, actor="ada")
         held = state_of(job_id)
-        rival.connection.execute("set lock_timeout = '5s'")
+        other_gateway.connection.execute("set lock_timeout = '5s'")
         if state is JobState.RUNNING:
             verdict = Verdict(job_id, token, Outcome.COMPLETED, JobState.COMPLETED)
-            assert acknowledge_jobs(rival, [verdict]).busy == {job_id}
+            assert acknowledge_jobs(other_gateway, [verdict]).busy == {job_id}
         else:
-            assert not claim(rival, job_id)
+            assert not claim(other_gateway, job_id)
     if state is JobState.RUNNING:
-        assert not any(acknowledge_jobs(rival, [verdict]))
-        ended = JobState.CANCELLED if act.verb.name == "job.cancel" else JobState.COMPLETED
+        assert not any(acknowledge_jobs(other_gateway, [verdict]))
+        ended = JobState.CANCELLED if case.verb.name == "job.cancel" else JobState.COMPLETED
         assert state_of(job_id) is ended
     else:
-        assert claim(rival, job_id) is (held is JobState.PENDING)
+        assert claim(other_gateway, job_id) is (held is JobState.PENDING)
     assert AuditEntry.objects.count() == report.changed
 
 
-def test_action_times_out_on_locked_job(broker_database, rival, monkeypatch):
+def test_action_times_out_on_locked_job(broker_database, other_gateway, monkeypatch):
     monkeypatch.setattr("django_pgbroker.operations.job_batch._LOCK_TIMEOUT_MILLISECONDS", 50)
     job_id = make_job(JobState.PENDING)
-    with rival.transaction():
-        rival.connection.execute("select from pgbroker.job for update")
+    with other_gateway.transaction():
+        other_gateway.connection.execute("select from pgbroker.job for update")
         with pytest.raises(BrokerDatabaseError) as raised:
             cancel_jobs(job_id, actor="ada")
         assert raised.value.sqlstate == "55P03"
@@ -204,12 +204,12 @@ def test_concurrent_bulk_actions_do_not_deadlock_or_lose_jobs(broker_database):
     assert sum(AuditEntry.objects.values_list("count", flat=True)) == sum(changed)
 
 
-def test_lease_renewal_skips_job_locked_by_action_and_renews_others(broker_database, rival):
+def test_lease_renewal_skips_job_locked_by_action_and_renews_others(broker_database, other_gateway):
     job_id, other = make_job(JobState.PENDING), make_job(JobState.PENDING)
-    claims = [claim_one_job(rival, each, 1, 60.0) for each in (job_id, other)]
+    claims = [claim_one_job(other_gateway, each, 1, 60.0) for each in (job_id, other)]
     with transaction.atomic():
         cancel_jobs(job_id, actor="ada")
-        rival.connection.execute("set lock_timeout = '5s'")
-        assert not renew_leases(rival, claims, {job_id, other}, 3600.0).stale
+        other_gateway.connection.execute("set lock_timeout = '5s'")
+        assert not renew_leases(other_gateway, claims, {job_id, other}, 3600.0).stale
     far = timezone.now() + timedelta(minutes=30)
     assert [job.lease_expires_at > far for job in Job.objects.order_by("id")] == [False, True]

@@ -11,7 +11,7 @@ from asgiref.sync import sync_to_async
 from django.db import connection
 
 from django_pgbroker import CircuitBreaker, Constant, current_job, job
-from tests.scenarios.jobs import LIMIT_SECONDS, execute, tell
+from tests.scenarios.jobs import LIMIT_SECONDS, execute, record_effect
 
 
 def spin():
@@ -30,13 +30,13 @@ BUSY = {
 
 @job("executors.busy", retry=Constant(0), max_attempts=1)
 def busy(how):
-    tell("begun")
+    record_effect("begun")
     BUSY[how]()
 
 
 @job("executors.busy_async", retry=Constant(0), max_attempts=1)
 async def busy_async(how):
-    await sync_to_async(tell)("begun")
+    await sync_to_async(record_effect)("begun")
     if how == "await":
         await asyncio.sleep(LIMIT_SECONDS)
     elif how == "python":
@@ -48,33 +48,33 @@ async def busy_async(how):
 @job("executors.wait_for_word", retry=Constant(0))
 def wait_for_word():
     """Run until a stop is requested."""
-    tell("begun")
+    record_effect("begun")
     while not current_job().should_stop():
         time.sleep(0.01)
-    tell("told")
+    record_effect("told")
     current_job().raise_if_stopped()
 
 
 @job("executors.wait_for_word_async", retry=Constant(0))
 async def wait_for_word_async():
-    await sync_to_async(tell)("begun")
+    await sync_to_async(record_effect)("begun")
     while not current_job().should_stop():
         await asyncio.sleep(0.01)
-    await sync_to_async(tell)("told")
+    await sync_to_async(record_effect)("told")
     current_job().raise_if_stopped()
 
 
 @job("executors.die_once", retry=Constant(0))
 def die_once():
-    tell("begun")
+    record_effect("begun")
     if current_job().attempt == 1:
         os.kill(os.getpid(), signal.SIGKILL)
-    tell("done")
+    record_effect("done")
 
 
 @job("executors.quick_async", retry=Constant(0))
 async def quick_async():
-    await sync_to_async(tell)("done")
+    await sync_to_async(record_effect)("done")
 
 
 def count_effects(job_id):
@@ -87,7 +87,7 @@ def count_effects(job_id):
 @job("executors.fork", retry=Constant(0), max_attempts=1)
 def fork():
     """Spread work over forked processes that each query the database."""
-    tell("begun")
+    record_effect("begun")
     forks = [get_context("fork").Process(target=count_effects, args=(current_job().id,)) for _ in range(2)]
     for process in forks:
         process.start()
@@ -95,15 +95,15 @@ def fork():
         process.join()
     if any(process.exitcode for process in forks):
         raise RuntimeError(f"a fork ended with {[process.exitcode for process in forks]}")
-    tell("done")
+    record_effect("done")
 
 
 def fork_and_come_back(ends):
     """Fork, and let both processes leave the handler. The parent waits for the child first."""
-    tell("begun")
+    record_effect("begun")
     if pid := os.fork():
         os.waitpid(pid, 0)
-        tell("done")
+        record_effect("done")
         return
     execute("select 1")  # Open a connection with which the child could record an outcome.
     if ends == "raises":
@@ -129,7 +129,7 @@ async def come_back_async(ends):
 async def come_back_loop(ends):
     if pid := os.fork():
         os.waitpid(pid, 0)
-        await sync_to_async(tell)("done")
+        await sync_to_async(record_effect)("done")
     elif ends == "raises":
         raise RuntimeError("in the fork")
 
@@ -137,11 +137,11 @@ async def come_back_loop(ends):
 @job("scenario.guarded", retry=Constant(0), max_attempts=20, breaker=CircuitBreaker(failures=2, open_for=1))
 def guarded():
     """Fail until the gate ``healthy`` is open. If ``deadly`` is open, kill the first process that runs the job."""
-    tell("begun")
+    record_effect("begun")
     is_deadly = execute("select 1 from gate where name = 'deadly'")
     if is_deadly and not execute("select 1 from effect where what = 'killed'"):
-        tell("killed")
+        record_effect("killed")
         os.kill(os.getpid(), signal.SIGKILL)
     if not execute("select 1 from gate where name = 'healthy'"):
         raise ConnectionError("refused")
-    tell("done")
+    record_effect("done")

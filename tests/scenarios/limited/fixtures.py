@@ -24,7 +24,7 @@ def limited():
 
 
 @pytest.fixture
-def start_limited(story):
+def start_limited(tracker):
     """Starts a worker without waiting for it. After the test, workers are killed and every job's history is checked."""
     started = []
 
@@ -38,4 +38,4 @@ def start_limited(story):
     for process in started:
         process.kill()
         print(f"--- worker {process.pid}\n{process.output}")  # noqa: T201 - shown by pytest if the test fails
-    check_history(story.job_ids)
+    check_history(tracker.job_ids)

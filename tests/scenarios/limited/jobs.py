@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from django_pgbroker import Concurrency, Constant, RateLimit, current_job, job
-from tests.scenarios.jobs import gated, tell
+from tests.scenarios.jobs import gated, record_effect
 
 PER_ACCOUNT = Concurrency(2, key="{account}")
 SHARED = Concurrency(3, name="warehouse")
@@ -50,7 +50,7 @@ async def fetch(log, account, seconds, failures):
 @job("limited.book", atomic=True, sequence_key="{account}", concurrency=SHARED, **_RETRIES)
 def book(log, account, seconds, failures):
     with _recorded(log, failures):
-        tell("booked")
+        record_effect("booked")
         time.sleep(seconds)
 
 

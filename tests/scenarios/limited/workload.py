@@ -37,10 +37,10 @@ class Run(NamedTuple):
 
 
 class Workload:
-    def __init__(self, limited, story, folder):
+    def __init__(self, limited, tracker, folder):
         self.random = random.Random(0)
         self.orders = {}
-        self._limited, self._story, self._log = limited, story, folder / "runs.log"
+        self._limited, self._story, self._log = limited, tracker, folder / "runs.log"
 
     def enqueue(self, count):
         choose = self.random.choice

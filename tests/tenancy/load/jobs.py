@@ -6,7 +6,7 @@ from django_pgbroker import job
 from django_pgbroker.models import JobPayload
 
 
-def look(ctx, owner, then):
+def check_visible_rows(ctx, owner, then):
     nearby = JobPayload.objects.filter(pk__gte=ctx.id - 10, pk__lte=ctx.id + 10)
     assert {ctx.tenant, *nearby.values_list("arguments__owner", flat=True)} == {owner}
     ctx.progress(1, 2, owner)
@@ -21,19 +21,19 @@ def look(ctx, owner, then):
 
 @job("load.thread", max_attempts=1)
 def in_thread(ctx, owner, then=""):
-    return look(ctx, owner, then)
+    return check_visible_rows(ctx, owner, then)
 
 
 @job("load.atomic", max_attempts=1, atomic=True)
 def in_transaction(ctx, owner, then=""):
-    return look(ctx, owner, then)
+    return check_visible_rows(ctx, owner, then)
 
 
 @job("load.process", max_attempts=1, executor="process")
 def in_process(ctx, owner, then=""):
-    return look(ctx, owner, then)
+    return check_visible_rows(ctx, owner, then)
 
 
 @job("load.async", max_attempts=1)
 async def in_loop(ctx, owner, then=""):
-    return await sync_to_async(look)(ctx, owner, then)
+    return await sync_to_async(check_visible_rows)(ctx, owner, then)

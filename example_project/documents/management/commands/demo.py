@@ -17,7 +17,7 @@ from example_project.documents.repair import Repair
 from example_project.documents.stopping import StopAsked, stop_on_signals
 from example_project.documents.web import PortTaken
 
-COMPLAINTS_SHOWN = 20
+MISMATCHES_SHOWN = 20
 #: The exit status that a shell reports for a process ended by Ctrl-C.
 STOPPED_EARLY = 130
 
@@ -50,45 +50,47 @@ class Command(BaseCommand):
     def handle(self, *args: Any, folder: Path, limit: int | None, once: bool, concurrency: int, **options: Any) -> None:
         try:
             with stop_on_signals():
-                demonstration = Demonstration(folder, limit, concurrency, self.say)
+                demonstration = Demonstration(folder, limit, concurrency, self.print_line)
 
                 def stay(result: Result) -> None:
                     self.summarise(result.report, result.repair)
                     if not once:
-                        self.say("The worker, web server and schedules are still running. Press Ctrl-C to stop.")
-                        demonstration.run_on()
+                        self.print_line("The worker, web server and schedules are still running. Press Ctrl-C to stop.")
+                        demonstration.run_forever()
 
                 result = demonstration.run(after=stay)
         except StopAsked:
-            self.say("\nStopped all demo processes.")
+            self.print_line("\nStopped all demo processes.")
             sys.exit(STOPPED_EARLY if once else 0)
         except (ChildEnded, DatabaseUnusable, UnusableFolder, PortTaken) as error:
             raise CommandError(str(error)) from error
         self.conclude(result)
 
-    def say(self, line: str) -> None:
+    def print_line(self, line: str) -> None:
         self.stdout.write(line)
         self.stdout.flush()
 
     def summarise(self, report: Report, repair: Repair) -> None:
-        self.say(f"{'':12}{'files':>10}{'lines':>12}{'tokens':>12}")
+        self.print_line(f"{'':12}{'files':>10}{'lines':>12}{'tokens':>12}")
         for name, totals in (("jobs", report.by_jobs), ("plain loop", report.by_plain_loop)):
-            self.say(f"{name:12}{totals.files:>10,}{totals.lines:>12,}{totals.tokens:>12,}")
-        self.say(
+            self.print_line(f"{name:12}{totals.files:>10,}{totals.lines:>12,}{totals.tokens:>12,}")
+        self.print_line(
             f"{report.retried} job{pluralize(report.retried)} succeeded on a retry. "
             f"{report.broken} broken file{pluralize(report.broken)} left "
             f"{report.dead} dead letter{pluralize(report.dead)}."
         )
-        self.say(f"Fixed the encoding errors: {repair.redriven} redriven by error group, {repair.completed} completed.")
-        complaints = [*report.complaints, *repair.complaints]
-        for complaint in complaints[:COMPLAINTS_SHOWN]:
-            self.say(f"MISMATCH: {complaint}")
-        if len(complaints) > COMPLAINTS_SHOWN:
-            self.say(f"... and {len(complaints) - COMPLAINTS_SHOWN} more")
+        self.print_line(
+            f"Fixed the encoding errors: {repair.redriven} redriven by error group, {repair.completed} completed."
+        )
+        mismatches = [*report.mismatches, *repair.mismatches]
+        for mismatch in mismatches[:MISMATCHES_SHOWN]:
+            self.print_line(f"MISMATCH: {mismatch}")
+        if len(mismatches) > MISMATCHES_SHOWN:
+            self.print_line(f"... and {len(mismatches) - MISMATCHES_SHOWN} more")
 
     def conclude(self, result: Result) -> None:
         report, repair = result.report, result.repair
         completed, dead = report.completed + repair.completed, report.dead - repair.completed
-        self.say(f"demo: {completed} completed, {dead} dead, {report.lost} lost in {result.seconds:.1f} s")
-        if report.complaints or repair.complaints or report.lost:
+        self.print_line(f"demo: {completed} completed, {dead} dead, {report.lost} lost in {result.seconds:.1f} s")
+        if report.mismatches or repair.mismatches or report.lost:
             sys.exit(1)

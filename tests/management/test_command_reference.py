@@ -1,0 +1,171 @@
+"""The command reference documents every command, option, exit code and JSON key."""
+
+import argparse
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from django.core.management import get_commands, load_command_class
+from django.core.management.base import BaseCommand
+from django.utils import timezone
+
+from django_pgbroker import open_breaker
+from django_pgbroker.domain.schedules.schedule_spec import read_schedule
+from django_pgbroker.management.exit_codes import BROKEN_PIPE, INTERRUPTED, ExitCode
+from tests import factories
+from tests.management.commands import audit, run
+
+PAGE = (Path(__file__).parents[2] / "docs/reference/commands.md").read_text(encoding="utf-8")
+COMMAND_NAMES = sorted(name for name in get_commands() if name.startswith("pgbroker_"))
+
+#: Django's standard options, and the shared options that the page documents only once.
+COMMON = {
+    *(option for action in BaseCommand().create_parser("", "")._actions for option in action.option_strings),
+    "--database",
+    "--json",
+    *("--as", "--reason", "--dry-run", "--yes", "--after", "--limit"),
+}
+
+
+def parsers_of(name: str) -> Iterator[tuple[str, argparse.ArgumentParser]]:
+    parser = load_command_class("django_pgbroker", name).create_parser("manage.py", name)
+    yield "", parser
+    for action in parser._actions:
+        if isinstance(action, argparse._SubParsersAction):
+            yield from action.choices.items()
+
+
+def section_of(name: str) -> str:
+    found = re.search(rf"^## {name}\n(.*?)(?=^## |\Z)", PAGE, re.MULTILINE | re.DOTALL)
+    assert found, f"docs/reference/commands.md has no section {name}"
+    return found[1]
+
+
+@pytest.mark.parametrize("name", COMMAND_NAMES)
+def test_every_command_has_a_section_with_its_subcommands_and_options(name):
+    section = section_of(name) + (section_of("pgbroker_jobs") if name == "pgbroker_redrive" else "")
+    for subcommand, parser in parsers_of(name):
+        assert f"`{subcommand}" in section or not subcommand
+        if name == "pgbroker_bench":
+            continue
+        for action in parser._actions:
+            if action.help != argparse.SUPPRESS:
+                named = [option for option in action.option_strings if option in COMMON or option in section]
+                assert named or not action.option_strings, f"{name} {subcommand}: {action.option_strings}"
+
+
+def test_shared_options_are_documented():
+    for option in ("--as", "--reason", "--dry-run", "--yes", "--json", "--database", "--after", "--limit"):
+        assert f"`{option}" in PAGE
+
+
+def test_every_exit_status_is_documented():
+    for status in ExitCode:
+        assert re.search(rf"^\| {status.value} \|", PAGE, re.MULTILINE)
+    assert f"| {INTERRUPTED}, {BROKEN_PIPE} |" in PAGE
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "pgbroker_jobs",
+        "pgbroker_redrive",
+        "pgbroker_queues",
+        "pgbroker_workers",
+        "pgbroker_errors",
+        "pgbroker_breakers",
+        "pgbroker_limits",
+        "pgbroker_types",
+        "pgbroker_groups",
+        "pgbroker_signals",
+        "pgbroker_schedules",
+    ],
+)
+def test_every_help_has_examples_and_the_exit_codes(name):
+    for subcommand, parser in parsers_of(name):
+        text = parser.format_help()
+        assert f"manage.py {name} {subcommand}".strip() in parser.epilog
+        assert all(re.search(rf"^ +{code} +\w", text, re.M) for code in ExitCode)
+
+
+@pytest.mark.django_db
+def test_every_json_key_is_documented():
+    live, dead = factories.JobFactory(running=True), factories.ArchivedJobFactory(dead=True)
+    factories.ExecutionFactory(failed=True, job_id=dead.pk)
+    factories.JobStepFactory(job_id=dead.pk)
+    audit(target={"jobs": [dead.pk]})
+    audit(target={"error": f"{dead.fingerprint:016x}"})
+    factories.ErrorGroupMemberFactory(fingerprint=factories.ErrorGroupFactory(fingerprint=dead.fingerprint).fingerprint)
+    factories.WorkerFactory(heartbeat_at=timezone.now())
+    breaker = factories.BreakerFactory(job_type_ids=[live.job_type_id])
+    open_breaker(breaker.name, actor="ada")
+    group = factories.RunGroupFactory(member_count=2)
+    for member in (factories.JobFactory(run_group=group), factories.ArchivedJobFactory(run_group=group, dead=True)):
+        factories.JobDependencyFactory(job_id=member.pk, depends_on_group=factories.RunGroupFactory(parent=group))
+    for callback in (None, 1):
+        waiting = factories.JobFactory()
+        factories.JobDependencyFactory(job_id=waiting.pk, depends_on_group=group, callback=callback)
+    audit(target={"run_group": group.pk})
+    factories.JobDependencyFactory(job_id=live.pk, signal="paid", tenant=live.tenant)
+    factories.SignalFactory(tenant=live.tenant)
+    missed = {"count": 2, "is_exact": True, "first": "2026-11-30T06:00:00+00:00", "last": "2026-11-30T07:00:00+00:00"}
+    arguments = {"job": "tests.add", "arguments": {"left": 1, "right": 2}, "every": 3_600, "tz": "UTC"}
+    schedule = factories.ScheduleFactory(definition=read_schedule(arguments).as_json())
+    factories.ScheduleRunFactory(schedule=schedule, job_id=live.pk, details={"missed": missed})
+    runs = [
+        ("pgbroker_jobs", ["list"]),
+        ("pgbroker_jobs", ["show", str(dead.pk)]),
+        ("pgbroker_jobs", ["show", str(live.pk)]),
+        ("pgbroker_errors", ["list"]),
+        ("pgbroker_errors", ["show", f"{dead.fingerprint:016x}"]),
+        ("pgbroker_audit", []),
+        ("pgbroker_roles", ["--dry-run"]),
+        ("pgbroker_status", []),
+        ("pgbroker_queues", ["list"]),
+        ("pgbroker_queues", ["set", live.queue.name, "--ageing", "7"]),
+        ("pgbroker_workers", ["list"]),
+        ("pgbroker_breakers", ["list"]),
+        ("pgbroker_breakers", ["show", breaker.name]),
+        ("pgbroker_groups", ["list"]),
+        ("pgbroker_groups", ["show", group.name]),
+        ("pgbroker_groups", ["graph", group.name]),
+        ("pgbroker_signals", ["list"]),
+        ("pgbroker_schedules", ["list"]),
+        ("pgbroker_schedules", ["show", schedule.name]),
+        ("pgbroker_schedules", ["next", "--within", "7d"]),
+        ("pgbroker_schedules", ["check", "--cron", "0 7 * * *", "--tz", "Europe/Berlin"]),
+        ("pgbroker_schedules", ["backfill", schedule.name, "--from", "2d", "--to", "1d", "--dry-run"]),
+        ("pgbroker_schedules", ["sync"]),
+        ("pgbroker_types", ["list"]),
+        ("pgbroker_types", ["show", live.job_type.name]),
+    ]
+    for name, arguments in runs:
+        ran = run(name, *arguments, "--json")
+        assert ran.out, ran.error
+        for key in keys_of(ran.json):
+            assert f"`{key}`" in section_of(name) + section_of(SHARED.get(name, name)), (name, key)
+    for key in keys_of(run("pgbroker_jobs", "cancel", str(live.pk), str(dead.pk), "--yes", "--json").json):
+        assert f"`{key}`" in PAGE, key
+
+
+#: Commands that also print the JSON keys of another command.
+SHARED = {
+    "pgbroker_jobs": "pgbroker_audit",
+    "pgbroker_errors": "pgbroker_audit",
+    "pgbroker_groups": "pgbroker_audit",
+    "pgbroker_schedules": "pgbroker_audit",
+    "pgbroker_queues": "pgbroker_status",
+    "pgbroker_workers": "pgbroker_status",
+}
+
+#: The values under these keys are stored data, so their own keys aren't documented.
+STORED = {"arguments", "headers", "result", "target", "before", "after", "payload", "definition", "policies"}
+
+
+def keys_of(value: object) -> set[str]:
+    if isinstance(value, list):
+        return set().union(*map(keys_of, value))
+    if isinstance(value, dict):
+        return set(value).union(*(keys_of(value[key]) for key in value if key not in STORED))
+    return set()

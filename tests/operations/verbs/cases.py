@@ -1,0 +1,93 @@
+"""A test case for every job action, with options that cause a change and the expected state."""
+
+from collections.abc import Callable
+from datetime import timedelta
+from typing import Any, NamedTuple
+
+from django_pgbroker.domain import verbs
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.verb_report import VerbReport
+from django_pgbroker.domain.verbs import Verb
+from django_pgbroker.models import ArchivedJob, Job
+from django_pgbroker.operations import job_verbs
+from django_pgbroker.operations.job_changes import change_jobs
+from tests.factories import ArchivedJobFactory, JobFactory, QueueFactory
+
+OTHER_QUEUE = "elsewhere"
+
+
+class ActionCase(NamedTuple):
+    """An action, a function that applies it to a job ID, and a function that maps the old state to the new one."""
+
+    verb: Verb
+    call: Callable[..., VerbReport]
+    target: Callable[[JobState], JobState]
+
+
+def _to(state: JobState) -> Callable[[JobState], JobState]:
+    return lambda _origin: state
+
+
+def _stay(origin: JobState) -> JobState:
+    return origin
+
+
+def _cancelled(origin: JobState) -> JobState:
+    return JobState.RUNNING if origin is JobState.RUNNING else JobState.CANCELLED
+
+
+def _clone(job_id: int, **requester: Any) -> VerbReport:
+    return change_jobs(verbs.CLONE_JOB, job_id, {}, **requester)
+
+
+ACTION_CASES = [
+    ActionCase(verbs.CANCEL_JOB, job_verbs.cancel_jobs, _cancelled),
+    ActionCase(verbs.RUN_JOB_NOW, job_verbs.run_jobs_now, _to(JobState.PENDING)),
+    ActionCase(verbs.RETRY_JOB, job_verbs.retry_jobs, _to(JobState.PENDING)),
+    ActionCase(
+        verbs.POSTPONE_JOB,
+        lambda job_id, **requester: job_verbs.postpone_jobs(job_id, delay=timedelta(hours=3), **requester),
+        _to(JobState.SCHEDULED),
+    ),
+    ActionCase(
+        verbs.SET_JOB_PRIORITY, lambda job_id, **requester: job_verbs.set_job_priorities(job_id, 77, **requester), _stay
+    ),
+    ActionCase(
+        verbs.MOVE_JOB, lambda job_id, **requester: job_verbs.move_jobs(job_id, OTHER_QUEUE, **requester), _stay
+    ),
+    ActionCase(verbs.RELEASE_JOB, job_verbs.release_jobs, _to(JobState.PENDING)),
+    ActionCase(
+        verbs.EDIT_JOB,
+        lambda job_id, **requester: job_verbs.edit_job(job_id, {"left": 5, "right": 6}, **requester),
+        _stay,
+    ),
+    ActionCase(verbs.CLONE_JOB, _clone, _stay),
+    ActionCase(verbs.REDRIVE_JOB, job_verbs.redrive_jobs, _to(JobState.PENDING)),
+    ActionCase(verbs.DISCARD_JOB, job_verbs.discard_jobs, _to(JobState.CANCELLED)),
+]
+
+
+def make_job(state: JobState) -> int:
+    """Create a ``tests.add`` job in this state and a second queue to move it to. Return the job's ID."""
+    QueueFactory(name=OTHER_QUEUE)
+    if state.is_finished:
+        return int(ArchivedJobFactory(state=state, job_type__name="tests.add", arguments={"left": 1}).pk)
+    traits = {JobState.RUNNING: {"running": True}, JobState.SCHEDULED: {"scheduled": True}}.get(state, {"state": state})
+    if state is JobState.PARKED:
+        traits |= {"parked_reason": 4, "parked_on": -1}
+    job = JobFactory(**traits, job_type__name="tests.add", payload__arguments={"left": 1})
+    return int(job.pk)
+
+
+def state_of(job_id: int) -> JobState:
+    """Return the state of a live or archived job.
+
+    Raises:
+        AssertionError: The job is in both tables or in neither.
+    """
+    found = [
+        *Job.objects.filter(pk=job_id).values_list("state", flat=True),
+        *ArchivedJob.objects.filter(pk=job_id).values_list("state", flat=True),
+    ]
+    assert len(found) == 1, f"job {job_id} exists {len(found)} times"
+    return JobState(found[0])

@@ -1,0 +1,275 @@
+"""Test the notifier, which sends coalesced NOTIFY messages from a background thread after commit."""
+
+import os
+import subprocess
+import sys
+import time
+from contextlib import suppress
+from types import SimpleNamespace
+
+import pytest
+from django.core import mail
+from django.db import connection, transaction
+
+from django_pgbroker import enqueue, job, pause_queue, resume_queue
+from django_pgbroker.runtime.announcer import (
+    IDLE_SECONDS_IN_TESTS,
+    WINDOW_SECONDS,
+    announce,
+    announce_on_commit,
+    close_announcer,
+    flush_announcements,
+)
+from django_pgbroker.runtime.connections import open_connection
+from django_pgbroker.runtime.listener import CHANNEL
+from tests.maintenance.waiting import wait_until
+
+
+@job("tests.announcer.work")
+def work() -> None: ...
+
+
+ANNOUNCERS = "from pg_stat_activity where application_name = 'pgbroker announcer' and datname = current_database()"
+
+
+class Rollback(Exception):
+    """Raised to roll back an atomic block."""
+
+
+class WakeListener:
+    """Listens for wake-up notifications, as a worker does."""
+
+    def __init__(self, own):
+        self.own = own
+        own.execute(f"listen {CHANNEL}")
+
+    def receive(self, seconds=30.0):
+        """Return the queue name of the next notification, or None on timeout."""
+        return next((notify.payload for notify in self.own.notifies(timeout=seconds, stop_after=1)), None)
+
+    def receive_all(self):
+        """Flush this process's pending notifications and return all queue names received so far."""
+        assert flush_announcements(60)
+        # psycopg 3.2.2 drops notifications that arrive while the listening connection runs a statement.
+        with open_connection("default", "end marker") as other:
+            other.execute("select pg_notify(%s, 'end')", [CHANNEL])
+        received = []
+        for notify in self.own.notifies(timeout=60):
+            if notify.payload == "end":
+                return received
+            received.append(notify.payload)
+        raise AssertionError(f"the end marker didn't arrive, only {received}")
+
+
+@pytest.fixture
+def listener(broker_database):
+    # An earlier test may have left notifications for a removed alias, which would fail the whole batch.
+    assert close_announcer(60)
+    connection.ensure_connection()
+    with open_connection("default", "test listener") as own:
+        yield WakeListener(own)
+
+
+def test_enqueue_in_autocommit_notifies_queue(listener):
+    work.using(queue="critical").enqueue()
+
+    assert listener.receive() == "critical"
+
+
+def test_notification_is_sent_only_after_commit(listener):
+    with transaction.atomic():
+        work.enqueue()
+        assert listener.receive_all() == []
+
+    assert listener.receive() == "default"
+
+
+def test_rollback_sends_no_notification(listener):
+    with suppress(Rollback), transaction.atomic():
+        work.enqueue()
+        raise Rollback
+
+    assert listener.receive_all() == []
+
+
+def test_savepoint_rollback_sends_no_notification(listener):
+    with transaction.atomic(), suppress(Rollback), transaction.atomic():
+        work.enqueue()
+        raise Rollback
+
+    assert listener.receive_all() == []
+
+
+def test_no_notify_is_sent_on_the_callers_connection(listener):
+    with transaction.atomic():
+        work.enqueue()
+    [after_commit] = listener.own.notifies(timeout=60, stop_after=1)
+    work.enqueue()
+    [in_autocommit] = listener.own.notifies(timeout=60, stop_after=1)
+
+    assert connection.connection.info.backend_pid not in {after_commit.pid, in_autocommit.pid}
+
+
+def test_burst_is_coalesced_into_first_and_last_notification(listener, monkeypatch):
+    now = time.monotonic()
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            "django_pgbroker.runtime.announcer.time", SimpleNamespace(monotonic=lambda: now, sleep=time.sleep)
+        )
+        announce("default", "default")
+        assert listener.receive() == "default"
+        for _ in range(500):
+            announce("default", "default")
+        assert listener.receive(2 * WINDOW_SECONDS) is None
+
+    assert listener.receive_all() == ["default"]
+
+
+def test_each_queue_gets_its_own_notification(listener):
+    for queue in ("a", "b", "a", "c"):
+        announce("default", queue)
+
+    assert set(listener.receive_all()) == {"a", "b", "c"}
+
+
+def test_manual_transaction_sends_no_notification(listener):
+    connection.set_autocommit(False)
+    try:
+        work.enqueue()
+        connection.commit()
+    finally:
+        connection.set_autocommit(True)
+
+    assert listener.receive_all() == []
+
+
+def test_raw_begin_sends_no_notification(listener):
+    with connection.cursor() as cursor:
+        cursor.execute("begin")
+        work.enqueue()
+        cursor.execute("commit")
+
+    assert listener.receive_all() == []
+
+
+def test_listen_false_disables_notifications(listener, settings):
+    settings.PGBROKER = {"LISTEN": False}
+
+    work.enqueue()
+
+    assert listener.receive_all() == []
+
+
+def test_resuming_queue_sends_notification(listener):
+    work.enqueue()
+    pause_queue("default", actor="ada")
+    listener.receive_all()
+
+    resume_queue("default", actor="ada")
+
+    assert listener.receive() == "default"
+
+
+def test_idle_connection_is_closed_in_tests(listener):
+    announce("default", "default")
+    assert listener.receive() == "default"
+
+    wait_until(lambda: listener.own.execute(f"select count(*) {ANNOUNCERS}").fetchone() == (0,), "it is closed")
+
+
+def test_idle_connection_stays_open_outside_tests(listener, monkeypatch):
+    monkeypatch.delattr(mail, "outbox")
+    announce("default", "default")
+    assert listener.receive() == "default"
+    [first] = listener.own.execute(f"select pid {ANNOUNCERS}").fetchall()
+    time.sleep(2 * IDLE_SECONDS_IN_TESTS)  # long enough for an idle timeout to have closed the connection
+
+    announce("default", "default")
+    assert listener.receive() == "default"
+    assert listener.own.execute(f"select pid {ANNOUNCERS}").fetchall() == [first]
+
+    assert close_announcer(60)
+    # The backend exits shortly after its connection closes.
+    wait_until(lambda: listener.own.execute(f"select count(*) {ANNOUNCERS}").fetchone() == (0,), "it is closed")
+
+
+def test_notifier_restarts_after_close(listener):
+    for _ in range(2):
+        announce("default", "default")
+        assert listener.receive() == "default"
+        assert close_announcer(60)
+
+
+def test_notification_is_delivered_after_connection_is_killed(listener):
+    announce("default", "first")
+    assert listener.receive() == "first"
+    assert flush_announcements(60)
+    listener.own.execute(
+        "select pg_terminate_backend(pid, 60000) from pg_stat_activity where application_name = 'pgbroker announcer'"
+    )
+
+    announce("default", "second")
+
+    assert listener.receive() == "second"
+
+
+def test_unknown_alias_does_not_affect_caller(listener):
+    announce("no such alias", "default")
+    work.enqueue()
+
+    assert listener.receive() == "default"
+
+
+def test_failing_robust_on_commit_hook_does_not_prevent_notification(listener):
+    def fail():
+        raise RuntimeError("a hook")
+
+    with transaction.atomic():
+        transaction.on_commit(fail, robust=True)
+        announce_on_commit("default", "default")
+
+    assert listener.receive() == "default"
+
+
+@pytest.mark.filterwarnings("ignore:.*fork.. may lead to deadlocks:DeprecationWarning")
+def test_forked_child_notifies_without_breaking_parent_connection(listener):
+    announce("default", "parent")
+    assert listener.receive() == "parent"
+
+    child = os.fork()
+    if child == 0:
+        try:
+            announce("default", "child")
+            os._exit(0 if flush_announcements(60) else 1)
+        finally:
+            os._exit(2)
+    assert os.waitpid(child, 0)[1] == 0
+    assert listener.receive() == "child"
+    announce("default", "parent")
+    assert listener.receive() == "parent"
+
+
+SHORT_PROCESS = """
+import django
+django.setup()
+from django.db import connections
+from django_pgbroker.runtime.announcer import announce
+import os
+connections["default"].settings_dict.update(NAME=os.environ["TEST_NAME"])
+announce("default", "short")
+"""
+
+
+def test_notification_is_sent_before_process_exits(listener):
+    settings = connection.settings_dict
+    environment = {**os.environ, "DJANGO_SETTINGS_MODULE": "example_project.settings", "TEST_NAME": settings["NAME"]}
+
+    subprocess.run([sys.executable, "-c", SHORT_PROCESS], env=environment, check=True, timeout=60)
+
+    assert listener.receive() == "short"
+
+
+def test_enqueue_by_name_sends_notification(listener):
+    enqueue("tests.announcer.work", queue="named")
+
+    assert listener.receive() == "named"

@@ -1,0 +1,144 @@
+"""Test the connection budget: how many connections workers need and whether the server allows that many."""
+
+import pytest
+from django.db import connections
+
+from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.store.connection_limits import ConnectionLimit, find_connection_limits
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.worker.budget import Budget, count_connections, make_budget
+from django_pgbroker.worker.options import WorkerOptions, parse_queues
+from tests.messages import mentioning, mentions, numbers_in
+
+SERVER = ConnectionLimit("server", "", allowed=97, used=10)
+ROLE = ConnectionLimit("role", "shop", allowed=20, used=3)
+DATABASE = ConnectionLimit("database", "shop_db", allowed=50, used=45)
+
+
+@pytest.mark.parametrize(
+    ("concurrency", "processes", "has_listener", "has_maintenance", "needed"),
+    [
+        # Per process: 3 (polling, heartbeats, notifications), LISTEN, and one per slot. Only the first two processes
+        # run maintenance.
+        (10, 1, True, True, 3 + 1 + 1 + 10),
+        (10, 1, False, True, 3 + 1 + 10),
+        (10, 1, True, False, 3 + 1 + 10),
+        (10, 3, True, True, 3 * (3 + 1 + 10) + 2),
+        (1, 64, False, False, 64 * (3 + 1)),
+    ],
+)
+def test_connection_count_includes_process_overhead_and_slots(
+    concurrency, processes, has_listener, has_maintenance, needed
+):
+    counted = count_connections(
+        concurrency, processes, has_listener=has_listener, has_maintenance=has_maintenance, pool=None
+    )
+    assert counted == needed
+
+
+@pytest.mark.parametrize(
+    ("pool", "concurrency", "handlers"),
+    [
+        (False, 10, 10),
+        (True, 10, 4),
+        (True, 2, 4),  # the pool keeps four connections open
+        ({"min_size": 2, "max_size": 6}, 10, 6),
+        ({"min_size": 2, "max_size": 6}, 3, 3),
+        ({"min_size": 2, "max_size": 6}, 1, 2),
+        ({"min_size": 8, "max_size": None}, 10, 8),
+        ({"timeout": 5}, 10, 4),
+    ],
+)
+def test_connection_pool_bounds_handler_connections(pool, concurrency, handlers):
+    assert count_connections(concurrency, has_listener=True, has_maintenance=False, pool=pool) == 4 + handlers
+
+
+@pytest.mark.parametrize(
+    ("pool", "slots", "children", "handlers"),
+    [(None, 10, 4, 14), (None, 0, 4, 4), ({"min_size": 2, "max_size": 6}, 10, 4, 6 + 4 * 2), (True, 0, 2, 2 * 4)],
+)
+def test_each_child_process_has_its_own_connection_or_pool(pool, slots, children, handlers):
+    counted = count_connections(slots, children=children, has_listener=False, has_maintenance=False, pool=pool)
+    assert counted == 3 + handlers
+
+
+def test_unused_executors_are_not_counted(broker_database, declare, settings):
+    settings.PGBROKER = {"QUEUES": {"own": {}}, "ASYNC_DATABASE_THREADS": 3, "DEFAULT_QUEUE": "own"}
+
+    @declare(executor="thread")
+    def in_a_thread(): ...
+
+    @declare()
+    async def on_a_loop(): ...
+
+    @declare(executor="process")
+    def in_a_child(): ...
+
+    def needed(*names):
+        options = WorkerOptions(
+            parse_queues("own"),
+            10,
+            async_concurrency=100,
+            child_processes=4,
+            types=tuple(f"tests.{each}" for each in names),
+        )
+        return make_budget(options, with_maintenance=False, asks_limits=False).needed - 4, set(
+            numbers_in(options.describe_capacity())
+        )
+
+    assert needed("in_a_thread") == (10, {10})
+    assert needed("on_a_loop") == (3, {100})
+    assert needed("in_a_child") == (4, {4})
+    assert needed("in_a_thread", "on_a_loop", "in_a_child") == (17, {10, 100, 4})
+
+
+def test_budget_over_limit_is_rejected_with_lowest_limit_and_hint():
+    Budget(20, [SERVER, ROLE, DATABASE]).check()
+    with pytest.raises(ConfigurationError) as refusal:
+        Budget(21, [SERVER, ROLE, DATABASE]).check()
+    text = str(refusal.value)
+    assert mentions(text, 21, "shop", 20, "--processes", "--concurrency")
+    assert "OPTIONS['pool']" in text
+    with pytest.raises(ConfigurationError, match=mentioning(98, 97, "max_connections")):
+        Budget(98, [SERVER]).check()
+
+
+def test_too_few_free_connections_is_only_a_warning():
+    budget = Budget(6, [SERVER, ROLE, DATABASE])
+    budget.check()
+    assert mentions(budget.warning(), 5, 50, "shop_db")
+    assert Budget(5, [SERVER, ROLE, DATABASE]).warning() == ""
+
+
+def test_budget_passes_when_limits_are_unknown():
+    budget = Budget(1_000_000)
+    budget.check()
+    assert budget.warning() == ""
+    assert set(numbers_in(str(budget))) == {1_000_000}
+
+
+def test_find_connection_limits_returns_server_limit_and_usage(broker_database, rows):
+    superuser, most, kept = (
+        rows.one("select rolsuper from pg_roles where rolname = session_user"),
+        int(rows.one("show max_connections")),
+        int(rows.one("show superuser_reserved_connections")),
+    )
+    before = {limit.kind: limit for limit in find_connection_limits(CallerGateway("default"))}
+    assert before["server"].allowed == (most if superuser else most - kept)
+    another = connections["default"].copy()
+    try:
+        another.ensure_connection()
+        after = {limit.kind: limit for limit in find_connection_limits(CallerGateway("default"))}
+    finally:
+        another.close()
+    # Other test runs may share this server.
+    assert 1 <= before["server"].used < after["server"].allowed
+    assert after["server"].used >= 2, "the querying connection isn't counted, but the other two are"
+
+
+def test_limits_are_not_queried_behind_a_pooler(broker_database, django_assert_num_queries):
+    options = WorkerOptions(parse_queues("default"), 10, types=("documents.*",))
+    with django_assert_num_queries(0):
+        assert make_budget(options, with_maintenance=True, asks_limits=False) == Budget(15)
+    with django_assert_num_queries(1):
+        assert make_budget(options, with_maintenance=True).limits
