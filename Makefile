@@ -18,21 +18,23 @@ OLDEST_POSTGRES_BIN ?= /usr/lib/postgresql/15/bin
 OLDEST_PYTEST := .tools/oldest/bin/python -m pytest -n auto --maxprocesses=4 --postgres-bin="$(OLDEST_POSTGRES_BIN)"
 # The tests that depend most on the versions. `make drill-oldest` runs the others.
 OLDEST_IN_CI := $(addprefix tests/, \
-	admin/test_details.py admin/test_navigation.py admission/test_concurrency.py admission/test_sequences.py \
-	databases/test_atomic_transactions.py databases/test_sessions.py \
-	management/test_doctor.py migrations/test_migrate.py models outbox/test_outbox_publish.py plans/test_hot_path.py \
-	scenarios/test_cut_connections.py store tasks/test_backend.py tasks/test_running.py \
-	tenancy/test_role_privileges.py tenancy/test_row_policies.py test_checks.py typed/test_jobs.py typed/test_values.py)
+	admin/test_details.py admin/test_navigation.py limit_enforcement/test_concurrency.py \
+	limit_enforcement/test_sequences.py database_configurations/test_atomic_transactions.py \
+	database_configurations/test_sessions.py management/test_doctor.py migrations/test_migrate.py models \
+	outbox/test_outbox_publish.py query_plans/test_hot_path.py worker_processes/test_cut_connections.py store \
+	django_tasks_backend/test_backend.py django_tasks_backend/test_running.py \
+	row_level_security/test_role_privileges.py row_level_security/test_row_policies.py test_checks.py \
+	typed_arguments/test_jobs.py typed_arguments/test_values.py)
 
 # The folders of each part of `make drill`. Split a part before it takes 20 minutes.
-DRILLS := admin bench faults guides histories plans scenarios
-DRILL_admin := tests/admin tests/limits
+DRILLS := admin bench faults guides stateful plans processes
+DRILL_admin := tests/admin tests/limit_management
 DRILL_bench := tests/bench
-DRILL_faults := tests/drills tests/versions
-DRILL_guides := tests/guides tests/metrics
-DRILL_histories := tests/histories tests/tenancy
-DRILL_plans := tests/enqueue tests/maintenance tests/plans tests/store
-DRILL_scenarios := tests/cases tests/scenarios
+DRILL_faults := tests/fault_injection tests/compatibility
+DRILL_guides := tests/operations_guides tests/metrics
+DRILL_stateful := tests/stateful tests/row_level_security
+DRILL_plans := tests/enqueue_options tests/maintenance tests/query_plans tests/store
+DRILL_processes := tests/known_bugs tests/worker_processes
 DRILL_other := $(foreach part,$(DRILLS),$(addprefix --ignore=,$(DRILL_$(part))))
 
 .PHONY: help demo test test-slow test-oldest lint docs drill bench soak stop clean

@@ -29,7 +29,7 @@ from django_pgbroker.bench.scratch import scratch_database  # noqa: E402
 from django_pgbroker.models import Job  # noqa: E402
 from tests.maintenance.waiting import wait_until  # noqa: E402
 from tests.outbox.brokers import RabbitMQ, Server  # noqa: E402
-from tests.scenarios.processes import PROJECT, database_of_this_run  # noqa: E402
+from tests.worker_processes.processes import PROJECT, database_of_this_run  # noqa: E402
 
 QUEUE = "orders"
 

@@ -15,7 +15,7 @@ from tests import factories
 from tests.admin.pages import levels_of, list_url
 from tests.maintenance.connections import gateway, rows
 from tests.maintenance.waiting import wait_until
-from tests.operations.verbs.bulk_rows import add_waiting_jobs
+from tests.operations.job_actions.bulk_rows import add_waiting_jobs
 from tests.worker.handlers import gate
 from tests.worker.workers import quick_settings, start
 

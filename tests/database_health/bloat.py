@@ -5,7 +5,7 @@ from contextlib import closing, contextmanager
 from django_pgbroker.operations.doctor.examination import EXAMINATIONS
 from django_pgbroker.operations.doctor.finding import Subject
 from django_pgbroker.runtime.connections import open_gateway
-from tests.tenancy.roles import run_sql
+from tests.row_level_security.roles import run_sql
 
 
 def fill(count=10_000, arguments="'{}'"):

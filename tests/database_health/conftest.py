@@ -1,7 +1,7 @@
 import pytest
 
 from django_pgbroker.store import database_health
-from tests.tenancy.roles import applied_roles, roles  # noqa: F401
+from tests.row_level_security.roles import applied_roles, roles  # noqa: F401
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from django_pgbroker.store.database_health import RunningVacuum, StandbyLag
 from django_pgbroker.store.doctor import ConnectionFigures
 from tests.database_health.bloat import bloat, check, fill
 from tests.factories import WorkerFactory
-from tests.tenancy.roles import run_sql
+from tests.row_level_security.roles import run_sql
 
 pytestmark = [pytest.mark.usefixtures("roles"), pytest.mark.oldest]
 

@@ -7,7 +7,7 @@ import pytest
 from django_pgbroker.store import database_health as health
 from tests.database_health.bloat import bloat, connected, fill
 from tests.maintenance.waiting import wait_until
-from tests.tenancy.roles import run_sql
+from tests.row_level_security.roles import run_sql
 
 pytestmark = [pytest.mark.usefixtures("roles", "small_allowances"), pytest.mark.oldest]
 

@@ -24,7 +24,7 @@ from django_pgbroker.store.reindex import postpone_index
 from tests.database_health.bloat import bloat, check, connected
 from tests.maintenance.waiting import wait_until
 from tests.migrations.conftest import as_alias
-from tests.tenancy.roles import run_sql
+from tests.row_level_security.roles import run_sql
 
 pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 

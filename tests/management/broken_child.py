@@ -4,7 +4,7 @@ import sys
 
 from django.core.exceptions import ImproperlyConfigured
 
-from tests.scenarios.settings import *  # noqa: F403
+from tests.worker_processes.settings import *  # noqa: F403
 
 if "--process" in sys.argv:
     raise ImproperlyConfigured("broken for worker processes")

@@ -8,7 +8,7 @@ from django.core.management import CommandError, call_command
 
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentioning, mentions
-from tests.scenarios.processes import ManageProcess, database_of_this_run
+from tests.worker_processes.processes import ManageProcess, database_of_this_run
 
 pytestmark = pytest.mark.slow
 

@@ -12,7 +12,7 @@ from django_pgbroker.domain.states import JobState
 from tests.maintenance.waiting import wait_until
 from tests.management.processes import manage
 from tests.messages import mentioning, mentions
-from tests.scenarios.processes import ManageProcess, database_of_this_run
+from tests.worker_processes.processes import ManageProcess, database_of_this_run
 
 pytestmark = pytest.mark.slow
 

@@ -1,10 +1,10 @@
 import pytest
 
 from django_pgbroker.metrics.exporter import Exporter
-from tests.scenarios.conftest import start, tracker
-from tests.scenarios.processes import ManageProcess, database_of_this_run
 from tests.store.conftest import gateway, job_rows, move_clock, other_gateway, rows
 from tests.worker.handlers import declare
+from tests.worker_processes.conftest import start, tracker
+from tests.worker_processes.processes import ManageProcess, database_of_this_run
 
 __all__ = ["declare", "gateway", "job_rows", "move_clock", "other_gateway", "rows", "start", "tracker"]
 

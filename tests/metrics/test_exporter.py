@@ -17,8 +17,8 @@ from django_pgbroker.metrics.exporter import Exporter
 from django_pgbroker.store.gateway import Gateway
 from tests.maintenance.waiting import wait_until
 from tests.metrics.scraping import Scrape, fetch, scrape
-from tests.scenarios import jobs
-from tests.scenarios.test_health import http_get, ports_of
+from tests.worker_processes import jobs
+from tests.worker_processes.test_health import http_get, ports_of
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -11,12 +11,12 @@ import pytest
 import yaml
 from django.db import connection
 
-from tests.example.conftest import demo, environment, folder
-from tests.example.demo_process import MANAGE
+from tests.demo.conftest import demo, environment, folder
+from tests.demo.demo_process import MANAGE
 from tests.fixtures.server import embedded_binaries
-from tests.guides.deployment import Server
 from tests.maintenance.waiting import wait_until
 from tests.metrics.scraping import RULES, dashboard_queries, fetch, find_program
+from tests.operations_guides.deployment import Server
 from tests.ports import reserved_port
 
 __all__ = ["demo", "environment", "folder"]

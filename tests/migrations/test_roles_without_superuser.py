@@ -15,8 +15,8 @@ from django_pgbroker.domain.dbroles.policies import by_tenant
 from django_pgbroker.migrations._schema_change import SchemaChange
 from django_pgbroker.operations.doctor.examination import examine
 from tests.fixtures.server import embedded_binaries
-from tests.guides.deployment import read_block
 from tests.migrations.conftest import ROOT, as_alias, fresh_database
+from tests.operations_guides.deployment import read_block
 
 pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 

@@ -4,8 +4,8 @@ import pytest
 from django.db import transaction
 
 from django_pgbroker import JobState, outbox
+from tests.multiple_databases.conftest import jobs_database_name, primaries
 from tests.outbox.sending import deliver
-from tests.primaries.conftest import jobs_database_name, primaries
 
 __all__ = ["jobs_database_name", "primaries"]
 

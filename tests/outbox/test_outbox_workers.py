@@ -7,9 +7,9 @@ import pytest
 from django.db import connection, transaction
 
 from django_pgbroker import move_jobs, outbox
-from tests.drills.conftest import harness
+from tests.fault_injection.conftest import harness
 from tests.maintenance.waiting import wait_until
-from tests.scenarios.processes import LONG_LEASE, SHORT_LEASE
+from tests.worker_processes.processes import LONG_LEASE, SHORT_LEASE
 
 __all__ = ["harness"]
 

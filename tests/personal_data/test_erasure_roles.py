@@ -5,7 +5,7 @@ from django.db import connection
 
 from django_pgbroker import tenant
 from tests.personal_data.sample_data import ADA, BOB, BY_MATCH, BY_TENANT, erase, hold
-from tests.tenancy.roles import applied_roles, roles
+from tests.row_level_security.roles import applied_roles, roles
 
 __all__ = ["applied_roles", "roles"]
 pytestmark = [pytest.mark.oldest, pytest.mark.slow]

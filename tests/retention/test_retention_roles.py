@@ -10,7 +10,7 @@ from django_pgbroker.store.retention import find_detached_partitions
 from tests.management.commands import run
 from tests.personal_data.sample_data import ADA, hold
 from tests.retention.history import kept, maintain
-from tests.tenancy.roles import applied_roles, roles, run_sql
+from tests.row_level_security.roles import applied_roles, roles, run_sql
 
 __all__ = ["applied_roles", "roles"]
 

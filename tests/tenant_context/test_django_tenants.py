@@ -6,7 +6,7 @@ import psycopg
 import pytest
 from django.db import connection
 
-from tests.scenarios.processes import ManageProcess, database_of_this_run
+from tests.worker_processes.processes import ManageProcess, database_of_this_run
 
 pytestmark = pytest.mark.extended
 pytest.importorskip("django_tenants")

@@ -4,8 +4,8 @@ import pytest
 
 from django_pgbroker import InvalidArguments, UnknownJobType
 from django_pgbroker.testing import assert_enqueued, assert_not_enqueued, run_jobs
-from tests.tasks.api import task
-from tests.tasks.conftest import configure, sent
+from tests.django_tasks_backend.api import task
+from tests.django_tasks_backend.conftest import configure, sent
 
 __all__ = ["configure", "sent"]
 

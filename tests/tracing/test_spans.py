@@ -19,9 +19,9 @@ from django_pgbroker.middleware.tracing import OpenTelemetryTracer, TracingMiddl
 from django_pgbroker.models import JobPayload, Worker
 from django_pgbroker.registry import registry
 from django_pgbroker.signals import job_cancelled, job_dead
+from tests.django_tasks_backend import api, functions
 from tests.maintenance.waiting import wait_until
-from tests.sensitive.keys import MARKER, OLD
-from tests.tasks import api, functions
+from tests.sensitive_arguments.keys import MARKER, OLD
 from tests.worker.workers import QUICK
 
 pytestmark = [pytest.mark.oldest, pytest.mark.usefixtures("broker_database")]

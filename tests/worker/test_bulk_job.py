@@ -15,7 +15,7 @@ from django_pgbroker.operations import bulk_changes, bulk_job
 from django_pgbroker.operations.job_verbs import purge_queue, redrive_jobs, set_job_priorities
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentions
-from tests.operations.verbs.bulk_rows import add_dead_letters, add_waiting_jobs
+from tests.operations.job_actions.bulk_rows import add_dead_letters, add_waiting_jobs
 from tests.worker.timing import ManualClock
 
 pytestmark = pytest.mark.slow

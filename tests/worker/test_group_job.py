@@ -9,7 +9,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, RunGroup
 from tests import factories
 from tests.maintenance.waiting import wait_until
-from tests.operations.verbs.bulk_rows import add_dead_letters, add_waiting_jobs
+from tests.operations.job_actions.bulk_rows import add_dead_letters, add_waiting_jobs
 
 pytestmark = pytest.mark.slow
 

@@ -1,0 +1,109 @@
+"""A rolling upgrade from each release to the working tree loses no data and interrupts no worker or producer."""
+
+import json
+import re
+
+import pytest
+
+from django_pgbroker import JobState
+from tests.compatibility.release import ROOT
+from tests.compatibility.stored_rows import assert_rows_kept, read_tables
+from tests.maintenance.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+#: The results of the jobs in shop/steps.py.
+RESULTS = [
+    "a", "atomic", "awaits signal", "b", "c", "callback", "chain of a", "chord of b and c", "completed", "dead",
+    "dead member", "declared schedule", "deferred", "held", "late", "member", "parked", "pending", "retried",
+    "running since attempt 1", "snoozed",
+]  # fmt: skip
+
+LIVE_COMPLETED = """
+select coalesce(array_agg(id order by id), '{}') from pgbroker.archived_job
+where result::text = '"live"' and attempt = 1
+"""
+
+
+def assert_finished(harness):
+    jobs = read_tables(harness)["pgbroker.archived_job"]
+    results = [job["result"] for job in jobs if job["state"] == JobState.COMPLETED]
+    assert "due schedule" in results
+    assert sorted(result for result in results if result not in {"live", "due schedule"}) == RESULTS
+    others = sorted(job["state"] for job in jobs if job["state"] != JobState.COMPLETED)
+    assert others == [JobState.CANCELLED, JobState.CANCELLED, JobState.EXPIRED]
+
+
+def wait_for_new_jobs(harness, *processes):
+    """Wait until jobs enqueued from now on have completed."""
+    newest = harness.one(
+        "select max(id) from (select id from pgbroker.job union select id from pgbroker.archived_job) j"
+    )
+
+    def have_completed():
+        for process in processes:
+            assert process.poll() is None, process.output
+        # More than psycopg's threshold for preparing a statement.
+        return sum(job_id > newest for job_id in harness.one(LIVE_COMPLETED)) > 12
+
+    wait_until(have_completed, "new jobs complete")
+
+
+@pytest.mark.extended(except_ids=["0.1.0"])
+def test_an_upgrade_under_load_keeps_all_data_and_the_new_code_finishes_it(shop, release, owner_crew, tmp_path):
+    old, new = shop(release), shop(ROOT)
+    old.run("shop migrate populate crash")
+    before = read_tables(owner_crew)
+    assert {job["state"] for job in before["pgbroker.job"] + before["pgbroker.archived_job"]} == set(JobState)
+    worker = old.start("django pgbroker_worker --queues live --concurrency 2 --no-maintenance")
+    producer = old.start("shop hold produce")
+    wait_for_new_jobs(owner_crew, worker, producer)
+
+    new.run("shop migrate")
+
+    assert_rows_kept(before, read_tables(owner_crew))
+    wait_for_new_jobs(owner_crew, worker, producer)
+    (tmp_path / "stop").touch()
+    assert producer.wait(60) == 0
+    enqueued = [int(job_id) for job_id in re.findall(r"enqueued (\d+)", producer.output)]
+    wait_until(lambda: owner_crew.one(LIVE_COMPLETED) == enqueued, "every job completes on its first attempt")
+    worker.terminate()
+    assert worker.wait(60) == 0
+    assert not re.search("ERROR|database_lost|renewal_failed", worker.output)
+
+    new.run("shop finish")
+    assert_finished(owner_crew)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("producer", ["old", "new"])
+def test_the_old_code_finishes_jobs_created_on_the_new_schema(shop, release, owner_crew, producer):
+    old, new = shop(release), shop(ROOT)
+    if producer == "old":
+        new.run("shop migrate")
+        old.run("shop populate crash")
+    else:
+        new.run("shop migrate populate crash")
+
+    old.run("shop finish")
+    assert_finished(owner_crew)
+
+
+@pytest.mark.extended(except_ids=["0.1.0"])
+def test_new_code_can_check_stored_jobs_before_migrating(shop, release, owner_crew):
+    shop(release).run("shop migrate populate")
+
+    check = shop(ROOT).start("django pgbroker_check --json")
+    check.wait(60)
+
+    report = json.JSONDecoder().raw_decode(check.output, check.output.index("{"))[0]
+    assert report["jobs"] == owner_crew.one("select count(*) from pgbroker.job") > 0
+    assert report["problems"] == []
+
+
+@pytest.mark.extended
+def test_tags_survive_a_release_without_tags(shop, releases, owner_crew):
+    old, new = shop(releases["0.1.0"]), shop(ROOT)
+    new.run("shop migrate enqueue_tagged")
+    old.run("shop retry_and_redrive")
+    new.run("shop check_tagged")

@@ -1,0 +1,38 @@
+"""A release whose migrations have not been applied yet: its worker does not begin."""
+
+import shutil
+
+import pytest
+
+from tests.compatibility.release import ROOT
+
+pytestmark = pytest.mark.extended
+
+LATER = """
+from django.db import migrations
+
+class Migration(migrations.Migration):
+    dependencies = [("django_pgbroker", {last!r})]
+    operations = [migrations.RunSQL("alter table pgbroker.job add column colour text")]
+"""
+
+
+def test_tomorrows_worker_on_todays_schema_ends_and_says_which_migrations_are_missing(shop, tmp_path):
+    tomorrow = tmp_path / "tomorrow"
+    shutil.copytree(ROOT / "django_pgbroker", tomorrow / "django_pgbroker")
+    later = LATER.format(last=max(ROOT.glob("django_pgbroker/migrations/0*.py")).stem)
+    (tomorrow / "django_pgbroker/migrations/0999_colour.py").write_text(later)
+    shop(ROOT).run("shop migrate")
+
+    worker = shop(tomorrow).start("django pgbroker_worker")
+
+    assert worker.wait(60) == 1
+    assert "CommandError" in worker.output
+    assert "0999_colour" in worker.output
+    assert "manage.py migrate" in worker.output
+    assert "Traceback" not in worker.output
+    assert "worker.started" not in worker.output
+
+    shop(tomorrow).run("django migrate")
+    shop(tomorrow).run("django pgbroker_worker --until-empty")
+    shop(ROOT).run("django pgbroker_worker --until-empty")

@@ -1,0 +1,188 @@
+"""Tasks run on a worker, and their results and signals report what happened."""
+
+import pytest
+from django.contrib.auth import get_user_model
+
+from django_pgbroker import JobFailed, ResultNotStored, Unique, enqueue
+from django_pgbroker.models import Worker
+from django_pgbroker.testing import run_jobs
+from tests.django_tasks_backend import functions
+from tests.django_tasks_backend.api import signals, task
+
+pytestmark = pytest.mark.oldest
+
+
+@pytest.fixture
+def finish(run_until_empty):
+    def finish(*results):
+        run_until_empty(concurrency=1)
+        for result in results:
+            result.refresh()
+        return results[0]
+
+    return finish
+
+
+@pytest.mark.parametrize("options", [{}, {"atomic": True}])
+def test_success(configure, finish, sent, options):
+    configure(**options)
+
+    result = finish(task(functions.add).enqueue(2, b=3))
+
+    assert (result.status, result.return_value, result.errors) == ("SUCCESSFUL", 5, [])
+    assert result.enqueued_at < result.started_at == result.last_attempted_at < result.finished_at
+    assert result.worker_ids == [str(Worker.objects.get().pk)]
+    assert sent() == [("enqueued", "READY"), ("started", "RUNNING"), ("finished", "SUCCESSFUL")]
+
+
+@pytest.mark.parametrize("function", [functions.flaky, functions.async_flaky])
+def test_retries_and_context(finish, sent, function):
+    result = finish(task(takes_context=True)(function).enqueue(2))
+
+    assert result.return_value == [result.id, "RUNNING", 3, 2]
+    assert result.attempts == 3
+    assert result.started_at < result.last_attempted_at
+    assert [error.exception_class for error in result.errors] == [ValueError, ValueError]
+    assert result.errors[1].traceback.endswith("ValueError: attempt 2\n")
+    assert sent()[1:] == [*[("started", "RUNNING")] * 3, ("finished", "SUCCESSFUL")]
+
+
+def test_exhausted_attempts(configure, finish, sent):
+    configure(max_attempts=2)
+
+    result = finish(task(takes_context=True)(functions.flaky).enqueue(5))
+
+    assert (result.status, result.attempts, len(result.errors)) == ("FAILED", 2, 2)
+    assert sent()[1:] == [*[("started", "RUNNING")] * 2, ("finished", "FAILED")]
+
+
+@pytest.mark.parametrize(
+    ("function", "timeout", "error"), [(functions.hang, 1, TimeoutError), (functions.cancel_itself, 60, JobFailed)]
+)
+def test_stopped_task(configure, finish, sent, *, function, timeout, error):
+    configure(max_attempts=1, timeout=timeout)
+
+    result = finish(task(function).enqueue())
+
+    assert result.errors[-1].exception_class is error
+    assert sent()[-1] == ("finished", "FAILED")
+
+
+def test_a_snooze_is_not_an_attempt(finish):
+    result = finish(task(takes_context=True)(functions.snooze_once).enqueue())
+
+    assert (result.return_value, result.attempts) == (1, 1)
+
+
+def test_an_invalid_return_value_fails_without_a_retry(finish):
+    result = finish(task(functions.return_set).enqueue())
+
+    assert result.status == "FAILED"
+    assert [error.exception_class for error in result.errors] == [TypeError]
+
+
+def test_a_result_that_was_not_stored_is_not_reported_as_none(configure, finish):
+    configure(store_result=False)
+
+    result = finish(task(functions.return_set).enqueue())
+
+    assert result.status == "SUCCESSFUL"
+    with pytest.raises(ResultNotStored):
+        _ = result.return_value
+
+
+def test_arguments_arrive_as_passed(finish):
+    echo = task(functions.echo)
+    odd = {"first": 5, "args": 6, "*args": 7, "(ctx)": 8, "**x": 9, "pgbroker.types": 10}
+    calls = [([], {}), ([1, 2, 3, 4], odd), ([], {"ctx": 1, "first": 2})]
+    results = [echo.enqueue(*args, **kwargs) for args, kwargs in calls]
+    wrapped, renamed = task(functions.wrapped).enqueue("/"), task(functions.größe).enqueue()
+
+    finish(*results, wrapped, renamed)
+
+    assert [each.return_value for each in results] == [
+        [None, None, [], {}],
+        [1, 2, [3, 4], odd],
+        [None, 1, [], {"first": 2}],
+    ]
+    assert [(stored.args, stored.kwargs) for stored in (echo.get_result(each.id) for each in results)] == calls
+    assert (wrapped.return_value, renamed.return_value) == (["client", "/"], 1)
+
+
+def test_a_task_can_be_enqueued_as_a_job(finish):
+    echo = task(functions.echo)
+    handle = enqueue(echo.module_path, {"first": 1, "*args": [3]})
+
+    result = finish(echo.get_result(str(handle.id)))
+
+    assert result.return_value == handle.result() == [1, None, [3], {}]
+
+
+def test_priority(finish):
+    add, order = task(functions.add), []
+
+    def receive(task_result, **kwargs):
+        order.append(task_result.task.priority)
+
+    signals.task_started.connect(receive)
+    finish(*[add.using(priority=priority).enqueue(1) for priority in (-50, 50, 0)])
+    signals.task_started.disconnect(receive)
+
+    assert order == [50, 0, -50]
+
+
+def test_a_failing_receiver_does_not_repeat_the_task(finish):
+    def receive(**kwargs):
+        raise RuntimeError
+
+    signals.task_finished.connect(receive)
+    result = finish(task(functions.add).enqueue(1))
+    signals.task_finished.disconnect(receive)
+
+    assert (result.return_value, result.attempts) == (2, 1)
+
+
+def test_oversize_arguments_in_a_storage(finish, settings):
+    settings.STORAGES = {**settings.STORAGES, "jobs": {"BACKEND": "django.core.files.storage.InMemoryStorage"}}
+    settings.PGBROKER = {**settings.PGBROKER, "PAYLOAD_STORAGE": "jobs"}
+    add, text = task(functions.add), "x" * 100_000
+
+    result = finish(add.enqueue(text, "y"))
+
+    assert (result.status, add.get_result(result.id).args) == ("SUCCESSFUL", [text, "y"])
+
+
+@pytest.mark.django_db
+@pytest.mark.parametrize(
+    ("function", "atomic"), [(functions.flaky, False), (functions.flaky, True), (functions.async_flaky, False)]
+)
+@pytest.mark.parametrize(("failures", "status"), [(2, "SUCCESSFUL"), (3, "FAILED")])
+def test_run_jobs(configure, sent, *, function, atomic, failures, status):
+    configure(atomic=atomic)
+    result = task(takes_context=True)(function).enqueue(failures)
+
+    run_jobs(raise_errors=False)
+    result.refresh()
+
+    assert (result.status, result.attempts) == (status, 3)
+    assert sent()[-1] == ("finished", status)
+
+
+def test_a_duplicate_of_a_deleted_success_is_successful(configure, db):
+    configure(unique=Unique(period=600), keep="failures")
+    add = task(functions.add)
+    first = add.enqueue(1)
+    run_jobs()
+
+    duplicate = add.enqueue(1)
+
+    assert (duplicate.id, duplicate.status, duplicate.args, run_jobs()) == (first.id, "SUCCESSFUL", [1], [])
+    with pytest.raises(ResultNotStored):
+        _ = duplicate.return_value
+
+
+def test_a_nested_exception_class_can_be_read(db):
+    result = task(functions.find_nobody).enqueue()
+    run_jobs(raise_errors=False)
+    result.refresh()
+    assert result.errors[0].exception_class is get_user_model().DoesNotExist

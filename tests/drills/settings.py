@@ -1,6 +1,0 @@
-"""Settings for drill processes: the scenario settings plus the app with the crash points."""
-
-from tests.scenarios.settings import *  # noqa: F403
-from tests.scenarios.settings import INSTALLED_APPS as _INSTALLED_APPS
-
-INSTALLED_APPS = [*_INSTALLED_APPS, "tests.drills"]

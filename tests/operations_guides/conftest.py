@@ -1,0 +1,18 @@
+from contextlib import ExitStack
+from functools import partial
+
+import pytest
+
+from tests.compatibility.conftest import release, releases  # noqa: F401
+from tests.fixtures.server import embedded_binaries
+
+pytest.register_assert_rewrite("tests.operations_guides.deployment")
+
+from tests.operations_guides.deployment import Deployment  # noqa: E402
+
+
+@pytest.fixture
+def deploy(pytestconfig, tmp_path):
+    binaries = pytestconfig.getoption("--postgres-bin") or embedded_binaries()
+    with ExitStack() as cleanup:
+        yield partial(Deployment, binaries=binaries, folder=tmp_path, cleanup=cleanup)

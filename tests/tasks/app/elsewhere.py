@@ -1,6 +1,0 @@
-from tests.tasks.api import task
-
-
-@task
-def listed():
-    return "listed"

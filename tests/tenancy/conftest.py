@@ -1,1 +1,0 @@
-from tests.tenancy.roles import applied_roles, roles  # noqa: F401
