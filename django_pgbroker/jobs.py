@@ -10,7 +10,7 @@ from typing import Any
 from django.core.signals import setting_changed
 from django.utils.module_loading import import_string
 
-from django_pgbroker.conf import LONGEST_TIMEOUT_SECONDS, get_settings
+from django_pgbroker.conf import MAX_TIMEOUT_SECONDS, get_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.names import BULK_JOB_TYPE, GROUP_JOB_TYPE, RELEASE_JOB_TYPE, REORDER_JOB_TYPE
 from django_pgbroker.domain.own_headers import SCOPE_HEADER
@@ -21,7 +21,7 @@ from django_pgbroker.tenancy import Scope, Scoped, active_scope
 
 def _background_job(name: str) -> Callable[[Callable[..., Any]], Any]:
     """Declare a built-in job type. Its handler must be resumable, because a bad deploy can kill it many times."""
-    return job(name, executor="thread", timeout=LONGEST_TIMEOUT_SECONDS, max_attempts=20, quarantine_after=20)
+    return job(name, executor="thread", timeout=MAX_TIMEOUT_SECONDS, max_attempts=20, quarantine_after=20)
 
 
 def _run(path: str, arguments: dict[str, Any]) -> Any:

@@ -65,7 +65,7 @@ type ErrorNames = ErrorName | Collection[ErrorName]
 HOOKS = ("on_failure", "on_dead", "on_lost")
 
 #: As many jobs as one call of a chunked handler may take.
-LARGEST_CHUNK = 1_000
+MAX_CHUNK = 1_000
 
 
 @dataclass(frozen=True, eq=False)
@@ -272,9 +272,9 @@ class JobType:
                     "such as chunk=100."
                 )
             return
-        if type(self.chunk) is not int or not 2 <= self.chunk <= LARGEST_CHUNK:
+        if type(self.chunk) is not int or not 2 <= self.chunk <= MAX_CHUNK:
             raise ConfigurationError(
-                f"Job type {self.name!r}: chunk must be an integer between 2 and {LARGEST_CHUNK:,}, got "
+                f"Job type {self.name!r}: chunk must be an integer between 2 and {MAX_CHUNK:,}, got "
                 f"{show_value(self.chunk)}."
             )
         if not callable(self.arguments):

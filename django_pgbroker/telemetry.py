@@ -16,7 +16,7 @@ from django_pgbroker.domain.failures.tracebacks import (
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.text import abridge, bounded_str, make_printable
 
-_LONGEST_MESSAGE = 4_000
+_MAX_MESSAGE_LENGTH = 4_000
 
 #: Events that were released under another name. ``record.event`` keeps that name, and the message ends with it.
 RELEASED_NAMES = {
@@ -132,7 +132,7 @@ def emit(
 
 
 def _clean(value: object) -> str:
-    return make_printable(abridge(bounded_str(value), _LONGEST_MESSAGE))
+    return make_printable(abridge(bounded_str(value), _MAX_MESSAGE_LENGTH))
 
 
 def debug(event: str, message: str, **fields: Any) -> None:

@@ -10,13 +10,13 @@ from django.utils.translation import gettext_lazy
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.action import Action, Kind, Parameter
-from django_pgbroker.domain.options import LONGEST_TEXT
+from django_pgbroker.domain.options import MAX_TEXT_LENGTH
 from django_pgbroker.domain.payload import read_json
 from django_pgbroker.domain.priorities import HIGHEST_PRIORITY, LOWEST_PRIORITY
 from django_pgbroker.models import Queue, Tenant
 
 #: The maximum number of choices in a select box.
-LONGEST_LIST = 1_000
+MAX_LIST_LENGTH = 1_000
 
 
 class TimeField(forms.DateTimeField):
@@ -78,7 +78,7 @@ class ReasonForm(forms.Form):
     """
 
     reason = forms.CharField(
-        max_length=LONGEST_TEXT,
+        max_length=MAX_TEXT_LENGTH,
         label=gettext_lazy("Reason"),
         help_text=gettext_lazy("Recorded in the audit log."),
         widget=forms.TextInput(attrs={"autocomplete": "off"}),
@@ -172,7 +172,7 @@ def _validate_tenant(name: str) -> None:
 
 def list_queues() -> list[str]:
     """Return the names of the existing queues."""
-    return list(Queue.objects.order_by("name").values_list("name", flat=True)[:LONGEST_LIST])
+    return list(Queue.objects.order_by("name").values_list("name", flat=True)[:MAX_LIST_LENGTH])
 
 
 def offer_names(form: forms.Form, name: str, names: list[str], empty: str = "") -> None:

@@ -9,7 +9,7 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.action_form import (
-    LONGEST_LIST,
+    MAX_LIST_LENGTH,
     PriorityField,
     ReasonForm,
     TimeField,
@@ -120,7 +120,7 @@ class EnqueueForm(PlacedForm):
     def fill(self, subject: Any) -> None:
         """Offer the tenants there are, too."""
         super().fill(subject)
-        names = Tenant.objects.order_by("name").values_list("name", flat=True)[:LONGEST_LIST]
+        names = Tenant.objects.order_by("name").values_list("name", flat=True)[:MAX_LIST_LENGTH]
         offer_names(self, "tenant", list(names), empty=_("Default tenant"))
 
 

@@ -15,7 +15,7 @@ from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import JobType, Queue, Tenant
 from django_pgbroker.operations.clock import read_clock
-from django_pgbroker.operations.job_changes import MOST_AT_ONCE, MOST_COUNTED_ROWS, Matches
+from django_pgbroker.operations.job_changes import MAX_AT_ONCE, MAX_COUNTED_ROWS, Matches
 from django_pgbroker.presenters.text import count_words, format_count
 
 #: More rows are not named one by one.
@@ -151,9 +151,9 @@ def describe_filter(chosen: JobFilter, matches: Matches, name: str) -> str:
     """
     if matches.is_exact:
         jobs = count_words(matches.count, name)
-    elif matches.count > MOST_AT_ONCE:
+    elif matches.count > MAX_AT_ONCE:
         # Translators: %(jobs)s is a count with its noun, such as "3 dead letters".
-        jobs = _("more than %(jobs)s") % {"jobs": count_words(MOST_AT_ONCE, name)}
+        jobs = _("more than %(jobs)s") % {"jobs": count_words(MAX_AT_ONCE, name)}
     elif not matches.count:
         jobs = _("all matching jobs")
     else:
@@ -178,7 +178,7 @@ def remark_on_matches(matches: Matches) -> str:
     if matches.count:
         return _("This action will run as a background job that reports its progress.")
     message = _("No match was found in the first %(count)s jobs. A background job will check the rest.")
-    return message % {"count": format_count(MOST_COUNTED_ROWS)}
+    return message % {"count": format_count(MAX_COUNTED_ROWS)}
 
 
 def _in_queue(jobs: str, queue: str) -> str:

@@ -24,7 +24,7 @@ from django_pgbroker.operations.action_results import apply_to_each, load_functi
 CONFIRMED = "confirmed"
 
 #: A button that would say more says the action alone.
-_LONGEST_BUTTON = 32
+_MAX_BUTTON_LENGTH = 32
 
 TEMPLATE = "django_pgbroker/admin/confirmation.html"
 
@@ -79,6 +79,6 @@ def _ask(screen: Any, request: HttpRequest, action: Action, choice: Choice, form
         "choice": choice,
         "form": form,
         "confirmed": CONFIRMED,
-        "answer": whole if choice.short and len(whole) <= _LONGEST_BUTTON else _(action.label),
+        "answer": whole if choice.short and len(whole) <= _MAX_BUTTON_LENGTH else _(action.label),
     }
     return TemplateResponse(request, TEMPLATE, context)

@@ -19,7 +19,7 @@ from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.presenters.text import Text, source_label
 
 #: A longer list of names helps nobody; ids beyond it still work in a link.
-_LONGEST_LIST = 300
+_MAX_LIST_LENGTH = 300
 
 #: Who acted is gathered from so many entries of the audit log.
 _LATEST_ACTS = 1_000
@@ -78,7 +78,7 @@ class NameFilter(IdFilter):
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         """The names in alphabetical order."""
-        rows = self.names._default_manager.order_by("name").values_list("pk", "name")[:_LONGEST_LIST]
+        rows = self.names._default_manager.order_by("name").values_list("pk", "name")[:_MAX_LIST_LENGTH]
         names = {str(pk): name for pk, name in rows}
         if chosen := self.value():
             names.setdefault(chosen, f"#{chosen}")

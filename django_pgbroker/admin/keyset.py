@@ -10,7 +10,7 @@ from django.db.models import Max, Min, Q, QuerySet
 from django.http import HttpRequest
 from django.utils.text import capfirst
 
-from django_pgbroker.domain.options import LARGEST_ID
+from django_pgbroker.domain.options import MAX_ID
 
 type Key = tuple[int, ...]
 
@@ -143,7 +143,7 @@ class KeysetChangeList(ChangeList):
         if len(rows) > len(shown):
             self._link_newer(self._key_of(shown[0]))
         elif window.goes_on:
-            self._link_newer((window.edge or 0, *[LARGEST_ID] * (len(self.screen.key) - 1)))
+            self._link_newer((window.edge or 0, *[MAX_ID] * (len(self.screen.key) - 1)))
         self._link_older(self._key_of(shown[-1]) if shown else after)
         return shown
 
@@ -193,4 +193,4 @@ class KeysetChangeList(ChangeList):
         parts = text.split("-")
         if len(parts) != len(self.screen.key) or not all(part.isascii() and part.isdigit() for part in parts):
             raise IncorrectLookupParameters(f"Invalid page position: {text!r}.")
-        return tuple(min(int(part), LARGEST_ID) if len(part) < 25 else LARGEST_ID for part in parts)
+        return tuple(min(int(part), MAX_ID) if len(part) < 25 else MAX_ID for part in parts)

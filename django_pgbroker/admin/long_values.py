@@ -19,9 +19,9 @@ from django_pgbroker.presenters.values import Section, Styled, joined
 DOWNLOAD = "download"
 
 #: A stored traceback is always shown in full.
-_LONGEST_TEXT = TRACEBACK_LIMIT
-_LONGEST_CELL = 1_000
-_LONGEST_JSON_CELL = 120
+_MAX_TEXT_LENGTH = TRACEBACK_LIMIT
+_MAX_CELL_LENGTH = 1_000
+_MAX_JSON_CELL_LENGTH = 120
 
 
 def truncate_section(section: Section) -> Section:
@@ -44,9 +44,9 @@ def _split(section: Section) -> tuple[Section, str]:
     """Return the truncated section and the full text of the values that were cut."""
     full: list[str] = []
 
-    def cut(value: Any, label: Any, limit: int = _LONGEST_CELL) -> Any:
+    def cut(value: Any, label: Any, limit: int = _MAX_CELL_LENGTH) -> Any:
         if isinstance(value, Styled) and value.style == "json":
-            return cut(value.text, label, _LONGEST_JSON_CELL)
+            return cut(value.text, label, _MAX_JSON_CELL_LENGTH)
         if not isinstance(value, str) or isinstance(value, SafeData) or len(value) <= limit:
             return value
         full.append(f"{label}: {value}" if label else value)
@@ -55,7 +55,7 @@ def _split(section: Section) -> tuple[Section, str]:
     facts = [(label, cut(value, label)) for label, value in section.facts]
     if table := section.table:
         table = replace(table, rows=[[cut(cell, row[0]) for cell in row] for row in table.rows])
-    return replace(section, facts=facts, table=table, text=cut(section.text, "", _LONGEST_TEXT)), "\n\n".join(full)
+    return replace(section, facts=facts, table=table, text=cut(section.text, "", _MAX_TEXT_LENGTH)), "\n\n".join(full)
 
 
 def _name(section: Section) -> str:

@@ -8,7 +8,7 @@ from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.report import Report, conditions, milliseconds
 from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE, SMALL_QUEUE, add_jobs, empty_tables, scratch_database
 from django_pgbroker.domain.plurals import counted
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.claim import claim_jobs
@@ -114,8 +114,8 @@ def _time_claim(gateway: Gateway, queue: str) -> float:
 
 
 def _complete(gateway: Gateway, claimed: Iterable[ClaimedJob]) -> None:
-    verdicts = [Verdict(claim.id, claim.lease_token, Outcome.COMPLETED, JobState.COMPLETED) for claim in claimed]
-    report = acknowledge_jobs(gateway, verdicts)
+    results = [AttemptResult(claim.id, claim.lease_token, Outcome.COMPLETED, JobState.COMPLETED) for claim in claimed]
+    report = acknowledge_jobs(gateway, results)
     if report.busy or report.stale:
         raise BenchError(
             "Could not acknowledge the jobs. Another process is using the benchmark database. Stop it and try again."

@@ -18,7 +18,7 @@ from django_pgbroker.store.identifiers import find_job_type_ids, find_queue_ids
 
 #: The backlog is filled up to the higher one when it falls below the lower one, so many jobs at a time.
 _FEWEST_JOBS = 20_000
-_MOST_JOBS = 60_000
+_MAX_JOBS = 60_000
 _A_TIME = 10_000
 
 _PROBE_SECONDS = 0.2
@@ -91,7 +91,7 @@ def measure_churn(
         BenchError: the worker ended, or a job failed.
     """
     with scratch_database(alias) as gateway, ExitStack() as stack:
-        add_jobs(gateway, _MOST_JOBS)
+        add_jobs(gateway, _MAX_JOBS)
         assignment = Assignment(alias, gateway.connection.info.dbname, has_duties=True, tells_claims=True)
         [member] = stack.enter_context(start_crew(gateway, assignment))
         churn = _Churn(alias, gateway, member, tell)
@@ -146,7 +146,7 @@ class _Churn:
 
     def __post_init__(self) -> None:
         self._began = time.monotonic()
-        self._given = _MOST_JOBS
+        self._given = _MAX_JOBS
         self._is_filling = False
         self._sampled_at = 0.0
         self._sampled_jobs = 0
@@ -177,7 +177,7 @@ class _Churn:
         if self._is_filling:
             add_jobs(self.gateway, _A_TIME)
             self._given += _A_TIME
-            self._is_filling = waiting + 2 * _A_TIME <= _MOST_JOBS
+            self._is_filling = waiting + 2 * _A_TIME <= _MAX_JOBS
 
     def _probe(self) -> None:
         """Claim one job from the head, and give it back."""

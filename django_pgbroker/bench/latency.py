@@ -18,8 +18,8 @@ from django_pgbroker.operations.enqueue import enqueue
 from django_pgbroker.store.gateway import Gateway
 
 #: Of the mean: the default of 70 ms is 20 to 120.
-_SHORTEST_GAP = 2 / 7
-_LONGEST_GAP = 12 / 7
+_MIN_GAP = 2 / 7
+_MAX_GAP = 12 / 7
 
 #: The longest poll is 5 s by default.
 _PATIENCE_SECONDS = 60.0
@@ -119,7 +119,7 @@ def _time_all(
 
 def _time_one(alias: str, member: Member, gap_seconds: float) -> tuple[int, float]:
     """The id of a job, and the seconds from its commit to its start."""
-    time.sleep(gap_seconds * random.uniform(_SHORTEST_GAP, _LONGEST_GAP))  # noqa: S311 - no secret
+    time.sleep(gap_seconds * random.uniform(_MIN_GAP, _MAX_GAP))  # noqa: S311 - no secret
     committed_at: list[int] = []
     with transaction.atomic(alias):
         # before the hook of the enqueue, which wakes the thread that announces

@@ -17,7 +17,7 @@ from django_pgbroker.bench.scratch import JOB_TYPE, scratch_database
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.schedules.schedule_spec import read_schedule
 from django_pgbroker.operations.schedules.scheduling import make_due_occurrences
-from django_pgbroker.operations.schedules.tick_work import MOST_TOGETHER
+from django_pgbroker.operations.schedules.tick_work import MAX_TOGETHER
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.schedules.occurrences import has_due_schedules
 
@@ -131,7 +131,7 @@ def _tick(alias: str, gateway: Gateway, schedules: int) -> float:
     """The seconds of one tick."""
     _make_due(gateway, schedules)
     began = perf_counter()
-    tick = make_due_occurrences(alias, MOST_TOGETHER)
+    tick = make_due_occurrences(alias, MAX_TOGETHER)
     seconds = perf_counter() - began
     if tick is None or tick.failed or tick.made < schedules:
         raise BenchError(

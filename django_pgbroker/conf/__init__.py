@@ -7,12 +7,12 @@ from django.conf import settings as django_settings
 from django.core.signals import setting_changed
 
 from django_pgbroker.conf.declarations import (
-    LONGEST_ATOMIC_SECONDS,
-    LONGEST_TIMEOUT_SECONDS,
-    MOST_ATTEMPTS,
-    MOST_INTERRUPTIONS,
-    MOST_PARTITIONS,
-    MOST_SNOOZES,
+    MAX_ATOMIC_SECONDS,
+    MAX_ATTEMPTS,
+    MAX_INTERRUPTIONS,
+    MAX_PARTITIONS,
+    MAX_SNOOZES,
+    MAX_TIMEOUT_SECONDS,
     PARTITION_PERIODS,
     Settings,
     describe_settings,
@@ -21,12 +21,12 @@ from django_pgbroker.conf.validation import read_settings
 from django_pgbroker.domain.schedules.time_zones import DefaultZone
 
 __all__ = [
-    "LONGEST_ATOMIC_SECONDS",
-    "LONGEST_TIMEOUT_SECONDS",
-    "MOST_ATTEMPTS",
-    "MOST_INTERRUPTIONS",
-    "MOST_PARTITIONS",
-    "MOST_SNOOZES",
+    "MAX_ATOMIC_SECONDS",
+    "MAX_ATTEMPTS",
+    "MAX_INTERRUPTIONS",
+    "MAX_PARTITIONS",
+    "MAX_SNOOZES",
+    "MAX_TIMEOUT_SECONDS",
     "PARTITION_PERIODS",
     "Settings",
     "current_database",

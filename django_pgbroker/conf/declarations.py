@@ -12,26 +12,26 @@ from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT, TenantSe
 from django_pgbroker.domain.names import OUTBOX_QUEUE, find_route
 from django_pgbroker.domain.options import read_number
 from django_pgbroker.domain.queue_databases import id_range_of
-from django_pgbroker.domain.queue_settings import LONGEST_AGEING_SECONDS, QueueSettings
-from django_pgbroker.domain.retention import LONGEST_DAYS, RetentionPolicy
+from django_pgbroker.domain.queue_settings import MAX_AGEING_SECONDS, QueueSettings
+from django_pgbroker.domain.retention import MAX_DAYS, RetentionPolicy
 
 if TYPE_CHECKING:
     from django_pgbroker.domain.destinations import Destination
     from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule
 
-LONGEST_TIMEOUT_SECONDS = 30 * 24 * 3600
+MAX_TIMEOUT_SECONDS = 30 * 24 * 3600
 #: An open transaction holds back VACUUM.
-LONGEST_ATOMIC_SECONDS = 3600
-MOST_ATTEMPTS = 1000
-MOST_INTERRUPTIONS = 1000
+MAX_ATOMIC_SECONDS = 3600
+MAX_ATTEMPTS = 1000
+MAX_INTERRUPTIONS = 1000
 #: The column that counts them is a smallint.
-MOST_SNOOZES = 32_000
+MAX_SNOOZES = 32_000
 
 #: How history can be parted, and how many days that is at least.
 PARTITION_PERIODS = {"day": 1, "week": 7, "month": 28}
 
 #: Every open transaction that looks a job up locks four relations in each partition; 40 are comfortable.
-MOST_PARTITIONS = 200
+MAX_PARTITIONS = 200
 
 
 def _setting(
@@ -113,7 +113,7 @@ class Settings:
         {"user": 50, "normal": 0, "backfill": -50}, "A dict that maps names to priorities. Replaces the default names."
     )
     default_max_attempts: int = _setting(
-        3, "The number of attempts before a failing job becomes a dead letter.", 1, MOST_ATTEMPTS
+        3, "The number of attempts before a failing job becomes a dead letter.", 1, MAX_ATTEMPTS
     )
     retry_share: float = _setting(
         0.25,
@@ -125,7 +125,7 @@ class Settings:
         10_000,
         "The number of times a job can raise `Snooze`. The next time, it becomes a dead letter.",
         1,
-        MOST_SNOOZES,
+        MAX_SNOOZES,
     )
     retry_on: tuple[ErrorName, ...] = _setting(
         (),
@@ -135,15 +135,15 @@ class Settings:
         (), "Exception classes, or their dotted paths, that make a job a dead letter without a retry."
     )
     default_timeout_seconds: int = _setting(
-        300, "The time limit per attempt for jobs that do not specify one.", 1, LONGEST_TIMEOUT_SECONDS
+        300, "The time limit per attempt for jobs that do not specify one.", 1, MAX_TIMEOUT_SECONDS
     )
     atomic_timeout_seconds: int = _setting(
-        30, "The time limit per attempt for `atomic=True` jobs that do not specify one.", 1, LONGEST_ATOMIC_SECONDS
+        30, "The time limit per attempt for `atomic=True` jobs that do not specify one.", 1, MAX_ATOMIC_SECONDS
     )
     ageing_seconds: int = _setting(
         60,
         "The waiting time that counts as one priority point. 0 ignores priorities. Applied when a queue is created.",
-        0, LONGEST_AGEING_SECONDS,
+        0, MAX_AGEING_SECONDS,
     )  # fmt: skip
     payload_limit_bytes: int = _setting(65_536, "The maximum size of a job's arguments as UTF-8 JSON.", 256, 16_777_216)
     payload_storage: str | None = _setting(
@@ -210,7 +210,7 @@ class Settings:
         3,
         "Quarantine a job that has attempts left after this many workers or child processes have died while running "
         "it. `@job(quarantine_after=...)` overrides it. `None` disables it.",
-        1, MOST_ATTEMPTS, is_optional=True,
+        1, MAX_ATTEMPTS, is_optional=True,
     )  # fmt: skip
     quarantine_type_after_deaths: int | None = _setting(
         10,
@@ -235,7 +235,7 @@ class Settings:
         90,
         "The number of days to keep history. Older history is deleted one partition at a time. It does not apply "
         "to dead letters or the audit log. `None` means no limit.",
-        1, LONGEST_DAYS, is_optional=True,
+        1, MAX_DAYS, is_optional=True,
     )  # fmt: skip
     retention: RetentionPolicy | None = _setting(  # noqa: RUF009
         None,

@@ -8,7 +8,7 @@ from typing import Any
 from django.conf import settings as django_settings
 from django.views.decorators.debug import sensitive_variables
 
-from django_pgbroker.conf.declarations import MOST_PARTITIONS, PARTITION_PERIODS, Settings
+from django_pgbroker.conf.declarations import MAX_PARTITIONS, PARTITION_PERIODS, Settings
 from django_pgbroker.domain.encryption_keys import read_keys_setting
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName, InvalidOption, show_value
 from django_pgbroker.domain.failures.classification import read_error_rules
@@ -163,11 +163,11 @@ def _check_retention(chosen: Settings) -> None:
     chosen.retention_policy.check()
     days = chosen.retention_policy.partition_days
     partitions = (days or 0) // PARTITION_PERIODS[chosen.partition_period]
-    if partitions > MOST_PARTITIONS:
+    if partitions > MAX_PARTITIONS:
         source = "PGBROKER['RETENTION_DAYS']" if days == chosen.retention_days else "A period in PGBROKER['RETENTION']"
         raise ConfigurationError(
             f"{source} ({days}) requires {partitions:,} partitions of one {chosen.partition_period}, but the limit is "
-            f"{MOST_PARTITIONS} because job lookups check every partition. Lower it or use a longer 'PARTITION_PERIOD'."
+            f"{MAX_PARTITIONS} because job lookups check every partition. Lower it or use a longer 'PARTITION_PERIOD'."
         )
 
 

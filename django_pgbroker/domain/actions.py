@@ -9,18 +9,18 @@ from typing import Any
 from django_pgbroker.domain.action import Action, Kind, Parameter
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.job_filter import JobFilter
-from django_pgbroker.domain.limits.rules import LARGEST_RATE, LARGEST_WEIGHT, MOST_RUNNING, LimitKind
+from django_pgbroker.domain.limits.rules import MAX_RATE, MAX_RUNNING, MAX_WEIGHT, LimitKind
 from django_pgbroker.domain.names import DEFAULT_TENANT
-from django_pgbroker.domain.options import LONGEST_TEXT
-from django_pgbroker.domain.queue_settings import LONGEST_AGEING_SECONDS
+from django_pgbroker.domain.options import MAX_TEXT_LENGTH
+from django_pgbroker.domain.queue_settings import MAX_AGEING_SECONDS
 from django_pgbroker.domain.roles import Role
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.translation import gettext_noop as _
 
-LONGEST_NOTE = 2_000
+MAX_NOTE_LENGTH = 2_000
 
 #: The limit for async tasks, the largest pool. The limits for threads and child processes are lower.
-MOST_CONCURRENCY = 10_000
+MAX_CONCURRENCY = 10_000
 
 _WAITING = frozenset({JobState.PENDING, JobState.SCHEDULED, JobState.BLOCKED, JobState.PARKED})
 _FAILED = frozenset({JobState.DEAD, JobState.CANCELLED, JobState.EXPIRED})
@@ -203,7 +203,7 @@ SET_QUEUE = Action(
         "ageing_seconds", Kind.INTEGER, _("Ageing interval in seconds"),
         _("Waiting this many seconds counts as one priority level. Use 0 to ignore priorities and run the oldest job "
           "first."),
-        flag="--ageing", required=True, minimum=0, maximum=LONGEST_AGEING_SECONDS,
+        flag="--ageing", required=True, minimum=0, maximum=MAX_AGEING_SECONDS,
         initial=lambda queue: queue.ageing_seconds,
     ),),
     title=_("Change the settings of %(target)s"),
@@ -255,7 +255,7 @@ RESIZE_WORKER = Action(
         "concurrency", Kind.INTEGER, _("Concurrency"),
         _("The number of jobs to run at once. Applies to threads, or to async tasks if the worker has no threads, or "
           "to child processes if it has neither."),
-        required=True, minimum=1, maximum=MOST_CONCURRENCY,
+        required=True, minimum=1, maximum=MAX_CONCURRENCY,
         initial=lambda worker: worker.ordered_concurrency or worker.concurrency,
     ),),
     title=_("Resize %(target)s"), condition=_accepts_jobs,
@@ -326,21 +326,21 @@ SET_LIMIT = Action(
     parameters=(
         Parameter(
             "concurrency", Kind.INTEGER, _("Concurrency"),
-            _("The maximum number of running jobs. With 0, no jobs start."), minimum=0, maximum=MOST_RUNNING,
+            _("The maximum number of running jobs. With 0, no jobs start."), minimum=0, maximum=MAX_RUNNING,
         ),
         Parameter(
             "rate", Kind.INTEGER, _("Rate"), _("The number of jobs that can start in each period."),
-            minimum=1, maximum=LARGEST_RATE,
+            minimum=1, maximum=MAX_RATE,
         ),
         Parameter("per", Kind.NUMBER, _("Period"), _("The period of the rate in seconds. A new rate defaults to 1.")),
         Parameter(
             "burst", Kind.INTEGER, _("Burst"),
             _("How many jobs can start at once after an idle time. A new rate defaults to 1."),
-            minimum=1, maximum=LARGEST_RATE,
+            minimum=1, maximum=MAX_RATE,
         ),
         Parameter(
             "weight", Kind.INTEGER, _("Weight"), _("A tenant's share of fair queues."),
-            minimum=1, maximum=LARGEST_WEIGHT,
+            minimum=1, maximum=MAX_WEIGHT,
         ),
     ),
     title=_("Set %(target)s"),
@@ -406,7 +406,7 @@ NOTE_ERROR = Action(
     function=f"{_OPERATIONS}.failures.error_groups.note_error", unchanged=_("%(target)s already has this note."),
     parameters=(Parameter(
         "note", Kind.LONG_TEXT, _("Note"), _("Up to 2,000 characters. Leave it empty to remove the note."),
-        flag="text", maximum=LONGEST_NOTE, initial=lambda group: group.note,
+        flag="text", maximum=MAX_NOTE_LENGTH, initial=lambda group: group.note,
     ),),
     title=_("Edit the note on %(target)s"), consequence=_("Saving replaces the current note."),
     help="Set or replace the note on an error.",
@@ -471,7 +471,7 @@ SEND_SIGNAL = Action(
         Parameter(
             "name", Kind.NAME, _("Name"),
             _("A signal can be sent only once. It also applies to jobs that are enqueued later."),
-            flag="name", required=True, maximum=LONGEST_TEXT,
+            flag="name", required=True, maximum=MAX_TEXT_LENGTH,
         ),
         Parameter("payload", Kind.JSON, _("Payload"), _("A JSON value that the waiting jobs can read.")),
         Parameter(

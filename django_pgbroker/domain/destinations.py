@@ -15,8 +15,8 @@ from django_pgbroker.domain.names import check_queue_name, suggest
 from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.redaction import Secrets, find_secret_options
 
-LONGEST_TIMEOUT_SECONDS = 60
-_SHORTEST_SECRET_BYTES = 24
+MAX_TIMEOUT_SECONDS = 60
+_MIN_SECRET_BYTES = 24
 
 _KINDS = {
     "amqp": "rabbitmq",
@@ -211,8 +211,8 @@ def _is_valid_url(url: str, kind: str) -> bool:
 
 
 def _check_values(destination: Destination) -> None:
-    if isinstance(destination.timeout, bool) or not 1 <= destination.timeout <= LONGEST_TIMEOUT_SECONDS:
-        raise ConfigurationError(f"'timeout' must be between 1 and {LONGEST_TIMEOUT_SECONDS} seconds.")
+    if isinstance(destination.timeout, bool) or not 1 <= destination.timeout <= MAX_TIMEOUT_SECONDS:
+        raise ConfigurationError(f"'timeout' must be between 1 and {MAX_TIMEOUT_SECONDS} seconds.")
     if destination.routing_key and not destination.exchange:
         raise ConfigurationError("'routing_key' requires 'exchange'. Remove it to publish directly to 'queue'.")
     for server in destination.servers if destination.kind in _PARAMETERS else ():
@@ -223,7 +223,7 @@ def _check_values(destination: Destination) -> None:
         raise ConfigurationError(f"Remove {min(fixed)!r} from 'options'. The outbox always waits for confirmation.")
     if destination.kind == "webhook" and not _has_signing_key(destination):
         raise ConfigurationError(
-            f"'secret' must be at least {_SHORTEST_SECRET_BYTES} bytes in base64. Create one with: "
+            f"'secret' must be at least {_MIN_SECRET_BYTES} bytes in base64. Create one with: "
             'echo "whsec_$(openssl rand -base64 32)"'
         )
 
@@ -253,6 +253,6 @@ def _check_kafka_security(options: Mapping[str, Any]) -> None:
 
 def _has_signing_key(destination: Destination) -> bool:
     try:
-        return len(destination.signing_key) >= _SHORTEST_SECRET_BYTES
+        return len(destination.signing_key) >= _MIN_SECRET_BYTES
     except ValueError:
         return False

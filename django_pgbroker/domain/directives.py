@@ -6,7 +6,7 @@ from typing import TypeGuard
 from django_pgbroker.domain.errors import show_value
 from django_pgbroker.domain.plain import plain
 
-_SHORTEST_SNOOZE_SECONDS = 1
+_MIN_SNOOZE_SECONDS = 1
 
 
 class Directive(Exception):
@@ -75,7 +75,7 @@ class Snooze(Directive):
             if seconds is not None:
                 raise ValueError("Snooze() accepts either seconds or until, not both.")
             seconds = _read_until(until)
-        if not _is_wait(seconds, _SHORTEST_SNOOZE_SECONDS):
+        if not _is_wait(seconds, _MIN_SNOOZE_SECONDS):
             raise ValueError(
                 f"Snooze() requires a number of seconds or a timedelta of at least 1 second, got {show_value(seconds)}."
             )
@@ -116,4 +116,4 @@ def _is_wait(value: object, least_seconds: float) -> TypeGuard[float | timedelta
 def _read_until(until: object) -> float:
     if not isinstance(until, datetime) or until.utcoffset() is None:
         raise ValueError(f"Snooze(until=...) must be an aware datetime, got {show_value(until)}.")
-    return max((until - datetime.now(UTC)).total_seconds(), _SHORTEST_SNOOZE_SECONDS)
+    return max((until - datetime.now(UTC)).total_seconds(), _MIN_SNOOZE_SECONDS)

@@ -4,13 +4,13 @@ from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.text import abridge, bounded_repr
 
 #: No message is this long unless it quotes a huge value.
-_LONGEST_MESSAGE = 3_000
+_MAX_MESSAGE_LENGTH = 3_000
 _ABRIDGED_MESSAGE = 400
 
 
 def shorten_message(message: str) -> str:
     """Return an error message, abridged if it quotes a huge value."""
-    return message if len(message) <= _LONGEST_MESSAGE else abridge(message, _ABRIDGED_MESSAGE)
+    return message if len(message) <= _MAX_MESSAGE_LENGTH else abridge(message, _ABRIDGED_MESSAGE)
 
 
 def show_value(value: object, limit: int = 100) -> str:

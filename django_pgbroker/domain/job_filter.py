@@ -13,7 +13,7 @@ from django_pgbroker.domain.plain import make_fields_plain, plain
 from django_pgbroker.domain.states import JobState
 
 _TIMES = ("created_after", "created_before", "finished_after", "finished_before")
-_MOST_STATES = 100
+_MAX_STATES = 100
 
 
 @dataclass(frozen=True)
@@ -133,8 +133,8 @@ class JobFilter:
 
 def _read_states(given: object) -> tuple[str, ...]:
     is_iterable = isinstance(given, Iterable) and not (isinstance(given, str) and given)
-    states = tuple(map(plain, islice(given, _MOST_STATES + 1))) if is_iterable else None  # type: ignore[call-overload]
-    if states is None or len(states) > _MOST_STATES:
+    states = tuple(map(plain, islice(given, _MAX_STATES + 1))) if is_iterable else None  # type: ignore[call-overload]
+    if states is None or len(states) > _MAX_STATES:
         raise InvalidOption(f"states must be a list of state names, such as ['dead'], got {show_value(given)}.")
     return states
 

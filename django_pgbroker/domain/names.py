@@ -34,7 +34,7 @@ _QUEUE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,99}")
 _TENANT_LENGTH = 100
 
 #: difflib needs about 40 bytes of memory for each character.
-_LONGEST_COMPARED = 500
+_MAX_COMPARED_LENGTH = 500
 
 
 def check_job_type_name(name: object) -> str:
@@ -102,7 +102,7 @@ def find_route(name: str, routes: Mapping[str, str]) -> str | None:
 
 def suggest(name: str, known: Iterable[str]) -> str:
     """A sentence with the known names that resemble ``name``, or with all of them when there are few; may be empty."""
-    name = name[:_LONGEST_COMPARED]
+    name = name[:_MAX_COMPARED_LENGTH]
     names = sorted(known)
     folded = {other.casefold(): other for other in names}
     close = get_close_matches(name, names, n=3, cutoff=0.6)

@@ -16,12 +16,12 @@ from django_pgbroker.domain.plain import make_fields_plain, plain
 type Duration = timedelta | float
 type Moment = datetime | timedelta | float
 
-LONGEST_DELAY = timedelta(days=36_525)
-LONGEST_TEXT = 200
-MOST_TAGS = 100
+MAX_DELAY = timedelta(days=36_525)
+MAX_TEXT_LENGTH = 200
+MAX_TAGS = 100
 
 #: Of a job, a worker, or anything else that the database numbers.
-LARGEST_ID = 2**63 - 1
+MAX_ID = 2**63 - 1
 
 #: What an option is called elsewhere.
 _OTHER_WORDS = {
@@ -82,7 +82,7 @@ class JobOptions(_OptionFields):  # type: ignore[misc]
         make_fields_plain(self)
         # Options are reused. isinstance() would evaluate a lazy request.user, which fails in async code.
         if self.tags is not None and issubclass(type(self.tags), Iterator):
-            object.__setattr__(self, "tags", tuple(islice(self.tags, MOST_TAGS + 1)))
+            object.__setattr__(self, "tags", tuple(islice(self.tags, MAX_TAGS + 1)))
         if self.idempotency_conflict not in (None, "raise", "ignore"):
             raise InvalidOption(
                 f"idempotency_conflict must be 'raise' or 'ignore', got {show_value(self.idempotency_conflict)}."
@@ -149,7 +149,7 @@ def read_duration(name: str, value: Any) -> float:
     seconds = value.total_seconds() if isinstance(value, timedelta) else value
     if isinstance(seconds, bool) or not isinstance(seconds, int | float):
         raise InvalidOption(f"{name} must be a timedelta or a number of seconds, got {show_value(value)}.")
-    if not 0 <= seconds <= LONGEST_DELAY.total_seconds():
+    if not 0 <= seconds <= MAX_DELAY.total_seconds():
         raise InvalidOption(f"{name} must be between 0 seconds and 100 years, got {show_value(value)}.")
     return float(seconds)
 
@@ -169,7 +169,7 @@ def read_time(name: str, value: Any) -> datetime:
         )
     try:
         instant = value.astimezone(UTC)
-        is_near = instant <= datetime.now(UTC) + LONGEST_DELAY
+        is_near = instant <= datetime.now(UTC) + MAX_DELAY
     except OverflowError:
         is_near = False
     if not is_near:
@@ -231,9 +231,9 @@ def read_text(name: str, value: Any) -> str | None:
     """
     if value is None:
         return None
-    if not isinstance(value, str) or not 0 < len(value) <= LONGEST_TEXT or not value.isprintable():
+    if not isinstance(value, str) or not 0 < len(value) <= MAX_TEXT_LENGTH or not value.isprintable():
         raise InvalidOption(
-            f"{name} must be a string of 1 to {LONGEST_TEXT} printable characters, got {show_value(value)}."
+            f"{name} must be a string of 1 to {MAX_TEXT_LENGTH} printable characters, got {show_value(value)}."
         )
     return str.__str__(value)
 
@@ -246,7 +246,7 @@ def read_required_text(name: str, value: Any) -> str:
     """
     text = read_text(name, value)
     if text is None:
-        raise InvalidOption(f"{name} must be a string of 1 to {LONGEST_TEXT} printable characters, got None.")
+        raise InvalidOption(f"{name} must be a string of 1 to {MAX_TEXT_LENGTH} printable characters, got None.")
     return text
 
 
@@ -269,9 +269,9 @@ def _check_after(name: str, limit: Any, begin: Any) -> None:
 def read_number(meant: int | str) -> int | None:
     """The id that a number, or a text such as ``7`` or ``#7``, stands for; ``None`` where nothing can have it."""
     if isinstance(meant, int):
-        return plain(meant) if 0 < meant <= LARGEST_ID else None
+        return plain(meant) if 0 < meant <= MAX_ID else None
     text = meant.removeprefix("#").lstrip("0")
-    is_number = text.isascii() and text.isdigit() and len(text) < 20 and int(text) <= LARGEST_ID
+    is_number = text.isascii() and text.isdigit() and len(text) < 20 and int(text) <= MAX_ID
     return int(text) if is_number else None
 
 
@@ -298,6 +298,6 @@ def read_fingerprint(value: object) -> int:
     number = value if isinstance(value, int) and not isinstance(value, bool) else 0
     if isinstance(value, str) and len(value) == 16 and set(value) <= set("0123456789abcdefABCDEF"):
         number = int(value, 16)
-    if not 0 < number <= LARGEST_ID:
+    if not 0 < number <= MAX_ID:
         raise InvalidOption(f"A fingerprint must be 16 hexadecimal digits, got {show_value(value)}.")
     return number

@@ -19,10 +19,10 @@ from django_pgbroker.domain.text import abridge, bounded_repr
 
 DEFAULT_LIMIT_BYTES = 65_536
 #: The limit for arguments that go to a storage.
-LARGEST_PAYLOAD_BYTES = 100 * 1024 * 1024
+MAX_PAYLOAD_BYTES = 100 * 1024 * 1024
 DEEPEST_LEVEL = 100
 #: About 4,200 digits; Python itself refuses to read back more than 4,300.
-LARGEST_INTEGER_BITS = 14_000
+MAX_INTEGER_BITS = 14_000
 
 TYPES_KEY = "pgbroker.types"
 VALUE_KEY = "pgbroker.value"
@@ -30,8 +30,8 @@ FILE_KEY = "pgbroker.file"
 ENCRYPTED_KEY = "pgbroker.encrypted"
 RESERVED_KEYS = frozenset({TYPES_KEY, VALUE_KEY, FILE_KEY, ENCRYPTED_KEY})
 
-_LARGEST_PLAIN = 1 << 64
-_SMALLEST_PLAIN = -_LARGEST_PLAIN
+_MAX_PLAIN = 1 << 64
+_SMALLEST_PLAIN = -_MAX_PLAIN
 _PLAIN_KEY = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,199}")
 _TRUNCATED = " … [truncated, {length} characters in all]"
 
@@ -150,7 +150,7 @@ def _join_plain(value: object, levels: int, room: int) -> str | None:
     if kind is dict and levels:
         return _join_dict(value, levels - 1, room)  # type: ignore[arg-type]
     if kind is int:
-        return str(value) if _SMALLEST_PLAIN < value < _LARGEST_PLAIN else None  # type: ignore[operator]
+        return str(value) if _SMALLEST_PLAIN < value < _MAX_PLAIN else None  # type: ignore[operator]
     if kind is list and levels:
         return _join_list(value, levels - 1, room)  # type: ignore[arg-type]
     if kind is bool:
@@ -161,7 +161,7 @@ def _join_plain(value: object, levels: int, room: int) -> str | None:
 def _join_list(items: list[object], levels: int, room: int) -> str | None:
     parts = []
     for item in items:
-        is_small = type(item) is int and _SMALLEST_PLAIN < item < _LARGEST_PLAIN
+        is_small = type(item) is int and _SMALLEST_PLAIN < item < _MAX_PLAIN
         text = str(item) if is_small else _join_plain(item, levels, room)
         if text is None or (room := room - len(text) - 1) < 0:
             return None
@@ -176,7 +176,7 @@ def _join_dict(members: dict[object, object], levels: int, room: int) -> str | N
             return None
         if type(member) is str and len(member) <= room:
             text = f"{encode_basestring(key)}:{encode_basestring(member)}"
-        elif type(member) is int and _SMALLEST_PLAIN < member < _LARGEST_PLAIN:
+        elif type(member) is int and _SMALLEST_PLAIN < member < _MAX_PLAIN:
             text = f"{encode_basestring(key)}:{member}"
         elif inner := _join_plain(member, levels, room):
             text = f"{encode_basestring(key)}:{inner}"
@@ -281,8 +281,8 @@ def _encode_text(value: str, path: str, limit: int) -> str:
 
 
 def _encode_integer(value: int, path: str) -> str:
-    if value.bit_length() > LARGEST_INTEGER_BITS:
-        raise InvalidPayload(path, f"The integer has more than {LARGEST_INTEGER_BITS:,} bits. Use hex(value).")
+    if value.bit_length() > MAX_INTEGER_BITS:
+        raise InvalidPayload(path, f"The integer has more than {MAX_INTEGER_BITS:,} bits. Use hex(value).")
     return str(value)
 
 

@@ -8,13 +8,13 @@ from typing import Any
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName, show_value
 from django_pgbroker.domain.executor_kinds import ExecutorKind, read_executor
 from django_pgbroker.domain.failures.breakers import CircuitBreaker, read_breaker
-from django_pgbroker.domain.limits.rules import MOST_RUNNING, RateLimit, blaming, read_count, read_plain_rate
+from django_pgbroker.domain.limits.rules import MAX_RUNNING, RateLimit, blaming, read_count, read_plain_rate
 from django_pgbroker.domain.names import check_queue_name
-from django_pgbroker.domain.options import LARGEST_ID
+from django_pgbroker.domain.options import MAX_ID
 from django_pgbroker.domain.plain import plain
 
 #: 200 steps of priority times this is 6.3 years: ``claim_order`` stays a date that PostgreSQL and Python can hold.
-LONGEST_AGEING_SECONDS = 1_000_000
+MAX_AGEING_SECONDS = 1_000_000
 
 
 @dataclass(frozen=True)
@@ -65,10 +65,10 @@ def _read_queue(name: str, options: Any, ageing: int) -> QueueSettings:
                 f"Unknown option {option!r} in PGBROKER['QUEUES'][{name!r}]. Choices are: {known}."
             )
     seconds = plain(options.get("ageing_seconds", ageing))
-    if type(seconds) is not int or not 0 <= seconds <= LONGEST_AGEING_SECONDS:
+    if type(seconds) is not int or not 0 <= seconds <= MAX_AGEING_SECONDS:
         raise _bad(
             seconds,
-            f"[{name!r}]['ageing_seconds'] must be an integer between 0 and {LONGEST_AGEING_SECONDS:,}",
+            f"[{name!r}]['ageing_seconds'] must be an integer between 0 and {MAX_AGEING_SECONDS:,}",
         )
     share = plain(options.get("retry_share"))
     if share is not None and (type(share) not in (int, float) or not 0.01 <= share <= 1):
@@ -92,9 +92,9 @@ def _read_queue(name: str, options: Any, ageing: int) -> QueueSettings:
             share,
             breaker,
             fair=is_fair,
-            concurrency=read_count("concurrency", options.get("concurrency"), MOST_RUNNING),
+            concurrency=read_count("concurrency", options.get("concurrency"), MAX_RUNNING),
             rate_limit=read_plain_rate("rate_limit", options.get("rate_limit")),
-            max_pending=read_count("max_pending", options.get("max_pending"), LARGEST_ID),
+            max_pending=read_count("max_pending", options.get("max_pending"), MAX_ID),
             latency_objective_seconds=objective,
         )
 

@@ -72,7 +72,7 @@ class ErrorRecord(NamedTuple):
     fingerprint: int
 
 
-class Verdict(NamedTuple):
+class AttemptResult(NamedTuple):
     """What one claim of a job comes to: the outcome of this execution and the next state of the job.
 
     ``result`` is JSON as text. ``delay_seconds`` counts from the acknowledge, for next states that wait. One of a
@@ -106,7 +106,7 @@ class RenewalReport(NamedTuple):
     cancelled: frozenset[int]
 
 
-class LapsedJob(NamedTuple):
+class ExpiredLease(NamedTuple):
     """A running job whose lease is over, as ``find_lapsed_jobs.sql`` saw it."""
 
     id: int

@@ -10,7 +10,7 @@ from urllib.parse import quote, quote_plus
 REDACTED = "[redacted]"
 
 #: A shorter text matches almost any message, and the gaps would give it away.
-SHORTEST_SECRET = 3
+MIN_SECRET_LENGTH = 3
 
 _SECRET_OPTION = re.compile("pass|secret|token|key|jaas|credential|oauth|connection_string", re.IGNORECASE)
 
@@ -23,7 +23,7 @@ class Secrets:
         self._forms: set[str] | None = None
 
     def add(self, texts: Iterable[str]) -> None:
-        self._texts |= {text for text in map(str.strip, texts) if len(text) >= SHORTEST_SECRET}
+        self._texts |= {text for text in map(str.strip, texts) if len(text) >= MIN_SECRET_LENGTH}
         self._forms = None
 
     def redact(self, text: str) -> str:
@@ -70,7 +70,7 @@ def _list_forms(text: str) -> set[str]:
     data = text.encode(errors="backslashreplace")
     forms = {quote(data), quote(data, safe=""), quote_plus(data), html.escape(text), text.replace("'", "''")}
     # The traceback of an exception group indents each line.
-    forms.update(line for line in map(str.strip, text.splitlines()) if len(line) >= SHORTEST_SECRET)
+    forms.update(line for line in map(str.strip, text.splitlines()) if len(line) >= MIN_SECRET_LENGTH)
     # Twice, as in the repr() of an exception whose message contains a repr().
     return forms.union(*map(_list_escapes, _list_escapes(text)))
 

@@ -10,7 +10,7 @@ from django_pgbroker.domain.names import check_job_type_name, check_queue_name, 
 from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.states import JobState
 
-LONGEST_DAYS = 3_650
+MAX_DAYS = 3_650
 
 #: The function ``pgbroker.detach_partition`` gives tables these names.
 DETACHED_NAME = "^detached_(archived_job_finished|execution)_"
@@ -173,9 +173,9 @@ def _read_outcome(name: object) -> JobState:
 
 def _read_days(where: str, value: Any) -> int | None:
     days = plain(value)
-    if days is None or (type(days) is int and 1 <= days <= LONGEST_DAYS):
+    if days is None or (type(days) is int and 1 <= days <= MAX_DAYS):
         return days
-    raise _invalid(where, f"an integer between 1 and {LONGEST_DAYS:,}, or None", value)
+    raise _invalid(where, f"an integer between 1 and {MAX_DAYS:,}, or None", value)
 
 
 def _check_keys(where: str, value: Any, known: Collection[str]) -> None:

@@ -5,7 +5,7 @@ from itertools import islice
 from typing import Any, Protocol
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
-from django_pgbroker.domain.options import MOST_TAGS, read_required_text
+from django_pgbroker.domain.options import MAX_TAGS, read_required_text
 
 
 class ModelInstance(Protocol):
@@ -36,9 +36,9 @@ def read_tags(given: Any) -> tuple[str, ...]:
     """Return the sorted, distinct tags of a ``tags`` option, which is one tag or an iterable of them."""
     # Not isinstance(): a lazy object has __iter__() whatever it wraps.
     is_iterable = issubclass(given.__class__, Iterable) and not isinstance(given, str | bytes | Mapping)
-    values = list(islice(given, MOST_TAGS + 1)) if is_iterable and not _is_instance(given) else [given]
-    if len(values) > MOST_TAGS:
-        raise InvalidOption(f"tags accepts at most {MOST_TAGS} tags.")
+    values = list(islice(given, MAX_TAGS + 1)) if is_iterable and not _is_instance(given) else [given]
+    if len(values) > MAX_TAGS:
+        raise InvalidOption(f"tags accepts at most {MAX_TAGS} tags.")
     for value in values:
         if _is_instance(value) and value._state.adding:
             raise _unsaved(value)

@@ -10,8 +10,8 @@ from types import SimpleNamespace
 from django_pgbroker.domain.redaction import redact
 
 #: The limits of a value that is passed to ``repr()``. A shared part counts each time it appears.
-_MOST_PARTS = 20_000
-_MOST_CHARACTERS = 1_000_000
+_MAX_PARTS = 20_000
+_MAX_CHARACTERS = 1_000_000
 _DEEPEST_LEVEL = 100
 
 #: These format the exception's ``args``. Any other ``__str__`` is the application's own code.
@@ -92,7 +92,7 @@ def _is_small(value: object) -> bool:
             if len(ancestors) > _DEEPEST_LEVEL or not all(map(visit, _list_parts(part))):
                 return False
             ancestors.remove(id(part))
-        return parts <= _MOST_PARTS and characters <= _MOST_CHARACTERS
+        return parts <= _MAX_PARTS and characters <= _MAX_CHARACTERS
 
     return visit(value)
 

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from enum import Enum
 
 #: So many ids and refusals are named; all are counted.
-MOST_NAMED = 1_000
+MAX_NAMED = 1_000
 
 
 class RefusalKind(Enum):
@@ -84,10 +84,10 @@ class ActionReport:
             self.verb,
             self.changed + other.changed,
             self.requested + other.requested,
-            (self.ids + other.ids)[:MOST_NAMED],
-            (self.created + other.created)[:MOST_NAMED],
+            (self.ids + other.ids)[:MAX_NAMED],
+            (self.created + other.created)[:MAX_NAMED],
             self.refused + other.refused,
-            (self.refusals + other.refusals)[:MOST_NAMED],
+            (self.refusals + other.refusals)[:MAX_NAMED],
             self.background_job_id or other.background_job_id,
             self.obstacle or other.obstacle,
         )

@@ -16,7 +16,7 @@ from django_pgbroker.domain.failures.retry_by_error import wait_after
 from django_pgbroker.domain.failures.tracebacks import TRACEBACK_LIMIT, format_traceback
 from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.plurals import counted
-from django_pgbroker.domain.records import ClaimedJob, ErrorRecord, LapsedJob, OverdueJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob, ErrorRecord, ExpiredLease, OverdueJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.domain.text import bounded_str
@@ -44,7 +44,7 @@ TIMED_OUT = "django_pgbroker.TimedOut"
 
 def judge_result(
     claim: ClaimedJob, value: object, run_microseconds: int, limit: int, classes: KnownClasses | None = None
-) -> Verdict:
+) -> AttemptResult:
     """The verdict of a handler that returned.
 
     A result that cannot be stored does not undo the work: the job is completed without it, and the reason says so.
@@ -62,7 +62,7 @@ def judge_result(
             result = encode_result(value, limit, classes)
         except PgbrokerError as error:
             reason = sanitise_text(f"result not stored: {error}", REASON_LIMIT)
-    return Verdict(
+    return AttemptResult(
         claim.id, claim.lease_token, Outcome.COMPLETED, JobState.COMPLETED, 0.0, run_microseconds, result, None, reason
     )
 
@@ -76,7 +76,7 @@ def judge_error(
     *,
     rules: Sequence[ErrorRules] = (),
     most_snoozes: int | None = None,
-) -> Verdict:
+) -> AttemptResult:
     """The verdict of a handler that raised.
 
     Args:
@@ -88,7 +88,7 @@ def judge_error(
         rules: which errors are retried, the stronger place first.
         most_snoozes: how often the job may be put off; once more, and it is a dead letter.
     """
-    base = Verdict(claim.id, claim.lease_token, Outcome.FAILED, JobState.DEAD, run_microseconds=run_microseconds)
+    base = AttemptResult(claim.id, claim.lease_token, Outcome.FAILED, JobState.DEAD, run_microseconds=run_microseconds)
     reason = _reason_of(error) if isinstance(error, Directive) else ""
     match error:
         case Snooze():
@@ -110,10 +110,10 @@ def judge_error(
     return _wait(failed._replace(reason=_join_reasons(reason, wait.fault)), seconds)
 
 
-def _snooze(verdict: Verdict, times: int, seconds: float, most: int | None) -> Verdict:
+def _snooze(result: AttemptResult, times: int, seconds: float, most: int | None) -> AttemptResult:
     if most is None or times <= most:
-        return _wait(verdict, seconds)
-    return verdict._replace(reason=_join_reasons(f"snoozed {counted(times, 'time')} (limit: {most:,})", verdict.reason))
+        return _wait(result, seconds)
+    return result._replace(reason=_join_reasons(f"snoozed {counted(times, 'time')} (limit: {most:,})", result.reason))
 
 
 def _meant_error(error: BaseException) -> BaseException:
@@ -121,9 +121,11 @@ def _meant_error(error: BaseException) -> BaseException:
     return error.__cause__ if isinstance(error, Retry) and error.__cause__ is not None else error
 
 
-def _wait_by_policy(verdict: Verdict, attempt: int, policy: RetryPolicy, choose: Callable[[], float]) -> Verdict:
+def _wait_by_policy(
+    result: AttemptResult, attempt: int, policy: RetryPolicy, choose: Callable[[], float]
+) -> AttemptResult:
     wait = wait_after(policy, attempt, choose)
-    return _wait(verdict._replace(reason=_join_reasons(verdict.reason, wait.fault)), wait.seconds)
+    return _wait(result._replace(reason=_join_reasons(result.reason, wait.fault)), wait.seconds)
 
 
 def _join_reasons(*reasons: str | None) -> str | None:
@@ -141,7 +143,7 @@ def judge_stop(
     error: BaseException | None = None,
     most_interruptions: int | None = None,
     choose: Callable[[], float] = random.random,
-) -> Verdict:
+) -> AttemptResult:
     """The verdict of a handler that ended, or was given up, because it was asked to.
 
     Args:
@@ -157,7 +159,7 @@ def judge_stop(
     if stop.kind in (StopKind.DRAINING, StopKind.LOST):
         return interrupt(claim, stop.reason, most_interruptions)._replace(run_microseconds=run_microseconds)
     record = None if error is None else record_error(error)
-    base = Verdict(
+    base = AttemptResult(
         claim.id, claim.lease_token, Outcome.CANCELLED, JobState.CANCELLED, 0.0, run_microseconds, None, record,
         sanitise_text(stop.reason, REASON_LIMIT),
     )  # fmt: skip
@@ -171,7 +173,7 @@ def judge_stop(
     return _wait_by_policy(timed_out, claim.attempt, retry_policy, choose)
 
 
-def judge_loss(job: LapsedJob, delay_seconds: float, quarantine_after: int | None = None) -> Verdict:
+def judge_loss(job: ExpiredLease, delay_seconds: float, quarantine_after: int | None = None) -> AttemptResult:
     """The verdict of a claim whose lease lapsed: its worker died or stalled.
 
     An attempt is counted only if the job had begun and was alone in its worker. Otherwise it is pending again, and from
@@ -182,7 +184,7 @@ def judge_loss(job: LapsedJob, delay_seconds: float, quarantine_after: int | Non
         delay_seconds: until its next attempt.
         quarantine_after: so many deaths have it wait in quarantine instead; ``None`` never.
     """
-    lost = Verdict(job.id, job.lease_token, Outcome.LOST, JobState.PENDING, reason="worker lost")
+    lost = AttemptResult(job.id, job.lease_token, Outcome.LOST, JobState.PENDING, reason="worker lost")
     if not job.has_begun:
         return lost._replace(reason=LOST_WAITING)
     if not job.is_charged:
@@ -193,10 +195,12 @@ def judge_loss(job: LapsedJob, delay_seconds: float, quarantine_after: int | Non
     return _quarantine(lost, job.deaths + 1, quarantine_after) or _wait(lost, delay_seconds)
 
 
-def judge_overdue(job: OverdueJob, retry_policy: RetryPolicy, choose: Callable[[], float] = random.random) -> Verdict:
+def judge_overdue(
+    job: OverdueJob, retry_policy: RetryPolicy, choose: Callable[[], float] = random.random
+) -> AttemptResult:
     """The verdict of a running job whose worker keeps its lease and does not stop it."""
     reason = "timeout exceeded and the worker did not stop the job"
-    timed_out = Verdict(
+    timed_out = AttemptResult(
         job.id, job.lease_token, Outcome.TIMED_OUT, JobState.DEAD,
         error=record_absence(TIMED_OUT, job.job_type, reason), reason=reason,
     )  # fmt: skip
@@ -214,7 +218,7 @@ def judge_child_death(
     *,
     job_type: str = "",
     quarantine_after: int | None = None,
-) -> Verdict:
+) -> AttemptResult:
     """The verdict of a job whose child process died under it: the attempt is spent, as with a worker that dies.
 
     Args:
@@ -227,7 +231,7 @@ def judge_child_death(
         quarantine_after: as for ``judge_loss``.
     """
     reason = sanitise_text(f"child process exited {cause}", REASON_LIMIT)
-    lost = Verdict(
+    lost = AttemptResult(
         claim.id, claim.lease_token, Outcome.LOST, JobState.DEAD, 0.0, run_microseconds,
         error=record_absence(WORKER_LOST, job_type, reason), reason=reason,
     )  # fmt: skip
@@ -238,12 +242,12 @@ def judge_child_death(
     return _wait_by_policy(lost, claim.attempt, retry_policy, choose)
 
 
-def release(claim: ClaimedJob) -> Verdict:
+def release(claim: ClaimedJob) -> AttemptResult:
     """The verdict of a claim that never began: back to the queue as if it had not been claimed."""
-    return Verdict(claim.id, claim.lease_token, Outcome.RELEASED, JobState.PENDING)
+    return AttemptResult(claim.id, claim.lease_token, Outcome.RELEASED, JobState.PENDING)
 
 
-def interrupt(claim: ClaimedJob, reason: str, most: int | None = None) -> Verdict:
+def interrupt(claim: ClaimedJob, reason: str, most: int | None = None) -> AttemptResult:
     """The verdict of a running job whose worker must go: pending again, no attempt counted.
 
     Args:
@@ -251,7 +255,7 @@ def interrupt(claim: ClaimedJob, reason: str, most: int | None = None) -> Verdic
         reason: kept in the history.
         most: how often the job may be interrupted; once more, and it is a dead letter.
     """
-    interrupted = Verdict(claim.id, claim.lease_token, Outcome.INTERRUPTED, JobState.PENDING, reason=reason)
+    interrupted = AttemptResult(claim.id, claim.lease_token, Outcome.INTERRUPTED, JobState.PENDING, reason=reason)
     if most is None or claim.interruptions < most:
         return interrupted
     times = claim.interruptions + 1
@@ -282,7 +286,7 @@ def record_absence(error_class: str, job_type: str, message: str) -> ErrorRecord
     return ErrorRecord(error_class, text, None, fingerprint_absence(error_class, job_type))
 
 
-def _quarantine(lost: Verdict, deaths: int, most: int | None) -> Verdict | None:
+def _quarantine(lost: AttemptResult, deaths: int, most: int | None) -> AttemptResult | None:
     """Where a job has killed so many workers, the verdict that has it wait until somebody has looked."""
     if most is None or deaths < most:
         return None
@@ -290,12 +294,12 @@ def _quarantine(lost: Verdict, deaths: int, most: int | None) -> Verdict | None:
     return lost._replace(next_state=JobState.PARKED, reason=reason)
 
 
-def _wait(verdict: Verdict, seconds: float) -> Verdict:
-    return verdict._replace(next_state=JobState.SCHEDULED if seconds > 0 else JobState.PENDING, delay_seconds=seconds)
+def _wait(result: AttemptResult, seconds: float) -> AttemptResult:
+    return result._replace(next_state=JobState.SCHEDULED if seconds > 0 else JobState.PENDING, delay_seconds=seconds)
 
 
 #: A year: no back-off is longer, and no date overflows.
-_LONGEST_WAIT_SECONDS = 366 * 86_400.0
+_MAX_WAIT_SECONDS = 366 * 86_400.0
 
 
 def _as_seconds(value: object) -> float:
@@ -303,10 +307,10 @@ def _as_seconds(value: object) -> float:
     try:
         seconds = float(value.total_seconds() if isinstance(value, timedelta) else value)  # type: ignore[arg-type]
     except OverflowError:
-        return _LONGEST_WAIT_SECONDS
+        return _MAX_WAIT_SECONDS
     except (TypeError, ValueError):
         return 0.0
-    return 0.0 if math.isnan(seconds) else min(max(seconds, 0.0), _LONGEST_WAIT_SECONDS)
+    return 0.0 if math.isnan(seconds) else min(max(seconds, 0.0), _MAX_WAIT_SECONDS)
 
 
 def _reason_of(directive: Directive) -> str:

@@ -1,7 +1,7 @@
 """Look over blocked jobs and open groups: a safety net for what older code or a lost write has left behind."""
 
 from django_pgbroker import telemetry
-from django_pgbroker.maintenance.duty import OnDemandTask, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.workflows.blocked import find_stalled_groups, look_over_blocked_jobs
 from django_pgbroker.store.workflows.group_fold import fold_groups
@@ -24,14 +24,14 @@ class BlockedSweeper(OnDemandTask):
         self._job_id = 0
         self._group_id = 0
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Look over up to ``batch`` jobs and as many groups."""
         looked = look_over_blocked_jobs(gateway, self._job_id, batch)
         stalled, self._group_id = find_stalled_groups(gateway, self._group_id, batch)
         decided = len(fold_groups(gateway, stalled).decided) if stalled else 0
         self._job_id = looked.reached
         moved = looked.mended + looked.noted + decided
-        return Swept(
+        return TickResult(
             moved,
             # a net is drawn slowly: where something is caught, there may be more
             has_more=moved > 0 and bool(self._job_id or self._group_id),

@@ -1,7 +1,7 @@
 """Find what deferred dependencies name, when it has been enqueued, and have them wait for that."""
 
 from django_pgbroker.domain.workflows.dependencies import Target, TargetKind
-from django_pgbroker.maintenance.duty import OnDemandTask, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.workflows.deferred_edges import (
     ResolvableEdge,
@@ -28,7 +28,7 @@ class DeferredResolver(OnDemandTask):
     def __init__(self) -> None:
         self._after = 0
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Look at up to ``batch`` references, and resolve up to a hundred."""
         found = find_resolvable_edges(gateway, self._after, batch)
         edges = found.edges[:_RESOLVED_AT_ONCE]
@@ -46,7 +46,7 @@ class DeferredResolver(OnDemandTask):
             if is_double:
                 doubled.append(edge.id)
         woken = satisfy_edges(gateway, doubled).queues if doubled else frozenset()
-        return Swept(moved, has_more=is_cut, woken_queues=woken)
+        return TickResult(moved, has_more=is_cut, woken_queues=woken)
 
 
 def _find_settled_parents(gateway: Gateway, targets: set[Target]) -> dict[Target, FoundParent]:

@@ -2,7 +2,7 @@
 
 from django_pgbroker.maintenance.blocked_sweeper import BlockedSweeper
 from django_pgbroker.maintenance.deferred import DeferredResolver
-from django_pgbroker.maintenance.duty import Duty
+from django_pgbroker.maintenance.duty import MaintenanceTask
 from django_pgbroker.maintenance.error_groups import ErrorGrouper, ErrorPruner
 from django_pgbroker.maintenance.expirer import Expirer
 from django_pgbroker.maintenance.frozen_sessions import FrozenSessions
@@ -31,7 +31,7 @@ from django_pgbroker.maintenance.unknown_types import UnknownTypes
 from django_pgbroker.maintenance.workflow_pruner import WorkflowPruner
 
 #: What ``pgbroker_scheduler`` runs: everything that makes jobs due.
-SCHEDULER_DUTIES: tuple[type[Duty], ...] = (
+SCHEDULER_DUTIES: tuple[type[MaintenanceTask], ...] = (
     Scheduler,
     Promoter,
     Resumer,
@@ -44,7 +44,7 @@ SCHEDULER_DUTIES: tuple[type[Duty], ...] = (
 )
 
 #: What ``pgbroker_reaper`` runs: everything that recovers, ends, measures and tidies.
-REAPER_DUTIES: tuple[type[Duty], ...] = (
+REAPER_DUTIES: tuple[type[MaintenanceTask], ...] = (
     Reclaimer,
     Expirer,
     Gatekeeper,
@@ -73,4 +73,4 @@ REAPER_DUTIES: tuple[type[Duty], ...] = (
 )
 
 #: What a worker runs unless it is started with ``--no-maintenance``.
-DUTIES: tuple[type[Duty], ...] = tuple(dict.fromkeys(SCHEDULER_DUTIES + REAPER_DUTIES))
+DUTIES: tuple[type[MaintenanceTask], ...] = tuple(dict.fromkeys(SCHEDULER_DUTIES + REAPER_DUTIES))

@@ -11,7 +11,7 @@ from django_pgbroker.store.maintenance_work import Work
 
 
 @dataclass(frozen=True)
-class Swept:
+class TickResult:
     """What one tick did.
 
     Args:
@@ -26,12 +26,12 @@ class Swept:
     moved: int
     has_more: bool = False
     woken_queues: frozenset[str] = frozenset()
-    has_gate_news: bool = False
+    breakers_changed: bool = False
     reports: tuple[Callable[[], None], ...] = ()
     waits_for_grace: bool = False
 
 
-class Duty(ABC):
+class MaintenanceTask(ABC):
     """A statement with an interval.
 
     A tick runs in a transaction that holds the duty's lock: no other process is in the same duty at that time, and a
@@ -63,7 +63,7 @@ class Duty(ABC):
         return self.name not in work.tasks
 
     @abstractmethod
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Move at most ``batch`` rows.
 
         Raises:
@@ -71,7 +71,7 @@ class Duty(ABC):
         """
 
 
-class OnDemandTask(Duty):
+class OnDemandTask(MaintenanceTask):
     """A frequent task that is skipped while the system is idle.
 
     If it can have work when no job is active, it needs a condition in ``find_maintenance_work.sql``. Cleanup that can

@@ -1,7 +1,7 @@
 """Keep the groups of errors: count what acknowledges and verbs appended, forget what nobody has seen for long."""
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.maintenance.duty import Duty, OnDemandTask, Swept
+from django_pgbroker.maintenance.duty import MaintenanceTask, OnDemandTask, TickResult
 from django_pgbroker.store.failures.error_groups import fold_error_deltas, prune_error_groups
 from django_pgbroker.store.gateway import Gateway
 
@@ -14,22 +14,22 @@ class ErrorGrouper(OnDemandTask):
     batch_size = 2000
     is_routine = True
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Count up to ``batch`` errors."""
         folded = fold_error_deltas(gateway, batch)
-        return Swept(folded, has_more=folded >= batch)
+        return TickResult(folded, has_more=folded >= batch)
 
 
-class ErrorPruner(Duty):
+class ErrorPruner(MaintenanceTask):
     """A bounded past for error groups: as long as the history of the jobs that made them."""
 
     name = "error_pruner"
     interval_seconds = 600
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Forget up to ``batch`` groups."""
         days = get_settings().retention_days
         if days is None:
-            return Swept(0)
+            return TickResult(0)
         pruned = prune_error_groups(gateway, days, batch)
-        return Swept(pruned, has_more=pruned >= batch)
+        return TickResult(pruned, has_more=pruned >= batch)

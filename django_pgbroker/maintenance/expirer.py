@@ -1,6 +1,6 @@
 """End the jobs whose latest start has passed, in paused queues too."""
 
-from django_pgbroker.maintenance.duty import OnDemandTask, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
 from django_pgbroker.store.expire import expire_jobs
 from django_pgbroker.store.gateway import Gateway
 
@@ -11,7 +11,7 @@ class Expirer(OnDemandTask):
     name = "expirer"
     interval_seconds = 15
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Archive up to ``batch`` overdue jobs as expired."""
         expired = len(expire_jobs(gateway, batch))
-        return Swept(expired, has_more=expired >= batch)
+        return TickResult(expired, has_more=expired >= batch)

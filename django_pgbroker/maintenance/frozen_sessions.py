@@ -3,7 +3,7 @@
 from functools import partial
 
 from django_pgbroker import telemetry
-from django_pgbroker.maintenance.duty import OnDemandTask, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
 from django_pgbroker.store.frozen_sessions import end_frozen_sessions
 from django_pgbroker.store.gateway import Gateway
 
@@ -18,9 +18,9 @@ class FrozenSessions(OnDemandTask):
     interval_seconds = 5
     in_transaction = False
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Terminate up to ``batch`` sessions."""
         ended = end_frozen_sessions(gateway, batch)
         message = "Terminated the database session of a frozen process to release its locks."
         reports = (partial(telemetry.warning, "session.terminated", message, session=name) for name in ended)
-        return Swept(len(ended), reports=tuple(reports))
+        return TickResult(len(ended), reports=tuple(reports))

@@ -7,7 +7,7 @@ from functools import partial
 from django_pgbroker import telemetry
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.plurals import counted
-from django_pgbroker.maintenance.duty import OnDemandTask, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
 from django_pgbroker.runtime.declared_breakers import list_declared_breakers
 from django_pgbroker.store.failures.barred_jobs import find_open_keys, park_barred_jobs, wake_barred_jobs
 from django_pgbroker.store.failures.breakers import (
@@ -44,7 +44,7 @@ class Gatekeeper(OnDemandTask):
         self.interval_seconds = 1.0 if self._declared else 10.0
         self._renewed_at = float("-inf")
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Park up to ``batch`` jobs, among which probes are found; judge a few breakers; wake up to ``batch`` jobs."""
         self._renew(gateway)
         parked = sum(each.jobs for each in park_barred_jobs(gateway, batch))
@@ -55,11 +55,11 @@ class Gatekeeper(OnDemandTask):
         keys = find_open_keys(gateway)
         woken = wake_barred_jobs(gateway, keys, batch) if keys else []
         woken_count = sum(each.jobs for each in woken)
-        return Swept(
+        return TickResult(
             changed + parked + woken_count,
             has_more=parked >= batch * _PLENTY or woken_count >= batch or (changed > 0 and len(rounds) == _BREAKERS),
             woken_queues=frozenset([each.queue for each in woken]).union(*[each.queues for each in rounds]),
-            has_gate_news=changed > 0,
+            breakers_changed=changed > 0,
             reports=tuple(report for each in rounds for report in each.reports),
         )
 

@@ -5,7 +5,7 @@ from functools import partial
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.workflows.dependency_states import AtDeadline
-from django_pgbroker.maintenance.duty import OnDemandTask, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.workflows.group_reads import find_nested_groups
 from django_pgbroker.store.workflows.run_groups import (
@@ -20,7 +20,7 @@ from django_pgbroker.store.workflows.run_groups import (
 _GROUPS = 20
 
 #: Groups within one that is cancelled, however deep; those beyond are cancelled by their own time.
-_MOST_NESTED = 10_000
+_MAX_NESTED = 10_000
 
 
 class GroupSealer(OnDemandTask):
@@ -30,7 +30,7 @@ class GroupSealer(OnDemandTask):
     interval_seconds = 5.0
     is_routine = True
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Seal a few groups, and cancel up to ``batch`` members."""
         groups = hold_overdue_groups(gateway, _GROUPS)
         cancelled = 0
@@ -43,7 +43,7 @@ class GroupSealer(OnDemandTask):
                 if has_more:
                     continue
             reports.append(_seal(gateway, group))
-        return Swept(
+        return TickResult(
             len(reports) + cancelled,
             has_more=cancelled >= batch or len(reports) == _GROUPS,
             reports=tuple(reports),
@@ -52,7 +52,7 @@ class GroupSealer(OnDemandTask):
 
 def _cancel_within(gateway: Gateway, group: OverdueGroup, reason: str, batch: int) -> tuple[int, bool]:
     """Cancel up to ``batch`` waiting members of a group and of the groups within it, which are sealed too."""
-    within = find_nested_groups(gateway, group.id, _MOST_NESTED)
+    within = find_nested_groups(gateway, group.id, _MAX_NESTED)
     # all groups before any member: what waits for that member ends with it, in whichever of them
     seal_run_groups(gateway, set(within) - {group.id}, reason=f"cancelled by pgbroker: {reason}", is_cancel=True)
     require_all_members(gateway, within)

@@ -1,12 +1,12 @@
 """Delete free deduplication keys and old enqueue counts."""
 
-from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.maintenance.duty import MaintenanceTask, TickResult
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.limits.deduplication import PrunePosition, prune_keys
 from django_pgbroker.store.limits.quotas import prune_enqueue_counts
 
 
-class JobKeyPruner(Duty):
+class JobKeyPruner(MaintenanceTask):
     """Only saves space. A key is free and a count is ignored whether or not its row has been deleted."""
 
     name = "job_key_pruner"
@@ -17,8 +17,8 @@ class JobKeyPruner(Duty):
     def __init__(self) -> None:
         self._position: PrunePosition | None = None
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Look at the next ``batch`` keys, and delete up to ``batch`` counts."""
         keys, self._position = prune_keys(gateway, self._position or PrunePosition(), batch)
         counts = prune_enqueue_counts(gateway, batch)
-        return Swept(keys + counts, has_more=self._position is not None or counts >= batch)
+        return TickResult(keys + counts, has_more=self._position is not None or counts >= batch)

@@ -2,7 +2,7 @@
 
 from collections import Counter
 
-from django_pgbroker.maintenance.duty import Duty, OnDemandTask, Swept
+from django_pgbroker.maintenance.duty import MaintenanceTask, OnDemandTask, TickResult
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.limits.admission import read_woken, send_wake_parked_jobs
 from django_pgbroker.store.limits.fair_queues import index_fair_heads
@@ -25,7 +25,7 @@ class LimitSweeper(OnDemandTask):
     def __init__(self) -> None:
         self._after = 0
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Look at the next ``batch`` keys that have parked jobs."""
         keys = find_awaited_keys(gateway, self._after, batch)
         self._after = keys.ids[-1] if len(keys.ids) == batch else 0
@@ -34,10 +34,10 @@ class LimitSweeper(OnDemandTask):
             with gateway.pipelined_transaction():
                 cursor = send_wake_parked_jobs(gateway, keys.with_room)
             woken.update(read_woken(cursor))
-        return Swept(woken.total(), woken_queues=frozenset(woken))
+        return TickResult(woken.total(), woken_queues=frozenset(woken))
 
 
-class LimitKeyPruner(Duty):
+class LimitKeyPruner(MaintenanceTask):
     """Delete the rows of keys that are no longer in use."""
 
     name = "limit_key_pruner"
@@ -48,10 +48,10 @@ class LimitKeyPruner(Duty):
     def __init__(self) -> None:
         self._after = 0
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Look at the next ``batch`` keys."""
         deleted, self._after = prune_limit_keys(gateway, self._after, batch, self.interval_seconds)
-        return Swept(deleted, has_more=self._after > 0)
+        return TickResult(deleted, has_more=self._after > 0)
 
 
 class FairIndexer(OnDemandTask):
@@ -60,7 +60,7 @@ class FairIndexer(OnDemandTask):
     name = "fair_indexer"
     interval_seconds = 5
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Look at the first ``batch`` pending jobs of each fair queue."""
         indexed = index_fair_heads(gateway, batch)
-        return Swept(sum(indexed.values()), woken_queues=frozenset(indexed))
+        return TickResult(sum(indexed.values()), woken_queues=frozenset(indexed))

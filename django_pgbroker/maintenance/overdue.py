@@ -4,8 +4,8 @@ from functools import partial
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.records import OverdueJob, Verdict
-from django_pgbroker.maintenance.duty import OnDemandTask, Swept
+from django_pgbroker.domain.records import AttemptResult, OverdueJob
+from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
 from django_pgbroker.maintenance.taken_back import TakenBack, identify, report_taken_back
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.overdue import find_overdue_jobs, take_back_overdue_jobs
@@ -26,23 +26,23 @@ class Overdue(OnDemandTask):
         self._margin = settings.stop_grace_seconds + max(_MARGIN_SECONDS, 2 * settings.heartbeat_seconds)
         self._told: set[int] = set()
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Take up to ``batch`` jobs back, or tell of those that were not told of before."""
         overdue = find_overdue_jobs(gateway, batch, self._margin)
         if not overdue:
             self._told.clear()
-            return Swept(0)
+            return TickResult(0)
         if self.grace.seconds_left:
-            return Swept(0, waits_for_grace=True)
+            return TickResult(0, waits_for_grace=True)
         if self._takes_back:
             taken = take_back_overdue_jobs(gateway, overdue)
             told = [job for job in overdue if job.id in taken]
             reports = [_report(job, "Its worker did not stop it, so it was reclaimed.") for job in told]
             ends = [end for job in told for end in report_taken_back(_as_taken_back(job, taken[job.id]))]
-            return Swept(len(taken), has_more=len(taken) >= batch, reports=(*reports, *ends))
+            return TickResult(len(taken), has_more=len(taken) >= batch, reports=(*reports, *ends))
         fresh = [job for job in overdue if job.lease_token not in self._told]
         self._told = {job.lease_token for job in overdue}
-        return Swept(0, reports=tuple(_report(job, "Its worker has not stopped it.") for job in fresh))
+        return TickResult(0, reports=tuple(_report(job, "Its worker has not stopped it.") for job in fresh))
 
 
 def _report(job: OverdueJob, message: str) -> partial[None]:
@@ -54,7 +54,7 @@ def _report(job: OverdueJob, message: str) -> partial[None]:
     )
 
 
-def _as_taken_back(job: OverdueJob, verdict: Verdict) -> TakenBack:
+def _as_taken_back(job: OverdueJob, result: AttemptResult) -> TakenBack:
     return TakenBack(
         job.id,
         job.job_type,
@@ -63,8 +63,8 @@ def _as_taken_back(job: OverdueJob, verdict: Verdict) -> TakenBack:
         job.attempt,
         job.worker_id,
         job.correlation_id,
-        verdict.outcome,
-        verdict.next_state,
-        verdict.reason or "",
-        verdict.delay_seconds,
+        result.outcome,
+        result.next_state,
+        result.reason or "",
+        result.delay_seconds,
     )

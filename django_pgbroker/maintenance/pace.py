@@ -3,7 +3,7 @@
 import random
 import time
 
-from django_pgbroker.maintenance.duty import Duty
+from django_pgbroker.maintenance.duty import MaintenanceTask
 from django_pgbroker.runtime.backoff_timer import BackoffTimer
 
 #: Processes that start together spread their first ticks over this long.
@@ -29,7 +29,7 @@ class Pace:
         duty: the duty to pace.
     """
 
-    def __init__(self, duty: Duty) -> None:
+    def __init__(self, duty: MaintenanceTask) -> None:
         self.duty = duty
         self.batch = duty.batch_size
         self.failures = 0

@@ -1,7 +1,7 @@
 """Delete the files in ``PAYLOAD_STORAGE`` whose jobs were deleted or rolled back."""
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.maintenance.duty import MaintenanceTask, TickResult
 from django_pgbroker.runtime.payload_files import delete_file, list_files
 from django_pgbroker.store.database_roles import require_worker_access
 from django_pgbroker.store.gateway import Gateway
@@ -9,7 +9,7 @@ from django_pgbroker.store.held_jobs import find_existing
 from django_pgbroker.store.payload_files import find_folder
 
 
-class PayloadFilePruner(Duty):
+class PayloadFilePruner(MaintenanceTask):
     """Needs no lock: a job that is gone never comes back, and deleting a file twice is harmless."""
 
     name = "payload_file_pruner"
@@ -22,10 +22,10 @@ class PayloadFilePruner(Duty):
         self._files: list[tuple[int, str]] = []
         self.calls_service = get_settings().payload_storage is not None
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Check the next ``batch`` files."""
         if get_settings().payload_storage is None:
-            return Swept(0)
+            return TickResult(0)
         self._files = self._files or _list_files(gateway)
         files = self._files[-batch:]
         del self._files[-batch:]
@@ -40,7 +40,7 @@ class PayloadFilePruner(Duty):
                 # Only this file waits for the next listing.
                 self._files += unused[index + 1 :]
                 raise
-        return Swept(len(unused), has_more=bool(self._files))
+        return TickResult(len(unused), has_more=bool(self._files))
 
 
 def _list_files(gateway: Gateway) -> list[tuple[int, str]]:

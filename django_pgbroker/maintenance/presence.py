@@ -3,7 +3,7 @@
 from functools import partial
 
 from django_pgbroker import telemetry
-from django_pgbroker.maintenance.duty import OnDemandTask, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.presence import mark_lost_workers, prune_workers
 
@@ -14,7 +14,7 @@ class Presence(OnDemandTask):
     name = "presence"
     interval_seconds = 10
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Mark up to ``batch`` silent workers and delete up to ``batch`` old rows."""
         lost = [] if self.grace.was_outage(seconds_ago=0) else mark_lost_workers(gateway, batch)
         pruned = prune_workers(gateway, batch)
@@ -29,4 +29,4 @@ class Presence(OnDemandTask):
             )
             for worker in lost
         )
-        return Swept(len(lost) + pruned, has_more=len(lost) >= batch or pruned >= batch, reports=reports)
+        return TickResult(len(lost) + pruned, has_more=len(lost) >= batch or pruned >= batch, reports=reports)

@@ -6,9 +6,9 @@ from functools import partial
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.plurals import counted
-from django_pgbroker.domain.records import LapsedJob, ReclaimedJob
+from django_pgbroker.domain.records import ExpiredLease, ReclaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.maintenance.duty import OnDemandTask, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
 from django_pgbroker.maintenance.taken_back import TakenBack, identify, report_taken_back
 from django_pgbroker.runtime.quarantine_rule import deaths_before_quarantine
 from django_pgbroker.store.extended_leases import expire_extended_leases
@@ -25,7 +25,7 @@ class Reclaimer(OnDemandTask):
     def __init__(self) -> None:
         self.interval_seconds = get_settings().reclaim_interval_seconds
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Take up to ``batch`` jobs back; what kills its workers again and again is set aside."""
         if not self.grace.seconds_left:
             expire_extended_leases(gateway, get_settings().lease_seconds)
@@ -34,11 +34,11 @@ class Reclaimer(OnDemandTask):
             gateway, batch, deaths_before_quarantine, grace_seconds=self.grace.seconds, review=self._review
         )
         deadly = self._count_deaths(gateway, reclaimed)
-        return Swept(
+        return TickResult(
             len(reclaimed),
             has_more=len(reclaimed) >= batch,
             woken_queues=frozenset(job.queue for job in reclaimed if job.next_state is JobState.PENDING),
-            has_gate_news=bool(deadly),
+            breakers_changed=bool(deadly),
             waits_for_grace=self._has_left_jobs,
             reports=(
                 *(report for job in reclaimed for report in _report(job)),
@@ -46,7 +46,7 @@ class Reclaimer(OnDemandTask):
             ),
         )
 
-    def _review(self, job: LapsedJob) -> LapsedJob | None:
+    def _review(self, job: ExpiredLease) -> ExpiredLease | None:
         if self.grace.seconds_left and not job.is_worker_gone:
             self._has_left_jobs = True
             return None

@@ -9,7 +9,7 @@ import psycopg
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
-from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.maintenance.duty import MaintenanceTask, TickResult
 from django_pgbroker.operations.reindex import IndexChange, ReindexBusy, ReindexInterrupted, find_due_indexes, reindex
 from django_pgbroker.store.gateway import Gateway
 
@@ -17,7 +17,7 @@ from django_pgbroker.store.gateway import Gateway
 _UNAVAILABLE_SECONDS = 12 * 3600
 
 
-class Reindexer(Duty):
+class Reindexer(MaintenanceTask):
     """The rebuild runs in a daemon thread, so neither the other tasks nor a shutdown wait for it."""
 
     name = "reindexer"
@@ -29,7 +29,7 @@ class Reindexer(Duty):
         self._is_first_tick = True
         self._paused_until = -math.inf
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         # A short-lived process, such as `pgbroker_reaper --once`, would exit in the middle of the rebuild.
         if self._is_first_tick:
             self._is_first_tick = False
@@ -37,7 +37,7 @@ class Reindexer(Duty):
             arguments = (gateway.alias, threading.current_thread())
             self.thread = threading.Thread(target=self._run, args=arguments, name="pgbroker-reindex", daemon=True)
             self.thread.start()
-        return Swept(0)
+        return TickResult(0)
 
     def _can_start(self) -> bool:
         is_running = self.thread is not None and self.thread.is_alive()

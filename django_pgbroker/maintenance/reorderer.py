@@ -1,6 +1,6 @@
 """Reorder a queue while its reorder job is held up by a pause."""
 
-from django_pgbroker.maintenance.duty import OnDemandTask, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.queue_order import find_paused_reorders, reorder_jobs
 
@@ -17,7 +17,7 @@ class Reorderer(OnDemandTask):
         #: For each reorder job, the last ID that was read, or ``None`` when the pass is complete.
         self._positions: dict[int, int | None] = {}
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Read the next ``batch`` jobs for the first incomplete pass."""
         queues = find_paused_reorders(gateway)
         self._positions = {job_id: self._positions.get(job_id, 0) for job_id in queues}
@@ -25,5 +25,5 @@ class Reorderer(OnDemandTask):
             if position is not None:
                 result = reorder_jobs(gateway, queues[job_id], position, batch)
                 self._positions[job_id] = result.last_id
-                return Swept(result.moved, has_more=True)
-        return Swept(0)
+                return TickResult(result.moved, has_more=True)
+        return TickResult(0)

@@ -6,7 +6,7 @@ from functools import partial
 from django_pgbroker import telemetry
 from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.schedule_plan import read_definition
-from django_pgbroker.maintenance.duty import Swept
+from django_pgbroker.maintenance.duty import TickResult
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.schedules.schedule_plans import (
     PlannedSchedule,
@@ -23,7 +23,7 @@ class Replanning:
         self._after = 0
         self.is_done = False
 
-    def take_page(self, gateway: Gateway, batch: int) -> Swept:
+    def take_page(self, gateway: Gateway, batch: int) -> TickResult:
         """Look at the next ``batch`` schedules.
 
         Raises:
@@ -34,7 +34,7 @@ class Replanning:
         replanned = replan_schedules(gateway, changes) if changes else []
         self.is_done = len(found) < batch
         self._after = found[-1].id if found else 0
-        return Swept(len(replanned), has_more=True, reports=tuple(partial(_tell, each) for each in replanned))
+        return TickResult(len(replanned), has_more=True, reports=tuple(partial(_tell, each) for each in replanned))
 
 
 def _plan(schedule: PlannedSchedule) -> datetime | None:

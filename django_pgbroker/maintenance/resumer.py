@@ -3,7 +3,7 @@
 from functools import partial
 
 from django_pgbroker import telemetry
-from django_pgbroker.maintenance.duty import OnDemandTask, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.pause import resume_due_queues
 
@@ -15,11 +15,11 @@ class Resumer(OnDemandTask):
     interval_seconds = 10.0
     is_routine = True
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Resume all that are due; there are few queues."""
         names = resume_due_queues(gateway, actor="pgbroker", source="duty", reason="pause expired")
         reports = tuple(
             partial(telemetry.info, "queue.resumed", "Resumed the queue because its pause expired.", queue=n)
             for n in names
         )
-        return Swept(len(names), woken_queues=frozenset(names), reports=reports)
+        return TickResult(len(names), woken_queues=frozenset(names), reports=reports)

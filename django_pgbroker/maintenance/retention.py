@@ -5,7 +5,7 @@ from psycopg.errors import LockNotAvailable
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
-from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.maintenance.duty import MaintenanceTask, TickResult
 from django_pgbroker.maintenance.retention_rules import AuditPruner, RetentionRules
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.retention import OldPartition, drop_partition, find_old_partitions, prune_default_rows
@@ -14,7 +14,7 @@ from django_pgbroker.store.retention import OldPartition, drop_partition, find_o
 _PARTITIONS_A_TICK = 8
 
 
-class Retention(Duty):
+class Retention(MaintenanceTask):
     """Whole partitions; dead letters have one that is not by time, so no age removes them."""
 
     name = "retention"
@@ -23,7 +23,7 @@ class Retention(Duty):
     # Dropping holds up acknowledges: each partition is committed by itself, never held for the next one.
     in_transaction = False
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Drop a handful of old partitions, and up to ``batch`` old rows of each default partition.
 
         Raises:
@@ -32,14 +32,14 @@ class Retention(Duty):
         policy = get_settings().retention_policy
         days = policy.partition_days
         if days is None:
-            return Swept(0)
+            return TickResult(0)
         old = find_old_partitions(gateway, days)
         dropped, refusal = _drop(gateway, old[:_PARTITIONS_A_TICK], days, detach=policy.detach)
         # last: a default partition that has taken a whole history may be too long to be read in time
         pruned = prune_default_rows(gateway, days, batch) if policy.default_partition_days else 0
         if refusal is not None:
             raise refusal
-        return Swept(pruned + dropped, has_more=pruned >= batch or len(old) > _PARTITIONS_A_TICK)
+        return TickResult(pruned + dropped, has_more=pruned >= batch or len(old) > _PARTITIONS_A_TICK)
 
 
 def _drop(
@@ -76,4 +76,4 @@ def _tell(partition: OldPartition, days: int, *, detach: bool) -> None:
     )
 
 
-RETENTION_TASKS: tuple[type[Duty], ...] = (Retention, RetentionRules, AuditPruner)
+RETENTION_TASKS: tuple[type[MaintenanceTask], ...] = (Retention, RetentionRules, AuditPruner)

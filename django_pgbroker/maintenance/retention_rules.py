@@ -11,7 +11,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.retention import RetentionPolicy
-from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.maintenance.duty import MaintenanceTask, TickResult
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store import retention_rules as store
 from django_pgbroker.store.gateway import Gateway
@@ -21,7 +21,7 @@ from django_pgbroker.store.retention_rules import JobPartition, Pass
 _BETWEEN_PASSES = timedelta(days=1)
 
 
-class RetentionRules(Duty):
+class RetentionRules(MaintenanceTask):
     """Progress is stored with each batch, so any process can continue a pass."""
 
     name = "retention_rules"
@@ -29,11 +29,11 @@ class RetentionRules(Duty):
     batch_size = 2000
     is_routine = True
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Read the next ``batch`` jobs of one partition."""
         policy = get_settings().retention_policy
         if not policy.has_row_periods or lock_holds(gateway):
-            return Swept(0)
+            return TickResult(0)
         (now,) = gateway.fetch_one("read_clock")
         partitions = store.list_job_partitions(gateway)
         passes = store.refresh_passes(gateway, policy, partitions)
@@ -41,23 +41,23 @@ class RetentionRules(Duty):
             if progress := _find_next_pass(policy, partition, passes.get(partition.name), now):
                 changed, progress = store.purge_batch(gateway, policy, partition, progress, batch)
                 store.save_pass(gateway, policy, partition, progress)
-                return Swept(changed, has_more=True)
-        return Swept(0)
+                return TickResult(changed, has_more=True)
+        return TickResult(0)
 
 
-class AuditPruner(Duty):
+class AuditPruner(MaintenanceTask):
     name = "audit_pruner"
     interval_seconds = 3600
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Delete up to ``batch`` entries that are older than ``audit_days``."""
         try:
             deleted = _prune_audit_log(gateway, batch)
         except ConfigurationError as error:
             # A task that keeps failing would make every worker report itself as unhealthy.
             telemetry.warning("retention.audit_refused", str(error))
-            return Swept(0)
-        return Swept(deleted, has_more=deleted > 0)
+            return TickResult(0)
+        return TickResult(deleted, has_more=deleted > 0)
 
 
 def apply_rules_now(alias: str) -> None:

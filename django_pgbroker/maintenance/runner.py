@@ -12,7 +12,7 @@ import psycopg
 from psycopg import errors
 
 from django_pgbroker import telemetry
-from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.maintenance.duty import MaintenanceTask, TickResult
 from django_pgbroker.maintenance.grace_period import GracePeriod
 from django_pgbroker.maintenance.pace import Pace
 from django_pgbroker.maintenance.work_check import WorkCheck
@@ -74,7 +74,9 @@ class MaintenanceRunner:
         label: shown in ``pg_stat_activity`` behind ``pgbroker maintenance``.
     """
 
-    def __init__(self, alias: str, duties: Sequence[type[Duty]], stopping: threading.Event, *, label: str = "") -> None:
+    def __init__(
+        self, alias: str, duties: Sequence[type[MaintenanceTask]], stopping: threading.Event, *, label: str = ""
+    ) -> None:
         self._alias = alias
         self._label = label
         self._isolated: list[MaintenanceRunner] = []
@@ -232,7 +234,7 @@ class MaintenanceRunner:
                 break
         return True
 
-    def _sweep(self, gateway: Gateway, pace: Pace) -> Swept | None:
+    def _sweep(self, gateway: Gateway, pace: Pace) -> TickResult | None:
         began = self._busy_since = time.monotonic()
         with all_tenants():
             swept = _tick(gateway, pace.duty, pace.batch)
@@ -240,7 +242,7 @@ class MaintenanceRunner:
             self._tell(pace, swept, time.monotonic() - began)
         return swept
 
-    def _tell(self, pace: Pace, swept: Swept, seconds: float) -> None:
+    def _tell(self, pace: Pace, swept: TickResult, seconds: float) -> None:
         """Announce and log what is committed by now; before that workers would look in vain."""
         duty, totals = pace.duty, self.totals[pace.duty.name]
         totals.runs += 1
@@ -250,7 +252,7 @@ class MaintenanceRunner:
             telemetry.info("maintenance.recovered", "Maintenance task recovered.", duty=duty.name)
         for queue in sorted(swept.woken_queues):
             announce(self._alias, queue)
-        if swept.has_gate_news:
+        if swept.breakers_changed:
             announce_gates(self._alias)
         for report in swept.reports:
             report()
@@ -311,7 +313,7 @@ class MaintenanceRunner:
         self._reconnect.reset()
 
 
-def _tick(gateway: Gateway, duty: Duty, batch: int) -> Swept | None:
+def _tick(gateway: Gateway, duty: MaintenanceTask, batch: int) -> TickResult | None:
     if not duty.in_transaction:
         return duty.tick(gateway, batch)
     with gateway.transaction():

@@ -6,7 +6,7 @@ import time
 import psycopg
 
 from django_pgbroker import telemetry
-from django_pgbroker.maintenance.duty import OnDemandTask, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.sampling import sample_queues
@@ -24,10 +24,10 @@ class Sampler(OnDemandTask):
     batch_size = 10
     is_routine = True
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Sample up to ``batch`` queues; those that another process has just sampled are left alone."""
         sampled = sample_queues(gateway, batch, max_age_seconds=self.interval_seconds * 0.8)
-        return Swept(sampled, has_more=sampled >= batch)
+        return TickResult(sampled, has_more=sampled >= batch)
 
 
 class LastSampler(Sampler):
@@ -36,11 +36,11 @@ class LastSampler(Sampler):
     def __init__(self) -> None:
         self._began = time.monotonic()
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Sample up to ``batch`` queues that were not sampled since this began."""
         age = time.monotonic() - self._began
         sampled = sample_queues(gateway, batch, max_age_seconds=age)
-        return Swept(sampled, has_more=sampled >= batch and age < _LAST_SECONDS)
+        return TickResult(sampled, has_more=sampled >= batch and age < _LAST_SECONDS)
 
 
 def leave_samples(alias: str, label: str) -> None:

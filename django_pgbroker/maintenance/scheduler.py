@@ -8,7 +8,7 @@ from functools import partial
 from django.db import DatabaseError, connections
 
 from django_pgbroker import telemetry
-from django_pgbroker.maintenance.duty import OnDemandTask, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
 from django_pgbroker.maintenance.replanning import Replanning
 from django_pgbroker.operations.schedules.scheduling import make_due_occurrences, retry_failed_schedules
 from django_pgbroker.operations.schedules.tick_report import FailedSchedule, MissedOccurrences, ScheduleTick
@@ -49,13 +49,13 @@ class Scheduler(OnDemandTask):
         self._look_back_at = float("-inf")
         self._seen: datetime | None = None
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Make the occurrences of up to ``batch`` schedules."""
         if not self._replanning.is_done:
             return self._begin(gateway, batch)
         if self._is_due(gateway):
             return _run_tick(gateway.alias, partial(make_due_occurrences, gateway.alias, batch))
-        return Swept(0)
+        return TickResult(0)
 
     def can_skip(self, work: Work) -> bool:
         """Keep watching the database's clock while the task is skipped."""
@@ -67,7 +67,7 @@ class Scheduler(OnDemandTask):
     def _has_clock_gone_back(self, now: datetime) -> bool:
         return self._seen is not None and now < self._seen - _STEP_BACK
 
-    def _begin(self, gateway: Gateway, batch: int) -> Swept:
+    def _begin(self, gateway: Gateway, batch: int) -> TickResult:
         """Work out a page of the schedules anew; with the last one, set back what counts from a time to come."""
         swept = self._replanning.take_page(gateway, batch)
         if self._replanning.is_done:
@@ -115,19 +115,19 @@ class ScheduleRetrier(OnDemandTask):
     def __init__(self) -> None:
         self._tried: set[tuple[int, datetime]] = set()
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Try up to ``batch`` schedules."""
         failed = find_failed_schedules(gateway)
         self._tried &= failed
         untried = sorted(failed - self._tried)[:batch]
         if not untried:
-            return Swept(0)
+            return TickResult(0)
         swept = _run_tick(gateway.alias, partial(retry_failed_schedules, gateway.alias, [each for each, _ in untried]))
         self._tried.update(untried)
         return swept
 
 
-def _run_tick(alias: str, make: Callable[[], ScheduleTick | None]) -> Swept:
+def _run_tick(alias: str, make: Callable[[], ScheduleTick | None]) -> TickResult:
     """Call ``make``, which uses this thread's Django connection, and report what it did."""
     connection = connections[alias]
     if not connection.in_atomic_block and not connection.get_autocommit():
@@ -143,10 +143,10 @@ def _run_tick(alias: str, make: Callable[[], ScheduleTick | None]) -> Swept:
     finally:
         connection.close_if_unusable_or_obsolete()
     if tick is None:
-        return Swept(0)
+        return TickResult(0)
     reports = [partial(_tell_failure, each) for each in tick.failed]
     reports += [partial(_tell_missed, each) for each in tick.missed]
-    return Swept(tick.made, tick.has_more, frozenset(tick.woken_queues), reports=tuple(reports))
+    return TickResult(tick.made, tick.has_more, frozenset(tick.woken_queues), reports=tuple(reports))
 
 
 def _tell_failure(failed: FailedSchedule) -> None:

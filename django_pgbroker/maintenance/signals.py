@@ -1,6 +1,6 @@
 """Satisfy dependencies on signals that were sent while their rows were busy, or there were too many."""
 
-from django_pgbroker.maintenance.duty import OnDemandTask, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.workflows.signals import find_missed_signals, satisfy_edges
 
@@ -20,11 +20,11 @@ class SignalSweeper(OnDemandTask):
     def __init__(self) -> None:
         self._after = _FIRST
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Look at up to a thousand names that are waited for, and satisfy up to ``batch`` dependencies on each."""
         missed = find_missed_signals(gateway, self._after, _NAMES, batch)
         satisfied = satisfy_edges(gateway, missed.edge_ids)
         has_more = satisfied.edges >= batch
         if not has_more:
             self._after = missed.last or _FIRST
-        return Swept(satisfied.edges, has_more=has_more, woken_queues=satisfied.queues)
+        return TickResult(satisfied.edges, has_more=has_more, woken_queues=satisfied.queues)

@@ -3,7 +3,7 @@
 from functools import partial
 
 from django_pgbroker import telemetry
-from django_pgbroker.maintenance.duty import OnDemandTask, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
 from django_pgbroker.registry import registry
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.unknown_types import Moved, park_unknown_jobs, wake_known_jobs
@@ -15,13 +15,13 @@ class UnknownTypes(OnDemandTask):
     name = "unknown_types"
     interval_seconds = 15
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Wake up to ``batch`` jobs and park up to ``batch`` jobs."""
         woken = wake_known_jobs(gateway, batch)
         parked = park_unknown_jobs(gateway, batch, registry.names())
         woken_count = sum(queue.jobs for queue in woken)
         parked_count = sum(job_type.jobs for job_type in parked)
-        return Swept(
+        return TickResult(
             woken_count + parked_count,
             has_more=max(woken_count, parked_count) >= batch,
             woken_queues=frozenset(queue.name for queue in woken),

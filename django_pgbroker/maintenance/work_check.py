@@ -7,7 +7,7 @@ import psycopg
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
-from django_pgbroker.maintenance.duty import Duty
+from django_pgbroker.maintenance.duty import MaintenanceTask
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.maintenance_work import Work, find_work
 from django_pgbroker.tenancy import all_tenants
@@ -26,7 +26,7 @@ class WorkCheck:
         self._work: Work | None = None
         self.expires_at = -math.inf
 
-    def can_skip(self, gateway: Gateway, duty: Duty) -> bool:
+    def can_skip(self, gateway: Gateway, duty: MaintenanceTask) -> bool:
         """Return whether the task can wait until ``expires_at``.
 
         Raises:

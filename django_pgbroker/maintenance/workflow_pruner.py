@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.maintenance.duty import MaintenanceTask, TickResult
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.personal_data.holds import lock_holds
 from django_pgbroker.store.workflows.workflow_pruning import (
@@ -27,7 +27,7 @@ _PRUNINGS: tuple[Callable[[Gateway, int, int, int], Pruned], ...] = (
 )
 
 
-class WorkflowPruner(Duty):
+class WorkflowPruner(MaintenanceTask):
     """A window of each table at a time, from the oldest row to the youngest that may go."""
 
     name = "workflow_pruner"
@@ -37,11 +37,11 @@ class WorkflowPruner(Duty):
         self._reached = [0] * len(_PRUNINGS)
         self._is_done = [False] * len(_PRUNINGS)
 
-    def tick(self, gateway: Gateway, batch: int) -> Swept:
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Look at up to ``batch`` rows of each table that was not gone through in this round."""
         policy = get_settings().retention_policy
         if policy.days is None or policy.partition_days is None or lock_holds(gateway):
-            return Swept(0)
+            return TickResult(0)
         rows = 0
         for number, prune in enumerate(_PRUNINGS):
             if not self._is_done[number]:
@@ -54,4 +54,4 @@ class WorkflowPruner(Duty):
         has_more = not all(self._is_done)
         if not has_more:
             self._is_done = [False] * len(_PRUNINGS)
-        return Swept(rows, has_more=has_more)
+        return TickResult(rows, has_more=has_more)

@@ -16,7 +16,7 @@ from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.actions import actions_on
 from django_pgbroker.domain.errors import VerbRefused
 from django_pgbroker.domain.job_filter import JobFilter
-from django_pgbroker.domain.options import LONGEST_TEXT
+from django_pgbroker.domain.options import MAX_TEXT_LENGTH
 from django_pgbroker.domain.text import make_printable
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.management.action_options import add_parameter, read_parameters
@@ -39,7 +39,7 @@ except ImportError:  # Windows
 type Call = Callable[..., Any]
 
 #: A dry run counts this many matching jobs at most, and reads this many rows to find them.
-_MOST_COUNTED = 1_000_000
+_MAX_COUNTED = 1_000_000
 _ROWS_COUNTED = 20_000_000
 
 
@@ -175,7 +175,7 @@ class ActionCommand(BrokerCommand):
             if isinstance(matches, Matches):
                 return matches
             return count_matching(
-                options.action, matches, most=_MOST_COUNTED, rows=_ROWS_COUNTED, using=options.database
+                options.action, matches, most=_MAX_COUNTED, rows=_ROWS_COUNTED, using=options.database
             )
 
         # The preview never runs in the foreground, where it would hold all matching jobs until it is rolled back.
@@ -283,4 +283,4 @@ def name_system() -> str:
     account = f"uid {os.getuid()}" if pwd else "unknown"
     with suppress(KeyError, OSError):
         account = pwd.getpwuid(os.getuid()).pw_name if pwd else os.getlogin()
-    return f"system ({make_printable(account)})"[:LONGEST_TEXT]
+    return f"system ({make_printable(account)})"[:MAX_TEXT_LENGTH]

@@ -10,7 +10,7 @@ from django_pgbroker.operations.audit_log import read_changes
 AUDIT_HEAD = ("id", "time", "actor", "source", "action", "count", "target", "reason", "change")
 
 #: More ids are only counted.
-_MOST_NAMED = 10
+_MAX_NAMED = 10
 
 
 def encode_entry(entry: AuditEntry) -> dict[str, Any]:
@@ -52,8 +52,8 @@ def _describe_target(target: Any) -> str:
         return json.dumps(target, ensure_ascii=False)
     parts = []
     for name, value in target.items():
-        if isinstance(value, list) and len(value) > _MOST_NAMED:
-            parts.append(f"{name} {', '.join(map(str, value[:_MOST_NAMED]))} and {len(value) - _MOST_NAMED:,} more")
+        if isinstance(value, list) and len(value) > _MAX_NAMED:
+            parts.append(f"{name} {', '.join(map(str, value[:_MAX_NAMED]))} and {len(value) - _MAX_NAMED:,} more")
         elif isinstance(value, list):
             parts.append(f"{name} {', '.join(map(str, value))}")
         else:

@@ -11,7 +11,7 @@ from django_pgbroker.domain.payload import read_json
 from django_pgbroker.domain.schedules.job_plan import JOB_WORDS
 from django_pgbroker.domain.schedules.misfire import MisfirePolicy
 from django_pgbroker.domain.schedules.overlap import Overlap
-from django_pgbroker.domain.schedules.recurrence import MOST_LISTED
+from django_pgbroker.domain.schedules.recurrence import MAX_LISTED
 from django_pgbroker.management.moments import read_moment, read_span
 
 #: Words that mean nothing beside another one.
@@ -88,6 +88,6 @@ def read_count(text: str) -> int:
     Raises:
         ArgumentTypeError: so many are not listed.
     """
-    if text.isascii() and text.isdigit() and 0 < int(text[:20]) <= MOST_LISTED:
+    if text.isascii() and text.isdigit() and 0 < int(text[:20]) <= MAX_LISTED:
         return int(text)
-    raise ArgumentTypeError(f"Expected an integer between 1 and {MOST_LISTED:,}, got {text!r}.")
+    raise ArgumentTypeError(f"Expected an integer between 1 and {MAX_LISTED:,}, got {text!r}.")

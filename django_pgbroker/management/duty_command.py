@@ -10,7 +10,7 @@ from django.core.management.base import CommandError
 from django.db import Error
 
 from django_pgbroker.conf import current_database, get_settings
-from django_pgbroker.maintenance.duty import Duty
+from django_pgbroker.maintenance.duty import MaintenanceTask
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.management.health_place import HealthPlace, add_health_arguments, answering, read_health_place
 from django_pgbroker.management.printable_command import PrintableCommand
@@ -24,7 +24,7 @@ class DutyCommand(PrintableCommand):
 
     #: Shown in ``pg_stat_activity``.
     label: str
-    duties: Sequence[type[Duty]]
+    duties: Sequence[type[MaintenanceTask]]
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         """Declare the options."""

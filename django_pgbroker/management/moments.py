@@ -4,7 +4,7 @@ import re
 from argparse import ArgumentTypeError
 from datetime import datetime, timedelta
 
-from django_pgbroker.domain.options import LONGEST_DELAY
+from django_pgbroker.domain.options import MAX_DELAY
 from django_pgbroker.operations.clock import read_clock
 
 _SPAN = re.compile(r"(\d{1,9})(s|min|m|h|d|w)")
@@ -22,7 +22,7 @@ def read_span(text: str) -> timedelta:
     """
     found = _SPAN.fullmatch(text.strip())
     seconds = int(found[1]) * _UNITS[found[2]] if found else -1
-    if not 0 <= seconds <= LONGEST_DELAY.total_seconds():
+    if not 0 <= seconds <= MAX_DELAY.total_seconds():
         raise ArgumentTypeError(
             f"{text!r} is not a valid duration. Use a number and a unit, {SPAN_HELP}, up to 100 years."
         )

@@ -5,8 +5,8 @@ from argparse import ArgumentTypeError
 from django.core.management.base import CommandParser, OutputWrapper
 
 from django_pgbroker.domain.errors import InvalidOption
-from django_pgbroker.domain.options import LARGEST_ID, read_fingerprint, write_fingerprint
-from django_pgbroker.operations.pages import MOST_ROWS, Page
+from django_pgbroker.domain.options import MAX_ID, read_fingerprint, write_fingerprint
+from django_pgbroker.operations.pages import MAX_ROWS, Page
 
 
 def add_paging_options(parser: CommandParser) -> None:
@@ -36,7 +36,7 @@ def read_id(text: str) -> int:
     Raises:
         ArgumentTypeError: nothing can have it.
     """
-    if text.isascii() and text.isdigit() and 0 < int(text[:20]) <= LARGEST_ID:
+    if text.isascii() and text.isdigit() and 0 < int(text[:20]) <= MAX_ID:
         return int(text)
     raise ArgumentTypeError(f"{text!r} is not a valid ID. Use a positive integer.")
 
@@ -54,6 +54,6 @@ def read_fingerprint_word(text: str) -> str:
 
 
 def _read_limit(text: str) -> int:
-    if text.isascii() and text.isdigit() and 0 < int(text[:20]) <= MOST_ROWS:
+    if text.isascii() and text.isdigit() and 0 < int(text[:20]) <= MAX_ROWS:
         return int(text)
-    raise ArgumentTypeError(f"Expected an integer between 1 and {MOST_ROWS:,}, got {text!r}.")
+    raise ArgumentTypeError(f"Expected an integer between 1 and {MAX_ROWS:,}, got {text!r}.")

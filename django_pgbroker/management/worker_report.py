@@ -20,7 +20,7 @@ from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.worker.options import WorkerOptions
 
-_MOST_LISTED = 20
+_MAX_LISTED = 20
 
 #: Workers that start together have this long to register before their queues count as unserved.
 _GRACE_SECONDS = 3.0
@@ -34,7 +34,7 @@ def report_job_types(options: WorkerOptions, write: Callable[[str], object], *, 
     names = sorted({registry.get(name).name for name in options.job_type_names() if not _is_internal(name)})
     if names:
         text = f"Job types ({len(names):,}): {', '.join(names) if is_verbose else _list_some(names)}."
-        if len(names) > _MOST_LISTED and not is_verbose:
+        if len(names) > _MAX_LISTED and not is_verbose:
             text += " Use -v 2 to list them all."
         write(textwrap.fill(text, 100, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False))
     queues = [share.name for share in options.queues]
@@ -89,7 +89,7 @@ def _check_queues(served: Mapping[str, Sequence[str]], database: str) -> None:
         telemetry.warning(
             "worker.unserved_queues",
             f"No running worker serves the {'queue' if len(queues) == 1 else 'queues'} {_list_some(queues)}. Run "
-            f"`manage.py pgbroker_worker --queues {','.join(queues[:_MOST_LISTED])}{option}`, or change --queues "
+            f"`manage.py pgbroker_worker --queues {','.join(queues[:_MAX_LISTED])}{option}`, or change --queues "
             "here.",
             queues=_Names(queues),
         )
@@ -102,8 +102,8 @@ def _check_schedules(database: str) -> None:
 
 
 def _list_some(names: Sequence[str]) -> str:
-    more = len(names) - _MOST_LISTED
-    return ", ".join(names[:_MOST_LISTED]) + (f" and {more:,} more" if more > 0 else "")
+    more = len(names) - _MAX_LISTED
+    return ", ".join(names[:_MAX_LISTED]) + (f" and {more:,} more" if more > 0 else "")
 
 
 class _Names(list[str]):

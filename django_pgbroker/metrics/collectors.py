@@ -18,9 +18,9 @@ from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.worker.claim_stats import ClaimStats
 
 #: Only the oldest names, and those in the settings, get their own label. A name therefore never loses its label.
-MOST_QUEUES = 100
-MOST_JOB_TYPES = 500
-MOST_TENANTS = 50
+MAX_QUEUES = 100
+MAX_JOB_TYPES = 500
+MAX_TENANTS = 50
 OTHER = "(other)"
 
 _STATE_COUNTERS = {
@@ -68,12 +68,12 @@ def _collect_jobs(samples: Samples, gateway: Gateway, sources: _Sources) -> None
     settings, queues = get_settings(), metrics.read_queues(gateway)
     declared = settings.queues or {}
     labels = {
-        queue.id: queue.name if index < MOST_QUEUES or queue.name in declared else OTHER
+        queue.id: queue.name if index < MAX_QUEUES or queue.name in declared else OTHER
         for index, queue in enumerate(queues)
     }
     _collect_queues(samples, queues, labels)
     with sources.optional("tenants"):
-        for queue_id, tenant, count in metrics.read_tenant_depths(gateway, MOST_TENANTS, settings.tenants):
+        for queue_id, tenant, count in metrics.read_tenant_depths(gateway, MAX_TENANTS, settings.tenants):
             if queue_id in labels:
                 samples.add("tenant_pending_jobs", count, labels[queue_id], tenant or OTHER)
     with sources.optional("latency"):
@@ -102,7 +102,7 @@ def _collect_queues(samples: Samples, queues: list[metrics.QueueFigures], labels
 
 def _collect_totals(samples: Samples, gateway: Gateway, queues: Mapping[int, str]) -> None:
     totals = metrics.read_totals(gateway)
-    job_types = metrics.read_job_type_names(gateway, MOST_JOB_TYPES)
+    job_types = metrics.read_job_type_names(gateway, MAX_JOB_TYPES)
     pairs = set()
     for queue_id, job_type_id, measure, bucket, jobs, microseconds in totals:
         if queue_id not in queues:

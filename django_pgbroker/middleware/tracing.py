@@ -14,7 +14,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.failures.error_classes import name_class
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.job_spec import NewJob
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import FAILURES, JobState
 from django_pgbroker.runtime.tracing import FLUSH_SECONDS, Identify, Sent, Tracer
 
@@ -75,27 +75,27 @@ class OpenTelemetryTracer(Tracer):
     @contextmanager
     def process(
         self, claims: Sequence[ClaimedJob], identify: Identify, *, is_chunk: bool = False
-    ) -> Iterator[list[Verdict]]:
+    ) -> Iterator[list[AttemptResult]]:
         chunk = self._start_chunk(claims, identify) if is_chunk else trace.INVALID_SPAN
         for claim in claims:
             span = self._running[claim.id, claim.lease_token] = self._start_attempt(claim, identify(claim), chunk)
-        verdicts: list[Verdict] = []
+        results: list[AttemptResult] = []
         try:
             with _activate(chunk if is_chunk else span):
-                yield verdicts
+                yield results
         finally:
-            outcomes = {verdict.job_id: _outcome_attributes(verdict) for verdict in verdicts}
+            outcomes = {result.job_id: _outcome_attributes(result) for result in results}
             for claim in claims:
                 if running := self._running.pop((claim.id, claim.lease_token), None):
                     self._end(running, outcomes.get(claim.id, {}))
             self._end(chunk, {})
 
-    def end_unfinished(self, claim: ClaimedJob, identify: Identify, verdict: Verdict) -> None:
+    def end_unfinished(self, claim: ClaimedJob, identify: Identify, result: AttemptResult) -> None:
         span = self._running.pop((claim.id, claim.lease_token), None)
         if span is None:  # It was lost with the child process.
-            started = time.time_ns() - verdict.run_microseconds * 1000
+            started = time.time_ns() - result.run_microseconds * 1000
             span = self._start_attempt(claim, identify(claim), start_time=started)
-        self._end(span, _outcome_attributes(verdict))
+        self._end(span, _outcome_attributes(result))
 
     def flush(self) -> None:
         provider: Any = trace.get_tracer_provider()
@@ -172,12 +172,12 @@ def _shared_attributes(jobs: Sequence[object]) -> dict[str, Any]:
     return {name: values.pop() for name, values in found.items() if len(values) == 1 and None not in values}
 
 
-def _outcome_attributes(verdict: Verdict) -> dict[str, str]:
-    attributes = {"pgbroker.outcome": verdict.outcome.label, "pgbroker.next_state": verdict.next_state.label}
-    if verdict.outcome in FAILURES or verdict.next_state is JobState.DEAD:
-        attributes["error.type"] = verdict.error.error_class if verdict.error else verdict.outcome.label
-        if verdict.error:
-            attributes["pgbroker.fingerprint"] = f"{verdict.error.fingerprint:016x}"
+def _outcome_attributes(result: AttemptResult) -> dict[str, str]:
+    attributes = {"pgbroker.outcome": result.outcome.label, "pgbroker.next_state": result.next_state.label}
+    if result.outcome in FAILURES or result.next_state is JobState.DEAD:
+        attributes["error.type"] = result.error.error_class if result.error else result.outcome.label
+        if result.error:
+            attributes["pgbroker.fingerprint"] = f"{result.error.fingerprint:016x}"
     return attributes
 
 

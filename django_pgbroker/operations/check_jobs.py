@@ -23,7 +23,7 @@ from django_pgbroker.runtime.redaction import redacting
 _BATCH = 500
 _EXAMPLES = 5
 #: Per job type and level. A message can contain a value, so each job could have its own.
-_MOST_MESSAGES = 10
+_MAX_MESSAGES = 10
 
 
 @dataclass
@@ -55,7 +55,7 @@ def check_stored(alias: str, *, dead_letters: bool = False) -> CheckReport:
         report.jobs += 1
         for level, message in _check_job(name, version, text, tenant):
             known = groups.setdefault((level, name), {})
-            shown = message if message in known or len(known) < _MOST_MESSAGES else "Other problems."
+            shown = message if message in known or len(known) < _MAX_MESSAGES else "Other problems."
             problem = known.setdefault(shown, Problem(level, shown, job_type=name))
             problem.count += 1
             problem.job_ids = [*problem.job_ids, job_id][:_EXAMPLES]

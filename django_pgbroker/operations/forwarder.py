@@ -7,7 +7,7 @@ from typing import Any
 
 from django.db import InterfaceError, OperationalError
 
-from django_pgbroker.conf import MOST_ATTEMPTS, MOST_SNOOZES, get_settings
+from django_pgbroker.conf import MAX_ATTEMPTS, MAX_SNOOZES, get_settings
 from django_pgbroker.domain.directives import Snooze
 from django_pgbroker.domain.errors import (
     DuplicateJob,
@@ -28,7 +28,7 @@ from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.payloads import read_payload
 
 _BATCH = 200
-_LONGEST_SNOOZE_SECONDS = 60
+_MAX_SNOOZE_SECONDS = 60
 
 
 def declare_forwarders() -> None:
@@ -44,8 +44,8 @@ def declare_forwarders() -> None:
                 queue=OUTBOX_QUEUE,
                 chunk=_BATCH,
                 arguments=dict,
-                max_snoozes=MOST_SNOOZES,
-                quarantine_after=MOST_ATTEMPTS,
+                max_snoozes=MAX_SNOOZES,
+                quarantine_after=MAX_ATTEMPTS,
                 no_retry_on=(DuplicateJob, IdempotencyKeyReused),
                 breaker=CircuitBreaker(open_for=5),
             )
@@ -84,7 +84,7 @@ def _store(jobs: dict[Any, NewJob]) -> None:
             if len(jobs) > 1:
                 _store({item: job})
             elif isinstance(error, QueueFull | QuotaExceeded):
-                item.fail(Snooze(min(item.claim.snoozes + 1, _LONGEST_SNOOZE_SECONDS)))
+                item.fail(Snooze(min(item.claim.snoozes + 1, _MAX_SNOOZE_SECONDS)))
             else:
                 item.fail(error)
     else:

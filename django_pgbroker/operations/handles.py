@@ -44,8 +44,8 @@ else:
 
     Result_co = TypeVar("Result_co", covariant=True)
 
-_SHORTEST_POLL_SECONDS = 0.005
-_LONGEST_POLL_SECONDS = 0.5
+_MIN_POLL_SECONDS = 0.005
+_MAX_POLL_SECONDS = 0.5
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,7 +181,7 @@ class JobHandle(Generic[Result_co]):  # noqa: UP046
             raise WaitTimeout(
                 f"Job {self.id} is still {state.label} after {limit:g}s. {hint}, or use a longer timeout."
             )
-        return min(max(waited / 5, _SHORTEST_POLL_SECONDS), _LONGEST_POLL_SECONDS, limit - waited)
+        return min(max(waited / 5, _MIN_POLL_SECONDS), _MAX_POLL_SECONDS, limit - waited)
 
     def progress(self) -> Progress | None:
         """Return the progress that the handler last reported with `ctx.progress()`, or `None` if there is none.

@@ -15,7 +15,7 @@ from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, MOVE_JOB, REDRIV
 from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.names import OUTBOX_QUEUE, OWN_JOB_TYPES, is_delivery
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.verb_report import MOST_NAMED, Refusal, RefusalKind, VerbReport
+from django_pgbroker.domain.verb_report import MAX_NAMED, Refusal, RefusalKind, VerbReport
 from django_pgbroker.operations.action_runner import ActionRun
 from django_pgbroker.operations.actors import Actor
 from django_pgbroker.operations.job_actions import Outcome, find_step
@@ -33,11 +33,11 @@ BATCH = 500
 _LOCK_TIMEOUT_MILLISECONDS = 3_000
 
 #: A batch that a deadlock has ended is tried again so often, and so often jobs are looked for that come and go.
-_MOST_ATTEMPTS = 5
-_MOST_LOOKS = 20
+_MAX_ATTEMPTS = 5
+_MAX_LOOKS = 20
 
 #: More running jobs hear of their cancel by the next renewal of their lease, not by a message each.
-_MOST_TOLD = 100
+_MAX_TOLD = 100
 
 #: These bring jobs back or copy what they carry; the broker's own are asked for anew instead.
 _NOT_ON_OWN_JOBS = frozenset({REDRIVE_JOB, EDIT_JOB, CLONE_JOB})
@@ -74,7 +74,7 @@ class JobChange:
             django.db.DatabaseError: as the server answered; nothing has changed.
         """
         report, left = VerbReport(self.verb.name), list(ids)
-        for _ in range(_MOST_LOOKS):
+        for _ in range(_MAX_LOOKS):
             moved: list[int] = []
             report += self.change_held(partial(self._lock, left, moved), partial(_without, left, moved))
             if not moved:
@@ -105,7 +105,7 @@ class JobChange:
                     fit, refusals, outcome = self._change_locked(lock(), named, reach)
                 break
             except OperationalError as error:
-                if attempt >= _MOST_ATTEMPTS or not is_passing(error) or self.gateway.is_in_transaction:
+                if attempt >= _MAX_ATTEMPTS or not is_passing(error) or self.gateway.is_in_transaction:
                     raise
         settled = {*outcome.changed, *outcome.requested}
         refusals += [
@@ -121,7 +121,7 @@ class JobChange:
             ids=tuple(outcome.changed),
             created=tuple(outcome.created),
             refused=len(refusals),
-            refusals=tuple(sorted(refusals, key=lambda refusal: refusal.job_id)[:MOST_NAMED]),
+            refusals=tuple(sorted(refusals, key=lambda refusal: refusal.job_id)[:MAX_NAMED]),
         )
 
     def _change_locked(
@@ -216,7 +216,7 @@ class JobChange:
             return
         for queue in sorted(outcome.woken) if outcome.changed else ():
             announce_on_commit(self.gateway.alias, queue, self.gateway.connection)
-        for job_id in outcome.requested[:_MOST_TOLD]:
+        for job_id in outcome.requested[:_MAX_TOLD]:
             announce_on_commit(self.gateway.alias, name_cancel(job_id), self.gateway.connection)
 
 

@@ -36,10 +36,10 @@ from django_pgbroker.store.names import Names, find_missing_names, find_queue_na
 type Selection = int | Iterable[int] | JobFilter
 
 #: A filter that matches more is carried out by a job of the broker itself.
-MOST_AT_ONCE = 2_000
+MAX_AT_ONCE = 2_000
 
 #: The question how many match looks at so many rows.
-MOST_COUNTED_ROWS = 200_000
+MAX_COUNTED_ROWS = 200_000
 
 
 class Asking(TypedDict, total=False):
@@ -115,8 +115,8 @@ def count_matching(
     verb: Action,
     chosen: JobFilter,
     *,
-    most: int = MOST_AT_ONCE,
-    rows: int = MOST_COUNTED_ROWS,
+    most: int = MAX_AT_ONCE,
+    rows: int = MAX_COUNTED_ROWS,
     using: str | None = None,
 ) -> Matches:
     """How many jobs a verb would take with this filter, in bounded time whatever the size of the tables.
@@ -181,7 +181,7 @@ def _narrow(verb: Action, chosen: JobFilter) -> JobFilter:
 
 
 def _is_small(change: JobChange, chosen: JobFilter) -> bool:
-    return _count(change.gateway, chosen, change.states, MOST_AT_ONCE, MOST_COUNTED_ROWS).is_exact
+    return _count(change.gateway, chosen, change.states, MAX_AT_ONCE, MAX_COUNTED_ROWS).is_exact
 
 
 def _count(gateway: CallerGateway, chosen: JobFilter, states: frozenset[JobState], most: int, rows: int) -> Matches:

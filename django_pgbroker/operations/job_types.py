@@ -8,11 +8,11 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Literal, Never, cast
 
 from django_pgbroker.conf import (
-    LONGEST_ATOMIC_SECONDS,
-    LONGEST_TIMEOUT_SECONDS,
-    MOST_ATTEMPTS,
-    MOST_INTERRUPTIONS,
-    MOST_SNOOZES,
+    MAX_ATOMIC_SECONDS,
+    MAX_ATTEMPTS,
+    MAX_INTERRUPTIONS,
+    MAX_SNOOZES,
+    MAX_TIMEOUT_SECONDS,
 )
 from django_pgbroker.domain.errors import (
     ConfigurationError,
@@ -49,13 +49,13 @@ if TYPE_CHECKING:
 
 _read_schedules = lazy_function("django_pgbroker.domain.schedules.declared_schedules.read_job_schedules")
 
-_MOST_ALIASES = 1_000
+_MAX_ALIASES = 1_000
 
 __all__ = ["DeclaredJob", "Producer", "job"]
 
 type RetryFunction = Callable[..., float | timedelta]
 
-_SHORTEST_LIMIT_SECONDS = 0.001
+_MIN_LIMIT_SECONDS = 0.001
 
 
 def _with_default_name[**Options](decorator: Callable[Options, Any]) -> JobDecorator[Options]:
@@ -204,9 +204,9 @@ def job(
         raise ConfigurationError(f"Job type {name!r}: {describe_unknown(word, DECLARED_OPTIONS)}")
     _check_defaults(name, queue, priority)
     for option, value, low, high in (
-        ("max_attempts", max_attempts, 1, MOST_ATTEMPTS),
-        ("max_interruptions", max_interruptions, 0, MOST_INTERRUPTIONS),
-        ("max_snoozes", max_snoozes, 1, MOST_SNOOZES),
+        ("max_attempts", max_attempts, 1, MAX_ATTEMPTS),
+        ("max_interruptions", max_interruptions, 0, MAX_INTERRUPTIONS),
+        ("max_snoozes", max_snoozes, 1, MAX_SNOOZES),
     ):
         _check_count(name, option, value, low, high)
     schedules = () if schedule is None else _read_schedules(name, schedule)
@@ -216,9 +216,9 @@ def job(
     statement_timeout_seconds = _read_limit(name, "statement_timeout", statement_timeout)
     lock_timeout_seconds = _read_limit(name, "lock_timeout", lock_timeout)
     executor_kind = _read_executor(name, executor)
-    former_names = tuple(map(plain, islice(aliases, _MOST_ALIASES + 1)))
-    if len(former_names) > _MOST_ALIASES:
-        raise ConfigurationError(f"Job type {name!r}: aliases accepts at most {_MOST_ALIASES:,} names.")
+    former_names = tuple(map(plain, islice(aliases, _MAX_ALIASES + 1)))
+    if len(former_names) > _MAX_ALIASES:
+        raise ConfigurationError(f"Job type {name!r}: aliases accepts at most {_MAX_ALIASES:,} names.")
     with blaming(f"Job type {name!r}"):
         fixed_tags = () if tags is None else read_tags(tags)
 
@@ -322,9 +322,9 @@ def _check_count(name: str, option: str, value: int | None, low: int, high: int)
 def _read_atomic(name: str, value: object, timeout_seconds: int | None) -> bool:
     if not isinstance(value, bool):
         raise ConfigurationError(f"Job type {name!r}: atomic must be True or False, got {value!r}.")
-    if value and timeout_seconds is not None and timeout_seconds > LONGEST_ATOMIC_SECONDS:
+    if value and timeout_seconds is not None and timeout_seconds > MAX_ATOMIC_SECONDS:
         raise ConfigurationError(
-            f"Job type {name!r}: timeout must be at most {LONGEST_ATOMIC_SECONDS:,} seconds with atomic=True, got "
+            f"Job type {name!r}: timeout must be at most {MAX_ATOMIC_SECONDS:,} seconds with atomic=True, got "
             f"{timeout_seconds:,}. A long transaction holds back VACUUM on all tables. Split the work or remove "
             "atomic=True."
         )
@@ -333,7 +333,7 @@ def _read_atomic(name: str, value: object, timeout_seconds: int | None) -> bool:
 
 def _read_deaths(name: str, value: int | None) -> int | None:
     try:
-        return None if value is None else read_whole("quarantine_after", value, 1, MOST_ATTEMPTS)
+        return None if value is None else read_whole("quarantine_after", value, 1, MAX_ATTEMPTS)
     except InvalidOption as error:
         raise ConfigurationError(f"Job type {name!r}: {error}") from None
 
@@ -351,16 +351,16 @@ def _read_limit(name: str, option: str, value: Duration | None) -> float | None:
     if seconds is None:
         return None
     is_number = isinstance(seconds, int | float) and not isinstance(seconds, bool)
-    if not is_number or not _SHORTEST_LIMIT_SECONDS <= seconds <= LONGEST_TIMEOUT_SECONDS:
+    if not is_number or not _MIN_LIMIT_SECONDS <= seconds <= MAX_TIMEOUT_SECONDS:
         raise ConfigurationError(
             f"Job type {name!r}: {option} must be a timedelta or a number of seconds between "
-            f"{_SHORTEST_LIMIT_SECONDS} and {LONGEST_TIMEOUT_SECONDS:,}, got {value!r}."
+            f"{_MIN_LIMIT_SECONDS} and {MAX_TIMEOUT_SECONDS:,}, got {value!r}."
         )
     return seconds
 
 
 def _read_span(name: str, option: str, value: Duration | None) -> int | None:
     try:
-        return None if value is None else read_seconds(option, value, 1, LONGEST_TIMEOUT_SECONDS)
+        return None if value is None else read_seconds(option, value, 1, MAX_TIMEOUT_SECONDS)
     except InvalidOption as error:
         raise ConfigurationError(f"Job type {name!r}: {error}") from None

@@ -15,7 +15,7 @@ from django_pgbroker.domain.errors import (
     VerbRefused,
     show_value,
 )
-from django_pgbroker.domain.options import LARGEST_ID, read_whole
+from django_pgbroker.domain.options import MAX_ID, read_whole
 from django_pgbroker.domain.verb_report import RefusalKind, VerbReport
 from django_pgbroker.operations.actors import Acting, read_actor
 from django_pgbroker.operations.job_batch import BATCH, JobChange
@@ -24,7 +24,7 @@ from django_pgbroker.operations.routed_actions import perform_by_id
 from django_pgbroker.store.errors import wrap_database_error
 
 #: So many ids can be named at most; for more there are filters.
-MOST_IDS = 10_000
+MAX_IDS = 10_000
 
 
 def change_job(
@@ -82,13 +82,13 @@ def read_ids(selection: int | Iterable[int]) -> list[int]:
     """The ids of a selection, sorted, each once.
 
     Raises:
-        InvalidOption: one is no id, or there are more than ``MOST_IDS``.
+        InvalidOption: one is no id, or there are more than ``MAX_IDS``.
     """
     if isinstance(selection, str | bytes | Mapping) or not isinstance(selection, int | Iterable):
         raise InvalidOption(f"Select jobs with an ID, a list of IDs or a JobFilter, got {show_value(selection)}.")
-    given = [selection] if isinstance(selection, int) else list(islice(selection, MOST_IDS + 1))
-    if len(given) > MOST_IDS:
-        raise InvalidOption(f"At most {MOST_IDS:,} job IDs are allowed. Use a JobFilter to select more jobs.")
+    given = [selection] if isinstance(selection, int) else list(islice(selection, MAX_IDS + 1))
+    if len(given) > MAX_IDS:
+        raise InvalidOption(f"At most {MAX_IDS:,} job IDs are allowed. Use a JobFilter to select more jobs.")
     return sorted({read_job_id(job_id) for job_id in given})
 
 
@@ -98,7 +98,7 @@ def read_job_id(job_id: object) -> int:
     Raises:
         InvalidOption: no job can have it.
     """
-    return read_whole("job_id", job_id, 1, LARGEST_ID)
+    return read_whole("job_id", job_id, 1, MAX_ID)
 
 
 @contextmanager

@@ -26,7 +26,7 @@ UNKNOWN_TYPES_BATCH = 5_000
 WORKER_LIMIT = 1_000
 
 #: Errors in quarantine that are named.
-_MOST_ERRORS = 100
+_MAX_ERRORS = 100
 
 #: A worker found dead stays in the overview this long.
 LOST_SHOWN_FOR = timedelta(hours=1)
@@ -150,7 +150,7 @@ def list_unknown_types(database: str, batch: int) -> tuple[UnknownType, ...]:
 
 def _list_quarantined_errors(database: str) -> tuple[str, ...]:
     groups = ErrorGroup.objects.using(database).filter(quarantined_at__isnull=False).order_by("fingerprint")
-    found = groups.values_list("fingerprint", flat=True)[:_MOST_ERRORS]
+    found = groups.values_list("fingerprint", flat=True)[:_MAX_ERRORS]
     return tuple(write_fingerprint(fingerprint) for fingerprint in found)
 
 

@@ -12,7 +12,7 @@ from django.db.models import Min, QuerySet
 WINDOW_ROWS = 100_000
 
 #: More rows are never put on one page.
-MOST_ROWS = 10_000
+MAX_ROWS = 10_000
 
 
 @dataclass(frozen=True, slots=True)

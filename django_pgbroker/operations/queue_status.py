@@ -26,7 +26,7 @@ _SHARED_LIMIT = (JobState.RUNNING, JobState.BLOCKED, JobState.PARKED)
 SAMPLE_LIFETIME = timedelta(seconds=12)
 
 #: A sample counts prefetched jobs as running. They are told apart if there are fewer claimed jobs than this.
-_MOST_CLAIMED = 10_000
+_MAX_CLAIMED = 10_000
 
 
 class Depth(NamedTuple):
@@ -88,11 +88,11 @@ def read_queue_statuses(queues: Sequence[Any], workers: Sequence[WorkerOverview]
         if name not in worker.paused_queues
     )
     claimed: Counter[tuple[int, bool]] = Counter()
-    if 0 < sum(depths[JobState.RUNNING].jobs for depths, _ in samples.values()) < _MOST_CLAIMED:
+    if 0 < sum(depths[JobState.RUNNING].jobs for depths, _ in samples.values()) < _MAX_CLAIMED:
         jobs = Job.objects.using(queues[0]._state.db).filter(state=JobState.RUNNING).annotate(is_prefetched=PREFETCHED)
-        claimed.update(jobs.order_by("id").values_list("queue_id", "is_prefetched")[:_MOST_CLAIMED])
+        claimed.update(jobs.order_by("id").values_list("queue_id", "is_prefetched")[:_MAX_CLAIMED])
         for queue_id, (depths, _) in samples.items():
-            depths[JobState.RUNNING] = Depth(claimed[queue_id, False], is_exact=claimed.total() < _MOST_CLAIMED)
+            depths[JobState.RUNNING] = Depth(claimed[queue_id, False], is_exact=claimed.total() < _MAX_CLAIMED)
     return [QueueStatus(queue, *samples[queue.pk], served[queue.name], claimed[queue.pk, True]) for queue in queues]
 
 

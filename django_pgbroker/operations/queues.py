@@ -13,7 +13,7 @@ from django_pgbroker.domain.errors import InvalidOption, UnknownQueue
 from django_pgbroker.domain.names import check_queue_name, suggest
 from django_pgbroker.domain.options import Instant, Moment, read_moment, read_whole
 from django_pgbroker.domain.plain import plain
-from django_pgbroker.domain.queue_settings import LONGEST_AGEING_SECONDS
+from django_pgbroker.domain.queue_settings import MAX_AGEING_SECONDS
 from django_pgbroker.operations.action_runner import ActionRun, performing
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
 from django_pgbroker.operations.databases import alias_for_queue, open_caller_gateway
@@ -171,7 +171,7 @@ def read_ageing(value: object) -> int:
     Raises:
         InvalidOption: it is no whole number, or out of bounds.
     """
-    return read_whole("ageing_seconds", value, 0, LONGEST_AGEING_SECONDS)
+    return read_whole("ageing_seconds", value, 0, MAX_AGEING_SECONDS)
 
 
 def _change(

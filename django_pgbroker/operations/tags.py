@@ -6,7 +6,7 @@ from django.db import DatabaseError, InterfaceError
 from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.names import check_tenant_name
-from django_pgbroker.domain.options import LARGEST_ID, read_whole
+from django_pgbroker.domain.options import MAX_ID, read_whole
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.tags import Tag, read_tag
 from django_pgbroker.operations.databases import open_caller_gateway
@@ -41,7 +41,7 @@ def jobs_for(
         ```
     """
     text = read_tag(tag)
-    limit = None if limit is None else read_whole("limit", limit, 0, LARGEST_ID)
+    limit = None if limit is None else read_whole("limit", limit, 0, MAX_ID)
     tenant = current_tenant() if tenant is None else check_tenant_name(tenant)
     try:
         if get_settings().has_several_databases and not using:

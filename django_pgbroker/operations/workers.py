@@ -7,7 +7,7 @@ from django_pgbroker.domain import actions
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import QueueNotServed, WorkerNotFound
 from django_pgbroker.domain.names import check_queue_name, suggest
-from django_pgbroker.domain.options import LARGEST_ID, read_whole
+from django_pgbroker.domain.options import MAX_ID, read_whole
 from django_pgbroker.operations.action_runner import performing
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
 from django_pgbroker.store.orders import Standing, hold_worker, order_worker
@@ -77,7 +77,7 @@ def resize_worker(
         source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
         using: The database alias. Defaults to the `DATABASE` setting.
     """
-    size = read_whole("concurrency", concurrency, 1, actions.MOST_CONCURRENCY)
+    size = read_whole("concurrency", concurrency, 1, actions.MAX_CONCURRENCY)
     acting = read_actor(actor, source, reason)
 
     def change(now: Standing) -> Standing:
@@ -148,7 +148,7 @@ def _order(
     *,
     queue: str | None = None,
 ) -> bool:
-    worker_id = read_whole("worker_id", worker_id, 1, LARGEST_ID)
+    worker_id = read_whole("worker_id", worker_id, 1, MAX_ID)
     with performing(action, acting, using, f"send a control command to worker {worker_id}", queue=queue) as run:
         standing = _require_running(hold_worker(run.gateway, worker_id), worker_id)
         wanted = change(standing)

@@ -14,7 +14,7 @@ from django_pgbroker.outbox.senders.base import Sender
 from django_pgbroker.worker.handlers.chunk import ChunkJob
 
 #: Load balancers drop idle connections silently, often after a minute. Using one would cost a timeout.
-_LONGEST_IDLE_SECONDS = 50
+_MAX_IDLE_SECONDS = 50
 
 
 #: These concern one message, and the connection is fine.
@@ -98,7 +98,7 @@ class Relay:
                 sender, since = self._idle.pop()
             except IndexError:
                 return None
-            if monotonic() - since < _LONGEST_IDLE_SECONDS and sender.is_usable():
+            if monotonic() - since < _MAX_IDLE_SECONDS and sender.is_usable():
                 return sender
             _close(sender)
 

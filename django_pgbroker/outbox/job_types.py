@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from contextlib import ExitStack, suppress
 from functools import partial
 
-from django_pgbroker.conf import MOST_ATTEMPTS, MOST_SNOOZES
-from django_pgbroker.domain.destinations import LONGEST_TIMEOUT_SECONDS, Destination, read_destinations
+from django_pgbroker.conf import MAX_ATTEMPTS, MAX_SNOOZES
+from django_pgbroker.domain.destinations import MAX_TIMEOUT_SECONDS, Destination, read_destinations
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.failures.backoff import Exponential
 from django_pgbroker.domain.failures.breakers import CircuitBreaker
@@ -39,12 +39,12 @@ def declare_destinations(destinations: Mapping[str, Destination]) -> None:
             chunk=PROTOCOLS[destination.kind].batch_size,
             arguments=Message,
             # About 33 hours, even if there are too few messages to open the breaker.
-            max_attempts=MOST_ATTEMPTS,
+            max_attempts=MAX_ATTEMPTS,
             retry_policy=Exponential(cap_seconds=240),
             breaker=CircuitBreaker(window=30, open_for=5),
-            timeout_seconds=10 * LONGEST_TIMEOUT_SECONDS,
-            max_snoozes=MOST_SNOOZES,
-            quarantine_after=MOST_ATTEMPTS,
+            timeout_seconds=10 * MAX_TIMEOUT_SECONDS,
+            max_snoozes=MAX_SNOOZES,
+            quarantine_after=MAX_ATTEMPTS,
             check_change=partial(check_change, destination),
         )
         registry.register(job_type)

@@ -7,7 +7,7 @@ from django.utils.translation import gettext as _
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.edges import Edge
-from django_pgbroker.operations.workflows.group_overview import MOST_COUNTED, SHOWN_ROWS, GroupDetail, GroupOverview
+from django_pgbroker.operations.workflows.group_overview import MAX_COUNTED, SHOWN_ROWS, GroupDetail, GroupOverview
 from django_pgbroker.presenters.dependencies import edge_cells, group_badge, job_cells
 from django_pgbroker.presenters.text import format_count
 from django_pgbroker.presenters.values import (
@@ -71,7 +71,7 @@ def _marks(overview: GroupOverview) -> list[Badge]:
 def _fields(detail: GroupDetail) -> list[Field]:
     overview, group = detail.overview, detail.overview.group
     counts = joined(", ", [Joined(" ", [count, Badge(state.label)]) for state, count in detail.open_by_state.items()])
-    bound = "" if detail.is_open_exact else _("(of the first %(total)s)") % {"total": format_count(MOST_COUNTED)}
+    bound = "" if detail.is_open_exact else _("(of the first %(total)s)") % {"total": format_count(MAX_COUNTED)}
     return [
         (_("State"), group_status(overview)),
         (_("Progress"), group_bar(overview)),

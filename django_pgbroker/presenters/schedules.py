@@ -16,7 +16,7 @@ from django_pgbroker.domain.schedules.schedule_filter import ScheduleStanding
 from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec, read_schedule
 from django_pgbroker.domain.schedules.schedule_words import POLICY_LABELS, describe_owner, describe_target
 from django_pgbroker.domain.schedules.time_zones import UTC_NAME, find_zone
-from django_pgbroker.operations.schedules.schedule_history import MOST_IN_STRIP, RunOverview
+from django_pgbroker.operations.schedules.schedule_history import MAX_IN_STRIP, RunOverview
 from django_pgbroker.operations.schedules.schedule_overview import ScheduleDetail, ScheduleOverview
 from django_pgbroker.operations.schedules.schedule_preview import SchedulePreview
 from django_pgbroker.presenters.text import format_count, pretty_json, run_group_label
@@ -195,7 +195,7 @@ def _calendar(detail: ScheduleDetail, zone: str) -> list[Section]:
         return []
     remark = _("Weeks start on Monday. Dates are in %(zone)s.") % {"zone": zone}
     if detail.strip.is_cut:
-        remark += " " + _("Only the latest %(count)s occurrences are counted.") % {"count": format_count(MOST_IN_STRIP)}
+        remark += " " + _("Only the latest %(count)s occurrences are counted.") % {"count": format_count(MAX_IN_STRIP)}
     return [Section(_("Recent weeks"), drawing=detail.strip, remark=remark, permission="view_schedulerun")]
 
 

@@ -21,7 +21,7 @@ from django_pgbroker.domain.errors import (
 )
 from django_pgbroker.domain.failures.tracebacks import summarize_error
 from django_pgbroker.domain.forwarding import forwarding_target
-from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, LARGEST_PAYLOAD_BYTES, TYPES_KEY, encode_arguments
+from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, MAX_PAYLOAD_BYTES, TYPES_KEY, encode_arguments
 from django_pgbroker.domain.redaction import Secrets, find_secret_options
 from django_pgbroker.domain.sensitive import (
     StoredArguments,
@@ -69,7 +69,7 @@ def dump_arguments(job_type: JobType, arguments: Mapping[str, object], settings:
 
 
 def find_size_limit(settings: Settings) -> int:
-    return LARGEST_PAYLOAD_BYTES if settings.payload_storage else settings.payload_limit_bytes
+    return MAX_PAYLOAD_BYTES if settings.payload_storage else settings.payload_limit_bytes
 
 
 def explain_size_limit(error: PayloadTooLarge, settings: Settings) -> PayloadTooLarge:
@@ -102,7 +102,7 @@ def _refuse_credentials(job_type: JobType, arguments: Mapping[str, object]) -> N
 
 def write_stored(stored: Mapping[str, Any]) -> str:
     """Return the JSON text of arguments in the stored form. ``json.dumps()`` would let large floats become integers."""
-    return encode_arguments(stored, LARGEST_PAYLOAD_BYTES)
+    return encode_arguments(stored, MAX_PAYLOAD_BYTES)
 
 
 def encrypt_payload(job_type: str, text: str, tenant: str, *, rotate: bool = False) -> str:
@@ -156,7 +156,7 @@ def load_for_editing(job_type: JobType, text: str, version: int | None, tenant: 
     with redacting():
         try:
             upcast = encode(
-                load_arguments(job_type, text, version, tenant, lenient=True), "arguments", LARGEST_PAYLOAD_BYTES
+                load_arguments(job_type, text, version, tenant, lenient=True), "arguments", MAX_PAYLOAD_BYTES
             )
         except Exception as error:
             problem = summarize_error(error)

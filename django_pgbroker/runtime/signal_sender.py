@@ -20,7 +20,7 @@ from django_pgbroker.runtime.redaction import redacting
 from django_pgbroker.tenancy import Scoped, scope_of_job
 
 #: So many signals may wait; what comes beyond is dropped.
-MOST_WAITING = 10_000
+MAX_WAITING = 10_000
 
 #: A hook that takes longer is told of in the log, once.
 SLOW_SECONDS = 30.0
@@ -93,7 +93,7 @@ class SignalSender:
         slow_seconds: a delivery that takes longer is told of once, by name.
     """
 
-    def __init__(self, most_waiting: int = MOST_WAITING, slow_seconds: float = SLOW_SECONDS) -> None:
+    def __init__(self, most_waiting: int = MAX_WAITING, slow_seconds: float = SLOW_SECONDS) -> None:
         self._most = most_waiting
         self._slow_seconds = slow_seconds
         self._begun: tuple[str, float] | None = None

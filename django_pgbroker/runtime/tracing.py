@@ -8,7 +8,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.job_spec import NewJob
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.plugins import import_middleware
 
 #: How long an exiting process waits for its spans to be exported.
@@ -36,10 +36,10 @@ class Tracer(Protocol):
 
     def process(
         self, claims: Sequence[ClaimedJob], identify: Identify, *, is_chunk: bool = False
-    ) -> AbstractContextManager[list[Verdict]]:
+    ) -> AbstractContextManager[list[AttemptResult]]:
         """Trace one call of a handler. Add the outcomes to the list before the block ends."""
 
-    def end_unfinished(self, claim: ClaimedJob, identify: Identify, verdict: Verdict) -> None:
+    def end_unfinished(self, claim: ClaimedJob, identify: Identify, result: AttemptResult) -> None:
         """Record an attempt whose handler was abandoned or died with its process."""
 
     def flush(self) -> None:

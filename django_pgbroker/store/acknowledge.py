@@ -7,20 +7,20 @@ from typing import Any
 
 import psycopg
 
-from django_pgbroker.domain.records import AckReport, ErrorRecord, Verdict
+from django_pgbroker.domain.records import AckReport, AttemptResult, ErrorRecord
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, array_of_texts
-from django_pgbroker.store.encoding import storable_verdicts
+from django_pgbroker.store.encoding import storable_results
 from django_pgbroker.store.gateway import Gateway
 
 
 def send_acknowledge_jobs(
-    gateway: Gateway, verdicts: Sequence[Verdict], *, lapsed: bool = False, spared: Collection[int] = ()
+    gateway: Gateway, results: Sequence[AttemptResult], *, lapsed: bool = False, spared: Collection[int] = ()
 ) -> psycopg.Cursor[Any]:
     """Send the acknowledge; in a pipeline its answer arrives with the transaction's end. See ``acknowledge_jobs``."""
-    verdicts = storable_verdicts(gateway.connection, verdicts)
-    ids, tokens, outcomes, next_states, delays, run_microseconds, results, errors, reasons, _ = zip(
-        *sorted(verdicts, key=itemgetter(0)), strict=True
+    results = storable_results(gateway.connection, results)
+    ids, tokens, outcomes, next_states, delays, run_microseconds, return_values, errors, reasons, _ = zip(
+        *sorted(results, key=itemgetter(0)), strict=True
     )
     return gateway.send(
         "acknowledge_jobs",
@@ -31,7 +31,7 @@ def send_acknowledge_jobs(
             "next_states": array_of_integers(next_states),
             "delays": array_of_numbers(delays if min(next_states) < JobState.COMPLETED else ()),
             "run_microseconds": array_of_integers(run_microseconds),
-            "results": array_of_texts(_unless_null(results)),
+            "results": array_of_texts(_unless_null(return_values)),
             "errors": array_of_texts([error and _encode_error(error) for error in _unless_null(errors)]),
             "reasons": array_of_texts(_unless_null(reasons)),
             "lapsed": lapsed,
@@ -40,11 +40,11 @@ def send_acknowledge_jobs(
     )
 
 
-def send_acknowledge_successes(gateway: Gateway, verdicts: Sequence[Verdict]) -> psycopg.Cursor[Any]:
+def send_acknowledge_successes(gateway: Gateway, results: Sequence[AttemptResult]) -> psycopg.Cursor[Any]:
     """Acknowledge completed jobs at less cost. Retry those reported as busy with ``send_acknowledge_jobs``."""
-    verdicts = storable_verdicts(gateway.connection, verdicts)
-    ids, tokens, _, _, _, run_microseconds, results, _, reasons, _ = zip(
-        *sorted(verdicts, key=itemgetter(0)), strict=True
+    results = storable_results(gateway.connection, results)
+    ids, tokens, _, _, _, run_microseconds, return_values, _, reasons, _ = zip(
+        *sorted(results, key=itemgetter(0)), strict=True
     )
     return gateway.send(
         "acknowledge_successes",
@@ -52,7 +52,7 @@ def send_acknowledge_successes(gateway: Gateway, verdicts: Sequence[Verdict]) ->
             "ids": array_of_integers(ids),
             "tokens": array_of_integers(tokens),
             "run_microseconds": array_of_integers(run_microseconds),
-            "results": array_of_texts(_unless_null(results)),
+            "results": array_of_texts(_unless_null(return_values)),
             "reasons": array_of_texts(_unless_null(reasons)),
         },
     )
@@ -63,9 +63,9 @@ def _unless_null[T](values: Sequence[T | None]) -> Sequence[T | None]:
     return () if values.count(None) == len(values) else values
 
 
-def send_omit_history(gateway: Gateway, verdicts: Sequence[Verdict], job_type_ids: Collection[int]) -> None:
+def send_omit_history(gateway: Gateway, results: Sequence[AttemptResult], job_type_ids: Collection[int]) -> None:
     """Make this transaction's acknowledge write no history for the successes of these types, unless it is needed."""
-    claims = sorted((each.job_id, each.lease_token) for each in verdicts if each.next_state is JobState.COMPLETED)
+    claims = sorted((each.job_id, each.lease_token) for each in results if each.next_state is JobState.COMPLETED)
     if claims:
         ids, tokens = map(array_of_integers, zip(*claims, strict=True))
         gateway.send("lock_successes", {"ids": ids, "tokens": tokens, "job_type_ids": array_of_integers(job_type_ids)})
@@ -82,7 +82,7 @@ def read_ack_report(*cursors: psycopg.Cursor[Any]) -> AckReport:
 
 
 def acknowledge_jobs(
-    gateway: Gateway, verdicts: Sequence[Verdict], *, lapsed: bool = False, spared: Collection[int] = ()
+    gateway: Gateway, results: Sequence[AttemptResult], *, lapsed: bool = False, spared: Collection[int] = ()
 ) -> AckReport:
     """Record what became of claimed jobs: history, archive or back to the queue, counters.
 
@@ -99,7 +99,7 @@ def acknowledge_jobs(
         psycopg.DataError: a verdict holds what PostgreSQL cannot store; nothing was recorded.
         psycopg.OperationalError: the database is away.
     """
-    return read_ack_report(send_acknowledge_jobs(gateway, verdicts, lapsed=lapsed, spared=spared))
+    return read_ack_report(send_acknowledge_jobs(gateway, results, lapsed=lapsed, spared=spared))
 
 
 def _encode_error(error: ErrorRecord) -> str:

@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 
 from django_pgbroker.domain.directives import TransactionEnded
-from django_pgbroker.domain.records import Verdict
+from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.store.arrays import array_of_integers
-from django_pgbroker.store.encoding import storable_verdicts
+from django_pgbroker.store.encoding import storable_results
 from django_pgbroker.store.frozen_sessions import FROZEN_SECONDS
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
@@ -14,7 +14,7 @@ STALE = "PB001"
 CANCELLED = "PB002"
 
 
-def complete_job(gateway: CallerGateway, verdict: Verdict, marker: str) -> None:
+def complete_job(gateway: CallerGateway, result: AttemptResult, marker: str) -> None:
     """Record that a job is completed, behind its fencing token, in the transaction that ``gateway`` is in.
 
     Raises:
@@ -22,13 +22,13 @@ def complete_job(gateway: CallerGateway, verdict: Verdict, marker: str) -> None:
         TransactionEnded: this is not the transaction that has ``marker``; nothing was recorded.
     """
     gateway.connection.validate_no_broken_transaction()
-    [verdict] = storable_verdicts(gateway.connection.connection, [verdict])
+    [result] = storable_results(gateway.connection.connection, [result])
     params = {
-        "id": verdict.job_id,
-        "token": verdict.lease_token,
-        "run_microseconds": verdict.run_microseconds,
-        "result": verdict.result,
-        "reason": verdict.reason,
+        "id": result.job_id,
+        "token": result.lease_token,
+        "run_microseconds": result.run_microseconds,
+        "result": result.result,
+        "reason": result.reason,
         "marker": marker,
         "idle_milliseconds": int(FROZEN_SECONDS * 1000),
     }
@@ -36,10 +36,10 @@ def complete_job(gateway: CallerGateway, verdict: Verdict, marker: str) -> None:
         raise TransactionEnded
 
 
-def send_count_completed_jobs(gateway: Gateway, verdicts: Sequence[Verdict]) -> None:
+def send_count_completed_jobs(gateway: Gateway, results: Sequence[AttemptResult]) -> None:
     """Send the counting of jobs that ``complete_job`` has recorded; for the worker's turn."""
     params = {
-        "ids": array_of_integers(verdict.job_id for verdict in verdicts),
-        "tokens": array_of_integers(verdict.lease_token for verdict in verdicts),
+        "ids": array_of_integers(result.job_id for result in results),
+        "tokens": array_of_integers(result.lease_token for result in results),
     }
     gateway.send("count_completed_jobs", params)

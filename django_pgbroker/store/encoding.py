@@ -7,7 +7,7 @@ from typing import Any
 
 import psycopg
 
-from django_pgbroker.domain.records import Verdict
+from django_pgbroker.domain.records import AttemptResult
 
 _CODECS = {"KOI8R": "koi8-r", "KOI8U": "koi8-u"}
 
@@ -18,22 +18,22 @@ def storable_text(connection: psycopg.Connection[Any], text: str) -> str:
     return text if codec is None else _escape(text, codec)
 
 
-def storable_verdicts(connection: psycopg.Connection[Any], verdicts: Sequence[Verdict]) -> Sequence[Verdict]:
+def storable_results(connection: psycopg.Connection[Any], results: Sequence[AttemptResult]) -> Sequence[AttemptResult]:
     """Escape errors and reasons. A result is data, so it is dropped instead of changed, and the reason says so."""
     codec = _codec_of(connection)
-    return verdicts if codec is None else [_adapt(verdict, codec) for verdict in verdicts]
+    return results if codec is None else [_adapt(result, codec) for result in results]
 
 
-def _adapt(verdict: Verdict, codec: str) -> Verdict:
-    if verdict.result and _escape(verdict.result, codec) != verdict.result:
+def _adapt(result: AttemptResult, codec: str) -> AttemptResult:
+    if result.result and _escape(result.result, codec) != result.result:
         reason = "result not stored: it contains characters that the database's encoding does not support"
-        verdict = verdict._replace(result=None, reason=reason)
-    if error := verdict.error:
+        result = result._replace(result=None, reason=reason)
+    if error := result.error:
         texts: dict[str, Any] = {
             name: _escape(text, codec) for name, text in error._asdict().items() if isinstance(text, str)
         }
-        verdict = verdict._replace(error=error._replace(**texts))
-    return verdict._replace(reason=verdict.reason and _escape(verdict.reason, codec))
+        result = result._replace(error=error._replace(**texts))
+    return result._replace(reason=result.reason and _escape(result.reason, codec))
 
 
 def _escape(text: str, codec: str) -> str:

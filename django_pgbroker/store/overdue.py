@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from django_pgbroker.domain.records import OverdueJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, OverdueJob
 from django_pgbroker.domain.verdicts import judge_overdue
 from django_pgbroker.registry import choose_retry_policy, registry
 from django_pgbroker.store.acknowledge import acknowledge_jobs
@@ -20,7 +20,7 @@ def find_overdue_jobs(gateway: Gateway, batch: int, margin_seconds: float) -> li
     return [OverdueJob._make(row) for row in gateway.fetch("find_overdue_jobs", params)]
 
 
-def take_back_overdue_jobs(gateway: Gateway, jobs: Sequence[OverdueJob]) -> dict[int, Verdict]:
+def take_back_overdue_jobs(gateway: Gateway, jobs: Sequence[OverdueJob]) -> dict[int, AttemptResult]:
     """End these claims as timed out: their holder's verdict will be refused, as its token is over.
 
     Returns:
@@ -30,7 +30,7 @@ def take_back_overdue_jobs(gateway: Gateway, jobs: Sequence[OverdueJob]) -> dict
         psycopg.OperationalError: the database is away; nothing has moved.
     """
     judged = [judge_overdue(job, choose_retry_policy(registry.find(job.job_type), job.headers)) for job in jobs]
-    verdicts = divert_quarantined(gateway, judged)
-    report = acknowledge_jobs(gateway, verdicts)
+    results = divert_quarantined(gateway, judged)
+    report = acknowledge_jobs(gateway, results)
     left = report.busy | report.stale
-    return {verdict.job_id: verdict for verdict in verdicts if verdict.job_id not in left}
+    return {result.job_id: result for result in results if result.job_id not in left}

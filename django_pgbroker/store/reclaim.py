@@ -4,7 +4,7 @@ import random
 from collections.abc import Callable, Collection
 
 from django_pgbroker.domain.failures.retry_by_error import wait_after
-from django_pgbroker.domain.records import LapsedJob, ReclaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ExpiredLease, ReclaimedJob
 from django_pgbroker.domain.verdicts import judge_loss
 from django_pgbroker.registry import choose_retry_policy, registry
 from django_pgbroker.store.acknowledge import acknowledge_jobs
@@ -22,7 +22,7 @@ def reclaim_jobs(
     quarantine_after: Callable[[str], int | None] = lambda _: None,
     *,
     grace_seconds: float = 0.0,
-    review: Callable[[LapsedJob], LapsedJob | None] = lambda job: job,
+    review: Callable[[ExpiredLease], ExpiredLease | None] = lambda job: job,
 ) -> list[ReclaimedJob]:
     """Move up to ``batch`` lapsed jobs back to their queue, or to the dead letters when their attempts are spent.
 
@@ -46,16 +46,16 @@ def reclaim_jobs(
         psycopg.OperationalError: the database is away; nothing has moved.
     """
     rows = gateway.fetch("find_lapsed_jobs", {"batch": batch, "grace": float(grace_seconds)})
-    lapsed = [job for row in rows if (job := review(LapsedJob(*row)))]
+    lapsed = [job for row in rows if (job := review(ExpiredLease(*row)))]
     if not lapsed:
         return []
     spread = _SPREAD_SECONDS * (len(lapsed) - 1)
     judged = [_judge(job, spread, quarantine_after(job.job_type)) for job in lapsed]
-    verdicts = {verdict.job_id: verdict for verdict in divert_quarantined(gateway, judged)}
+    results = {result.job_id: result for result in divert_quarantined(gateway, judged)}
     if workers := {job.worker_id for job in lapsed if job.is_shared and job.worker_id is not None}:
         gateway.execute("note_reclaimed_workers", {"ids": array_of_integers(workers)})
     spared = [job.id for job in lapsed if job.has_begun and not job.is_charged]
-    report = acknowledge_jobs(gateway, list(verdicts.values()), lapsed=True, spared=spared)
+    report = acknowledge_jobs(gateway, list(results.values()), lapsed=True, spared=spared)
     return [
         ReclaimedJob(
             job.id,
@@ -63,7 +63,7 @@ def reclaim_jobs(
             job.queue,
             job.job_type,
             job.attempt,
-            verdicts[job.id].next_state,
+            results[job.id].next_state,
             job.is_charged,
             job.tenant,
             job.correlation_id,
@@ -73,7 +73,7 @@ def reclaim_jobs(
     ]
 
 
-def _judge(job: LapsedJob, spread_seconds: float, quarantine_after: int | None) -> Verdict:
+def _judge(job: ExpiredLease, spread_seconds: float, quarantine_after: int | None) -> AttemptResult:
     """It waits as was said when it was enqueued, or as its type says, where this process knows the type."""
     policy = choose_retry_policy(registry.find(job.job_type), job.headers)
     seconds = wait_after(policy, job.attempt, random.random).seconds

@@ -30,7 +30,7 @@ from django_pgbroker.testing.job_types import JobReference, find_job_type, find_
 # unittest and pytest leave this module out of a failure's traceback.
 __unittest = __tracebackhide__ = True
 
-_MOST_SHOWN = 10
+_MAX_SHOWN = 10
 
 
 @dataclass(frozen=True)
@@ -174,7 +174,7 @@ def _format_call(name: str, arguments: Mapping[str, Any]) -> str:
 
 
 def _format_jobs(jobs: Sequence[EnqueuedJob]) -> str:
-    lines = [f"{_format_call(job.job_type, job.arguments)} [job {job.id}, {job.state}]" for job in jobs[:_MOST_SHOWN]]
-    if len(jobs) > _MOST_SHOWN:
-        lines.append(f"and {len(jobs) - _MOST_SHOWN:,} more")
+    lines = [f"{_format_call(job.job_type, job.arguments)} [job {job.id}, {job.state}]" for job in jobs[:_MAX_SHOWN]]
+    if len(jobs) > _MAX_SHOWN:
+        lines.append(f"and {len(jobs) - _MAX_SHOWN:,} more")
     return "".join(f"\n  {line}" for line in lines)

@@ -8,8 +8,8 @@ from django.core.exceptions import SynchronousOnlyOperation
 
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.forwarding import forwarding_target
-from django_pgbroker.domain.options import LARGEST_ID, read_whole
-from django_pgbroker.domain.records import Verdict
+from django_pgbroker.domain.options import MAX_ID, read_whole
+from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.verdicts import release
 from django_pgbroker.runtime.declared_limits import sync_limits
@@ -55,7 +55,7 @@ def run_jobs(
         assert handle.result() == 3
         ```
     """
-    max_jobs = read_whole("max_jobs", max_jobs, 1, LARGEST_ID)
+    max_jobs = read_whole("max_jobs", max_jobs, 1, MAX_ID)
     job_types = [find_job_type(each) for each in only]
     try:
         aliases = require_test_databases("run_jobs")
@@ -82,12 +82,12 @@ def run_jobs(
             if len(runs) >= max_jobs:
                 worker.acknowledge(claims, [release(claim) for claim in claims])
                 raise AssertionError(_describe_loop(runs))
-            verdicts = worker.execute(claims)
+            results = worker.execute(claims)
             if deliver_twice:
                 first_runs = [claim for claim in claims if claim.id not in delivered]
-                verdicts = [_drop_first_success(verdict, delivered) for verdict in verdicts]
+                results = [_drop_first_success(result, delivered) for result in results]
                 worker.repeat([claim for claim in first_runs if claim.id in delivered])
-            for run in worker.acknowledge(claims, verdicts):
+            for run in worker.acknowledge(claims, results):
                 if run.error is not None or not forwarding_target(run.job_type):
                     runs.append(run)
                 if run.error is not None and (raise_errors or isinstance(run.error, KeyboardInterrupt)):
@@ -100,11 +100,13 @@ arun_jobs = sync_to_async(run_jobs)
 """Asynchronous version of `run_jobs()`."""
 
 
-def _drop_first_success(verdict: Verdict, delivered: set[int]) -> Verdict:
-    if verdict.outcome is not Outcome.COMPLETED or verdict.is_recorded or verdict.job_id in delivered:
-        return verdict
-    delivered.add(verdict.job_id)
-    return Verdict(verdict.job_id, verdict.lease_token, Outcome.INTERRUPTED, JobState.PENDING, reason="deliver_twice")
+def _drop_first_success(result: AttemptResult, delivered: set[int]) -> AttemptResult:
+    if result.outcome is not Outcome.COMPLETED or result.is_recorded or result.job_id in delivered:
+        return result
+    delivered.add(result.job_id)
+    return AttemptResult(
+        result.job_id, result.lease_token, Outcome.INTERRUPTED, JobState.PENDING, reason="deliver_twice"
+    )
 
 
 def _describe_loop(runs: Sequence[JobRun]) -> str:

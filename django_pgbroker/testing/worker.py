@@ -7,7 +7,7 @@ from django.db.models import Min
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.forwarding import forwarding_target
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Job
 from django_pgbroker.operations.clock import read_clock
@@ -62,11 +62,13 @@ class _Executor(Executor):
         super().__init__(directory, get_settings().result_limit_bytes, link, HandlerHeartbeats())
         self.errors: dict[int, BaseException] = {}
 
-    def _judge(self, job_type: JobType, claim: ClaimedJob, error: BaseException, run_microseconds: int) -> Verdict:
-        verdict = super()._judge(job_type, claim, error, run_microseconds)
-        if verdict.outcome in (Outcome.FAILED, Outcome.TIMED_OUT):
+    def _judge(
+        self, job_type: JobType, claim: ClaimedJob, error: BaseException, run_microseconds: int
+    ) -> AttemptResult:
+        result = super()._judge(job_type, claim, error, run_microseconds)
+        if result.outcome in (Outcome.FAILED, Outcome.TIMED_OUT):
             self.errors[claim.lease_token] = error
-        return verdict
+        return result
 
 
 class InlineWorker:
@@ -168,23 +170,23 @@ class InlineWorker:
             if found.claims or not found.status.parked:
                 return found.claims
 
-    def execute(self, claims: Sequence[ClaimedJob]) -> list[Verdict]:
+    def execute(self, claims: Sequence[ClaimedJob]) -> list[AttemptResult]:
         with worker_environment():
             if self._types[claims[0].job_type_id].chunk:
                 calls = [self._executor.execute_chunk(part, Interruptible()) for part in split_by_tenant(claims)]
-                return [verdict for call in calls for verdict in call]
+                return [result for call in calls for result in call]
             return [self._executor.execute(claim, Interruptible()) for claim in claims]
 
-    def acknowledge(self, claims: Sequence[ClaimedJob], verdicts: Sequence[Verdict]) -> list[JobRun]:
+    def acknowledge(self, claims: Sequence[ClaimedJob], results: Sequence[AttemptResult]) -> list[JobRun]:
         """Record the outcomes, update their run groups and dependants, and deliver their signals and hooks."""
-        by_id = {verdict.job_id: verdict for verdict in verdicts}
+        by_id = {result.job_id: result for result in results}
         ended = [(by_id[claim.id], claim) for claim in claims]
         report = run_cycle_safely(
             self._session,
-            [each for each in verdicts if not each.is_recorded],
+            [each for each in results if not each.is_recorded],
             (),
-            reports=self._link.buffer.take(verdicts),
-            recorded=[each for each in verdicts if each.is_recorded],
+            reports=self._link.buffer.take(results),
+            recorded=[each for each in results if each.is_recorded],
             freed_keys={key for claim in claims for key in claim.key_ids or ()},
         )
         groups = RunGroupUpdater()
@@ -196,13 +198,13 @@ class InlineWorker:
                 claim.id,
                 self._types[claim.job_type_id].name,
                 claim.attempt,
-                verdict.next_state,
+                result.next_state,
                 self._executor.errors.get(claim.lease_token),
             )
-            for verdict, claim in ended
+            for result, claim in ended
         ]
 
-    def _send_signals(self, ended: Sequence[tuple[Verdict, ClaimedJob]], stale: frozenset[int]) -> None:
+    def _send_signals(self, ended: Sequence[tuple[AttemptResult, ClaimedJob]], stale: frozenset[int]) -> None:
         deliveries: list[Sending | HookCall] = []
         token = captured.set(deliveries)
         try:

@@ -12,7 +12,7 @@ from django_pgbroker.domain.failures.quarantined import park_quarantined
 from django_pgbroker.domain.failures.rejections import list_ignored_errors
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.plurals import counted
-from django_pgbroker.domain.records import ClaimedJob, Gates, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob, Gates
 from django_pgbroker.domain.states import FAILURES, Outcome
 from django_pgbroker.runtime.declared_breakers import list_declared_breakers
 from django_pgbroker.runtime.gates_news import announce_gates
@@ -82,17 +82,19 @@ class BreakerState:
     def is_muted(self, fingerprint: int) -> bool:
         return fingerprint in self._news.muted
 
-    def divert(self, verdicts: list[Verdict], identify: Callable[[int, int], JobIdentity]) -> list[Verdict]:
+    def divert(self, results: list[AttemptResult], identify: Callable[[int, int], JobIdentity]) -> list[AttemptResult]:
         """Park jobs that would be retried after a quarantined error."""
         quarantined = self._news.quarantined
-        return [_park(verdict, quarantined, identify) for verdict in verdicts] if quarantined else verdicts
+        return [_park(result, quarantined, identify) for result in results] if quarantined else results
 
 
-def _park(verdict: Verdict, quarantined: frozenset[int], identify: Callable[[int, int], JobIdentity]) -> Verdict:
-    parked = park_quarantined(verdict, quarantined)
-    if parked is not verdict:
+def _park(
+    result: AttemptResult, quarantined: frozenset[int], identify: Callable[[int, int], JobIdentity]
+) -> AttemptResult:
+    parked = park_quarantined(result, quarantined)
+    if parked is not result:
         tell_quarantined(
-            parked.reason or "", about=identify(verdict.job_id, verdict.lease_token), token=verdict.lease_token
+            parked.reason or "", about=identify(result.job_id, result.lease_token), token=result.lease_token
         )
     return parked
 
@@ -120,16 +122,16 @@ class BreakerCounts:
     def is_due(self) -> bool:
         return bool(self._waiting) and time.monotonic() >= self._due_at
 
-    def count(self, ended: Iterable[tuple[Verdict, ClaimedJob]]) -> None:
+    def count(self, ended: Iterable[tuple[AttemptResult, ClaimedJob]]) -> None:
         """Count accepted outcomes. Released, snoozed and cancelled jobs are neither successes nor failures."""
         if not self._breakers:
             return
-        for verdict, claim in ended:
-            is_failure = verdict.outcome in FAILURES
-            if not (is_failure or verdict.outcome is Outcome.COMPLETED):
+        for result, claim in ended:
+            is_failure = result.outcome in FAILURES
+            if not (is_failure or result.outcome is Outcome.COMPLETED):
                 continue
             for breaker_id in (*self._by_type.get(claim.job_type_id, ()), *self._by_queue.get(claim.queue_id, ())):
-                if verdict.error and verdict.error.error_class in list_ignored_errors(self[breaker_id].name):
+                if result.error and result.error.error_class in list_ignored_errors(self[breaker_id].name):
                     continue
                 self._add(breaker_id, Counts(int(is_failure), int(not is_failure)))
                 self._expect(0.0 if is_failure else self._patience)
@@ -174,9 +176,9 @@ class BreakerMonitor:
         self._deaths_due_at = 0.0
         self._renew_at = time.monotonic() + _RENEWAL_SECONDS
 
-    def note_ended(self, ended: Sequence[tuple[Verdict, ClaimedJob]], stale: frozenset[int]) -> None:
+    def note_ended(self, ended: Sequence[tuple[AttemptResult, ClaimedJob]], stale: frozenset[int]) -> None:
         """Count the outcomes of a poll cycle, except those of the ``stale`` jobs, which were refused."""
-        accepted = [(verdict, claim) for verdict, claim in ended if verdict.job_id not in stale] if stale else ended
+        accepted = [(result, claim) for result, claim in ended if result.job_id not in stale] if stale else ended
         self._counts.count(accepted)
         if self._settings.quarantine_type_after_deaths is not None:
             types = self._session.directory.job_types

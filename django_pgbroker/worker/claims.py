@@ -4,7 +4,7 @@ from collections.abc import Callable, Collection, Iterable
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.job_identity import JobIdentity
-from django_pgbroker.domain.records import AckReport, ClaimedJob, Verdict
+from django_pgbroker.domain.records import AckReport, AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.domain.verdicts import release
 from django_pgbroker.worker.handlers.link import Directory
@@ -20,20 +20,20 @@ class InFlightJobs:
     def __init__(self) -> None:
         self.directory = Directory({}, {})
         self._claims: dict[int, ClaimedJob] = {}
-        self._waiting: list[Verdict] = []
-        self._in_cycle: list[Verdict] = []
+        self._waiting: list[AttemptResult] = []
+        self._in_cycle: list[AttemptResult] = []
         self._in_cycle_tokens: frozenset[int] = frozenset()
         #: The number of claims that were replaced while their outcome is in the current poll cycle.
         self._replaced = 0
         #: Atomic jobs acknowledge themselves, so the next poll cycle only counts them.
-        self._recorded: list[tuple[Verdict, ClaimedJob]] = []
+        self._recorded: list[tuple[AttemptResult, ClaimedJob]] = []
         self._lost: set[int] = set()
         self._has_interruptions = False
         self._has_held_keys = False
         #: Replaced claims whose handlers are still running.
         self._given_up: dict[int, ClaimedJob] = {}
         #: Outcomes that were dropped without a poll cycle, kept for ``on_lost`` hooks.
-        self._refused: list[tuple[Verdict, ClaimedJob]] = []
+        self._refused: list[tuple[AttemptResult, ClaimedJob]] = []
 
     def __len__(self) -> int:
         """Count the claims that are not being acknowledged by the current poll cycle."""
@@ -44,26 +44,26 @@ class InFlightJobs:
         return not (self._claims or self._waiting or self._recorded)
 
     @property
-    def has_verdicts(self) -> bool:
+    def has_results(self) -> bool:
         return bool(self._waiting)
 
     @property
     def has_recorded(self) -> bool:
         return bool(self._recorded)
 
-    def take_recorded(self) -> list[tuple[Verdict, ClaimedJob]]:
+    def take_recorded(self) -> list[tuple[AttemptResult, ClaimedJob]]:
         """Remove and return the atomic jobs that have committed and are not counted yet."""
         recorded, self._recorded = self._recorded, []
         return recorded
 
-    def key_holders(self, verdicts: Iterable[Verdict]) -> list[ClaimedJob]:
+    def key_holders(self, results: Iterable[AttemptResult]) -> list[ClaimedJob]:
         """Return the claims with keys among those of ``verdicts`` and of the atomic jobs that are not counted yet."""
         if not self._has_held_keys:
             return []
-        ended = [*(self._claims.get(verdict.job_id) for verdict in verdicts), *(claim for _, claim in self._recorded)]
+        ended = [*(self._claims.get(result.job_id) for result in results), *(claim for _, claim in self._recorded)]
         return [claim for claim in ended if claim and claim.key_ids]
 
-    def put_back_recorded(self, recorded: list[tuple[Verdict, ClaimedJob]]) -> None:
+    def put_back_recorded(self, recorded: list[tuple[AttemptResult, ClaimedJob]]) -> None:
         self._recorded = recorded + self._recorded
 
     @property
@@ -85,11 +85,11 @@ class InFlightJobs:
         return self.directory.identify(claim) if claim else JobIdentity.unknown(job_id, self.directory.worker_id)
 
     @property
-    def verdicts(self) -> list[Verdict]:
+    def results(self) -> list[AttemptResult]:
         return self._waiting
 
     @property
-    def unrecorded(self) -> list[Verdict]:
+    def unrecorded(self) -> list[AttemptResult]:
         """The outcomes that are waiting or in the current poll cycle. Safe to read from any thread."""
         return [*self._waiting, *self._in_cycle]
 
@@ -104,99 +104,99 @@ class InFlightJobs:
 
     def _give_up(self, lost: ClaimedJob) -> None:
         self._replaced += lost.lease_token in self._in_cycle_tokens
-        held = [verdict for verdict in self._waiting if verdict.job_id == lost.id]
+        held = [result for result in self._waiting if result.job_id == lost.id]
         self._given_up[lost.lease_token] = lost
         if held:
-            self._waiting = [verdict for verdict in self._waiting if verdict.job_id != lost.id]
+            self._waiting = [result for result in self._waiting if result.job_id != lost.id]
             self._refuse(held)
         else:
             self._lost.add(lost.lease_token)
 
-    def take_refused(self) -> list[tuple[Verdict, ClaimedJob]]:
+    def take_refused(self) -> list[tuple[AttemptResult, ClaimedJob]]:
         """Remove and return the outcomes of replaced claims."""
         refused, self._refused = self._refused, []
         return refused
 
-    def _refuse(self, verdicts: Iterable[Verdict]) -> None:
-        for verdict in verdicts:
-            if verdict.outcome is not Outcome.RELEASED:
-                consequence = f"Its outcome ({verdict.outcome.label}) was not recorded."
-                self._log_lost(verdict.job_id, verdict.lease_token, consequence)
-            if claim := self._given_up.pop(verdict.lease_token, None):
-                self._refused.append((verdict, claim))
+    def _refuse(self, results: Iterable[AttemptResult]) -> None:
+        for result in results:
+            if result.outcome is not Outcome.RELEASED:
+                consequence = f"Its outcome ({result.outcome.label}) was not recorded."
+                self._log_lost(result.job_id, result.lease_token, consequence)
+            if claim := self._given_up.pop(result.lease_token, None):
+                self._refused.append((result, claim))
 
-    def accept(self, verdicts: Iterable[Verdict]) -> None:
+    def accept(self, results: Iterable[AttemptResult]) -> None:
         """Queue outcomes for the next poll cycle. Outcomes of claims that are no longer held are refused."""
-        for verdict in verdicts:
-            claim = self._claims.get(verdict.job_id)
-            if claim is None or claim.lease_token != verdict.lease_token:
-                self._lost.discard(verdict.lease_token)
-                self._refuse([verdict])
+        for result in results:
+            claim = self._claims.get(result.job_id)
+            if claim is None or claim.lease_token != result.lease_token:
+                self._lost.discard(result.lease_token)
+                self._refuse([result])
                 continue
-            if verdict.is_recorded:
-                self._lost.discard(verdict.lease_token)
-                self._recorded.append((verdict, self._claims.pop(verdict.job_id)))
+            if result.is_recorded:
+                self._lost.discard(result.lease_token)
+                self._recorded.append((result, self._claims.pop(result.job_id)))
                 continue
             if self._has_interruptions:
                 # The handler's own outcome replaces an interruption that is not recorded yet.
-                self._waiting = [waiting for waiting in self._waiting if waiting.job_id != verdict.job_id]
-            self._waiting.append(verdict)
+                self._waiting = [waiting for waiting in self._waiting if waiting.job_id != result.job_id]
+            self._waiting.append(result)
 
-    def interrupt(self, verdicts: Collection[Verdict]) -> None:
+    def interrupt(self, results: Collection[AttemptResult]) -> None:
         """Queue interruptions for claims that have no outcome yet."""
-        self._waiting += verdicts
-        self._has_interruptions = self._has_interruptions or bool(verdicts)
+        self._waiting += results
+        self._has_interruptions = self._has_interruptions or bool(results)
 
     def unjudged(self) -> list[ClaimedJob]:
         """Return the claims that are waiting or running."""
-        judged = {verdict.job_id for verdict in self._waiting}
+        judged = {result.job_id for result in self._waiting}
         return [claim for claim in self._claims.values() if claim.id not in judged]
 
-    def begin_cycle(self, limit: int) -> list[Verdict]:
+    def begin_cycle(self, limit: int) -> list[AttemptResult]:
         """Take up to ``limit`` outcomes to acknowledge. Follow with ``end_cycle`` or ``abandon_cycle``."""
         self._in_cycle, self._waiting = self._waiting[:limit], self._waiting[limit:]
-        self._in_cycle_tokens = frozenset([verdict.lease_token for verdict in self._in_cycle])
+        self._in_cycle_tokens = frozenset([result.lease_token for result in self._in_cycle])
         return self._in_cycle
 
     def abandon_cycle(self) -> None:
         self._retry(self._in_cycle)
         self._clear_cycle()
 
-    def _retry(self, verdicts: Collection[Verdict]) -> None:
+    def _retry(self, results: Collection[AttemptResult]) -> None:
         """Put outcomes first in line for the next poll cycle. Refuse those whose claims were replaced."""
-        self._refuse([verdict for verdict in verdicts if not self._is_current(verdict)])
-        self._waiting = [*filter(self._is_current, verdicts), *self._waiting]
+        self._refuse([result for result in results if not self._is_current(result)])
+        self._waiting = [*filter(self._is_current, results), *self._waiting]
 
     def _clear_cycle(self) -> None:
         self._in_cycle, self._in_cycle_tokens, self._replaced = [], frozenset(), 0
 
-    def _is_current(self, verdict: Verdict) -> bool:
-        claim = self._claims.get(verdict.job_id)
-        return claim is not None and claim.lease_token == verdict.lease_token
+    def _is_current(self, result: AttemptResult) -> bool:
+        claim = self._claims.get(result.job_id)
+        return claim is not None and claim.lease_token == result.lease_token
 
-    def end_cycle(self, report: AckReport) -> list[tuple[Verdict, ClaimedJob]]:
+    def end_cycle(self, report: AckReport) -> list[tuple[AttemptResult, ClaimedJob]]:
         """Drop and return the claims that were acknowledged or refused. Keep those whose rows were locked."""
         busy, stale = report
-        done = [verdict for verdict in self._in_cycle if verdict.job_id not in busy] if busy else self._in_cycle
+        done = [result for result in self._in_cycle if result.job_id not in busy] if busy else self._in_cycle
         if busy:
-            self._retry([verdict for verdict in self._in_cycle if verdict.job_id in busy])
+            self._retry([result for result in self._in_cycle if result.job_id in busy])
         if stale:
-            self._refuse([verdict for verdict in done if verdict.job_id in stale])
-        ended = [(verdict, self._claims.pop(verdict.job_id)) for verdict in done if self._is_current(verdict)]
+            self._refuse([result for result in done if result.job_id in stale])
+        ended = [(result, self._claims.pop(result.job_id)) for result in done if self._is_current(result)]
         if self._given_up:
-            for verdict in done:  # recorded after all
-                self._given_up.pop(verdict.lease_token, None)
+            for result in done:  # recorded after all
+                self._given_up.pop(result.lease_token, None)
         if self._lost:
-            self._lost.difference_update(verdict.lease_token for verdict in done)
+            self._lost.difference_update(result.lease_token for result in done)
         self._clear_cycle()
         return ended
 
     def forget(self, job_ids: Collection[int]) -> None:
         """Drop claims whose outcomes are known to be recorded."""
-        for verdict in self._waiting:
-            if verdict.job_id in job_ids and self._is_current(verdict):
-                del self._claims[verdict.job_id]
-        self._waiting = [verdict for verdict in self._waiting if verdict.job_id not in job_ids]
+        for result in self._waiting:
+            if result.job_id in job_ids and self._is_current(result):
+                del self._claims[result.job_id]
+        self._waiting = [result for result in self._waiting if result.job_id not in job_ids]
 
     def clear(self) -> None:
         """Drop everything. The jobs are reclaimed when their leases expire."""

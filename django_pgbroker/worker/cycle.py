@@ -8,7 +8,7 @@ import psycopg
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.progress import ProgressReport
-from django_pgbroker.domain.records import AckReport, ClaimedJob, PollStatus, Promotion, Verdict
+from django_pgbroker.domain.records import AckReport, AttemptResult, ClaimedJob, PollStatus, Promotion
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.acknowledge import (
     read_ack_report,
@@ -127,11 +127,11 @@ class CycleReport(NamedTuple):
 
 def run_cycle(  # noqa: PLR0917
     session: Session,
-    verdicts: Sequence[Verdict],
+    results: Sequence[AttemptResult],
     polls: Sequence[Poll],
     meanwhile: Callable[[], None] = lambda: None,
     reports: Sequence[ProgressReport] = (),
-    recorded: Sequence[Verdict] = (),
+    recorded: Sequence[AttemptResult] = (),
     freed_keys: Collection[int] = (),
     is_optimistic: bool = False,
 ) -> CycleReport:
@@ -155,19 +155,19 @@ def run_cycle(  # noqa: PLR0917
     gateway = session.gateway
     progressed = released = woken = None
     acknowledged = []
-    successes, others = _split_successes(verdicts) if is_optimistic else ((), verdicts)
+    successes, others = _split_successes(results) if is_optimistic else ((), results)
     with gateway.pipelined_transaction(meanwhile):
         if reports:
             progressed = send_record_progress(gateway, reports)
         if type_ids := session.directory.keeping_only_failures:
-            send_omit_history(gateway, verdicts, type_ids)
+            send_omit_history(gateway, results, type_ids)
         if successes:
             acknowledged.append(send_acknowledge_successes(gateway, successes))
         if others:
             acknowledged.append(send_acknowledge_jobs(gateway, others))
         if recorded:
             send_count_completed_jobs(gateway, recorded)
-        completed = [each.job_id for each in (*verdicts, *recorded) if each.next_state is JobState.COMPLETED]
+        completed = [each.job_id for each in (*results, *recorded) if each.next_state is JobState.COMPLETED]
         if completed:
             released = send_release_dependants(gateway, sorted(completed))
         admitting = {poll.poller.queue_id for poll in polls if poll.admits}
@@ -188,50 +188,50 @@ def _claimed_ids(found: Sequence[PollResult]) -> set[int]:
     return {claim.id for each in found for claim in each.claims}
 
 
-def _split_successes(verdicts: Sequence[Verdict]) -> tuple[Sequence[Verdict], Sequence[Verdict]]:
+def _split_successes(results: Sequence[AttemptResult]) -> tuple[Sequence[AttemptResult], Sequence[AttemptResult]]:
     """Return the outcomes for ``acknowledge_successes``, and those for ``acknowledge_jobs``."""
     completed = JobState.COMPLETED
-    others = [each for each in verdicts if each.next_state is not completed]
-    if len(verdicts) - len(others) < _MANY_SUCCESSES:
-        return (), verdicts
-    return [each for each in verdicts if each.next_state is completed] if others else verdicts, others
+    others = [each for each in results if each.next_state is not completed]
+    if len(results) - len(others) < _MANY_SUCCESSES:
+        return (), results
+    return [each for each in results if each.next_state is completed] if others else results, others
 
 
 def run_cycle_safely(  # noqa: PLR0917
     session: Session,
-    verdicts: Sequence[Verdict],
+    results: Sequence[AttemptResult],
     polls: Sequence[Poll],
     meanwhile: Callable[[], None] = lambda: None,
     reports: Sequence[ProgressReport] = (),
-    recorded: Sequence[Verdict] = (),
+    recorded: Sequence[AttemptResult] = (),
     freed_keys: Collection[int] = (),
     is_optimistic: bool = False,
 ) -> CycleReport:
     """Call ``run_cycle``. If an outcome cannot be stored, skip the polls and acknowledge separately."""
     try:
-        return run_cycle(session, verdicts, polls, meanwhile, reports, recorded, freed_keys, is_optimistic)
+        return run_cycle(session, results, polls, meanwhile, reports, recorded, freed_keys, is_optimistic)
     except psycopg.DataError:
         first = run_cycle(session, (), (), reports=reports, recorded=recorded)
-        return _join(first, acknowledge_separately(session, verdicts))
+        return _join(first, acknowledge_separately(session, results))
 
 
-def acknowledge_separately(session: Session, verdicts: Sequence[Verdict]) -> CycleReport:
+def acknowledge_separately(session: Session, results: Sequence[AttemptResult]) -> CycleReport:
     """Bisect to find each outcome that cannot be stored, and record it without its result or error."""
     try:
-        return run_cycle(session, verdicts, ())
+        return run_cycle(session, results, ())
     except psycopg.DataError as error:
-        if len(verdicts) > 1:
-            middle = len(verdicts) // 2
+        if len(results) > 1:
+            middle = len(results) // 2
             return _join(
-                acknowledge_separately(session, verdicts[:middle]), acknowledge_separately(session, verdicts[middle:])
+                acknowledge_separately(session, results[:middle]), acknowledge_separately(session, results[middle:])
             )
         telemetry.error(
             "outcome.not_stored",
             f"Recorded the job's outcome without its result or error details. Error: {error}".strip(),
-            about=find_job_identity(session.gateway, verdicts[0].job_id),
+            about=find_job_identity(session.gateway, results[0].job_id),
         )
         reason = f"result or error not stored: SQLSTATE {error.sqlstate}"
-        return run_cycle(session, [verdicts[0]._replace(result=None, error=None, reason=reason)], ())
+        return run_cycle(session, [results[0]._replace(result=None, error=None, reason=reason)], ())
 
 
 def _join(first: CycleReport, second: CycleReport) -> CycleReport:

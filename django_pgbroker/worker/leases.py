@@ -21,7 +21,7 @@ from django_pgbroker.worker.session import Session
 from django_pgbroker.worker.state import WorkerState
 
 #: Handlers are asked to stop after this many missed heartbeats.
-_MOST_MISSED = 3
+_MAX_MISSED = 3
 
 #: A heartbeat is early by up to this fraction of its interval, so that workers drift apart.
 _JITTER = 0.1
@@ -62,7 +62,7 @@ class LeaseKeeper:
         self._on_beat = on_beat
         self._lease_seconds = lease = session.options.settings.lease_seconds
         self._heartbeat_seconds = heartbeat = session.options.settings.heartbeat_seconds
-        self._overdue_seconds = min(_MOST_MISSED * heartbeat, lease - heartbeat / 2)
+        self._overdue_seconds = min(_MAX_MISSED * heartbeat, lease - heartbeat / 2)
         self._backoff = BackoffTimer(cap_seconds=heartbeat / 2)
         #: How often the watchdog checks on this keeper, which also advances ``awake_clock``.
         self.check_seconds = min(heartbeat / 8, 1.0)
@@ -96,7 +96,7 @@ class LeaseKeeper:
     @property
     def stop_deadline(self) -> float:
         """The monotonic time by which all handlers must have stopped, unless a renewal succeeds."""
-        after = min((_MOST_MISSED + 1) * self._heartbeat_seconds, self._lease_seconds - self._heartbeat_seconds / 4)
+        after = min((_MAX_MISSED + 1) * self._heartbeat_seconds, self._lease_seconds - self._heartbeat_seconds / 4)
         return self._renewed_at + after
 
     @property

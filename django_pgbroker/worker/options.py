@@ -12,16 +12,16 @@ from django_pgbroker.domain.executor_kinds import ExecutorKind, choose_executor
 from django_pgbroker.domain.names import check_queue_name, suggest
 from django_pgbroker.registry import JobType, registry
 
-MOST_SLOTS = 1000
-MOST_COROUTINES = 10_000
-MOST_CHILDREN = 64
-MOST_WEIGHT = 1000
+MAX_SLOTS = 1000
+MAX_COROUTINES = 10_000
+MAX_CHILDREN = 64
+MAX_WEIGHT = 1000
 
 #: How many handlers a pool of each kind can run at once at most.
 MAX_CAPACITY = {
-    ExecutorKind.THREAD: MOST_SLOTS,
-    ExecutorKind.ASYNC: MOST_COROUTINES,
-    ExecutorKind.PROCESS: MOST_CHILDREN,
+    ExecutorKind.THREAD: MAX_SLOTS,
+    ExecutorKind.ASYNC: MAX_COROUTINES,
+    ExecutorKind.PROCESS: MAX_CHILDREN,
 }
 
 _PLACES = {ExecutorKind.THREAD: "slots", ExecutorKind.ASYNC: "tasks", ExecutorKind.PROCESS: "child processes"}
@@ -37,7 +37,7 @@ class QueueShare:
 
 def count_children() -> int:
     """Return the default number of child processes: one per CPU."""
-    return min(os.cpu_count() or 1, MOST_CHILDREN)
+    return min(os.cpu_count() or 1, MAX_CHILDREN)
 
 
 @dataclass(frozen=True)
@@ -76,14 +76,14 @@ class WorkerOptions:
     settings: Settings = field(default_factory=get_settings)
 
     def __post_init__(self) -> None:
-        if not 1 <= self.concurrency <= MOST_SLOTS:
-            raise InvalidOption(f"--concurrency must be between 1 and {MOST_SLOTS:,}, got {self.concurrency}.")
-        if not 1 <= self.async_concurrency <= MOST_COROUTINES:
+        if not 1 <= self.concurrency <= MAX_SLOTS:
+            raise InvalidOption(f"--concurrency must be between 1 and {MAX_SLOTS:,}, got {self.concurrency}.")
+        if not 1 <= self.async_concurrency <= MAX_COROUTINES:
             raise InvalidOption(
-                f"--async-concurrency must be between 1 and {MOST_COROUTINES:,}, got {self.async_concurrency}."
+                f"--async-concurrency must be between 1 and {MAX_COROUTINES:,}, got {self.async_concurrency}."
             )
-        if not 1 <= self.child_processes <= MOST_CHILDREN:
-            raise InvalidOption(f"--child-processes must be between 1 and {MOST_CHILDREN}, got {self.child_processes}.")
+        if not 1 <= self.child_processes <= MAX_CHILDREN:
+            raise InvalidOption(f"--child-processes must be between 1 and {MAX_CHILDREN}, got {self.child_processes}.")
         for limit, name in (
             (self.max_jobs, "--max-jobs"),
             (self.max_memory_mb, "--max-memory"),
@@ -146,9 +146,9 @@ def parse_queues(text: str) -> tuple[QueueShare, ...]:
         name, colon, weight = part.rpartition(":")
         if not colon:
             name, weight = part, "1"
-        if not (weight.isascii() and weight.isdigit() and 1 <= int(weight) <= MOST_WEIGHT):
+        if not (weight.isascii() and weight.isdigit() and 1 <= int(weight) <= MAX_WEIGHT):
             raise InvalidOption(
-                f"Invalid queue weight in {part!r}. Use an integer between 1 and {MOST_WEIGHT:,}, for example {name}:5."
+                f"Invalid queue weight in {part!r}. Use an integer between 1 and {MAX_WEIGHT:,}, for example {name}:5."
             )
         check_queue_name(name)
         shares.append(QueueShare(name, int(weight)))

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 import psycopg
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.runtime.backoff_timer import BackoffTimer
 from django_pgbroker.runtime.connections import describe_error
@@ -54,14 +54,14 @@ def _log(error: Exception) -> None:
     telemetry.warning("worker.database_lost", said, **({"sqlstate": sqlstate} if sqlstate else {}))
 
 
-def recover_commit(session: Session, claims: Sequence[ClaimedJob], verdicts: Sequence[Verdict]) -> set[int]:
+def recover_commit(session: Session, claims: Sequence[ClaimedJob], results: Sequence[AttemptResult]) -> set[int]:
     """After a reconnect, return the IDs of the jobs in ``verdicts`` whose outcomes were already recorded.
 
     Jobs that the database assigns to this worker but that are not in ``claims`` are released. They never started, so no
     attempt is counted.
     """
-    found = find_recorded_claims(session.gateway, [(each.job_id, each.lease_token) for each in verdicts])
-    recorded = {job_id for job_id, _ in found} | _find_deleted_successes(session, claims, verdicts)
+    found = find_recorded_claims(session.gateway, [(each.job_id, each.lease_token) for each in results])
+    recorded = {job_id for job_id, _ in found} | _find_deleted_successes(session, claims, results)
     released = _release_orphans(session, claims)
     if recorded or released:
         telemetry.info(
@@ -73,11 +73,13 @@ def recover_commit(session: Session, claims: Sequence[ClaimedJob], verdicts: Seq
     return recorded
 
 
-def _find_deleted_successes(session: Session, claims: Sequence[ClaimedJob], verdicts: Sequence[Verdict]) -> set[int]:
+def _find_deleted_successes(
+    session: Session, claims: Sequence[ClaimedJob], results: Sequence[AttemptResult]
+) -> set[int]:
     """Return the jobs that completed without history. A job whose lease was lost would have been kept."""
     type_ids = session.directory.keeping_only_failures
     ids = {claim.id for claim in claims if claim.job_type_id in type_ids}
-    ids &= {verdict.job_id for verdict in verdicts if verdict.next_state is JobState.COMPLETED}
+    ids &= {result.job_id for result in results if result.next_state is JobState.COMPLETED}
     return ids.difference(find_existing(session.gateway, ids)) if ids else ids
 
 
@@ -118,6 +120,6 @@ def _release_orphans(session: Session, claims: Sequence[ClaimedJob]) -> int:
     held = {(claim.id, claim.lease_token) for claim in claims}
     orphans = find_claims_of_worker(session.gateway, session.worker_id, session.registration) - held
     if orphans:
-        released = [Verdict(job_id, token, Outcome.RELEASED, JobState.PENDING) for job_id, token in orphans]
+        released = [AttemptResult(job_id, token, Outcome.RELEASED, JobState.PENDING) for job_id, token in orphans]
         run_cycle(session, released, ())
     return len(orphans)

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 import psycopg
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.runtime.waiting_log import report_held
 from django_pgbroker.store.gateway import Gateway
@@ -23,7 +23,7 @@ _PACE_SECONDS = 0.05
 #: The first retry delay for a locked group, which then doubles, and the number of tries before the group is left
 #: to the maintenance task.
 _RETRY_SECONDS = 0.01
-_MOST_TRIES = 7
+_MAX_TRIES = 7
 
 #: Dependencies per transaction, and transactions between two poll cycles.
 _BATCH = 500
@@ -39,16 +39,16 @@ class RunGroupUpdater:
         self._looked_at = 0.0
         self._tries = 0
 
-    def note(self, ended: Iterable[tuple[Verdict, ClaimedJob]], untold: Iterable[int] = ()) -> None:
+    def note(self, ended: Iterable[tuple[AttemptResult, ClaimedJob]], untold: Iterable[int] = ()) -> None:
         """Record a poll cycle's outcomes. ``untold`` are completed jobs whose dependants were locked."""
         was_empty = not (self._groups or self._jobs)
         self._jobs.update(untold)
-        for verdict, claim in ended:
-            if verdict.next_state < JobState.COMPLETED:
+        for result, claim in ended:
+            if result.next_state < JobState.COMPLETED:
                 continue
             if claim.run_group_id is not None:
                 self._groups.add(claim.run_group_id)
-            if verdict.next_state > JobState.COMPLETED:
+            if result.next_state > JobState.COMPLETED:
                 self._jobs.add(claim.id)
         if was_empty:
             # Start the delay now, so that a busy worker reports failures to the breakers first.
@@ -87,7 +87,7 @@ class RunGroupUpdater:
         self._looked_at = time.monotonic()
         self._jobs |= cancelled
         self._tries = self._tries + 1 if busy else 0
-        if self._tries < _MOST_TRIES:
+        if self._tries < _MAX_TRIES:
             self._groups |= busy
         else:
             self._tries = 0

@@ -12,8 +12,8 @@ from typing import NamedTuple
 import psycopg
 
 from django_pgbroker.domain.errors import PgbrokerError
-from django_pgbroker.domain.options import LARGEST_ID
-from django_pgbroker.domain.records import ClaimedJob, Orders, Verdict
+from django_pgbroker.domain.options import MAX_ID
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob, Orders
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.registry import registry
@@ -51,7 +51,7 @@ class CannotClaim(PgbrokerError):
 class Ended(NamedTuple):
     """The job's outcome, whether it was recorded, and the job's state afterwards."""
 
-    verdict: Verdict
+    result: AttemptResult
     is_recorded: bool
     state: JobState | None
 
@@ -92,8 +92,8 @@ class SingleRun:
 
     def _check_job(self) -> JobStanding:
         """Reject a job that cannot run, before registering a worker."""
-        if not 0 < self._job_id <= LARGEST_ID:
-            raise CannotClaim(f"Job {self._job_id} does not exist. IDs are between 1 and {LARGEST_ID:,}.")
+        if not 0 < self._job_id <= MAX_ID:
+            raise CannotClaim(f"Job {self._job_id} does not exist. IDs are between 1 and {MAX_ID:,}.")
         gateway = open_gateway(self._options.database, f"run {self._job_id}")
         try:
             standing = find_job_standing(gateway, self._job_id)
@@ -143,13 +143,13 @@ class SingleRun:
             with self._on_signals():
                 # Without a timeout, the transaction of an atomic job survives a pause in a debugger.
                 is_atomic = session.directory.job_types[claim.job_type_id].is_atomic
-                verdict = executor.execute(claim._replace(timeout_seconds=None) if is_atomic else claim, self._region)
-            is_recorded = self._record(session, claim, verdict)
+                result = executor.execute(claim._replace(timeout_seconds=None) if is_atomic else claim, self._region)
+            is_recorded = self._record(session, claim, result)
         finally:
             keeper.stop()
             keeper.join(5.0)
         flush_signals(5.0)
-        return Ended(verdict, is_recorded, self._find_state(session))
+        return Ended(result, is_recorded, self._find_state(session))
 
     # -------------------------------------------------------------------------------------------- LeaseOwner, signals
 
@@ -191,7 +191,7 @@ class SingleRun:
 
     # -------------------------------------------------------------------------------------------- the outcome
 
-    def _record(self, session: Session, claim: ClaimedJob, verdict: Verdict) -> bool:
+    def _record(self, session: Session, claim: ClaimedJob, result: AttemptResult) -> bool:
         """Acknowledge the job. Return ``False`` if the lease was lost or the time ran out."""
         until = time.monotonic() + _RECORD_SECONDS
         is_lost_connection = False
@@ -201,15 +201,15 @@ class SingleRun:
             try:
                 if is_lost_connection:
                     session.reconnect()
-                    if claim.id in recover_commit(session, [claim], [verdict]):
+                    if claim.id in recover_commit(session, [claim], [result]):
                         return True
                     is_lost_connection = False
                 report = run_cycle_safely(
                     session,
-                    [] if verdict.is_recorded else [verdict],
+                    [] if result.is_recorded else [result],
                     (),
-                    reports=self._state.progress.take([verdict]),
-                    recorded=[verdict] if verdict.is_recorded else [],
+                    reports=self._state.progress.take([result]),
+                    recorded=[result] if result.is_recorded else [],
                     freed_keys=claim.key_ids or (),
                 )
                 if claim.id not in report.acknowledged.busy:
@@ -221,10 +221,10 @@ class SingleRun:
                 return False
             time.sleep(_PAUSE_SECONDS)
         send_outcome_signals(
-            [(verdict, claim)], session.directory, refused=report.acknowledged.stale, stops=self._state.stops
+            [(result, claim)], session.directory, refused=report.acknowledged.stale, stops=self._state.stops
         )
         queues = set(report.woken_queues)
-        if verdict.next_state is JobState.PENDING:
+        if result.next_state is JobState.PENDING:
             queues.add(session.directory.queues[claim.queue_id])
         for queue in queues:
             announce(self._options.database, queue)

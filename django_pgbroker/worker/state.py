@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from queue import Empty, SimpleQueue
 from typing import NamedTuple
 
-from django_pgbroker.domain.records import Verdict
+from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.worker.breakers import BreakerState
@@ -30,7 +30,7 @@ class Inbox:
     """Outcomes and wakes for the main thread, in one queue so that one wait is enough. Safe in signal handlers."""
 
     def __init__(self) -> None:
-        self._items: SimpleQueue[Verdict | Wake] = SimpleQueue()
+        self._items: SimpleQueue[AttemptResult | Wake] = SimpleQueue()
         self.put = self._items.put
         self._peeking = threading.Lock()
 
@@ -41,34 +41,34 @@ class Inbox:
     def wake(self, queue: str | None = None) -> None:
         self._items.put(Wake(queue))
 
-    def read(self, patience_seconds: float) -> tuple[list[Verdict], list[Wake]]:
+    def read(self, patience_seconds: float) -> tuple[list[AttemptResult], list[Wake]]:
         """Wait for the first item, then return all that are available, up to ``CYCLE_LIMIT`` outcomes."""
-        verdicts: list[Verdict] = []
+        results: list[AttemptResult] = []
         wakes: list[Wake] = []
         get_next = self._items.get_nowait
         try:
             item = self._items.get(timeout=patience_seconds) if patience_seconds > 0 else get_next()
             while True:
-                if isinstance(item, Verdict):
-                    verdicts.append(item)
-                    if len(verdicts) >= CYCLE_LIMIT:
+                if isinstance(item, AttemptResult):
+                    results.append(item)
+                    if len(results) >= CYCLE_LIMIT:
                         break
                 else:
                     wakes.append(item)
                 item = get_next()
         except Empty:
             pass
-        return verdicts, wakes
+        return results, wakes
 
-    def peek(self) -> list[Verdict]:
+    def peek(self) -> list[AttemptResult]:
         """Return the waiting outcomes and leave them in the inbox. Not for signal handlers."""
         # A SimpleQueue can only be read by emptying it, which another caller must not see.
         with self._peeking:
-            verdicts, wakes = self.read(0)
-            items: list[Verdict | Wake] = [*verdicts, *dict.fromkeys(wakes)]
+            results, wakes = self.read(0)
+            items: list[AttemptResult | Wake] = [*results, *dict.fromkeys(wakes)]
             for item in items:
                 self.put(item)
-        return verdicts
+        return results
 
 
 @dataclass(frozen=True)
@@ -90,5 +90,5 @@ class WorkerState:
 
     def has_unsaved_results(self) -> bool:
         """Return whether a handler has finished and its outcome is not recorded yet. Any thread can call this."""
-        verdicts = [*self.inbox.peek(), *self.in_flight.unrecorded]
-        return any(each.outcome not in _UNFINISHED and not each.is_recorded for each in verdicts)
+        results = [*self.inbox.peek(), *self.in_flight.unrecorded]
+        return any(each.outcome not in _UNFINISHED and not each.is_recorded for each in results)

@@ -20,7 +20,7 @@ from django_pgbroker.runtime.backoff_timer import BackoffTimer
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.worker.shutdown import RECYCLED
 
-MOST_PROCESSES = 64
+MAX_PROCESSES = 64
 
 #: The exit status of a worker that an operator stopped. It is not restarted.
 ORDERED_AWAY = 3
@@ -29,7 +29,7 @@ ORDERED_AWAY = 3
 _SETTLED_SECONDS = 60.0
 
 _FIRST_WAIT_SECONDS = 1.0
-_LONGEST_WAIT_SECONDS = 30.0
+_MAX_WAIT_SECONDS = 30.0
 
 DRAIN = b"d"
 ABORT = b"a"
@@ -46,7 +46,7 @@ class WorkerSlot:
     due_at: float = 0.0
     status: int = 0
     is_over: bool = False
-    backoff: BackoffTimer = field(default_factory=lambda: BackoffTimer(_FIRST_WAIT_SECONDS, _LONGEST_WAIT_SECONDS))
+    backoff: BackoffTimer = field(default_factory=lambda: BackoffTimer(_FIRST_WAIT_SECONDS, _MAX_WAIT_SECONDS))
 
 
 class Supervisor:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.job_identity import JobIdentity
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.runtime.database_clock import DatabaseClock
 from django_pgbroker.worker.handlers.link import StopRequests
@@ -39,8 +39,8 @@ class TimeoutMonitor(threading.Thread):
         *,
         grace_seconds: float,
         identify: Callable[[ClaimedJob], JobIdentity],
-        judge: Callable[[ClaimedJob, Stop, int], Verdict],
-        deliver: Callable[[Verdict], None],
+        judge: Callable[[ClaimedJob, Stop, int], AttemptResult],
+        deliver: Callable[[AttemptResult], None],
     ) -> None:
         super().__init__(name="pgbroker-timeout-monitor", daemon=True)
         self._pools = pools

@@ -7,7 +7,7 @@ import django.db
 import psycopg
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.runtime.announcer import announce
 from django_pgbroker.runtime.backoff_timer import BackoffTimer
@@ -39,7 +39,7 @@ from django_pgbroker.worker.timeouts import TimeoutMonitor
 from django_pgbroker.worker.watchdog import Watchdog
 
 _FIRST_BUSY_SECONDS = 0.005
-_LONGEST_BUSY_SECONDS = 0.5
+_MAX_BUSY_SECONDS = 0.5
 
 #: The longest that the main thread sleeps.
 _CHECK_SECONDS = 1.0
@@ -62,7 +62,7 @@ class BusyRowBackoff:
     """The retry delay for locked job rows. Most are free within milliseconds, but a lock can last for hours."""
 
     def __init__(self) -> None:
-        self._backoff = BackoffTimer(_FIRST_BUSY_SECONDS, _LONGEST_BUSY_SECONDS)
+        self._backoff = BackoffTimer(_FIRST_BUSY_SECONDS, _MAX_BUSY_SECONDS)
         self.seconds = _FIRST_BUSY_SECONDS
         self.is_busy = False
 
@@ -236,16 +236,16 @@ class Worker:
 
     def _work_once(self, session: Session) -> None:
         self.health.note_iteration()
-        verdicts, wakes = self._read_inbox(self._wait_seconds())
-        if seconds := self._collect_seconds(verdicts):
+        results, wakes = self._read_inbox(self._wait_seconds())
+        if seconds := self._collect_seconds(results):
             time.sleep(seconds)
-            more_verdicts, more_wakes = self._read_inbox(0)
-            verdicts, wakes = verdicts + more_verdicts, wakes + more_wakes
+            more_results, more_wakes = self._read_inbox(0)
+            results, wakes = results + more_results, wakes + more_wakes
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         self._controller.apply_commands()
         for wake in wakes:
             self._wake(session, wake)
-        self._dispatcher.measure(verdicts)
+        self._dispatcher.measure(results)
         try:
             # The drain comes first, because the next statements keep raising during an outage.
             if self.stopping.drain.is_set():
@@ -265,24 +265,24 @@ class Worker:
         except psycopg.Error as error:
             self._recover(session, error)
 
-    def _read_inbox(self, wait_seconds: float) -> tuple[list[Verdict], list[Wake]]:
-        verdicts, wakes = self._state.inbox.read(wait_seconds)
-        verdicts = self._state.breakers.divert(verdicts, self._state.in_flight.identify)
-        self._state.in_flight.accept(verdicts)
-        return verdicts, wakes
+    def _read_inbox(self, wait_seconds: float) -> tuple[list[AttemptResult], list[Wake]]:
+        results, wakes = self._state.inbox.read(wait_seconds)
+        results = self._state.breakers.divert(results, self._state.in_flight.identify)
+        self._state.in_flight.accept(results)
+        return results, wakes
 
-    def _collect_seconds(self, verdicts: Sequence[Verdict]) -> float:
+    def _collect_seconds(self, results: Sequence[AttemptResult]) -> float:
         """Return how long to wait for more outcomes. A poll cycle for each would cost as much as a short job."""
         seconds = self._cycled_at + _COLLECT_SECONDS - time.monotonic()
-        if seconds <= 0 or not verdicts:
+        if seconds <= 0 or not results:
             return 0.0
         is_busy = self._dispatcher.is_busy_for(2 * _COLLECT_SECONDS)
-        return seconds if is_busy and all(each.outcome is Outcome.COMPLETED for each in verdicts) else 0.0
+        return seconds if is_busy and all(each.outcome is Outcome.COMPLETED for each in results) else 0.0
 
     def _wait_seconds(self) -> float:
         if self._found or self._state.breakers.has_news:
             return 0.0
-        if self._state.in_flight.has_verdicts:
+        if self._state.in_flight.has_results:
             return self._busy_backoff.seconds
         check = min(_CHECK_SECONDS, self.options.settings.heartbeat_seconds / 4)
         if self._state.in_flight.has_recorded:
@@ -298,26 +298,26 @@ class Worker:
 
     def _run_cycle(self, session: Session) -> None:
         """Send a poll cycle, and dispatch the previous cycle's claims while the server works."""
-        verdicts = self._state.in_flight.begin_cycle(CYCLE_LIMIT)
-        reports = self._state.progress.take(verdicts)
-        recorded: list[tuple[Verdict, ClaimedJob]] = []
+        results = self._state.in_flight.begin_cycle(CYCLE_LIMIT)
+        reports = self._state.progress.take(results)
+        recorded: list[tuple[AttemptResult, ClaimedJob]] = []
         try:
-            if not verdicts:
+            if not results:
                 self._take_in()
-            holders = self._state.in_flight.key_holders(verdicts)
+            holders = self._state.in_flight.key_holders(results)
             session.expect_limited_jobs({claim.queue_id for claim in holders}, time.monotonic())
             polls = self._plan_polls()
-            if not (verdicts or polls or reports or holders or self._is_count_due()):
+            if not (results or polls or reports or holders or self._is_count_due()):
                 return
             recorded = self._state.in_flight.take_recorded()
             is_optimistic = not (self._busy_backoff.is_busy or self.stopping.drain.is_set())
             report = run_cycle_safely(
                 session,
-                verdicts,
+                results,
                 polls,
                 self._take_in,
                 reports,
-                [verdict for verdict, _ in recorded],
+                [result for result, _ in recorded],
                 {key_id for claim in holders for key_id in claim.key_ids or ()},
                 is_optimistic,
             )
@@ -357,7 +357,7 @@ class Worker:
             self._wake(session, Wake())
 
     def _note_cycle(
-        self, session: Session, report: CycleReport, recorded: Sequence[tuple[Verdict, ClaimedJob]]
+        self, session: Session, report: CycleReport, recorded: Sequence[tuple[AttemptResult, ClaimedJob]]
     ) -> None:
         self._outage.end()
         self._cycled_at = time.monotonic()
@@ -371,14 +371,14 @@ class Worker:
         completed = Outcome.COMPLETED
         unusual = [(each, claim) for each, claim in ended if each.outcome is not completed or claim.run_group_id]
         self._run_groups.note(unusual, report.untold)
-        self._recycler.note_ended(len(ended) - sum(verdict.outcome is Outcome.RELEASED for verdict, _ in unusual))
+        self._recycler.note_ended(len(ended) - sum(result.outcome is Outcome.RELEASED for result, _ in unusual))
         send_outcome_signals(ended, session.directory, refused=report.acknowledged.stale, stops=self._state.stops)
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         self._state.stops.forget_all(claim.lease_token for _, claim in ended)
-        for verdict, claim in unusual:
-            if verdict.next_state < JobState.COMPLETED:
-                session.expect(claim.queue_id, now + verdict.delay_seconds)
-            if verdict.next_state is JobState.PENDING:
+        for result, claim in unusual:
+            if result.next_state < JobState.COMPLETED:
+                session.expect(claim.queue_id, now + result.delay_seconds)
+            if result.next_state is JobState.PENDING:
                 woken.add(session.directory.queues[claim.queue_id])
         # Polls run last in their transaction, so they have already seen the jobs that this cycle released.
         self._wake_queues(session, woken, skip={each.poll.poller for each in report.found if each.poll.covers_queue})
@@ -454,7 +454,7 @@ class Worker:
             if self.stopping.drain.is_set():
                 session.hurry()
             self._state.in_flight.forget(
-                recover_commit(session, self._state.in_flight.claims, self._state.in_flight.verdicts)
+                recover_commit(session, self._state.in_flight.claims, self._state.in_flight.results)
             )
             self._late_commits.expect(session)
         except psycopg.Error as again:

@@ -8,7 +8,7 @@ from django.test.utils import CaptureQueriesContext
 
 from django_pgbroker.models import Job, RunGroup
 from django_pgbroker.operations.workflows.graph_sample import MAX_EDGES
-from django_pgbroker.operations.workflows.group_overview import MOST_COUNTED, MOST_UNFOLDED
+from django_pgbroker.operations.workflows.group_overview import MAX_COUNTED, MAX_UNFOLDED
 from django_pgbroker.runtime.connections import open_gateway
 from tests import factories
 from tests.admin.pages import detail_url, list_url
@@ -98,13 +98,13 @@ def get_with_row_limit(browser, address, max_rows, max_queries):
 
 
 def test_group_list_reads_one_page_of_rows(large_group, operator):
-    get_with_row_limit(operator, list_url("rungroup"), MOST_UNFOLDED + 4 * PAGE, 9)
+    get_with_row_limit(operator, list_url("rungroup"), MAX_UNFOLDED + 4 * PAGE, 9)
 
 
 def test_group_page_reads_bounded_rows_and_shows_the_limit(large_group, operator):
     page = get_with_row_limit(operator, detail_url("rungroup", large_group.pk), 4 * MAX_EDGES, 26)
 
-    assert f"{MOST_COUNTED:,}" in page
+    assert f"{MAX_COUNTED:,}" in page
 
 
 def test_job_with_many_dependents_reads_one_page_of_edges(large_group, operator):

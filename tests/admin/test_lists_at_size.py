@@ -135,7 +135,7 @@ def test_detail_page_reads_a_bounded_number_of_rows(data_set, operator, model, k
 def test_calendar_of_a_busy_schedule_reads_a_bounded_number_of_rows(data_set, operator, monkeypatch):
     # Use a limit far below the number of occurrences. Otherwise the planner may read and sort them all.
     for module in ("operations.schedules.schedule_history", "presenters.schedules"):
-        monkeypatch.setattr(f"django_pgbroker.{module}.MOST_IN_STRIP", PAGE)
+        monkeypatch.setattr(f"django_pgbroker.{module}.MAX_IN_STRIP", PAGE)
     # The page reads each occurrence and looks up its job in the live and the archive table.
     page = get_with_row_limit(operator, detail_url("schedule", BUSY_SCHEDULE_ID), 2 * PAGE + ROWS_PER_PAGE)
 

@@ -14,7 +14,7 @@ from django.core.management import CommandError, call_command
 from django.db import connection
 
 from django_pgbroker.domain.schema_locks import LOCK_TABLES, MIGRATE_LOCK
-from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.maintenance.duty import MaintenanceTask, TickResult
 from django_pgbroker.maintenance.reindexer import Reindexer
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.operations import reindex
@@ -125,12 +125,12 @@ def test_nothing_is_rebuilt_at_other_hours_or_in_a_short_lived_process(settings,
 def test_a_stalled_rebuild_delays_no_task_or_shutdown_and_raises_no_alarm(monkeypatch, caplog):
     ticked = threading.Event()
 
-    class Other(Duty):
+    class Other(MaintenanceTask):
         name, interval_seconds = "other", 0.01
 
         def tick(self, gateway, batch):
             ticked.set()
-            return Swept(0)
+            return TickResult(0)
 
     monkeypatch.setattr(Reindexer, "interval_seconds", 0.01)
     monkeypatch.setitem(reindex._SESSION_SETTINGS, "lock_timeout", "0")

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.failures.backoff import (
-    LONGEST_DELAY_SECONDS,
+    MAX_DELAY_SECONDS,
     Constant,
     Decorrelated,
     Delays,
@@ -131,7 +131,7 @@ def test_listed_delays_are_used_in_order_and_last_one_repeats():
         (Linear(100), 3, 256 / 1.2, 256),
         (Linear(250), 1, 256 / 1.2, 256),
         (Delays([5, 60]), 2, 60, 72),
-        (Constant(LONGEST_DELAY_SECONDS), 1, LONGEST_DELAY_SECONDS / 1.2, LONGEST_DELAY_SECONDS),
+        (Constant(MAX_DELAY_SECONDS), 1, MAX_DELAY_SECONDS / 1.2, MAX_DELAY_SECONDS),
     ],
 )
 def test_jitter_lengthens_fixed_delays_without_exceeding_cap(policy, attempt, least, most):
@@ -171,7 +171,7 @@ def test_every_delay_is_within_policy_bounds_and_at_most_a_year(policy, attempt,
     most = policy.delay_seconds(attempt, always(1 - 2**-53))
     wait = policy.delay_seconds(attempt, random.random)
 
-    assert 0 <= least <= wait <= most <= getattr(policy, "cap_seconds", LONGEST_DELAY_SECONDS)
+    assert 0 <= least <= wait <= most <= getattr(policy, "cap_seconds", MAX_DELAY_SECONDS)
 
 
 @pytest.mark.parametrize(

@@ -86,7 +86,7 @@ BAD_VALUES = {
 @pytest.fixture
 def _few_parts(monkeypatch):
     """Counting calls is slow, so lower the number of parts that an error message may visit."""
-    monkeypatch.setattr("django_pgbroker.domain.text._MOST_PARTS", 500)
+    monkeypatch.setattr("django_pgbroker.domain.text._MAX_PARTS", 500)
 
 
 @pytest.mark.usefixtures("_few_parts")

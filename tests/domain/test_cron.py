@@ -10,7 +10,7 @@ from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
 from django_pgbroker.domain.errors import InvalidSchedule
-from django_pgbroker.domain.schedules.cron import ALIASES, LONGEST_EXPRESSION, CronExpression, DayRule, parse_cron
+from django_pgbroker.domain.schedules.cron import ALIASES, MAX_EXPRESSION_LENGTH, CronExpression, DayRule, parse_cron
 from tests.domain.cron_expressions import expressions
 from tests.domain.reference_cron import ReferenceCron
 from tests.messages import mentioning, mentions
@@ -321,5 +321,5 @@ def test_expression_is_picklable():
 def test_expression_listing_every_minute_fits_length_limit():
     every_minute = ",".join(map(str, range(60)))
 
-    assert len(f"{every_minute} * * * *") < LONGEST_EXPRESSION
+    assert len(f"{every_minute} * * * *") < MAX_EXPRESSION_LENGTH
     assert parse_cron(f"{every_minute} * * * *").next_after(START) == START + timedelta(minutes=1)

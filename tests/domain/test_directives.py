@@ -34,22 +34,22 @@ def raised(error, cause):
 
 
 def test_discard_makes_dead_letter_immediately():
-    verdict = evaluate(Discard("the account is closed"))
-    assert (verdict.outcome, verdict.next_state) == (Outcome.FAILED, JobState.DEAD)
-    assert verdict.reason == verdict.error.message == "the account is closed"
+    result = evaluate(Discard("the account is closed"))
+    assert (result.outcome, result.next_state) == (Outcome.FAILED, JobState.DEAD)
+    assert result.reason == result.error.message == "the account is closed"
     assert evaluate(Discard()).reason, "there is a default reason"
 
 
 @pytest.mark.parametrize("directive", [Discard("closed"), Retry(5)])
 def test_directive_keeps_traceback_of_its_cause(directive):
-    verdict = evaluate(raised(directive, KeyError("the cause")))
-    assert "KeyError: 'the cause'" in verdict.error.traceback
-    assert type(directive).__name__ in verdict.error.traceback
+    result = evaluate(raised(directive, KeyError("the cause")))
+    assert "KeyError: 'the cause'" in result.error.traceback
+    assert type(directive).__name__ in result.error.traceback
 
 
 def test_retry_accepts_timedelta_and_counts_as_failure():
-    verdict = evaluate(Retry(timedelta(minutes=2), "busy"))
-    assert (verdict.outcome, verdict.delay_seconds, verdict.reason) == (Outcome.FAILED, 120, "busy")
+    result = evaluate(Retry(timedelta(minutes=2), "busy"))
+    assert (result.outcome, result.delay_seconds, result.reason) == (Outcome.FAILED, 120, "busy")
 
 
 def test_retry_without_delay_uses_policy_for_its_cause():
@@ -90,17 +90,17 @@ def test_snooze_requires_exactly_one_valid_delay_or_time(make):
 
 def test_exceeding_snooze_limit_makes_dead_letter():
     assert evaluate(Snooze(5, "not yet"), most_snoozes=2, snoozes=1).next_state is JobState.SCHEDULED
-    verdict = evaluate(Snooze(5, "not yet"), most_snoozes=2, snoozes=2)
-    assert (verdict.outcome, verdict.next_state) == (Outcome.SNOOZED, JobState.DEAD)
-    assert mentions(verdict.reason, 3, 2, "not yet")
+    result = evaluate(Snooze(5, "not yet"), most_snoozes=2, snoozes=2)
+    assert (result.outcome, result.next_state) == (Outcome.SNOOZED, JobState.DEAD)
+    assert mentions(result.reason, 3, 2, "not yet")
     assert numbers_in(evaluate(Snooze(5), most_snoozes=10_000, snoozes=10_000).reason) == [10_001, 10_000]
 
 
 def test_non_retryable_error_makes_dead_letter_despite_remaining_attempts():
-    verdict = evaluate(KeyError("no"), no_retry_on=(LookupError,))
-    assert (verdict.outcome, verdict.next_state) == (Outcome.FAILED, JobState.DEAD)
-    assert mentions(verdict.reason, "KeyError", "LookupError", "no_retry_on")
-    assert verdict.error.error_class == "builtins.KeyError"
+    result = evaluate(KeyError("no"), no_retry_on=(LookupError,))
+    assert (result.outcome, result.next_state) == (Outcome.FAILED, JobState.DEAD)
+    assert mentions(result.reason, "KeyError", "LookupError", "no_retry_on")
+    assert result.error.error_class == "builtins.KeyError"
 
 
 @pytest.mark.parametrize(
@@ -119,9 +119,9 @@ def test_no_retry_on_applies_to_raised_timeout_error_but_not_job_timeout():
 def test_timeout_with_broken_policy_falls_back_and_reports_it():
     stop = Stop(StopKind.TIMED_OUT, "longer than 5 s")
     broken = Broken()
-    verdict = judge_stop(make_claim(), stop, 500, broken, choose=lambda: 0.5)
-    assert verdict.delay_seconds == 0.5
-    assert mentions(verdict.reason, "longer than 5 s", "ZeroDivisionError", "Exponential()")
+    result = judge_stop(make_claim(), stop, 500, broken, choose=lambda: 0.5)
+    assert result.delay_seconds == 0.5
+    assert mentions(result.reason, "longer than 5 s", "ZeroDivisionError", "Exponential()")
 
 
 class Broken:

@@ -52,8 +52,8 @@ def test_a_sealed_group_is_decided_by_its_policy(counted, state, has_ended):
 
 
 def test_a_failed_group_with_an_open_member_is_open_again():
-    verdict = decide_group(group(3, 2, 0, state=FAILED, has_ended=True))
-    assert verdict == (OPEN, False, True)
+    result = decide_group(group(3, 2, 0, state=FAILED, has_ended=True))
+    assert result == (OPEN, False, True)
 
 
 COUNTS = st.integers(0, 6)
@@ -64,15 +64,15 @@ def test_group_decision_invariants_hold_for_any_counts(numbers, policy, state):
     still_open, completed, failed, cancelled = numbers
     members = still_open + completed + failed + cancelled
     counted = group(members, completed, failed, cancelled=cancelled, policy=policy, threshold=0.5, state=state)
-    verdict = decide_group(counted)
+    result = decide_group(counted)
     if still_open == 0:
-        assert (verdict.state is not OPEN, verdict.has_ended) == (True, True)
+        assert (result.state is not OPEN, result.has_ended) == (True, True)
     else:
-        assert verdict.state is not FAILED
+        assert result.state is not FAILED
     if state is COMPLETED:
-        assert verdict.state is COMPLETED
-    again = decide_group(counted._replace(state=verdict.state, has_ended=verdict.has_ended))
-    assert again == (verdict.state, verdict.has_ended, False)
+        assert result.state is COMPLETED
+    again = decide_group(counted._replace(state=result.state, has_ended=result.has_ended))
+    assert again == (result.state, result.has_ended, False)
 
 
 @given(COUNTS, COUNTS, st.sampled_from(CompletionPolicy))

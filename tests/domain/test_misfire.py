@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from django_pgbroker.domain.errors import InvalidSchedule
-from django_pgbroker.domain.schedules.misfire import MOST_DUE, Due, MisfirePolicy, MisfireRule, Missed, decide
+from django_pgbroker.domain.schedules.misfire import MAX_DUE, Due, MisfirePolicy, MisfireRule, Missed, decide
 from django_pgbroker.domain.schedules.recurrence import Recurrence
 from tests.messages import mentions
 
@@ -116,7 +116,7 @@ def test_decision_is_bounded_after_ten_year_outage(policy, recurrence):
 
     decision = decide(recurrence, rule, at("2016-05-05T10:00:00Z"), now)
 
-    expected = MOST_DUE if policy is MisfirePolicy.CATCH_UP else 2
+    expected = MAX_DUE if policy is MisfirePolicy.CATCH_UP else 2
     assert len(decision.due) == expected
     missed = decision.dropped or decision.due[0].missed
     assert missed.first == at("2016-05-05T10:00:00Z")
@@ -133,7 +133,7 @@ def test_long_catch_up_continues_across_decisions():
     made, dropped = [], []
     while next_run_at <= now:
         decision = decide(EVERY_SECOND, rule, next_run_at, now)
-        assert 0 < len(decision.due) <= MOST_DUE
+        assert 0 < len(decision.due) <= MAX_DUE
         made += [each.scheduled_for for each in decision.due]
         dropped += [decision.dropped] if decision.dropped else []
         next_run_at = decision.next_run_at

@@ -108,17 +108,17 @@ def evaluate(error, **columns):
     return judge_error(make_claim(**columns), error, 5, POLICY, lambda: 0.5, rules=RULES, most_snoozes=3)
 
 
-def check(verdict):
+def check(result):
     for text, limit in (
-        (verdict.reason, REASON_LIMIT),
-        *zip((verdict.error or ())[:3], (200, MESSAGE_LIMIT, TRACEBACK_LIMIT), strict=False),
+        (result.reason, REASON_LIMIT),
+        *zip((result.error or ())[:3], (200, MESSAGE_LIMIT, TRACEBACK_LIMIT), strict=False),
     ):
         assert text is None or len(text) <= limit
         assert text is None or "\x00" not in text
         assert text is None or text.encode("utf-8") is not None
-    assert 0 <= verdict.delay_seconds <= 366 * 86_400
-    if verdict.error:
-        assert 0 < verdict.error.fingerprint < 2**63
+    assert 0 <= result.delay_seconds <= 366 * 86_400
+    if result.error:
+        assert 0 < result.error.fingerprint < 2**63
 
 
 @pytest.mark.parametrize("name", ODD)
@@ -128,10 +128,10 @@ def test_misbehaving_exception_has_storable_outcome(name, attempt):
     try:
         raise error
     except BaseException as raised:
-        verdict = evaluate(raised, attempt=attempt)
+        result = evaluate(raised, attempt=attempt)
 
-    check(verdict)
-    assert verdict.outcome is (Outcome.CANCELLED if name == "reason" else Outcome.FAILED)
+    check(result)
+    assert result.outcome is (Outcome.CANCELLED if name == "reason" else Outcome.FAILED)
 
 
 @given(
@@ -150,9 +150,9 @@ def test_misbehaving_exception_has_storable_outcome(name, attempt):
     snoozes=st.integers(0, 5),
 )
 def test_any_error_message_has_storable_outcome(error, attempt, snoozes):
-    verdict = evaluate(error, attempt=attempt, max_attempts=10, snoozes=snoozes)
+    result = evaluate(error, attempt=attempt, max_attempts=10, snoozes=snoozes)
 
-    check(verdict)
-    assert (verdict.delay_seconds > 0) == (verdict.next_state is JobState.SCHEDULED)
-    if verdict.next_state is JobState.DEAD:
-        assert verdict.reason
+    check(result)
+    assert (result.delay_seconds > 0) == (result.next_state is JobState.SCHEDULED)
+    if result.next_state is JobState.DEAD:
+        assert result.reason

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from django_pgbroker.domain.directives import Cancel, Retry, Snooze
 from django_pgbroker.domain.failures.backoff import Constant
-from django_pgbroker.domain.records import ClaimedJob, LapsedJob
+from django_pgbroker.domain.records import ClaimedJob, ExpiredLease
 from django_pgbroker.domain.states import JobState, Outcome, is_legal
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.domain.verdicts import (
@@ -59,7 +59,7 @@ def claim(attempt=1, max_attempts=3, interruptions=0):
 
 
 def expired_job(attempt, has_begun=True):
-    return LapsedJob(7, 70, attempt, 3, has_begun, 1, "default", "shop.send")
+    return ExpiredLease(7, 70, attempt, 3, has_begun, 1, "default", "shop.send")
 
 
 def evaluate(error, **attempts):
@@ -67,36 +67,36 @@ def evaluate(error, **attempts):
 
 
 def test_a_returned_value_completes_the_job_and_is_kept_as_json():
-    verdict = judge_result(claim(), {"total": 3}, 500, 100)
-    assert verdict[:4] == (7, 70, Outcome.COMPLETED, JobState.COMPLETED)
-    assert (verdict.run_microseconds, verdict.result, verdict.error, verdict.reason) == (500, '{"total":3}', None, None)
+    result = judge_result(claim(), {"total": 3}, 500, 100)
+    assert result[:4] == (7, 70, Outcome.COMPLETED, JobState.COMPLETED)
+    assert (result.run_microseconds, result.result, result.error, result.reason) == (500, '{"total":3}', None, None)
 
 
 def test_none_stores_no_result_and_gives_no_reason():
-    verdict = judge_result(claim(), None, 500, 100)
-    assert (verdict.next_state, verdict.result, verdict.reason) == (JobState.COMPLETED, None, None)
+    result = judge_result(claim(), None, 500, 100)
+    assert (result.next_state, result.result, result.reason) == (JobState.COMPLETED, None, None)
 
 
 @pytest.mark.parametrize("value", [object(), {1}, b"x", "x" * 101, float("nan"), "\x00", {"a": {"b": 1j}}])
 def test_unstorable_result_completes_job_with_a_reason(value):
-    verdict = judge_result(claim(), value, 500, 100)
-    assert (verdict.outcome, verdict.next_state, verdict.result) == (Outcome.COMPLETED, JobState.COMPLETED, None)
-    assert mentions(verdict.reason, "result")
+    result = judge_result(claim(), value, 500, 100)
+    assert (result.outcome, result.next_state, result.result) == (Outcome.COMPLETED, JobState.COMPLETED, None)
+    assert mentions(result.reason, "result")
 
 
 def test_error_with_attempts_left_schedules_retry_and_is_recorded():
-    verdict = evaluate(ValueError("no such order"))
-    assert (verdict.outcome, verdict.next_state, verdict.delay_seconds) == (Outcome.FAILED, JobState.SCHEDULED, 30)
-    assert (verdict.error.error_class, verdict.error.message) == ("builtins.ValueError", "no such order")
-    assert verdict.reason is None
+    result = evaluate(ValueError("no such order"))
+    assert (result.outcome, result.next_state, result.delay_seconds) == (Outcome.FAILED, JobState.SCHEDULED, 30)
+    assert (result.error.error_class, result.error.message) == ("builtins.ValueError", "no such order")
+    assert result.reason is None
 
 
 @pytest.mark.parametrize("attempt", [3, 4])
 def test_an_error_on_the_last_attempt_makes_a_dead_letter(attempt):
-    verdict = evaluate(ValueError(), attempt=attempt)
-    assert (verdict.outcome, verdict.next_state) == (Outcome.FAILED, JobState.DEAD)
-    assert mentions(verdict.reason, "attempts")
-    assert verdict.error is not None
+    result = evaluate(ValueError(), attempt=attempt)
+    assert (result.outcome, result.next_state) == (Outcome.FAILED, JobState.DEAD)
+    assert mentions(result.reason, "attempts")
+    assert result.error is not None
 
 
 @pytest.mark.parametrize("error", [SystemExit(0), KeyboardInterrupt(), GeneratorExit(), BaseException()])
@@ -105,20 +105,20 @@ def test_any_base_exception_fails_the_job(error):
 
 
 def test_snooze_is_not_a_failure_even_on_last_attempt():
-    verdict = evaluate(Snooze(90, "not yet"), attempt=3)
-    assert (verdict.outcome, verdict.next_state, verdict.delay_seconds) == (Outcome.SNOOZED, JobState.SCHEDULED, 90)
-    assert (verdict.error, verdict.reason) == (None, "not yet")
+    result = evaluate(Snooze(90, "not yet"), attempt=3)
+    assert (result.outcome, result.next_state, result.delay_seconds) == (Outcome.SNOOZED, JobState.SCHEDULED, 90)
+    assert (result.error, result.reason) == (None, "not yet")
 
 
 def test_cancel_finishes_job_without_error():
-    verdict = evaluate(Cancel("order was withdrawn"))
-    assert (verdict.outcome, verdict.next_state) == (Outcome.CANCELLED, JobState.CANCELLED)
-    assert (verdict.error, verdict.reason) == (None, "order was withdrawn")
+    result = evaluate(Cancel("order was withdrawn"))
+    assert (result.outcome, result.next_state) == (Outcome.CANCELLED, JobState.CANCELLED)
+    assert (result.error, result.reason) == (None, "order was withdrawn")
 
 
 def test_non_string_reason_is_converted_to_text():
-    verdict = evaluate(Cancel(LookupError("no such order")))
-    assert (verdict.outcome, verdict.reason) == (Outcome.CANCELLED, "no such order")
+    result = evaluate(Cancel(LookupError("no such order")))
+    assert (result.outcome, result.reason) == (Outcome.CANCELLED, "no such order")
 
 
 def test_retry_uses_its_own_delay_or_the_policy():
@@ -128,8 +128,8 @@ def test_retry_uses_its_own_delay_or_the_policy():
 
 
 def test_a_retry_on_the_last_attempt_is_a_dead_letter_with_its_reason():
-    verdict = evaluate(Retry(5, "the till is closed"), attempt=3)
-    assert (verdict.next_state, verdict.reason) == (JobState.DEAD, "the till is closed")
+    result = evaluate(Retry(5, "the till is closed"), attempt=3)
+    assert (result.next_state, result.reason) == (JobState.DEAD, "the till is closed")
 
 
 @pytest.mark.parametrize(
@@ -144,8 +144,8 @@ def test_a_retry_on_the_last_attempt_is_a_dead_letter_with_its_reason():
     ids=lambda value: str(value)[:20],
 )
 def test_snooze_delay_is_capped_at_one_year(given_delay, seconds):
-    verdict = evaluate(Snooze(given_delay))
-    assert (verdict.delay_seconds, verdict.next_state) == (seconds, JobState.SCHEDULED)
+    result = evaluate(Snooze(given_delay))
+    assert (result.delay_seconds, result.next_state) == (seconds, JobState.SCHEDULED)
 
 
 @pytest.mark.parametrize("given_delay", [-5, 0, 0.5, float("nan"), "soon", None, True, timedelta(0)], ids=str)
@@ -163,9 +163,9 @@ def test_retry_rejects_invalid_delay(given_delay):
 @pytest.mark.parametrize("policy_delay", [-5, float("nan"), "soon", None], ids=str)
 def test_invalid_policy_delay_falls_back_to_exponential_with_a_reason(policy_delay):
     policy = SimpleNamespace(delay_seconds=lambda attempt, random: policy_delay)
-    verdict = judge_error(claim(), ValueError(), 500, policy, choose=lambda: 0.5)
-    assert (verdict.delay_seconds, verdict.next_state) == (0.5, JobState.SCHEDULED)
-    assert mentions(verdict.reason, "seconds", "Exponential()")
+    result = judge_error(claim(), ValueError(), 500, policy, choose=lambda: 0.5)
+    assert (result.delay_seconds, result.next_state) == (0.5, JobState.SCHEDULED)
+    assert mentions(result.reason, "seconds", "Exponential()")
 
 
 def test_lost_job_is_retried_or_dead_on_last_attempt():
@@ -255,9 +255,9 @@ def test_released_or_interrupted_job_is_pending_again():
 
 @pytest.mark.parametrize(("times", "most", "next_state"), [(2, None, "PENDING"), (1, 2, "PENDING"), (2, 2, "DEAD")])
 def test_exceeding_interruption_limit_makes_dead_letter(times, most, next_state):
-    verdict = interrupt(claim(interruptions=times), "deploy", most)
-    assert (verdict.outcome, verdict.next_state) == (Outcome.INTERRUPTED, JobState[next_state])
-    assert "deploy" in verdict.reason
+    result = interrupt(claim(interruptions=times), "deploy", most)
+    assert (result.outcome, result.next_state) == (Outcome.INTERRUPTED, JobState[next_state])
+    assert "deploy" in result.reason
 
 
 class CustomTextError(Exception):
@@ -304,12 +304,12 @@ def test_a_reason_of_any_length_is_kept_within_its_limit():
     max_attempts=st.integers(1, 1000),
 )
 def test_every_outcome_has_legal_state_bounded_delay_and_storable_text(error, attempt, max_attempts):
-    verdict = evaluate(error, attempt=attempt, max_attempts=max_attempts)
-    assert is_legal(JobState.RUNNING, verdict.next_state)
-    assert 0 <= verdict.delay_seconds <= YEAR
-    assert (verdict.delay_seconds > 0) == (verdict.next_state is JobState.SCHEDULED)
-    if verdict.next_state is JobState.DEAD:
+    result = evaluate(error, attempt=attempt, max_attempts=max_attempts)
+    assert is_legal(JobState.RUNNING, result.next_state)
+    assert 0 <= result.delay_seconds <= YEAR
+    assert (result.delay_seconds > 0) == (result.next_state is JobState.SCHEDULED)
+    if result.next_state is JobState.DEAD:
         assert attempt >= max_attempts
-        assert verdict.reason
-    for text in (verdict.reason, *(verdict.error or ())[:3]):
+        assert result.reason
+    for text in (result.reason, *(result.error or ())[:3]):
         assert text is None or ("\x00" not in text and text.encode("utf-8") is not None)

@@ -10,7 +10,7 @@ from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
 from django_pgbroker.domain.errors import InvalidSchedule
-from django_pgbroker.domain.schedules.recurrence import MOST_LISTED, Recurrence
+from django_pgbroker.domain.schedules.recurrence import MAX_LISTED, Recurrence
 from tests.domain.cron_expressions import expressions, expressions_of_few_times, policies, zones_and_instants
 from tests.domain.reference_cron import ReferenceCron
 from tests.messages import mentioning
@@ -43,7 +43,7 @@ def test_next_previous_and_between_match_reference_implementation(expression, pl
     found = reference.between(first, last)
 
     listed = recurrence.list_between(first, last)
-    assert listed == found[:MOST_LISTED]
+    assert listed == found[:MAX_LISTED]
 
     later, earlier = [each for each in found if each > instant], [each for each in found if each < instant]
     if later:
@@ -115,7 +115,7 @@ def test_expressions_with_seconds_match_reference_implementation(expression, pla
     recurrence = Recurrence(cron=expression, zone=zone, has_seconds=True, **policies)
     found = ReferenceCron(expression, zone, has_seconds=True, **policies).between(instant, instant + timedelta(days=2))
 
-    assert recurrence.list_between(instant, instant + timedelta(days=2)) == found[:MOST_LISTED]
+    assert recurrence.list_between(instant, instant + timedelta(days=2)) == found[:MAX_LISTED]
 
 
 @given(
@@ -171,8 +171,8 @@ def test_start_is_inclusive_and_end_is_exclusive(pattern):
 def test_lists_are_bounded():
     every_second = Recurrence(every=timedelta(seconds=1), zone="UTC")
 
-    assert len(every_second.list_next(at("2026-01-01T00:00Z"), 10**9)) == MOST_LISTED
-    assert len(every_second.list_between(at("2016-01-01T00:00Z"), at("2026-01-01T00:00Z"), 10**9)) == MOST_LISTED
+    assert len(every_second.list_next(at("2026-01-01T00:00Z"), 10**9)) == MAX_LISTED
+    assert len(every_second.list_between(at("2016-01-01T00:00Z"), at("2026-01-01T00:00Z"), 10**9)) == MAX_LISTED
 
 
 def test_aware_time_in_any_zone_is_accepted_and_naive_time_is_rejected():

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from django_pgbroker.domain.failures.backoff import LONGEST_DELAY_SECONDS
+from django_pgbroker.domain.failures.backoff import MAX_DELAY_SECONDS
 from django_pgbroker.domain.failures.retry_after import find_retry_after, lengthen_to_request
 
 
@@ -110,4 +110,4 @@ def test_longer_policy_delay_is_kept():
 @given(st.floats(0, 10**6), st.floats(0, 10**12), st.floats(0, 1, exclude_max=True))
 def test_delay_honours_request_up_to_one_year(policy_seconds, asked, drawn):
     wait = lengthen_to_request(policy_seconds, Throttled(asked), lambda: drawn)
-    assert max(policy_seconds, min(asked, LONGEST_DELAY_SECONDS)) <= wait <= LONGEST_DELAY_SECONDS
+    assert max(policy_seconds, min(asked, MAX_DELAY_SECONDS)) <= wait <= MAX_DELAY_SECONDS

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from django_pgbroker.domain.errors import ConfigurationError
-from django_pgbroker.domain.failures.backoff import LONGEST_DELAY_SECONDS, Constant, Delays, Exponential
+from django_pgbroker.domain.failures.backoff import MAX_DELAY_SECONDS, Constant, Delays, Exponential
 from django_pgbroker.domain.failures.retry_by_error import ByError, read_policy, wait_after
 from tests.domain.errors import CardRefused, OpaqueError, Refused, StolenCard
 from tests.messages import mentions
@@ -110,7 +110,7 @@ def test_broken_policy_falls_back_to_exponential_and_reports_it(policy, why):
 
 @pytest.mark.parametrize("seconds", [float("inf"), 10**400, timedelta.max])
 def test_delay_is_capped_at_one_year(seconds):
-    assert wait(lambda attempt: seconds) == (LONGEST_DELAY_SECONDS, None)
+    assert wait(lambda attempt: seconds) == (MAX_DELAY_SECONDS, None)
 
 
 def test_class_that_blocks_introspection_uses_policy_of_its_base():

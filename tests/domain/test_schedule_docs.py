@@ -10,7 +10,7 @@ from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.cron import ALIASES, DayRule, parse_cron
 from django_pgbroker.domain.schedules.cron_words import describe_cron
 from django_pgbroker.domain.schedules.group_template import read_template
-from django_pgbroker.domain.schedules.misfire import MOST_DUE, MisfirePolicy, MisfireRule, Missed, decide
+from django_pgbroker.domain.schedules.misfire import MAX_DUE, MisfirePolicy, MisfireRule, Missed, decide
 from django_pgbroker.domain.schedules.recurrence import Recurrence
 from django_pgbroker.domain.schedules.schedule_spec import WORDS, read_schedule
 from django_pgbroker.domain.schedules.wall_time import MissingTime, RepeatedTime
@@ -73,7 +73,7 @@ def test_every_alias_is_documented():
 def test_documented_misfire_defaults_and_limits_are_correct():
     rule = MisfireRule()
     assert (rule.grace, rule.count, rule.window) == (timedelta(minutes=1), 10, timedelta(days=1))
-    assert f"{MOST_DUE} occurrences" in PAGE
+    assert f"{MAX_DUE} occurrences" in PAGE
     MisfireRule(grace=timedelta(seconds=1), count=1000, window=timedelta(days=366))
     MisfireRule(grace=timedelta(days=31))
     for beyond in ({"grace": timedelta(days=32)}, {"count": 1001}, {"window": timedelta(days=367)}):

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from django_pgbroker.domain.errors import InvalidSchedule
-from django_pgbroker.domain.schedules.group_template import MOST_JOBS, GroupTemplate
+from django_pgbroker.domain.schedules.group_template import MAX_JOBS, GroupTemplate
 from django_pgbroker.domain.schedules.job_plan import JobPlan
 from django_pgbroker.domain.schedules.misfire import MisfirePolicy
 from django_pgbroker.domain.schedules.overlap import Overlap
@@ -217,7 +217,7 @@ def group(**changes):
         ({"jobs": {"a": {"job": "x", "cron": "@daily"}}}, "'cron'"),
         ({"jobs": {"a": {}}}, "job type"),
         ({"jobs": {"": {"job": "x"}}}, "''"),
-        ({"jobs": {str(n): {"job": "x"} for n in range(MOST_JOBS + 1)}}, "201"),
+        ({"jobs": {str(n): {"job": "x"} for n in range(MAX_JOBS + 1)}}, "201"),
         ({"completion": {"at_least": -1}}, "at_least"),
         ({"completion": {"at_least": float("inf")}}, "at_least"),
         ({"completion": {"share": 7}}, "share"),

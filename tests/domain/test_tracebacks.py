@@ -123,12 +123,12 @@ def test_stack_cache_is_bounded_and_evicted_stack_is_read_again():
     read = []
     memory = StackMemory(lambda traceback: read.append(traceback) or traceback.tb_next.tb_frame.f_code.co_filename)
     failures = []
-    for number in range(stack_memory._MOST_KNOWN + 10):
+    for number in range(stack_memory._MAX_KNOWN + 10):
         namespace = {}
         exec(compile("def fail():\n    raise ValueError", f"<made {number}>", "exec"), namespace)
         failures.append(namespace["fail"])
         assert memory.recall(raised(failures[-1]).__traceback__) == f"<made {number}>"
-    assert len(memory._known) == stack_memory._MOST_KNOWN
+    assert len(memory._known) == stack_memory._MAX_KNOWN
 
     read.clear()
     assert memory.recall(raised(failures[-1]).__traceback__) == f"<made {number}>"

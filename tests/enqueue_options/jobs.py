@@ -5,7 +5,7 @@ from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import Job, JobPayload
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.claim import claim_jobs
-from tests.store.jobs import verdict
+from tests.store.jobs import result
 
 
 def claim(gateway, job, batch=1):
@@ -30,7 +30,7 @@ def move_to(gateway, handle, state):
         [claimed] = claim(gateway, job.get())
         assert claimed.id == handle.id
         if state != "running":
-            assert not any(acknowledge_jobs(gateway, [verdict(claimed, *_OUTCOMES[state])]))
+            assert not any(acknowledge_jobs(gateway, [result(claimed, *_OUTCOMES[state])]))
 
 
 _OUTCOMES = {

@@ -9,7 +9,7 @@ from django.core.management import call_command
 from django.utils import timezone
 
 from django_pgbroker import Exponential, InvalidOption, redrive_jobs
-from django_pgbroker.domain.failures.backoff import LONGEST_DELAY_SECONDS
+from django_pgbroker.domain.failures.backoff import MAX_DELAY_SECONDS
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Execution, Job
 from tests.maintenance.waiting import wait_until
@@ -23,9 +23,7 @@ class Endless:
 
 
 @pytest.mark.parametrize("attempt", [16, 50, 999, 2_000])
-@pytest.mark.parametrize(
-    "policy", [Exponential(5, factor=5, cap_seconds=LONGEST_DELAY_SECONDS, jitter=False), Endless()]
-)
+@pytest.mark.parametrize("policy", [Exponential(5, factor=5, cap_seconds=MAX_DELAY_SECONDS, jitter=False), Endless()])
 def test_b070_retry_delay_is_capped_after_many_attempts(declare, start, rows, attempt, policy):
     def fail():
         raise ValueError("again")
@@ -54,7 +52,7 @@ def test_b070_job_dead_after_1000_attempts_can_be_listed_and_redriven(declare, r
         if len(runs) == 1:
             raise ValueError("again")
 
-    policy = Exponential(5, factor=5, cap_seconds=LONGEST_DELAY_SECONDS)
+    policy = Exponential(5, factor=5, cap_seconds=MAX_DELAY_SECONDS)
     handle = declare("tests.fail", retry=policy, max_attempts=1000)(fail_once).enqueue()
     rows.run("update pgbroker.job set attempt = 999")
     run_until_empty()

@@ -11,7 +11,7 @@ from django_pgbroker.store.limits.definitions import override_limit
 from django_pgbroker.worker.cycle import run_cycle
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from django_pgbroker.worker.session import open_session
-from tests.store.jobs import verdict
+from tests.store.jobs import result
 
 
 class Claimer:
@@ -24,11 +24,11 @@ class Claimer:
         self.woken = []
         self.busy = frozenset()
 
-    def poll(self, batch=10, *, free=None, verdicts=(), keys=()):
+    def poll(self, batch=10, *, free=None, results=(), keys=()):
         """Run one poll cycle and return its claims."""
         self.poller.limits.expect_limited_jobs(0.0)
         poll = self.poller.poll(batch, 0.0, free)._replace(promote_floor=float("-inf"))
-        report = run_cycle(self.session, verdicts, [poll], freed_keys=keys)
+        report = run_cycle(self.session, results, [poll], freed_keys=keys)
         [found], self.busy = report.found, report.acknowledged.busy
         self.poller.learn(poll, found.claims, found.promotion, 0.0, found.status)
         self.status = found.status
@@ -46,8 +46,8 @@ class Claimer:
     def finish(self, *claims, outcome=Outcome.COMPLETED, state=JobState.COMPLETED):
         """Acknowledge ``claims``, by default those of the last ``claim()``, and return the queues that were woken."""
         claims = claims or self.held
-        verdicts = [verdict(claim, outcome, state) for claim in claims]
-        return run_cycle(self.session, verdicts, (), freed_keys=keys_of(claims)).woken_queues
+        results = [result(claim, outcome, state) for claim in claims]
+        return run_cycle(self.session, results, (), freed_keys=keys_of(claims)).woken_queues
 
     def sweep(self):
         """Run the maintenance task for limits, and return how many jobs it woke."""

@@ -95,7 +95,7 @@ def test_tenants_share_the_queues_own_limit_by_weight(job, connect, settings):
 
     claims, counts = [], Counter()
     for _ in range(200):
-        claims = worker.poll(10, verdicts=[completed(claim) for claim in claims])
+        claims = worker.poll(10, results=[completed(claim) for claim in claims])
         counts.update(claim.tenant_name for claim in claims)
 
     assert counts == pytest.approx({"a": 120, "b": 40, "c": 40}, abs=30)

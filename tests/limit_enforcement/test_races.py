@@ -140,7 +140,7 @@ def test_workers_that_free_and_claim_the_same_keys_never_deadlock_or_exceed_a_li
         held = []
 
         def is_drained():
-            claims = worker.poll(5, verdicts=[completed(claim) for claim in held], keys=keys_of(held))
+            claims = worker.poll(5, results=[completed(claim) for claim in held], keys=keys_of(held))
             # Another worker's claim can lock a row that it lost the race for. Retry those jobs, as a real worker does.
             held[:] = [claim for claim in held if claim.id in worker.busy] + claims
             of_account, total, has_jobs = worker.session.gateway.connection.execute(count).fetchone()

@@ -79,7 +79,7 @@ def test_the_busiest_keys_come_first_and_finished_jobs_do_not_count():
 
 
 def test_counts_are_capped(monkeypatch):
-    monkeypatch.setattr(usage, "MOST_PARKED", 2)
+    monkeypatch.setattr(usage, "MAX_PARKED", 2)
     for _ in range(5):
         parked()
     found = listed(EXPORT)

@@ -35,7 +35,7 @@ def test_due_breaker_half_opens_with_oldest_job_as_free_probe(harness, rows):
     assert harness.probes == [first]
     assert (rows.state_of(first), rows.state_of(second)) == (JobState.PENDING, JobState.PARKED)
     assert rows.one("select max_attempts from pgbroker.job where id = %s", first) == 4
-    assert swept.has_gate_news
+    assert swept.breakers_changed
     assert swept.woken_queues == {"default"}
 
 

@@ -13,7 +13,7 @@ from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.failures.error_groups import fold_error_deltas
 from tests.maintenance.rows import Rows
 from tests.maintenance.waiting import wait_until
-from tests.store.jobs import JobRows, verdict
+from tests.store.jobs import JobRows, result
 
 FAULT, OTHER = 0x5EED, 0xFADE
 
@@ -30,8 +30,8 @@ def fail(gateway, job_rows, fingerprint=FAULT, *, next_state=JobState.DEAD, coun
     claims = job_rows.claim(gateway, count)
     given = {"error_class": "shop.Refused", "message": "the bank refused", "traceback": "Traceback …", **fields}
     error = ErrorRecord(fingerprint=fingerprint, **given)
-    verdicts = [verdict(claim, Outcome.FAILED, next_state, error=error) for claim in claims]
-    assert not any(acknowledge_jobs(gateway, verdicts))
+    results = [result(claim, Outcome.FAILED, next_state, error=error) for claim in claims]
+    assert not any(acknowledge_jobs(gateway, results))
     return [claim.id for claim in claims]
 
 

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.maintenance.duty import MaintenanceTask, TickResult
 from django_pgbroker.maintenance.pace import Pace
 
 
@@ -13,13 +13,13 @@ def frozen_clock(monkeypatch):
     monkeypatch.setattr("django_pgbroker.maintenance.pace.time", SimpleNamespace(monotonic=lambda: 0.0))
 
 
-class Hourly(Duty):
+class Hourly(MaintenanceTask):
     name = "hourly"
     interval_seconds = 3600
     batch_size = 100
 
     def tick(self, gateway, batch):
-        return Swept(0)
+        return TickResult(0)
 
 
 def test_first_tick_comes_soon_despite_long_interval():

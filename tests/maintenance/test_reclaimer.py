@@ -96,7 +96,7 @@ def test_jobs_lost_together_count_once_towards_type_quarantine(gateway, rows, se
     )
     swept = Reclaimer().tick(gateway, batch=10)
     assert swept.moved == len(jobs)
-    assert swept.has_gate_news
+    assert swept.breakers_changed
     row = rows.gateway.connection.execute(
         "select quarantined_at is not null, quarantined_by, quarantine_reason from pgbroker.job_type"
     ).fetchone()

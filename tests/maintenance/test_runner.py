@@ -13,7 +13,7 @@ from psycopg.pq import TransactionStatus
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance.duties import DUTIES, REAPER_DUTIES, SCHEDULER_DUTIES
-from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.maintenance.duty import MaintenanceTask, TickResult
 from django_pgbroker.maintenance.expirer import Expirer
 from django_pgbroker.maintenance.promoter import Promoter
 from django_pgbroker.maintenance.runner import DutyReport, MaintenanceRunner
@@ -25,7 +25,7 @@ class SmallExpirer(Expirer):
     batch_size = 2
 
 
-class Counter(Duty):
+class Counter(MaintenanceTask):
     """Records its ticks."""
 
     name = "counter"
@@ -36,7 +36,7 @@ class Counter(Duty):
 
     def tick(self, gateway, batch):
         self.ticks.append(batch)
-        return Swept(0)
+        return TickResult(0)
 
 
 def events(caplog):
@@ -108,7 +108,7 @@ def test_woken_queue_is_notified_after_commit(rows, notified_queues):
     assert rows.state_of(job) is JobState.PENDING
 
 
-class FailsToCommit(Duty):
+class FailsToCommit(MaintenanceTask):
     name = "fails_to_commit"
     interval_seconds = 1
     reported: list[str] = []
@@ -118,7 +118,7 @@ class FailsToCommit(Duty):
             "create temporary table twice (n int unique deferrable initially deferred) on commit drop"
         )
         gateway.connection.execute("insert into twice values (1), (1)")
-        return Swept(2, reports=(lambda: self.reported.append("done"),))
+        return TickResult(2, reports=(lambda: self.reported.append("done"),))
 
 
 def test_reports_are_not_run_if_commit_fails(broker_database):
@@ -127,13 +127,13 @@ def test_reports_are_not_run_if_commit_fails(broker_database):
     assert FailsToCommit.reported == []
 
 
-class OwnTransactions(Duty):
+class OwnTransactions(MaintenanceTask):
     name = "own_transactions"
     interval_seconds = 1
     in_transaction = False
 
     def tick(self, gateway, batch):
-        return Swept(int(gateway.connection.info.transaction_status == TransactionStatus.IDLE))
+        return TickResult(int(gateway.connection.info.transaction_status == TransactionStatus.IDLE))
 
 
 def test_task_that_manages_its_own_transactions_runs_outside_one(broker_database):
@@ -149,14 +149,14 @@ def test_only_ticks_that_did_work_are_logged(rows, caplog):
     assert caplog.records[0].fields["moved"] == 1
 
 
-class Broken(Duty):
+class Broken(MaintenanceTask):
     """Fails until its table exists."""
 
     name = "broken"
     interval_seconds = 0.02
 
     def tick(self, gateway, batch):
-        return Swept(gateway.connection.execute("select n from pgbroker.made_later").fetchone()[0])
+        return TickResult(gateway.connection.execute("select n from pgbroker.made_later").fetchone()[0])
 
 
 def test_failing_task_is_logged_once_and_others_continue(rows, caplog):
@@ -172,7 +172,7 @@ def test_failing_task_is_logged_once_and_others_continue(rows, caplog):
     assert events(caplog)[:2] == ["maintenance.failed", "maintenance.recovered"]
 
 
-class Buggy(Duty):
+class Buggy(MaintenanceTask):
     name = "buggy"
     interval_seconds = 0.02
 
@@ -188,7 +188,7 @@ def test_task_exception_is_logged_with_traceback_and_runner_continues(broker_dat
     assert "ZeroDivisionError" in caplog.text
 
 
-class Blocked(Duty):
+class Blocked(MaintenanceTask):
     """Waits for a lock on a queue row and records its batch sizes."""
 
     name = "blocked"
@@ -202,7 +202,7 @@ class Blocked(Duty):
         self.batches.append(batch)
         gateway.connection.execute("set local lock_timeout = '20ms'")
         gateway.connection.execute("select 1 from pgbroker.queue for update")
-        return Swept(0)
+        return TickResult(0)
 
 
 def test_lock_timeout_halves_batch_which_grows_back_slowly(other_gateway, rows):
@@ -218,14 +218,14 @@ def test_lock_timeout_halves_batch_which_grows_back_slowly(other_gateway, rows):
     assert {step for step in steps if step > 0} == {5}
 
 
-class NeverFinished(Duty):
+class NeverFinished(MaintenanceTask):
     name = "insatiable"
     interval_seconds = 1
     ticks = 0
 
     def tick(self, gateway, batch):
         type(self).ticks += 1
-        return Swept(batch, has_more=True)
+        return TickResult(batch, has_more=True)
 
 
 def test_task_with_endless_work_does_not_starve_others(broker_database):
@@ -292,13 +292,13 @@ def test_stop_interrupts_wait_for_next_tick(rows):
     assert runner.join()
 
 
-class Stuck(Duty):
+class Stuck(MaintenanceTask):
     name = "stuck"
     interval_seconds = 1
 
     def tick(self, gateway, batch):
         gateway.connection.execute("select pg_sleep(60)")
-        return Swept(0)
+        return TickResult(0)
 
 
 def test_stop_cancels_running_statement_without_logging_failure(rows, caplog):

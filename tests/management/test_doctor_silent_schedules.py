@@ -104,14 +104,14 @@ def test_disabled_removed_and_new_schedules_are_not_reported(schedules, run_chec
 
 
 def test_list_is_capped_and_the_summary_indicates_more(schedules, run_check, tick_in_future, monkeypatch):
-    monkeypatch.setattr(silent_schedules, "_MOST_NAMED", 2)
+    monkeypatch.setattr(silent_schedules, "_MAX_NAMED", 2)
     for name in ("a", "b", "c"):
         schedules.add(name, cron="0 * * * *", job=JOB)
     tick_in_future(YEAR)
     found = run_check()
     assert [each["name"] for each in found.figures["silent"]] == ["a", "b"]
     assert mentions(found.summary, 2)
-    monkeypatch.setattr(silent_schedules, "_MOST_NAMED", 10)
+    monkeypatch.setattr(silent_schedules, "_MAX_NAMED", 10)
     reenable("c")
     assert run_check().figures["silent"] == found.figures["silent"]
     assert run_check().summary != found.summary, "an exact count reads differently"

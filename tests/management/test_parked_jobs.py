@@ -42,8 +42,8 @@ def test_the_log_warns_of_a_job_that_killed_its_workers(quarantined_job, rows, c
 
 
 def test_the_log_warns_of_a_job_that_killed_its_child_processes(caplog):
-    verdict = judge_child_death(claim(), "with status 9", 500, Constant(30), quarantine_after=1)
-    log_outcome(JobIdentity.unknown(verdict.job_id), claim(), verdict)
+    result = judge_child_death(claim(), "with status 9", 500, Constant(30), quarantine_after=1)
+    log_outcome(JobIdentity.unknown(result.job_id), claim(), result)
     [line] = caplog.records
     assert (line.levelname, line.event) == ("WARNING", "job.quarantined")
     assert "with status 9" in line.getMessage()

@@ -11,7 +11,7 @@ import pytest
 from django.core.management import CommandError, call_command
 
 from django_pgbroker.maintenance import runner
-from django_pgbroker.maintenance.duty import Duty
+from django_pgbroker.maintenance.duty import MaintenanceTask
 from django_pgbroker.metrics import collectors, exporter
 from django_pgbroker.metrics.exporter import Exporter
 from django_pgbroker.store.gateway import Gateway
@@ -112,7 +112,7 @@ def test_only_metrics_need_the_extra(exporters, monkeypatch):
 def test_a_stuck_task_fails_liveness_and_its_failure_is_counted(monkeypatch):
     release, stopping = threading.Event(), threading.Event()
 
-    class Stuck(Duty):
+    class Stuck(MaintenanceTask):
         name, interval_seconds = "stuck", 0.01
 
         def tick(self, gateway, batch):

@@ -22,7 +22,7 @@ from tests.admin.test_dashboard import ago
 from tests.fixtures.statistics import STATISTICS
 from tests.maintenance.test_stat_summarizer import add_minutes
 from tests.metrics.scraping import scrape
-from tests.store.jobs import completed, verdict
+from tests.store.jobs import completed, result
 from tests.store.plans import explain
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.oldest]
@@ -61,9 +61,9 @@ def test_each_outcome_is_counted_once_before_and_after_maintenance(job_rows, gat
         (Outcome.SNOOZED, JobState.SCHEDULED),
         (Outcome.RELEASED, JobState.PENDING),
     ]
-    verdicts = [verdict(job_rows.claim_one(gateway), *ending) for ending in endings]
-    acknowledge_jobs(gateway, verdicts)
-    acknowledge_jobs(gateway, verdicts)
+    results = [result(job_rows.claim_one(gateway), *ending) for ending in endings]
+    acknowledge_jobs(gateway, results)
+    acknowledge_jobs(gateway, results)
     JobHandle(job_rows.job()).cancel()
     with transaction.atomic():
         JobHandle(job_rows.job()).cancel()
@@ -92,7 +92,7 @@ def test_counters_never_decrease_while_workers_and_the_summarizer_run(job_rows, 
 
     def work():
         while claims := job_rows.claim(other_gateway, 2):
-            acknowledge_jobs(other_gateway, [completed(claims[0]), verdict(claims[1], Outcome.FAILED, JobState.DEAD)])
+            acknowledge_jobs(other_gateway, [completed(claims[0]), result(claims[1], Outcome.FAILED, JobState.DEAD)])
 
     def summarize():
         while StatSummarizer().tick(gateway, 1).moved or not worker.done():
@@ -112,7 +112,7 @@ def test_counters_never_decrease_while_workers_and_the_summarizer_run(job_rows, 
 
 
 def test_labels_are_bounded_and_nothing_is_dropped(rows, monkeypatch, settings):
-    for name in ("MOST_QUEUES", "MOST_JOB_TYPES", "MOST_TENANTS"):
+    for name in ("MAX_QUEUES", "MAX_JOB_TYPES", "MAX_TENANTS"):
         monkeypatch.setattr(collectors, name, 2)
     tenant = 'a"}} \\ é{}'.format
     for n in range(6):
@@ -164,7 +164,7 @@ def test_a_scrape_reads_a_bounded_number_of_rows(job_rows, gateway, rows, monkey
     job_rows.fill(9000)
     job_rows.fill(1000, JobState.SCHEDULED)
     claims = job_rows.claim(gateway, 6000)
-    acknowledge_jobs(gateway, [verdict(claim, Outcome.FAILED, JobState.DEAD) for claim in claims[:3000]])
+    acknowledge_jobs(gateway, [result(claim, Outcome.FAILED, JobState.DEAD) for claim in claims[:3000]])
     rows.run(
         "with parked as (update pgbroker.job set state = 4, parked_reason = 1, parked_on = 1 + mod(id, 100)"
         " where state = 0 and mod(id, 3) = 0) insert into pgbroker.limit_key (id, key, limit_id)"

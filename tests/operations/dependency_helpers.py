@@ -7,7 +7,7 @@ from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.store.workflows.dependants import send_release_dependants
-from tests.store.jobs import verdict
+from tests.store.jobs import result
 
 
 def finish(handle: JobHandle, state: JobState = JobState.COMPLETED) -> None:
@@ -25,7 +25,7 @@ def finish(handle: JobHandle, state: JobState = JobState.COMPLETED) -> None:
         Job.objects.filter(state=JobState.PARKED).update(state=JobState.PENDING)
         assert claim.id == handle.id
         outcome = Outcome.COMPLETED if state is JobState.COMPLETED else Outcome.FAILED
-        assert not any(acknowledge_jobs(gateway, [verdict(claim, outcome, state)]))
+        assert not any(acknowledge_jobs(gateway, [result(claim, outcome, state)]))
         if state is JobState.COMPLETED:
             send_release_dependants(gateway, [claim.id]).fetchall()
     gateway.connection.close()

@@ -224,7 +224,7 @@ def has_lock_waiter():
 
 
 def test_cancel_is_refused_if_there_are_too_many_nested_groups(group, monkeypatch):
-    monkeypatch.setattr(group_verbs, "MOST_NESTED", 2)
+    monkeypatch.setattr(group_verbs, "MAX_NESTED", 2)
     factories.RunGroupFactory(parent=group)
 
     with pytest.raises(VerbRefused, match=mentioning(2)):

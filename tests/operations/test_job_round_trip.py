@@ -12,7 +12,7 @@ from psycopg.rows import dict_row
 import django_pgbroker as broker
 from django_pgbroker import JobState
 from django_pgbroker.domain.own_headers import RETRY_HEADER, SCHEDULE_HEADER
-from django_pgbroker.domain.records import ErrorRecord, Verdict
+from django_pgbroker.domain.records import AttemptResult, ErrorRecord
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import Job, JobPayload, JobProgress, JobStep
 from django_pgbroker.store.acknowledge import acknowledge_jobs
@@ -136,23 +136,25 @@ def by_redrive(gateway):
 
 def completed(gateway, job_id):
     token = claim(gateway, job_id)
-    verdict = Verdict(job_id, token, Outcome.COMPLETED, JobState.COMPLETED, result='{"ok": 1}', reason="done")
-    acknowledge_jobs(gateway, [verdict])
+    result = AttemptResult(job_id, token, Outcome.COMPLETED, JobState.COMPLETED, result='{"ok": 1}', reason="done")
+    acknowledge_jobs(gateway, [result])
     return COMPLETED
 
 
 def atomic_completed(gateway, job_id):
     token = claim(gateway, job_id)
-    verdict = Verdict(job_id, token, Outcome.COMPLETED, JobState.COMPLETED, result='{"ok": 1}', reason="done")
+    result = AttemptResult(job_id, token, Outcome.COMPLETED, JobState.COMPLETED, result='{"ok": 1}', reason="done")
     with transaction.atomic():
         marked = JobTransaction(connection, token)
         marked.begin()
-        complete_job(CallerGateway(), verdict, marked.marker)
+        complete_job(CallerGateway(), result, marked.marker)
     return COMPLETED
 
 
 def dead(gateway, job_id):
-    acknowledge_jobs(gateway, [Verdict(job_id, claim(gateway, job_id), Outcome.FAILED, JobState.DEAD, error=ERROR)])
+    acknowledge_jobs(
+        gateway, [AttemptResult(job_id, claim(gateway, job_id), Outcome.FAILED, JobState.DEAD, error=ERROR)]
+    )
     return {
         "state": JobState.DEAD,
         "attempt": 5,

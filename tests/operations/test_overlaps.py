@@ -218,7 +218,7 @@ def test_each_occurrence_creates_its_own_run_group(schedules):
 
 @pytest.fixture
 def five_groups_per_tick(monkeypatch):
-    monkeypatch.setattr("django_pgbroker.operations.schedules.tick_work.MOST_TIED", 20)  # TEMPLATE has four jobs
+    monkeypatch.setattr("django_pgbroker.operations.schedules.tick_work.MAX_TIED", 20)  # TEMPLATE has four jobs
 
 
 def test_backlog_of_run_groups_is_spread_over_several_ticks(schedules, five_groups_per_tick):

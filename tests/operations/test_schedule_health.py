@@ -118,7 +118,7 @@ def test_single_occurrence_determines_all_percentiles(schedules):
 
 
 def test_punctuality_is_limited_to_latest_occurrences(schedules, monkeypatch):
-    monkeypatch.setattr(schedule_health, "MOST_OCCURRENCES", 3)
+    monkeypatch.setattr(schedule_health, "MAX_OCCURRENCES", 3)
     schedule = schedules.add(cron="* * * * *", since=NOON + MINUTE)
     for number in range(5):
         add_occurrence(schedules, schedule, minutes_ago=number, seconds_late=number)

@@ -16,7 +16,7 @@ from django_pgbroker import (
 from django_pgbroker.domain.schedules.schedule_filter import ScheduleFilter, ScheduleStanding
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Schedule, ScheduleRun
-from django_pgbroker.operations.schedules.schedule_history import MOST_IN_STRIP, list_runs, read_heat_strip
+from django_pgbroker.operations.schedules.schedule_history import MAX_IN_STRIP, list_runs, read_heat_strip
 from django_pgbroker.operations.schedules.schedule_overview import (
     LATE_AFTER,
     ScheduleOverview,
@@ -306,7 +306,7 @@ def fill(schedules, schedule, span, count, first=0):
 
 def test_heat_strip_is_truncated_at_a_day_boundary(schedules):
     schedule = schedules.add("s", cron="*/5 * * * *")
-    fill(schedules, schedule, 5 * MINUTE, MOST_IN_STRIP)
+    fill(schedules, schedule, 5 * MINUTE, MAX_IN_STRIP)
     whole = strip_of(schedule)
     fill(schedules, schedule, SECOND, 10, first=1)
 
@@ -320,11 +320,11 @@ def test_heat_strip_is_truncated_at_a_day_boundary(schedules):
 
 def test_heat_strip_shows_part_of_a_day_that_exceeds_the_limit(schedules):
     schedule = schedules.add("s", every=1)
-    fill(schedules, schedule, SECOND, MOST_IN_STRIP + 7)
+    fill(schedules, schedule, SECOND, MAX_IN_STRIP + 7)
 
     strip = strip_of(schedule)
 
-    assert (strip.is_cut, by_day(strip)) == (True, {date(2026, 11, 30): (MOST_IN_STRIP, 0, 0, 0)})
+    assert (strip.is_cut, by_day(strip)) == (True, {date(2026, 11, 30): (MAX_IN_STRIP, 0, 0, 0)})
 
 
 def test_heat_strip_takes_three_queries(schedules, django_assert_num_queries):

@@ -214,7 +214,7 @@ def test_backfill_over_job_limit_is_rejected_with_suggested_range():
 
 
 def test_existing_occurrences_do_not_count_against_backfill_limit(monkeypatch):
-    monkeypatch.setattr(schedule_runs, "MOST_BACKFILLED_JOBS", 2)
+    monkeypatch.setattr(schedule_runs, "MAX_BACKFILLED_JOBS", 2)
     create_schedule("s", HOURLY, actor="olga")
     backfill_schedule("s", NOON - 4 * HOUR, NOON - 2 * HOUR, actor="olga")
 

@@ -6,11 +6,11 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from django.db import connection
 
-from django_pgbroker.domain.schedules.misfire import MOST_DUE
+from django_pgbroker.domain.schedules.misfire import MAX_DUE
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.maintenance.scheduler import Scheduler
 from django_pgbroker.operations.schedules.scheduling import make_due_occurrences
-from django_pgbroker.operations.schedules.tick_work import MOST_TOGETHER
+from django_pgbroker.operations.schedules.tick_work import MAX_TOGETHER
 from django_pgbroker.signals import job_enqueued
 from django_pgbroker.store.duty_lock import duty_key
 from tests.fixtures.schedules import JOB, NOON, begin_scheduler
@@ -227,7 +227,7 @@ def test_catch_up_creates_nothing_older_than_its_window(schedules, half_past_one
 def test_large_backlog_is_spread_over_several_ticks(schedules):
     schedule = schedules.add(since=NOON - 250 * MINUTE, cron="* * * * *", grace=86400)
     ticks = [schedules.tick() for _ in range(4)]
-    assert [tick.made for tick in ticks] == [MOST_DUE, MOST_DUE, 51, 0]
+    assert [tick.made for tick in ticks] == [MAX_DUE, MAX_DUE, 51, 0]
     assert [tick.has_more for tick in ticks] == [True, True, False, False]
     assert schedules.made(schedule) == minutes(*range(-250, 1))
 
@@ -252,7 +252,7 @@ def test_decades_of_missed_occurrences_are_skipped_in_one_tick(schedules):
 
 
 def test_1000_due_schedules_take_one_tick_and_few_queries(schedules, django_assert_max_num_queries):
-    for number in range(MOST_TOGETHER):
+    for number in range(MAX_TOGETHER):
         schedules.add(f"s{number}", cron="* * * * *")
     schedules.tick()
     schedules.set_clock(NOON + MINUTE)

@@ -11,7 +11,7 @@ import psycopg
 import pytest
 
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.domain.verdicts import Verdict
+from django_pgbroker.domain.verdicts import AttemptResult
 from django_pgbroker.models import ArchivedJob, Execution, Job
 from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.worker import recovery
@@ -52,14 +52,14 @@ def interrupt_cycle(session, rows):
     """Return a function that disconnects a poll cycle while its acknowledgement, sent before its claim, is blocked."""
     threads = []
 
-    def lose(verdict):
+    def lose(result):
         errors, sent = [], threading.Event()
 
         def take():
             try:
                 run_cycle(
                     session,
-                    [verdict],
+                    [result],
                     [Poll(session.pollers[0], 10, 0, float("-inf"), promote_floor=None, is_woken=False)],
                     meanwhile=sent.set,
                 )
@@ -92,12 +92,12 @@ def test_claims_of_late_commit_are_released_without_using_attempt(session, noop,
     noop.enqueue()
     claimed = claim_one(session)
     second = noop.enqueue()
-    verdict = Verdict(claimed.id, claimed.lease_token, Outcome.COMPLETED, JobState.COMPLETED)
+    result = AttemptResult(claimed.id, claimed.lease_token, Outcome.COMPLETED, JobState.COMPLETED)
     late = LateCommitRecovery()
 
-    interrupt_cycle(verdict)
+    interrupt_cycle(result)
     session.reconnect()
-    assert recover_commit(session, [claimed], [verdict]) == set(), "not yet"
+    assert recover_commit(session, [claimed], [result]) == set(), "not yet"
     late.expect(session)
     late.settle(session, [claimed])
     assert second.status() is JobState.PENDING
@@ -108,7 +108,7 @@ def test_claims_of_late_commit_are_released_without_using_attempt(session, noop,
     assert second.status() is JobState.PENDING
     assert Job.objects.get(pk=second.id).attempt == 0
 
-    assert run_cycle(session, [verdict], ()).acknowledged.stale == {claimed.id}
+    assert run_cycle(session, [result], ()).acknowledged.stale == {claimed.id}
     assert Execution.objects.filter(job_id=claimed.id).count() == 1
     assert ArchivedJob.objects.get(pk=claimed.id).state == JobState.COMPLETED
 

@@ -219,8 +219,8 @@ class FeatureHistories(RuleBasedStateMachine):
                 break
             [claim] = claims
             work = self.work[claim.id]
-            if verdict := self._find_refusal(claim):
-                self.worker.acknowledge(claims, [verdict])
+            if result := self._find_refusal(claim):
+                self.worker.acknowledge(claims, [result])
                 continue
             given = load_arguments(self.jobs[work.number], claim.arguments, claim.version, claim.tenant_name)
             arguments = given[self.kinds[work.number].parameter], given["event"]
@@ -234,7 +234,7 @@ class FeatureHistories(RuleBasedStateMachine):
         try:
             self.worker._executor._arguments.load(self.jobs[self.work[claim.id].number], claim)
         except NotStarted as refusal:
-            return refusal.verdict
+            return refusal.result
 
     def _check_start(self, claim, work):
         kind = self.kinds[work.number]

@@ -44,7 +44,7 @@ _DECLARED_MAXIMUMS = {PER_ACCOUNT: 2, "warehouse": 3}
 _LIMIT_NAMES = ["queue:slow", "tenant:*", "tenant:acme", SEND, *_DECLARED_MAXIMUMS]
 _REDRIVES = ("retry", "redrive", "redrive with its attempts")
 
-_MOST_ROUNDS = 200
+_MAX_ROUNDS = 200
 _EMPTY = ("job_limit", "limit_job_type", "limit_key", "job_key")
 
 
@@ -186,7 +186,7 @@ class LimitHistories(Histories):
 
     @rule()
     def claim_all_that_fit(self) -> None:
-        for _ in range(_MOST_ROUNDS):
+        for _ in range(_MAX_ROUNDS):
             before = self.broker.read().live
             woken = LimitSweeper().tick(self.broker.gateway, 1000).moved
             self.claim(0, [(queue, 200, 200, True) for queue in QUEUES], JOB_TYPES)

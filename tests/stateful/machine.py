@@ -9,7 +9,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.domain.job_spec import JobSpec
 from django_pgbroker.domain.options import Instant
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.domain.verdicts import (
@@ -40,7 +40,7 @@ from tests.stateful.database import JOB_TYPES, LEASE_SECONDS, NOON, QUEUES, WORK
 from tests.stateful.model import SECOND, Model
 
 #: The possible handler outcomes, as functions of the claim.
-OUTCOMES: dict[str, Callable[[ClaimedJob], Verdict]] = {
+OUTCOMES: dict[str, Callable[[ClaimedJob], AttemptResult]] = {
     "completes": lambda claim: judge_result(claim, None, 5, 1000),
     "returns a value": lambda claim: judge_result(claim, claim.id, 5, 1000),
     "fails": lambda claim: judge_error(claim, ValueError("no"), 5, Constant(20, jitter=0)),
@@ -107,7 +107,7 @@ type Endings = list[tuple[int, str]]
 type Looks = list[tuple[str, int, int, bool]]
 
 #: A reclaimed job is delayed with full jitter. This is the upper bound for its first attempts.
-_LONGEST_BACKOFF = 256 * SECOND
+_MAX_BACKOFF = 256 * SECOND
 
 
 class Histories(RuleBasedStateMachine):
@@ -178,7 +178,7 @@ class Histories(RuleBasedStateMachine):
         session = self.broker.sessions[worker]
         known = [self.broker.job_types[name] for name in types]
         job_type_ids = "{" + ",".join(map(str, known)) + "}"
-        verdicts = self._choose_results(worker, endings)
+        results = self._choose_results(worker, endings)
         asked = [
             self._make_poller(name, job_type_ids)
             .poll(batch, 1.0, begin)
@@ -186,12 +186,12 @@ class Histories(RuleBasedStateMachine):
             for name, batch, begin, promotes in looks
         ]
 
-        tokens = {verdict.lease_token for verdict in verdicts}
+        tokens = {result.lease_token for result in results}
         freed_keys = keys_of(claim for claim in self.claims[worker] if claim.lease_token in tokens)
 
-        report = run_cycle(session, verdicts, asked, freed_keys=freed_keys)
+        report = run_cycle(session, results, asked, freed_keys=freed_keys)
 
-        stale = {verdict.job_id for verdict in sorted(verdicts) if not self.model.acknowledge(verdict)}
+        stale = {result.job_id for result in sorted(results) if not self.model.acknowledge(result)}
         assert report.acknowledged == (frozenset(), stale)
         for found in report.found:
             queue_id = found.poll.poller.queue_id
@@ -209,12 +209,12 @@ class Histories(RuleBasedStateMachine):
         assert [claim.id for claim in found.claims if not claim.has_begun] == expected.waiting
         assert {claim.left_behind for claim in found.claims} <= {expected.left_behind}
 
-    def _choose_results(self, worker: int, endings: Endings) -> list[Verdict]:
+    def _choose_results(self, worker: int, endings: Endings) -> list[AttemptResult]:
         claims = self.claims[worker]
         chosen = {-1 - number % len(claims): ending for number, ending in endings} if claims else {}
-        verdicts = [OUTCOMES[ending](claims[position]) for position, ending in chosen.items()]
+        results = [OUTCOMES[ending](claims[position]) for position, ending in chosen.items()]
         # Keep one result per job, because a worker holds only one claim on it.
-        return list({verdict.job_id: verdict for verdict in verdicts}.values())
+        return list({result.job_id: result for result in results}.values())
 
     def _record_claims(self, worker: int, claims: list[ClaimedJob]) -> None:
         tokens = sorted(claim.lease_token for claim in claims)
@@ -283,12 +283,12 @@ class Histories(RuleBasedStateMachine):
             is_charged = row.has_begun and not is_spared
             is_spent = is_charged and row.attempt >= row.max_attempts
             delay = 0 if is_spent or is_spared else self.broker.read_start(row.id) - self.model.now
-            assert 0 <= delay <= (_LONGEST_BACKOFF if is_charged else 0)
+            assert 0 <= delay <= (_MAX_BACKOFF if is_charged else 0)
             expected = JobState.DEAD if is_spent else JobState.SCHEDULED if is_charged else JobState.PENDING
             assert job.next_state is expected
             reason = "worker lost" if is_charged else LOST_WITH_OTHERS if is_spared else LOST_WAITING
             error = record_absence(WORKER_LOST, "of any type", reason) if is_charged else None
-            lost = Verdict(row.id, row.token, Outcome.LOST, expected, delay / SECOND, error=error, reason=reason)
+            lost = AttemptResult(row.id, row.token, Outcome.LOST, expected, delay / SECOND, error=error, reason=reason)
             assert self.model.acknowledge(lost, is_reclaim=True, is_spared=is_spared)
 
     def _compare_promotion(self, promotion: Any, expected: tuple[int, int | None]) -> None:

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from django_pgbroker.domain.records import Verdict
+from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.domain.states import JobState, Outcome
 
 SECOND = 1_000_000
@@ -180,38 +180,38 @@ class Model:
                 stale.add(job_id)
         return stale
 
-    def acknowledge(self, verdict: Verdict, *, is_reclaim: bool = False, is_spared: bool = False) -> bool:
+    def acknowledge(self, result: AttemptResult, *, is_reclaim: bool = False, is_spared: bool = False) -> bool:
         """Apply a result. Return ``False`` if the claim is stale."""
-        job = self.live.get(verdict.job_id)
-        if job is None or not job.is_held(verdict.lease_token):
+        job = self.live.get(result.job_id)
+        if job is None or not job.is_held(result.lease_token):
             return False
-        row, outcome = job.row, verdict.outcome
+        row, outcome = job.row, result.outcome
         if outcome is not Outcome.RELEASED:
             assert row.worker is not None
             self.executions.append(
                 ExecutionRow(
-                    row.id, verdict.lease_token, row.worker, outcome, row.attempt, job.leased_at, self.now
+                    row.id, result.lease_token, row.worker, outcome, row.attempt, job.leased_at, self.now
                 )
             )  # fmt: skip
         has_died = outcome is Outcome.LOST and row.has_begun and not is_spared
         is_uncounted = outcome in _UNCOUNTED or (outcome is Outcome.LOST and not has_died)
         job.change(
-            attempt=row.attempt - (is_uncounted and not verdict.next_state.is_finished),
+            attempt=row.attempt - (is_uncounted and not result.next_state.is_finished),
             lapses=row.lapses + (outcome is Outcome.LOST),
             deaths=row.deaths + has_died,
             suspicion=row.suspicion + row.has_begun if is_reclaim else row.suspicion * (outcome in _KEEPS_ITS_PLACE),
             interruptions=row.interruptions + (outcome is Outcome.INTERRUPTED),
         )
-        if verdict.next_state.is_finished:
-            error_class = verdict.error.error_class if verdict.error else None
-            self._archive(job, verdict.next_state, verdict.reason, verdict.result, error_class)
+        if result.next_state.is_finished:
+            error_class = result.error.error_class if result.error else None
+            self._archive(job, result.next_state, result.reason, result.result, error_class)
             return True
         if outcome not in _KEEPS_ITS_PLACE and not is_spared:
-            available_at = self.now + round(verdict.delay_seconds * SECOND)
+            available_at = self.now + round(result.delay_seconds * SECOND)
             job.change(
                 available_at=available_at, claim_order=self._order(row.queue, row.priority, available_at)
             )  # fmt: skip
-        job.change(state=verdict.next_state, token=None, lease_expires_at=None, worker=None, has_begun=False)
+        job.change(state=result.next_state, token=None, lease_expires_at=None, worker=None, has_begun=False)
         return True
 
     def lapsed(self, batch: int) -> list[LiveRow]:

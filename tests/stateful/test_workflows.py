@@ -11,7 +11,7 @@ import pytest
 from django.db import connection
 
 from django_pgbroker.domain.errors import CyclicDependency, GroupSealed, SelfDependency
-from django_pgbroker.domain.records import ErrorRecord, Verdict
+from django_pgbroker.domain.records import AttemptResult, ErrorRecord
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.workflows.completion import at_least, share
 from django_pgbroker.domain.workflows.dependencies import Dependency
@@ -156,27 +156,27 @@ class Workflows:
                 f"job {claim.id} ran too early\n" + self.history_log
             )
             assert claim.run_group_id == self.model.jobs[claim.id].group
-        verdicts = [self._choose_result(claim) for claim in claims]
-        if not verdicts:
+        results = [self._choose_result(claim) for claim in claims]
+        if not results:
             return
         with self.gateway.transaction():
-            report = acknowledge_jobs(self.gateway, verdicts)
+            report = acknowledge_jobs(self.gateway, results)
             send_release_dependants(
-                self.gateway, sorted(each.job_id for each in verdicts if each.next_state is JobState.COMPLETED)
+                self.gateway, sorted(each.job_id for each in results if each.next_state is JobState.COMPLETED)
             )
         assert not report.busy
         assert not report.stale
-        for verdict in verdicts:
-            job_row = self.model.jobs[verdict.job_id]
-            job_row.state = verdict.next_state
+        for result in results:
+            job_row = self.model.jobs[result.job_id]
+            job_row.state = result.next_state
             job_row.runs += 1
-            self.log.append(f"job {verdict.job_id} is {verdict.next_state}")
+            self.log.append(f"job {result.job_id} is {result.next_state}")
         self.model.settle()
 
-    def _choose_result(self, claim) -> Verdict:
+    def _choose_result(self, claim) -> AttemptResult:
         if self.choose.random() < 0.7:
-            return Verdict(claim.id, claim.lease_token, Outcome.COMPLETED, JobState.COMPLETED)
-        return Verdict(claim.id, claim.lease_token, Outcome.FAILED, JobState.DEAD, error=ERROR)
+            return AttemptResult(claim.id, claim.lease_token, Outcome.COMPLETED, JobState.COMPLETED)
+        return AttemptResult(claim.id, claim.lease_token, Outcome.FAILED, JobState.DEAD, error=ERROR)
 
     def cancel(self) -> None:
         waiting = [each for each in self.model.jobs.values() if each.state in (JobState.PENDING, JobState.BLOCKED)]

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from django_pgbroker.domain.records import ClaimedJob, ErrorRecord, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob, ErrorRecord
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.store.gateway import Gateway
@@ -107,13 +107,15 @@ class JobRows:
         ]
 
 
-def verdict(claim: ClaimedJob, outcome: Outcome, next_state: JobState, **fields: Any) -> Verdict:
+def result(claim: ClaimedJob, outcome: Outcome, next_state: JobState, **fields: Any) -> AttemptResult:
     """Build an execution result for the claim. Failures and timeouts include an error."""
     given: dict[str, Any] = {"delay_seconds": 30.0 if next_state is JobState.SCHEDULED else 0.0}
     if outcome in {Outcome.FAILED, Outcome.TIMED_OUT}:
         given["error"] = ERROR
-    return Verdict(claim.id, claim.lease_token, outcome, next_state, **{**given, "run_microseconds": 1500, **fields})
+    return AttemptResult(
+        claim.id, claim.lease_token, outcome, next_state, **{**given, "run_microseconds": 1500, **fields}
+    )
 
 
-def completed(claim: ClaimedJob, **fields: Any) -> Verdict:
-    return verdict(claim, Outcome.COMPLETED, JobState.COMPLETED, **fields)
+def completed(claim: ClaimedJob, **fields: Any) -> AttemptResult:
+    return result(claim, Outcome.COMPLETED, JobState.COMPLETED, **fields)

@@ -8,7 +8,7 @@ from django_pgbroker.domain.states import UNCOUNTED_OUTCOMES, JobState, Outcome
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.reclaim import reclaim_jobs
 from django_pgbroker.store.renew import renew_leases
-from tests.store.jobs import ERROR, OUTCOMES, completed, verdict
+from tests.store.jobs import ERROR, OUTCOMES, completed, result
 
 NOTHING = (frozenset(), frozenset())
 
@@ -17,7 +17,7 @@ NOTHING = (frozenset(), frozenset())
 def test_job_moves_to_next_state_and_counters_are_updated(gateway, job_rows, outcome, next_state):
     claim = job_rows.claim_one(gateway, attempt=1)
 
-    assert acknowledge_jobs(gateway, [verdict(claim, outcome, next_state)]) == NOTHING
+    assert acknowledge_jobs(gateway, [result(claim, outcome, next_state)]) == NOTHING
 
     assert job_rows.rows.state_of(claim.id) is next_state
     row = job_rows.archived(claim.id) if next_state.is_finished else job_rows.live(claim.id)
@@ -32,7 +32,7 @@ def test_every_outcome_except_release_records_execution_and_stats(gateway, job_r
     job_rows.fill(len(OUTCOMES))
     claims = job_rows.claim(gateway, len(OUTCOMES))
     pairs = list(zip(claims, OUTCOMES, strict=True))
-    acknowledge_jobs(gateway, [verdict(claim, *ending, reason="because") for claim, ending in pairs])
+    acknowledge_jobs(gateway, [result(claim, *ending, reason="because") for claim, ending in pairs])
 
     for claim, (outcome, _) in pairs:
         executions = job_rows.executions(claim.id)
@@ -68,7 +68,7 @@ def test_archived_job_keeps_columns_of_live_job(gateway, job_rows):
 
 def test_dead_letter_is_stored_in_dead_partition_with_error_and_payload(gateway, job_rows):
     claim = job_rows.claim_one(gateway)
-    acknowledge_jobs(gateway, [verdict(claim, Outcome.FAILED, JobState.DEAD, reason="attempts spent")])
+    acknowledge_jobs(gateway, [result(claim, Outcome.FAILED, JobState.DEAD, reason="attempts spent")])
 
     row = job_rows.archived(claim.id)
     assert (row["error_class"], row["error_message"], row["fingerprint"]) == (ERROR[0], ERROR[1], ERROR[3])
@@ -99,7 +99,7 @@ def test_released_job_keeps_its_queue_position(gateway, job_rows):
     job_id = job_rows.job(priority=2)
     before = job_rows.live(job_id)
     [claim] = job_rows.claim(gateway)
-    acknowledge_jobs(gateway, [verdict(claim, Outcome.RELEASED, JobState.PENDING)])
+    acknowledge_jobs(gateway, [result(claim, Outcome.RELEASED, JobState.PENDING)])
     assert job_rows.live(job_id) == before
 
 
@@ -138,13 +138,13 @@ def test_interrupted_job_keeps_its_queue_position(gateway, job_rows):
     job_id = job_rows.job(priority=2)
     before = job_rows.live(job_id)
     [claim] = job_rows.claim(gateway)
-    acknowledge_jobs(gateway, [verdict(claim, Outcome.INTERRUPTED, JobState.PENDING)])
+    acknowledge_jobs(gateway, [result(claim, Outcome.INTERRUPTED, JobState.PENDING)])
     assert job_rows.live(job_id) == {**before, "interruptions": 1}
 
 
 def test_retry_delay_starts_now_and_priority_is_kept(gateway, job_rows):
     claim = job_rows.claim_one(gateway, priority=2, due_in=-3600)
-    acknowledge_jobs(gateway, [verdict(claim, Outcome.FAILED, JobState.SCHEDULED, delay_seconds=90.5)])
+    acknowledge_jobs(gateway, [result(claim, Outcome.FAILED, JobState.SCHEDULED, delay_seconds=90.5)])
 
     row = job_rows.live(claim.id)
     due_in, lifted = job_rows.rows.gateway.connection.execute(
@@ -161,13 +161,13 @@ def test_retry_delay_starts_now_and_priority_is_kept(gateway, job_rows):
 def test_mixed_batch_applies_each_result_to_its_own_job(gateway, job_rows):
     job_rows.fill(24)
     claims = job_rows.claim(gateway, 24)
-    verdicts = [
-        verdict(claim, *OUTCOMES[number % len(OUTCOMES)], reason=f"job {claim.id}", run_microseconds=claim.id * 1000)
+    results = [
+        result(claim, *OUTCOMES[number % len(OUTCOMES)], reason=f"job {claim.id}", run_microseconds=claim.id * 1000)
         for number, claim in enumerate(claims)
     ]
-    assert acknowledge_jobs(gateway, verdicts[::-1]) == NOTHING
+    assert acknowledge_jobs(gateway, results[::-1]) == NOTHING
 
-    for each in verdicts:
+    for each in results:
         assert job_rows.rows.state_of(each.job_id) is each.next_state
         executions = job_rows.executions(each.job_id)
         assert [row["outcome"] for row in executions] == [each.outcome][: each.outcome]
@@ -182,7 +182,7 @@ def test_minute_stats_match_executions(gateway, job_rows):
         acknowledge_jobs(
             gateway,
             [
-                verdict(claim, *choices[number % len(choices)], run_microseconds=4_000 * (number + 1))
+                result(claim, *choices[number % len(choices)], run_microseconds=4_000 * (number + 1))
                 for number, claim in enumerate(claims)
             ],
         )

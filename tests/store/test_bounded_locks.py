@@ -9,7 +9,7 @@ from operations.jobs import add
 from django_pgbroker import enqueue_many, open_group, send_signal
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance.signals import SignalSweeper
-from django_pgbroker.operations.workflows.signal_locks import MOST_SIGNAL_LOCKS
+from django_pgbroker.operations.workflows.signal_locks import MAX_SIGNAL_LOCKS
 from django_pgbroker.store.workflows.deferred_edges import try_dependencies_of_tenant
 from django_pgbroker.store.workflows.settle import settle_late_edges
 from tests.operations.test_signals import approval
@@ -30,7 +30,7 @@ def wait_for(name):
     return add.using(depends_on=approval(name)).enqueue(1)
 
 
-def use_up_locks(count=MOST_SIGNAL_LOCKS):
+def use_up_locks(count=MAX_SIGNAL_LOCKS):
     enqueue_many([add.using(depends_on=approval(f"order-{number}")).s(number) for number in range(count)])
 
 
@@ -49,7 +49,7 @@ def in_another_transaction(operation):
 def test_15_000_jobs_in_one_transaction_can_each_wait_for_their_own_signal():
     with transaction.atomic():
         use_up_locks(15_000)
-        assert count_locks() == MOST_SIGNAL_LOCKS
+        assert count_locks() == MAX_SIGNAL_LOCKS
 
     assert send_signal("order-14999")
 
@@ -57,9 +57,9 @@ def test_15_000_jobs_in_one_transaction_can_each_wait_for_their_own_signal():
 @pytest.mark.parametrize("operation", [wait_for, send_signal])
 def test_the_limit_covers_all_calls_of_a_transaction(operation):
     with transaction.atomic():
-        for number in range(MOST_SIGNAL_LOCKS + 5):
+        for number in range(MAX_SIGNAL_LOCKS + 5):
             operation(f"order-{number}")
-        assert count_locks() == MOST_SIGNAL_LOCKS
+        assert count_locks() == MAX_SIGNAL_LOCKS
         assert len(connection.run_on_commit) <= 3
 
 
@@ -69,7 +69,7 @@ def test_repeats_rollbacks_and_earlier_transactions_do_not_use_up_limit():
         with transaction.atomic():
             use_up_locks()
             transaction.set_rollback(True)
-        for _ in range(MOST_SIGNAL_LOCKS):
+        for _ in range(MAX_SIGNAL_LOCKS):
             wait_for("approved")
         wait_for("paid")
         assert count_locks() == 2
@@ -123,7 +123,7 @@ def test_global_cycle_check_lock_replaces_tenant_locks_beyond_limit(gateway, row
         parent, group = add.using(tenant=tenant).enqueue(1), open_group(tenant, tenant=tenant)
         return lambda: add.using(depends_on=parent, group=group, tenant=tenant).enqueue(2)
 
-    monkeypatch.setattr("django_pgbroker.store.workflows.linked_jobs._MOST_TENANT_LOCKS", 2)
+    monkeypatch.setattr("django_pgbroker.store.workflows.linked_jobs._MAX_TENANT_LOCKS", 2)
     *own, other = [prepare(f"tenant-{number}") for number in range(6)]
     with transaction.atomic():
         own[0]()

@@ -6,7 +6,7 @@ import pytest
 
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.failures.breakers import CircuitBreaker, DeclaredBreaker
-from django_pgbroker.domain.records import ErrorRecord, Verdict
+from django_pgbroker.domain.records import AttemptResult, ErrorRecord
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.maintenance.gatekeeper import Gatekeeper
 from django_pgbroker.runtime.connections import open_gateway
@@ -165,7 +165,7 @@ def test_concurrent_breaker_ticks_allow_one_probe(gateway, other_gateway, job_ro
     note_results(gateway, {breaker.id: Counts(5, 0)})
     rows.run("update pgbroker.breaker set probes_at = now()")
     with gateway.transaction():
-        assert Gatekeeper().tick(gateway, 10).has_gate_news
+        assert Gatekeeper().tick(gateway, 10).breakers_changed
         assert find_tripped_breakers(other_gateway, 10) == []
     assert rows.one("select cardinality(probe_ids) from pgbroker.breaker") == 1
     assert rows.one("select sum(max_attempts) from pgbroker.job") == 3 * 3 + 1
@@ -188,7 +188,9 @@ def test_probe_is_claimed_once_and_not_again_after_failing(gateway, other_gatewa
     assert claim.id == probe
     assert job_rows.claim(other_gateway) == []
     with gateway.transaction():
-        acknowledge_jobs(gateway, [Verdict(claim.id, claim.lease_token, Outcome.FAILED, JobState.PENDING, error=ERROR)])
+        acknowledge_jobs(
+            gateway, [AttemptResult(claim.id, claim.lease_token, Outcome.FAILED, JobState.PENDING, error=ERROR)]
+        )
         assert job_rows.claim(gateway) == []
     assert job_rows.claim(other_gateway) == []
     Gatekeeper().tick(gateway, 10)
@@ -222,7 +224,9 @@ def test_run_claimed_before_half_open_is_not_a_probe_result(gateway, job_rows, r
     note_results(gateway, {breaker.id: Counts(5, 0)})
     rows.run("update pgbroker.breaker set probes_at = now()")
     Gatekeeper().tick(gateway, 10)
-    acknowledge_jobs(gateway, [Verdict(claim.id, claim.lease_token, Outcome.FAILED, JobState.PENDING, error=ERROR)])
+    acknowledge_jobs(
+        gateway, [AttemptResult(claim.id, claim.lease_token, Outcome.FAILED, JobState.PENDING, error=ERROR)]
+    )
     Gatekeeper().tick(gateway, 10)
     assert rows.one("select probe_ids from pgbroker.breaker") == [claim.id]
     Gatekeeper().tick(gateway, 10)
@@ -238,7 +242,7 @@ def test_lost_probe_reopens_breaker(gateway, other_gateway, job_rows, rows, brea
     [claim] = job_rows.claim(gateway)
     Gatekeeper().tick(other_gateway, 10)
     assert rows.one("select state from pgbroker.breaker") == BreakerState.HALF_OPEN
-    acknowledge_jobs(gateway, [Verdict(claim.id, claim.lease_token, Outcome.LOST, JobState.SCHEDULED, 5.0)])
+    acknowledge_jobs(gateway, [AttemptResult(claim.id, claim.lease_token, Outcome.LOST, JobState.SCHEDULED, 5.0)])
     Gatekeeper().tick(other_gateway, 10)
     assert rows.one("select state from pgbroker.breaker") == BreakerState.OPEN
 

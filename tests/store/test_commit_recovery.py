@@ -8,7 +8,7 @@ from django_pgbroker.store.reclaim import reclaim_jobs
 from django_pgbroker.worker.cycle import run_cycle
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from django_pgbroker.worker.recovery import recover_commit
-from tests.store.jobs import completed, verdict
+from tests.store.jobs import completed, result
 
 
 def disconnect(job_rows, session):
@@ -25,13 +25,13 @@ def make_poll(job_rows, batch):
 def test_unconfirmed_commit_is_detected_and_its_claims_are_released(session, job_rows):
     job_rows.fill(6)
     done, failed, running = job_rows.claim(session.gateway, 3, worker_id=session.worker_id)
-    verdicts = [completed(done), verdict(failed, Outcome.FAILED, JobState.SCHEDULED)]
-    granted = run_cycle(session, verdicts, [make_poll(job_rows, 2)]).found[0].claims  # the worker never receives these
+    results = [completed(done), result(failed, Outcome.FAILED, JobState.SCHEDULED)]
+    granted = run_cycle(session, results, [make_poll(job_rows, 2)]).found[0].claims  # the worker never receives these
     disconnect(job_rows, session)
     session.reconnect()
 
     held = {claim.id: claim for claim in (done, failed, running)}
-    assert recover_commit(session, list(held.values()), verdicts) == {done.id, failed.id}
+    assert recover_commit(session, list(held.values()), results) == {done.id, failed.id}
 
     assert job_rows.rows.state_of(running.id) is JobState.RUNNING
     for claim in granted:
@@ -45,17 +45,17 @@ def test_unconfirmed_commit_is_detected_and_its_claims_are_released(session, job
 def test_cycle_interrupted_before_commit_can_be_resent(session, job_rows, gate):
     job_rows.fill(3)
     claim, other = job_rows.claim(session.gateway, 2, worker_id=session.worker_id)
-    verdicts = [completed(claim)]
-    with gate.held(session.gateway, lambda: run_cycle(session, verdicts, [make_poll(job_rows, 1)])) as future:
+    results = [completed(claim)]
+    with gate.held(session.gateway, lambda: run_cycle(session, results, [make_poll(job_rows, 1)])) as future:
         disconnect(job_rows, session)
     with pytest.raises(psycopg.OperationalError):
         future.result()
     session.reconnect()
 
-    assert recover_commit(session, [claim, other], verdicts) == set()
+    assert recover_commit(session, [claim, other], results) == set()
 
     assert job_rows.rows.one("select count(*) from pgbroker.job where state = 1") == 2
-    assert not any(run_cycle(session, verdicts, []).acknowledged)
+    assert not any(run_cycle(session, results, []).acknowledged)
     assert job_rows.rows.state_of(claim.id) is JobState.COMPLETED
 
 
@@ -87,7 +87,7 @@ def test_newer_claim_of_same_job_is_released_if_token_is_unknown(session, job_ro
     """A poll cycle whose response was lost claimed the job again, with a token that the worker doesn't know."""
     job_rows.job()
     [claim] = job_rows.claim(session.gateway, worker_id=session.worker_id)
-    run_cycle(session, [verdict(claim, Outcome.RELEASED, JobState.PENDING)], [make_poll(job_rows, 1)])
+    run_cycle(session, [result(claim, Outcome.RELEASED, JobState.PENDING)], [make_poll(job_rows, 1)])
     assert job_rows.live(claim.id)["lease_token"] > claim.lease_token
     recover_commit(session, [claim], [])
     row = job_rows.live(claim.id)

@@ -6,7 +6,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.reclaim import reclaim_jobs
 from django_pgbroker.store.renew import renew_leases
-from tests.store.jobs import OUTCOMES, completed, verdict
+from tests.store.jobs import OUTCOMES, completed, result
 
 SCENARIOS = [
     pytest.param("claimed again by another", id="claimed-again"),
@@ -38,7 +38,7 @@ def test_acknowledge_with_stale_token_changes_nothing(gateway, other_gateway, jo
     claim = make_lost_claim(job_rows, gateway, other_gateway, scenario)
     before = job_rows.snapshot()
     for outcome, next_state in OUTCOMES:
-        report = acknowledge_jobs(gateway, [verdict(claim, outcome, next_state, result='"mine"')])
+        report = acknowledge_jobs(gateway, [result(claim, outcome, next_state, result='"mine"')])
         assert report == (frozenset(), {claim.id})
     assert job_rows.snapshot() == before
 
@@ -67,13 +67,13 @@ def test_repeated_acknowledgement_is_stale(gateway, other_gateway, job_rows):
     assert not any(acknowledge_jobs(gateway, [completed(claim)]))
     before = job_rows.snapshot()
     assert acknowledge_jobs(gateway, [completed(claim)]).stale == {claim.id}
-    assert acknowledge_jobs(other_gateway, [verdict(claim, Outcome.FAILED, JobState.DEAD)]).stale == {claim.id}
+    assert acknowledge_jobs(other_gateway, [result(claim, Outcome.FAILED, JobState.DEAD)]).stale == {claim.id}
     assert job_rows.snapshot() == before
 
 
 def test_repeated_retry_acknowledgement_is_stale(gateway, job_rows):
     claim = job_rows.claim_one(gateway)
-    retry = verdict(claim, Outcome.FAILED, JobState.SCHEDULED)
+    retry = result(claim, Outcome.FAILED, JobState.SCHEDULED)
     assert not any(acknowledge_jobs(gateway, [retry]))
     before = job_rows.snapshot()
     assert acknowledge_jobs(gateway, [retry]).stale == {claim.id}

@@ -7,7 +7,7 @@ from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy,
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.workflows.group_fold import find_uncounted_groups, fold_groups
 from tests.messages import Mentions
-from tests.store.jobs import completed, verdict
+from tests.store.jobs import completed, result
 from tests.store.workflow_rows import WorkflowRows
 
 
@@ -40,7 +40,7 @@ def test_acknowledged_members_are_counted(gateway, flow):
     for _ in range(3):
         flow.member(group)
     first, second, third = flow.claim(gateway, 3)
-    acknowledge_jobs(gateway, [completed(first), completed(second), verdict(third, Outcome.FAILED, JobState.DEAD)])
+    acknowledge_jobs(gateway, [completed(first), completed(second), result(third, Outcome.FAILED, JobState.DEAD)])
     assert flow.fold(gateway, group).decided == {group}
     assert counts(flow, group) == (3, 2, 1, 0, 0)
     row = flow.group_row(group)

@@ -11,7 +11,7 @@ from django_pgbroker.store.expire import expire_jobs
 from django_pgbroker.store.progress import send_record_progress
 from django_pgbroker.store.reclaim import reclaim_jobs
 from django_pgbroker.store.renew import renew_leases
-from tests.store.jobs import completed, verdict
+from tests.store.jobs import completed, result
 
 NOTHING = (frozenset(), frozenset())
 
@@ -47,7 +47,7 @@ def test_extreme_valid_progress_values_can_be_stored(gateway, job_rows):
     ):  # fmt: skip
         assert record(gateway, ProgressReport(claim.id, claim.lease_token, progress)) == NOTHING
         assert stored(job_rows)[claim.id] == progress
-        assert acknowledge_jobs(gateway, [verdict(claim, Outcome.INTERRUPTED, JobState.PENDING)]) == NOTHING
+        assert acknowledge_jobs(gateway, [result(claim, Outcome.INTERRUPTED, JobState.PENDING)]) == NOTHING
         [claim] = job_rows.claim(gateway)
     record(gateway, report(claim, 1e308, 1.7e308))
     assert acknowledge_jobs(gateway, [completed(claim)]) == NOTHING
@@ -125,7 +125,7 @@ def test_progress_and_renewal_do_not_block_each_other(gateway, other_gateway, jo
 def test_archive_keeps_last_progress_and_completion_sets_done_to_total(gateway, job_rows, outcome, next_state, kept):
     claim = job_rows.claim_one(gateway)
     record(gateway, report(claim, 4, 10, "load"))
-    assert acknowledge_jobs(gateway, [verdict(claim, outcome, next_state)]) == NOTHING
+    assert acknowledge_jobs(gateway, [result(claim, outcome, next_state)]) == NOTHING
     assert job_rows.archived(claim.id)["progress"] == kept
     assert stored(job_rows) == {}
 
@@ -153,14 +153,14 @@ def test_job_without_progress_is_archived_with_null_progress(gateway, job_rows):
 def test_progress_stays_while_the_job_waits_for_another_attempt(gateway, job_rows, outcome, next_state):
     claim = job_rows.claim_one(gateway)
     record(gateway, report(claim, 4, 10))
-    acknowledge_jobs(gateway, [verdict(claim, outcome, next_state)])
+    acknowledge_jobs(gateway, [result(claim, outcome, next_state)])
     assert stored(job_rows) == {claim.id: (4, 10, None)}
 
 
 def test_expired_job_is_archived_with_its_progress(gateway, job_rows):
     claim = job_rows.claim_one(gateway)
     record(gateway, report(claim, 4, 10))
-    acknowledge_jobs(gateway, [verdict(claim, Outcome.FAILED, JobState.SCHEDULED)])
+    acknowledge_jobs(gateway, [result(claim, Outcome.FAILED, JobState.SCHEDULED)])
     job_rows.rows.run("update pgbroker.job set expires_at = now() - interval '1 s'")
     plain = job_rows.job(expires_in=-1)
     assert set(expire_jobs(gateway, 10)) == {claim.id, plain}

@@ -2,7 +2,7 @@
 
 import pytest
 
-from django_pgbroker.domain.records import LapsedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ExpiredLease
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.verdicts import judge_loss
 from django_pgbroker.store.acknowledge import acknowledge_jobs
@@ -12,11 +12,13 @@ from django_pgbroker.store.reclaim import reclaim_jobs
 from django_pgbroker.store.renew import renew_leases
 from django_pgbroker.store.workflows.dependants import read_released, send_release_dependants
 from django_pgbroker.store.workflows.settle import settle_endings_of
-from tests.store.jobs import completed, verdict
+from tests.store.jobs import completed, result
 
 
 def find_lapsed(gateway):
-    return [judge_loss(LapsedJob(*row), 5.0) for row in gateway.fetch("find_lapsed_jobs", {"batch": 10, "grace": 0.0})]
+    return [
+        judge_loss(ExpiredLease(*row), 5.0) for row in gateway.fetch("find_lapsed_jobs", {"batch": 10, "grace": 0.0})
+    ]
 
 
 def test_job_completed_between_reclaim_search_and_update_stays_completed(gateway, other_gateway, job_rows):
@@ -64,7 +66,7 @@ def test_job_claimed_again_during_reclaim_update_keeps_new_claim(gateway, other_
     job_rows.lapse(first)
     found = find_lapsed(other_gateway)
     with gate.held(gateway, lambda: acknowledge_jobs(gateway, found, lapsed=True)) as future:
-        assert not any(acknowledge_jobs(other_gateway, [verdict(first, Outcome.FAILED, JobState.PENDING)]))
+        assert not any(acknowledge_jobs(other_gateway, [result(first, Outcome.FAILED, JobState.PENDING)]))
         [second] = job_rows.claim(other_gateway, worker_id=2)
         before = job_rows.snapshot()
     report = future.result()
@@ -92,7 +94,9 @@ def test_slow_workers_result_is_stale_after_reclaim(gateway, other_gateway, job_
 
     assert acknowledge_jobs(gateway, [completed(claim)]).stale == {claim.id}
     assert renew_leases(gateway, [claim], {claim.id}, 60).stale == {claim.id}
-    assert acknowledge_jobs(gateway, [Verdict(*claim[:2], Outcome.RELEASED, JobState.PENDING)]).stale == {claim.id}
+    assert acknowledge_jobs(gateway, [AttemptResult(*claim[:2], Outcome.RELEASED, JobState.PENDING)]).stale == {
+        claim.id
+    }
     assert job_rows.snapshot() == before
 
 
@@ -108,7 +112,7 @@ def test_only_expired_leases_are_reclaimed(gateway, other_gateway, job_rows):
     kept, lapsed = job_rows.claim(other_gateway)
     job_rows.lapse(lapsed)
     as_if_lapsed = [
-        judge_loss(LapsedJob(each.id, each.lease_token, 1, 3, True, 1, "default", "shop.send"), 5.0)
+        judge_loss(ExpiredLease(each.id, each.lease_token, 1, 3, True, 1, "default", "shop.send"), 5.0)
         for each in (kept, lapsed)
     ]
     assert acknowledge_jobs(gateway, as_if_lapsed, lapsed=True).busy == {kept.id}
@@ -247,7 +251,7 @@ def test_two_parents_finishing_concurrently_unblock_child(gateway, other_gateway
 def test_parent_that_did_not_complete_releases_no_dependents(gateway, job_rows, outcome, next_state):
     parent = job_rows.claim_one(gateway)
     child = add_child(job_rows, parent.id)
-    acknowledge_jobs(gateway, [verdict(parent, outcome, next_state)])
+    acknowledge_jobs(gateway, [result(parent, outcome, next_state)])
     assert release(gateway, parent.id) == []
     assert (job_rows.live(child)["unmet"], job_rows.rows.state_of(child)) == (1, JobState.BLOCKED)
 

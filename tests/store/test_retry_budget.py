@@ -6,7 +6,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.promote import NO_BUDGET, promote_jobs
 from django_pgbroker.store.reclaim import reclaim_jobs
-from tests.store.jobs import completed, verdict
+from tests.store.jobs import completed, result
 
 BATCH = 20
 SHARE = 0.25
@@ -131,8 +131,8 @@ def test_a_failed_job_counts_as_a_retry_and_a_snoozed_one_does_not(gateway, job_
     acknowledge_jobs(
         gateway,
         [
-            verdict(failed, Outcome.FAILED, JobState.SCHEDULED),
-            verdict(snoozed, Outcome.SNOOZED, JobState.SCHEDULED),
+            result(failed, Outcome.FAILED, JobState.SCHEDULED),
+            result(snoozed, Outcome.SNOOZED, JobState.SCHEDULED),
         ],
     )
     job_rows.rows.run("update pgbroker.job set available_at = now() - interval '1 s'")

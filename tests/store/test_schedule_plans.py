@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import pytest
 
 from django_pgbroker.models import ScheduleRun
-from django_pgbroker.operations.schedules.schedule_history import MOST_IN_STRIP
+from django_pgbroker.operations.schedules.schedule_history import MAX_IN_STRIP
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.statement import statement
 from tests.fixtures.statistics import STATISTICS, analyse_broker_tables, reset_statistics
@@ -180,7 +180,7 @@ def test_recent_history_queries_use_occurrence_index(filled):
     latest_first = ScheduleRun.objects.filter(schedule_id=7).order_by("-scheduled_for")
 
     page = latest_first[:21].explain(analyze=True)
-    strip = latest_first.filter(scheduled_for__gte=since)[: MOST_IN_STRIP + 1].explain(analyze=True)
+    strip = latest_first.filter(scheduled_for__gte=since)[: MAX_IN_STRIP + 1].explain(analyze=True)
 
     assert "Index Scan Backward using schedule_run_occurrence_key" in page
     assert "Sort" not in page

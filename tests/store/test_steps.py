@@ -15,7 +15,7 @@ from django_pgbroker.store.reclaim import reclaim_jobs
 from django_pgbroker.store.renew import renew_leases
 from django_pgbroker.store.steps import CURSOR, find_steps, record_step
 from tests.maintenance.waiting import wait_until
-from tests.store.jobs import completed, verdict
+from tests.store.jobs import completed, result
 
 NOTHING = (frozenset(), frozenset())
 
@@ -135,7 +135,7 @@ def test_steps_are_kept_only_for_retries_and_dead_letters(gateway, caller, job_r
         mark(gateway, each)
         save_step(caller, each)
         save_step(caller, each, CURSOR, "42")
-    acknowledge_jobs(gateway, [verdict(claim, *ending)])
+    acknowledge_jobs(gateway, [result(claim, *ending)])
     assert bool(find_steps(caller, claim.id)) is is_kept
     assert len(find_steps(caller, other.id)) == 2
 
@@ -144,7 +144,7 @@ def test_steps_are_deleted_when_job_expires(gateway, caller, job_rows):
     claim = job_rows.claim_one(gateway)
     mark(gateway, claim)
     save_step(caller, claim)
-    acknowledge_jobs(gateway, [verdict(claim, Outcome.FAILED, JobState.SCHEDULED)])
+    acknowledge_jobs(gateway, [result(claim, Outcome.FAILED, JobState.SCHEDULED)])
     job_rows.rows.run("update pgbroker.job set expires_at = now() - interval '1 s'")
     assert expire_jobs(gateway, 10) == [claim.id]
     assert find_steps(caller, claim.id) == {}

@@ -11,7 +11,7 @@ from django_pgbroker.domain.verdicts import judge_error, judge_result
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.worker.cycle import acknowledge_separately, run_cycle
 from django_pgbroker.worker.fetching.poller import QueuePoller
-from tests.store.jobs import ERROR, completed, verdict
+from tests.store.jobs import ERROR, completed, result
 
 POISONS = {
     "a NUL inside JSON": {"result": r'"\u0000"'},
@@ -37,12 +37,12 @@ def test_batch_with_unstorable_result_rolls_back_and_connection_survives(session
         claims = run_cycle(session, [], [poller.poll(5, 0.0)]).found[0].claims
         run_cycle(session, [completed(claim) for claim in claims], [])
     claims = run_cycle(session, [], [poller.poll(5, 0.0)]).found[0].claims
-    verdicts = [completed(claim) for claim in claims]
-    verdicts[2] = verdicts[2]._replace(**POISONS[poison])
+    results = [completed(claim) for claim in claims]
+    results[2] = results[2]._replace(**POISONS[poison])
     before = job_rows.snapshot()
 
     with pytest.raises(psycopg.DataError):
-        run_cycle(session, verdicts, [poller.poll(5, 0.0)])
+        run_cycle(session, results, [poller.poll(5, 0.0)])
     assert job_rows.snapshot() == before
 
     for _ in range(3):
@@ -55,11 +55,11 @@ def test_batch_with_unstorable_result_rolls_back_and_connection_survives(session
 def test_acknowledge_separately_drops_details_of_only_the_bad_result(session, job_rows, poison, caplog):
     job_rows.fill(7)
     claims = job_rows.claim(session.gateway, 7)
-    verdicts = [completed(claim, result='"fine"') for claim in claims]
-    verdicts[4] = verdicts[4]._replace(**POISONS[poison])
+    results = [completed(claim, result='"fine"') for claim in claims]
+    results[4] = results[4]._replace(**POISONS[poison])
 
     with caplog.at_level(logging.ERROR, "django_pgbroker"):
-        report = acknowledge_separately(session, verdicts)
+        report = acknowledge_separately(session, results)
 
     assert not any(report.acknowledged)
     archived = [job_rows.archived(claim.id) for claim in claims]
@@ -74,7 +74,7 @@ def test_acknowledge_separately_drops_details_of_only_the_bad_result(session, jo
 
 def test_failure_with_unstorable_error_is_still_recorded_as_failure(session, job_rows):
     claim = job_rows.claim_one(session.gateway)
-    poisoned = verdict(claim, Outcome.FAILED, JobState.SCHEDULED, error=ERROR._replace(traceback="\x00"))
+    poisoned = result(claim, Outcome.FAILED, JobState.SCHEDULED, error=ERROR._replace(traceback="\x00"))
     acknowledge_separately(session, [poisoned])
     assert job_rows.rows.state_of(claim.id) is JobState.SCHEDULED
     assert [row["outcome"] for row in job_rows.executions(claim.id)] == [Outcome.FAILED]
@@ -120,8 +120,8 @@ def test_a_result_that_cannot_be_stored_leaves_the_job_completed_without_it(gate
     values = ["\x00", "\ud800", float("nan"), 10**5_000, {1: 2}, object(), {"a": "x" * 100_000}]
     job_rows.fill(len(values))
     claims = job_rows.claim(gateway, len(values))
-    verdicts = [judge_result(claim, value, 10, 65_536) for claim, value in zip(claims, values, strict=True)]
-    assert not any(acknowledge_jobs(gateway, verdicts))
+    results = [judge_result(claim, value, 10, 65_536) for claim, value in zip(claims, values, strict=True)]
+    assert not any(acknowledge_jobs(gateway, results))
     for claim in claims:
         row = job_rows.archived(claim.id)
         assert (row["state"], row["result"]) == (JobState.COMPLETED, None)

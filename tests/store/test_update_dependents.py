@@ -182,7 +182,7 @@ def test_duplicate_parent_ending_decrements_unmet_once(gateway, flow):
 
 
 def test_poll_cycle_releases_limited_dependents_and_leaves_rest(gateway, flow, monkeypatch):
-    monkeypatch.setattr(dependants, "MOST_RELEASED", 3)
+    monkeypatch.setattr(dependants, "MAX_RELEASED", 3)
     parent = flow.job()
     children = [flow.child(parent) for _ in range(8)]
     flow.end(parent, JobState.COMPLETED, record_ending=False)

@@ -295,17 +295,17 @@ def test_concurrent_workers_and_updaters_leave_no_job_blocked(gateways, flow):
             if not claims:
                 settle(other_gateway)
                 continue
-            verdicts = [
+            results = [
                 completed(claim)._replace(next_state=JobState.DEAD if claim.id % 3 == 0 else JobState.COMPLETED)
                 for claim in claims
             ]
-            while verdicts:
+            while results:
                 with other_gateway.transaction():
-                    busy = acknowledge_jobs(other_gateway, verdicts).busy
-                    done = [each.job_id for each in verdicts if each.next_state is JobState.COMPLETED]
+                    busy = acknowledge_jobs(other_gateway, results).busy
+                    done = [each.job_id for each in results if each.next_state is JobState.COMPLETED]
                     send_release_dependants(other_gateway, sorted(set(done) - busy))
                 # The other worker's claim can briefly lock rows that it doesn't take.
-                verdicts = [each for each in verdicts if each.job_id in busy]
+                results = [each for each in results if each.job_id in busy]
 
     def settle(other_gateway):
         with other_gateway.transaction():

@@ -18,7 +18,7 @@ from django_pgbroker.store.unknown_types import park_unknown_jobs, wake_known_jo
 from django_pgbroker.store.workflows.dependants import read_released, send_release_dependants
 from tests.factories import insert_job
 from tests.maintenance.rows import Rows
-from tests.store.jobs import JobRows, completed, verdict
+from tests.store.jobs import JobRows, completed, result
 
 LAST_NARROW = 2**31 - 1
 START = LAST_NARROW - 2
@@ -87,9 +87,9 @@ def test_job_lifecycle_with_64_bit_ids(gateway, other_gateway, wide):
     finished, retried, lapsed, dead, snoozed = claims
     endings = [
         completed(finished),
-        verdict(retried, Outcome.FAILED, JobState.SCHEDULED, delay_seconds=0.0),
-        verdict(dead, Outcome.FAILED, JobState.DEAD),
-        verdict(snoozed, Outcome.SNOOZED, JobState.SCHEDULED, delay_seconds=0.0),
+        result(retried, Outcome.FAILED, JobState.SCHEDULED, delay_seconds=0.0),
+        result(dead, Outcome.FAILED, JobState.DEAD),
+        result(snoozed, Outcome.SNOOZED, JobState.SCHEDULED, delay_seconds=0.0),
     ]
     assert not any(acknowledge_jobs(gateway, endings))
     assert find_recorded_claims(gateway, [claim[:2] for claim in claims]) == {
@@ -110,7 +110,7 @@ def test_job_lifecycle_with_64_bit_ids(gateway, other_gateway, wide):
 def test_dependency_is_released_with_64_bit_ids(gateway, wide):
     wide.fill(6)
     *_, parent, child = wide.claim(gateway, 6)
-    assert not any(acknowledge_jobs(gateway, [verdict(child, Outcome.RELEASED, JobState.PENDING)]))
+    assert not any(acknowledge_jobs(gateway, [result(child, Outcome.RELEASED, JobState.PENDING)]))
     wide.rows.run("update pgbroker.job set state = 3, unmet = 1 where id = %s", child.id)
     wide.rows.run(
         "insert into pgbroker.job_dependency (job_id, depends_on_job_id) values (%s, %s)", child.id, parent.id

@@ -9,7 +9,7 @@ from django.core.files.storage import FileSystemStorage, storages
 
 from django_pgbroker import ConfigurationError, InvalidPayload
 from django_pgbroker.maintenance import runner, scheduler
-from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.maintenance.duty import MaintenanceTask, TickResult
 from django_pgbroker.maintenance.payload_files import PayloadFilePruner
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.payloads import read_payload
@@ -57,12 +57,12 @@ def fail_with(error):
 def test_other_maintenance_tasks_run_while_the_storage_hangs(hang, monkeypatch, caplog):
     ticks = []
 
-    class Other(Duty):
+    class Other(MaintenanceTask):
         name, interval_seconds = "other", 0.01
 
         def tick(self, gateway, batch):
             ticks.append(len(hang.threads))
-            return Swept(0)
+            return TickResult(0)
 
     monkeypatch.setattr("django_pgbroker.maintenance.pace._STAGGER_SECONDS", 0)
     monkeypatch.setattr(FileSystemStorage, "listdir", hang)

@@ -9,7 +9,7 @@ import pytest
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import Stop, StopKind
-from django_pgbroker.domain.verdicts import Verdict
+from django_pgbroker.domain.verdicts import AttemptResult
 from django_pgbroker.registry import registry
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats
 from django_pgbroker.worker.pools.process.pool import ProcessPool
@@ -29,7 +29,7 @@ IDS = {name.removeprefix("children."): number for number, name in enumerate(NAME
 
 
 def make_completed(number, run_microseconds):
-    return Verdict(number, number * 10, Outcome.COMPLETED, JobState.COMPLETED, run_microseconds=run_microseconds)
+    return AttemptResult(number, number * 10, Outcome.COMPLETED, JobState.COMPLETED, run_microseconds=run_microseconds)
 
 
 class HarnessLink(FakeLink):

@@ -5,7 +5,7 @@ import pytest
 from django_pgbroker import DeliveryFailed, Discard, DuplicateJob, MessageRejected
 from django_pgbroker.domain.failures.breakers import StoredBreaker
 from django_pgbroker.domain.failures.error_classes import name_class
-from django_pgbroker.domain.records import ErrorRecord, Gates, Verdict
+from django_pgbroker.domain.records import AttemptResult, ErrorRecord, Gates
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.failures.breakers import Counts
 from django_pgbroker.worker.breakers import BreakerCounts, BreakerState
@@ -23,8 +23,8 @@ def adopted(gates: Gates, highest_token: int = 1_000) -> BreakerState:
     return state
 
 
-def failed(next_state=JobState.SCHEDULED, outcome=Outcome.FAILED, fingerprint=5) -> Verdict:
-    return Verdict(7, 70, outcome, next_state, 3.0, error=ErrorRecord("E", "", "", fingerprint), reason="its own")
+def failed(next_state=JobState.SCHEDULED, outcome=Outcome.FAILED, fingerprint=5) -> AttemptResult:
+    return AttemptResult(7, 70, outcome, next_state, 3.0, error=ErrorRecord("E", "", "", fingerprint), reason="its own")
 
 
 def test_suspended_types_and_queues_block_claims_except_probes():

@@ -23,11 +23,11 @@ def run(handler, *, arguments=None, stopping=(), **columns):
 
 def test_context_exposes_job_attributes():
     seen = []
-    verdict = run(
+    result = run(
         lambda ctx: seen.extend([ctx]),
         attempt=2, max_attempts=5, correlation_id="c-1", headers='{"trace": "abc"}', deadline_at=1_700_000_000.0,
     )  # fmt: skip
-    assert verdict.error is None
+    assert result.error is None
     [ctx] = seen
     assert isinstance(ctx, JobContext)
     assert (ctx.id, ctx.job_type, ctx.queue, ctx.tenant) == (7, "tests.any", "mail", "acme")

@@ -29,11 +29,11 @@ def test_handlers_run_concurrently_up_to_capacity(make_harness):
         at_once -= 1
 
     harness = make_harness(handler, capacity=300)
-    verdicts = harness.run(1000)
+    results = harness.run(1000)
 
     assert peak == 300
-    assert {verdict.outcome for verdict in verdicts} == {Outcome.COMPLETED}
-    assert len({verdict.job_id for verdict in verdicts}) == 1000
+    assert {result.outcome for result in results} == {Outcome.COMPLETED}
+    assert len({result.job_id for result in results}) == 1000
     wait_until(lambda: not harness.pool.running_ids(), "nothing runs")
 
 
@@ -64,7 +64,7 @@ def test_take_back_returns_waiting_jobs_but_not_running_ones(make_harness):
 
     assert harness.pool.running_ids() == {1, 2}
     harness.pool._home.call(event.set)
-    assert sorted(verdict.job_id for verdict in harness.take(2)) == [1, 2]
+    assert sorted(result.job_id for result in harness.take(2)) == [1, 2]
 
 
 def test_each_job_has_its_own_context_and_current_job(make_harness):
@@ -131,9 +131,9 @@ def test_orm_calls_use_configured_threads_with_one_connection_each(broker_databa
         seen[ctx.id] = own
         in_order.append(ctx.id)
 
-    verdicts = make_harness(handler, capacity=50, sync_threads=3).run(100)
+    results = make_harness(handler, capacity=50, sync_threads=3).run(100)
 
-    assert {verdict.outcome for verdict in verdicts} == {Outcome.COMPLETED}, verdicts
+    assert {result.outcome for result in results} == {Outcome.COMPLETED}, results
     assert all(first == second for first, second in seen.values()), "a job stays in its thread"
     assert len({thread for (thread, _), _ in seen.values()}) == 3
     assert len({backend for (_, backend), _ in seen.values()}) == 3
@@ -149,9 +149,9 @@ def test_sync_calls_of_different_jobs_run_concurrently(broker_database, make_har
     async def handler():
         await sync_to_async(wait_for_others)()
 
-    verdicts = make_harness(handler, sync_threads=3).run(3)
+    results = make_harness(handler, sync_threads=3).run(3)
 
-    assert [verdict.outcome for verdict in verdicts] == [Outcome.COMPLETED] * 3
+    assert [result.outcome for result in results] == [Outcome.COMPLETED] * 3
 
 
 def test_open_transaction_fails_job_and_next_job_gets_clean_connection(broker_database, make_harness):
@@ -184,8 +184,8 @@ def test_to_thread_connections_are_closed(broker_database, make_harness, rows):
     async def handler():
         return await asyncio.to_thread(query_value, "select pg_backend_pid()")
 
-    [verdict] = make_harness(handler).run(1)
+    [result] = make_harness(handler).run(1)
 
     wait_until(
-        lambda: not rows.one("select count(*) from pg_stat_activity where pid = %s", int(verdict.result)), "closed"
+        lambda: not rows.one("select count(*) from pg_stat_activity where pid = %s", int(result.result)), "closed"
     )

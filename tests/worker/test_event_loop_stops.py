@@ -66,9 +66,9 @@ def test_awaiting_handler_stops_on_first_interrupt_and_frees_its_thread(broker_d
 
     harness.stop(1, stop)
 
-    [verdict] = harness.take()
-    assert verdict.outcome is (Outcome.CANCELLED if stop is CANCELLED else Outcome.TIMED_OUT)
-    assert verdict.reason == stop.reason
+    [result] = harness.take()
+    assert result.outcome is (Outcome.CANCELLED if stop is CANCELLED else Outcome.TIMED_OUT)
+    assert result.reason == stop.reason
     RELEASED.set()
     harness.give(2)
     assert harness.take()[0].outcome is Outcome.COMPLETED
@@ -98,8 +98,8 @@ def test_stop_raised_in_task_group_is_interruption_not_failure(make_harness):
     harness.link.stop = Stop(StopKind.DRAINING, "the worker had to stop")
     harness.link.stopping.add(10)
 
-    [verdict] = harness.take()
-    assert (verdict.outcome, verdict.reason) == (Outcome.INTERRUPTED, "the worker had to stop")
+    [result] = harness.take()
+    assert (result.outcome, result.reason) == (Outcome.INTERRUPTED, "the worker had to stop")
 
 
 def test_stopping_job_does_not_cancel_other_jobs_query_in_same_thread(broker_database, make_harness, rows):
@@ -142,7 +142,7 @@ def test_handler_that_swallows_cancellation_can_be_abandoned(make_harness):
     assert harness.pool.abandon(10)
 
     assert not harness.pool.abandon(10), "once"
-    assert [verdict.job_id for verdict in harness.take()] == [2], "the slot is free and the result is discarded"
+    assert [result.job_id for result in harness.take()] == [2], "the slot is free and the result is discarded"
     wait_until(lambda: harness.pool.hung_count == 0, "it has ended")
 
 
@@ -170,13 +170,13 @@ def test_handler_blocking_loop_is_logged_and_abandoned_for_new_loop(make_harness
     assert harness.pool.abandon(10)
     harness.give(3)
 
-    assert [verdict.job_id for verdict in harness.take()] == [3]
+    assert [result.job_id for result in harness.take()] == [3]
     assert harness.pool.running_ids() == {2}
     assert caplog.text.count("async.blocked") == 1
     assert "job=1 " in caplog.text
     assert harness.pool.hung_count == 1
     is_over.set()
-    assert [verdict.job_id for verdict in harness.take()] == [2], "the job that was held up ends as well"
+    assert [result.job_id for result in harness.take()] == [2], "the job that was held up ends as well"
     assert resumed == [2]
     wait_until(lambda: harness.pool.hung_count == 0, "the other one has ended")
 

@@ -76,17 +76,17 @@ def test_any_exception_is_a_failure_with_class_and_message(error, error_class, m
     def handler():
         raise error
 
-    verdict = execute(handler)
+    result = execute(handler)
 
-    assert (verdict.outcome, verdict.next_state, verdict.delay_seconds) == (Outcome.FAILED, JobState.SCHEDULED, 30)
-    assert verdict.error.error_class == error_class
+    assert (result.outcome, result.next_state, result.delay_seconds) == (Outcome.FAILED, JobState.SCHEDULED, 30)
+    assert result.error.error_class == error_class
     if isinstance(error, Unprintable | ExitsOnStr):
-        assert message in verdict.error.message
+        assert message in result.error.message
     else:
-        assert verdict.error.message == message
-    assert "raise error" in verdict.error.traceback
-    assert "\x00" not in verdict.error.traceback
-    verdict.error.traceback.encode()
+        assert result.error.message == message
+    assert "raise error" in result.error.traceback
+    assert "\x00" not in result.error.traceback
+    result.error.traceback.encode()
 
 
 @pytest.mark.parametrize(
@@ -97,9 +97,9 @@ def test_any_exception_in_async_handler_is_a_failure(error, error_class):
     async def handler():
         raise error
 
-    verdict = execute(handler)
-    assert verdict.outcome is Outcome.FAILED
-    assert verdict.error.error_class == error_class
+    result = execute(handler)
+    assert result.outcome is Outcome.FAILED
+    assert result.error.error_class == error_class
     assert execute(lambda: 5).outcome is Outcome.COMPLETED, "the slot is still usable"
 
 
@@ -112,10 +112,10 @@ def test_failure_on_last_attempt_makes_dead_letter():
     def handler():
         raise ValueError("no")
 
-    verdict = execute(handler, attempt=3, max_attempts=3)
-    assert verdict.next_state is JobState.DEAD
-    assert verdict.reason
-    assert verdict.error.message == "no"
+    result = execute(handler, attempt=3, max_attempts=3)
+    assert result.next_state is JobState.DEAD
+    assert result.reason
+    assert result.error.message == "no"
 
 
 def test_a_result_is_stored_as_json_and_none_is_not_stored():
@@ -136,9 +136,9 @@ def test_a_result_is_stored_as_json_and_none_is_not_stored():
     ids=["object", "set", "nan", "nul", "surrogate", "large"],
 )
 def test_job_completes_if_result_cannot_be_stored(value, hint):
-    verdict = execute(lambda: value, limit=500)
-    assert (verdict.outcome, verdict.next_state, verdict.result) == (Outcome.COMPLETED, JobState.COMPLETED, None)
-    assert mentions(verdict.reason, hint)
+    result = execute(lambda: value, limit=500)
+    assert (result.outcome, result.next_state, result.result) == (Outcome.COMPLETED, JobState.COMPLETED, None)
+    assert mentions(result.reason, hint)
 
 
 def test_result_with_broken_class_attribute_does_not_crash_slot():
@@ -153,8 +153,8 @@ def test_result_with_broken_class_attribute_does_not_crash_slot():
 
 
 def test_store_result_false_discards_return_value():
-    verdict = execute(object, store_result=False)
-    assert (verdict.outcome, verdict.result, verdict.reason) == (Outcome.COMPLETED, None, None)
+    result = execute(object, store_result=False)
+    assert (result.outcome, result.result, result.reason) == (Outcome.COMPLETED, None, None)
 
 
 def raising(error):
@@ -165,9 +165,9 @@ def raising(error):
 
 
 def test_snooze_reschedules_job_even_on_last_attempt():
-    verdict = execute(raising(Snooze(90, "the shop is closed")), attempt=3, max_attempts=3)
-    assert (verdict.outcome, verdict.next_state, verdict.delay_seconds) == (Outcome.SNOOZED, JobState.SCHEDULED, 90)
-    assert (verdict.reason, verdict.error) == ("the shop is closed", None)
+    result = execute(raising(Snooze(90, "the shop is closed")), attempt=3, max_attempts=3)
+    assert (result.outcome, result.next_state, result.delay_seconds) == (Outcome.SNOOZED, JobState.SCHEDULED, 90)
+    assert (result.reason, result.error) == ("the shop is closed", None)
 
 
 async def fetch():
@@ -180,9 +180,9 @@ async def stream():
 
 @pytest.mark.parametrize("returned", [fetch, stream, lambda: (number for number in (1, 2))])
 def test_returning_coroutine_or_generator_is_a_failure(returned):
-    verdict = execute(lambda: returned())  # noqa: PLW0108 - the function itself would be async
-    assert (verdict.outcome, verdict.next_state) == (Outcome.FAILED, JobState.SCHEDULED)
-    assert verdict.error.error_class.endswith("NothingRan")
+    result = execute(lambda: returned())  # noqa: PLW0108 - the function itself would be async
+    assert (result.outcome, result.next_state) == (Outcome.FAILED, JobState.SCHEDULED)
+    assert result.error.error_class.endswith("NothingRan")
 
 
 def test_a_result_that_is_not_stored_is_logged(caplog):
@@ -191,14 +191,14 @@ def test_a_result_that_is_not_stored_is_logged(caplog):
 
 
 def test_cancel_ends_the_job_as_cancelled():
-    verdict = execute(raising(Cancel("order withdrawn")))
-    assert (verdict.outcome, verdict.next_state) == (Outcome.CANCELLED, JobState.CANCELLED)
-    assert verdict.reason == "order withdrawn"
+    result = execute(raising(Cancel("order withdrawn")))
+    assert (result.outcome, result.next_state) == (Outcome.CANCELLED, JobState.CANCELLED)
+    assert result.reason == "order withdrawn"
 
 
 def test_retry_uses_given_delay_and_counts_as_attempt():
-    verdict = execute(raising(Retry(5, "rate limit")))
-    assert (verdict.outcome, verdict.next_state, verdict.delay_seconds) == (Outcome.FAILED, JobState.SCHEDULED, 5)
+    result = execute(raising(Retry(5, "rate limit")))
+    assert (result.outcome, result.next_state, result.delay_seconds) == (Outcome.FAILED, JobState.SCHEDULED, 5)
     assert execute(raising(Retry()), retry=Constant(12, jitter=0)).delay_seconds == 12
     assert execute(raising(Retry(5)), attempt=3, max_attempts=3).next_state is JobState.DEAD
 
@@ -208,14 +208,14 @@ def test_snooze_with_invalid_delay_is_a_failure(seconds):
     def handler():
         raise Snooze(seconds)
 
-    verdict = execute(handler)
-    assert (verdict.outcome, verdict.next_state) == (Outcome.FAILED, JobState.SCHEDULED)
-    assert "Snooze(" in verdict.error.message
+    result = execute(handler)
+    assert (result.outcome, result.next_state) == (Outcome.FAILED, JobState.SCHEDULED)
+    assert "Snooze(" in result.error.message
 
 
 def test_snooze_with_non_string_reason_reschedules_job():
-    verdict = execute(raising(Snooze(5, reason=3)))
-    assert verdict.next_state in {JobState.SCHEDULED, JobState.PENDING}
+    result = execute(raising(Snooze(5, reason=3)))
+    assert result.next_state in {JobState.SCHEDULED, JobState.PENDING}
 
 
 class BrokenPolicy:
@@ -224,11 +224,11 @@ class BrokenPolicy:
 
 
 def test_broken_retry_policy_falls_back_to_exponential(caplog):
-    verdict = execute(raising(ValueError("first")), retry=BrokenPolicy())
-    assert verdict.next_state is JobState.SCHEDULED
-    assert 0 < verdict.delay_seconds <= 1
-    assert mentions(verdict.reason, "ZeroDivisionError", "Exponential")
-    assert verdict.reason in caplog.records[0].getMessage()
+    result = execute(raising(ValueError("first")), retry=BrokenPolicy())
+    assert result.next_state is JobState.SCHEDULED
+    assert 0 < result.delay_seconds <= 1
+    assert mentions(result.reason, "ZeroDivisionError", "Exponential")
+    assert result.reason in caplog.records[0].getMessage()
     assert execute(raising(ValueError()), retry=BrokenPolicy(), attempt=3).next_state is JobState.DEAD
 
 
@@ -237,9 +237,9 @@ def test_signature_mismatch_error_names_handler_and_argument(monkeypatch):
         return order_id
 
     monkeypatch.setattr("django_pgbroker.worker.handlers.changed_code.ArgumentLoader._wait_for_deploy", lambda *_: None)
-    verdict = execute(send_receipt, {"order": 7})
-    assert verdict.outcome is Outcome.FAILED
-    assert "send_receipt() got an unexpected keyword argument 'order'" in verdict.error.message
+    result = execute(send_receipt, {"order": 7})
+    assert result.outcome is Outcome.FAILED
+    assert "send_receipt() got an unexpected keyword argument 'order'" in result.error.message
     missing = execute(send_receipt, {})
     assert "missing 1 required positional argument: 'order_id'" in missing.error.message
 
@@ -247,8 +247,8 @@ def test_signature_mismatch_error_names_handler_and_argument(monkeypatch):
 def test_missing_payload_error_names_job_and_table():
     job_type = JobType("tests.any", lambda: 1)
     executor = Executor(Directory({1: job_type}, {1: "default"}), 1000, FakeLink(), HandlerHeartbeats())
-    verdict = executor.execute(make_claim()._replace(arguments=None), Interruptible())
-    assert mentions(verdict.error.message, 7, "pgbroker.job_payload")
+    result = executor.execute(make_claim()._replace(arguments=None), Interruptible())
+    assert mentions(result.error.message, 7, "pgbroker.job_payload")
 
 
 def test_the_run_time_is_measured_for_success_and_failure():
@@ -342,6 +342,6 @@ class BrokenClass(Exception):
 @pytest.mark.parametrize("kind", [BrokenNotes, BrokenClass])
 def test_unformattable_exception_is_logged_once(caplog, kind):
     with caplog.at_level(logging.INFO, "django_pgbroker"):
-        verdict = execute(raising(kind("x")), attempt=3)
-    assert (verdict.outcome, verdict.next_state) == (Outcome.FAILED, JobState.DEAD)
+        result = execute(raising(kind("x")), attempt=3)
+    assert (result.outcome, result.next_state) == (Outcome.FAILED, JobState.DEAD)
     assert events(caplog) == [("job.dead", "ERROR")]

@@ -41,14 +41,14 @@ def test_end_cycle_drops_only_the_old_claim(in_flight, second):
     assert second in in_flight.claims
     assert len(in_flight) == 2
     in_flight.accept([completed(second)])
-    [verdict] = in_flight.begin_cycle(10)
-    assert verdict.lease_token == second.lease_token
+    [result] = in_flight.begin_cycle(10)
+    assert result.lease_token == second.lease_token
     assert [claim for _, claim in in_flight.end_cycle(AckReport(NOTHING, NOTHING))] == [second]
 
 
 def test_abandoned_cycle_does_not_restore_old_result(in_flight, second):
     in_flight.abandon_cycle()
-    assert not in_flight.has_verdicts
+    assert not in_flight.has_results
     assert second in in_flight.claims
     assert len(in_flight) == 2
 

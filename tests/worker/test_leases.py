@@ -292,7 +292,7 @@ def test_job_finishing_while_interruption_waits_for_lock_is_recorded_once(
     with other_gateway.transaction():
         other_gateway.connection.execute("select 1 from pgbroker.job where id = %s for update", [handle.id])
         worker.worker.stopping.request_drain()
-        wait_until(lambda: worker.worker._state.in_flight.has_verdicts or not worker.lives, "the interruption waits")
+        wait_until(lambda: worker.worker._state.in_flight.has_results or not worker.lives, "the interruption waits")
         gate.open()
         wait_until(lambda: not worker.worker._pools.running_ids(), "the handler ended")
         wait_until(worker.worker._state.inbox._items.empty, "the result has arrived")

@@ -114,7 +114,7 @@ def test_a_job_without_parents_has_no_results():
 
 
 def test_too_many_results_raises_with_hint(group, monkeypatch):
-    monkeypatch.setattr(parent_results, "MOST_RESULTS", 2)
+    monkeypatch.setattr(parent_results, "MAX_RESULTS", 2)
     for number in range(3):
         completed(number, run_group=group)
     depend(CHILD, group=group)

@@ -18,9 +18,9 @@ __all__ = ["harness", "make_harness"]
 
 def test_child_runs_handler_in_main_thread_with_same_database(harness, rows):
     harness.give("where", 1, columns={"timeout_seconds": 300})
-    [verdict] = harness.take()
+    [result] = harness.take()
 
-    reported = json.loads(verdict.result)
+    reported = json.loads(result.result)
     assert reported == {
         "pid": harness.pids()[0],
         "is_main_thread": True,
@@ -30,8 +30,8 @@ def test_child_runs_handler_in_main_thread_with_same_database(harness, rows):
         "has_deadline": True,
     }
     assert reported["pid"] != os.getpid()
-    assert verdict.outcome is Outcome.COMPLETED
-    assert verdict.run_microseconds > 0
+    assert result.outcome is Outcome.COMPLETED
+    assert result.run_microseconds > 0
 
 
 def test_results_and_errors_match_thread_executor(harness):
@@ -54,11 +54,11 @@ def test_jobs_are_spread_over_all_children_and_run_once(make_harness):
     harness = make_harness(3)
     harness.give("pid", *range(1, 3001))
 
-    verdicts = harness.take(3000)
+    results = harness.take(3000)
 
-    assert sorted(verdict.job_id for verdict in verdicts) == list(range(1, 3001))
-    assert {verdict.outcome for verdict in verdicts} == {Outcome.COMPLETED}, [v for v in verdicts if v.outcome != 1]
-    assert {int(verdict.result) for verdict in verdicts} == set(harness.pids())
+    assert sorted(result.job_id for result in results) == list(range(1, 3001))
+    assert {result.outcome for result in results} == {Outcome.COMPLETED}, [v for v in results if v.outcome != 1]
+    assert {int(result.result) for result in results} == set(harness.pids())
     wait_until(lambda: harness.pool.backlog_size == 0 and not harness.pool.running_ids(), "nothing waits or runs")
 
 
@@ -69,7 +69,7 @@ def test_megabyte_arguments_reach_child(make_harness):
     for number in range(1, 11):
         harness.give("answer", number, value=text)
 
-    assert {verdict.outcome for verdict in harness.take(10)} == {Outcome.COMPLETED}
+    assert {result.outcome for result in harness.take(10)} == {Outcome.COMPLETED}
 
 
 def test_a_job_that_may_not_begin_is_released(harness):
@@ -86,7 +86,7 @@ def test_fast_jobs_behind_slow_job_move_to_another_child(make_harness, tmp_path)
     gate = tmp_path / "gate"
     harness.give("slow", 1, path=str(harness.path), gate=str(gate))
     harness.give("nothing", *range(2, 60))
-    assert sorted(verdict.job_id for verdict in harness.take(58)) == list(range(2, 60)), "all but the slow one end"
+    assert sorted(result.job_id for result in harness.take(58)) == list(range(2, 60)), "all but the slow one end"
     assert harness.pool.running_ids() == {1}
 
     gate.touch()
@@ -106,10 +106,10 @@ def test_take_back_releases_unstarted_jobs_from_pool_and_child(harness, tmp_path
     released = harness.take(99 - len(back))
 
     assert released, "some were in the child"
-    assert {verdict.outcome for verdict in released} == {Outcome.RELEASED}
-    assert back | {verdict.job_id for verdict in released} == set(range(2, 101))
+    assert {result.outcome for result in released} == {Outcome.RELEASED}
+    assert back | {result.job_id for result in released} == set(range(2, 101))
     gate.touch()
-    assert [verdict.job_id for verdict in harness.take()] == [1]
+    assert [result.job_id for result in harness.take()] == [1]
     assert harness.count_events() == {1: 1}
 
 
@@ -133,12 +133,12 @@ def test_child_crash_loses_only_the_running_job(make_harness, caplog, how, cause
     for number in numbers:
         harness.give("end", number, path=str(harness.path), how=how if number == 50 else "not")
 
-    verdicts = {verdict.job_id: verdict for verdict in harness.take(100)}
+    results = {result.job_id: result for result in harness.take(100)}
 
-    lost = verdicts.pop(50)
+    lost = results.pop(50)
     assert (lost.outcome, lost.next_state) == (Outcome.LOST, JobState.PENDING)
     assert mentions(lost.reason, cause)
-    assert {verdict.outcome for verdict in verdicts.values()} == {Outcome.COMPLETED}
+    assert {result.outcome for result in results.values()} == {Outcome.COMPLETED}
     assert harness.count_events() == dict.fromkeys(numbers, 1), "each began once"
     assert harness.count_events("done").keys() == set(numbers) - {50}
     wait_until(lambda: "child.died" in caplog.text, "the event is logged")
@@ -166,10 +166,10 @@ def test_killed_idle_child_is_replaced(harness, caplog):
 
 @pytest.mark.extended
 def test_child_death_is_detected_while_its_fork_is_alive(harness):
-    verdict = harness.run("leave_fork")
+    result = harness.run("leave_fork")
 
-    assert verdict.outcome is Outcome.LOST
-    assert "SIGKILL" in verdict.reason
+    assert result.outcome is Outcome.LOST
+    assert "SIGKILL" in result.reason
     assert harness.run("nothing").outcome is Outcome.COMPLETED
 
 
@@ -186,9 +186,9 @@ def test_exceeding_memory_limit_fails_job_and_replaces_child(make_harness, caplo
     assert harness.run("hungry", megabytes=20).outcome is Outcome.COMPLETED
     [first] = harness.pids()
 
-    verdict = harness.run("hungry", megabytes=600)
+    result = harness.run("hungry", megabytes=600)
 
-    assert (verdict.outcome, verdict.error.error_class) == (Outcome.FAILED, "builtins.MemoryError")
+    assert (result.outcome, result.error.error_class) == (Outcome.FAILED, "builtins.MemoryError")
     wait_until(lambda: harness.pids() not in ([], [first]), "the child is replaced")
     assert harness.run("nothing").outcome is Outcome.COMPLETED
     assert "child.died" not in caplog.text
@@ -199,10 +199,10 @@ def test_child_is_replaced_after_max_jobs_without_losing_results(make_harness, c
     harness = make_harness(2, max_jobs=10)
     harness.give("pid", *range(1, 31))
 
-    verdicts = harness.take(30)
+    results = harness.take(30)
 
-    assert {verdict.outcome for verdict in verdicts} == {Outcome.COMPLETED}
-    jobs_per_child = Counter(verdict.result for verdict in verdicts)
+    assert {result.outcome for result in results} == {Outcome.COMPLETED}
+    jobs_per_child = Counter(result.result for result in results)
     assert max(jobs_per_child.values()) == 10
     assert len(jobs_per_child) >= 3
     assert "child.died" not in caplog.text
@@ -251,9 +251,9 @@ def test_resize_adds_children_and_lets_surplus_children_finish(make_harness, tmp
 
     harness.pool.resize(1)
     gate.touch()
-    verdicts = harness.take(4)
-    assert sorted(verdict.job_id for verdict in verdicts) == [1, 2, 3, 4]
-    assert {verdict.outcome for verdict in verdicts} == {Outcome.COMPLETED}
+    results = harness.take(4)
+    assert sorted(result.job_id for result in results) == [1, 2, 3, 4]
+    assert {result.outcome for result in results} == {Outcome.COMPLETED}
     wait_until(lambda: len(harness.pids()) == 1, "two children have gone")
     assert set(harness.count_events().values()) == {1}, "each began once"
-    assert [verdict.outcome for verdict in [harness.run("nothing")]] == [Outcome.COMPLETED]
+    assert [result.outcome for result in [harness.run("nothing")]] == [Outcome.COMPLETED]

@@ -27,9 +27,9 @@ def test_busy_handler_stops_on_first_interrupt_and_child_survives(harness, rows,
 
     harness.stop(1, stop)
 
-    [verdict] = harness.take()
-    assert verdict.outcome is (Outcome.CANCELLED if stop is CANCELLED else Outcome.TIMED_OUT)
-    assert verdict.reason == stop.reason
+    [result] = harness.take()
+    assert result.outcome is (Outcome.CANCELLED if stop is CANCELLED else Outcome.TIMED_OUT)
+    assert result.reason == stop.reason
     assert harness.count_events("left") == {1: 1}, "finally has run"
     wait_until(
         lambda: not rows.one("select count(*) from pg_stat_activity where query = 'select pg_sleep(60)'"),
@@ -49,8 +49,8 @@ def test_interrupt_for_one_job_does_not_affect_another(harness):
     harness.pool._children[0].interrupt(10, CANCELLED)
     harness.stops[20] = DRAINING
 
-    [verdict] = harness.take()
-    assert (verdict.job_id, verdict.outcome) == (2, Outcome.INTERRUPTED)
+    [result] = harness.take()
+    assert (result.job_id, result.outcome) == (2, Outcome.INTERRUPTED)
 
 
 @pytest.mark.extended(except_ids=["swallow"])
@@ -69,8 +69,8 @@ def test_unstoppable_handler_is_killed_and_other_jobs_complete(harness, name, ro
 
     assert not harness.pool.abandon(10), "once"
     others = harness.take(2)
-    assert sorted(verdict.job_id for verdict in others) == [2, 3]
-    assert {verdict.outcome for verdict in others} == {Outcome.COMPLETED}
+    assert sorted(result.job_id for result in others) == [2, 3]
+    assert {result.outcome for result in others} == {Outcome.COMPLETED}
     assert harness.pool.hung_count == 0
     assert harness.pids() != pids
     assert harness.count_events("done") == {}
@@ -81,9 +81,9 @@ def test_should_stop_sees_stop_request_without_interrupt(harness):
     harness.wait_until_begun(1)
     harness.stops[10] = DRAINING
 
-    [verdict] = harness.take()
+    [result] = harness.take()
 
-    assert (verdict.outcome, verdict.next_state, verdict.reason) == (
+    assert (result.outcome, result.next_state, result.reason) == (
         Outcome.INTERRUPTED, JobState.PENDING, DRAINING.reason,
     )  # fmt: skip
     assert harness.count_events("told") == {1: 1}

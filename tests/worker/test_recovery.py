@@ -3,7 +3,7 @@
 import pytest
 
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.domain.verdicts import Verdict
+from django_pgbroker.domain.verdicts import AttemptResult
 from django_pgbroker.models import Execution, Job
 from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.worker.cycle import acknowledge_separately, run_cycle
@@ -33,7 +33,7 @@ def claim(session, batch=10):
 
 
 def completed(claimed, **columns):
-    return Verdict(claimed.id, claimed.lease_token, Outcome.COMPLETED, JobState.COMPLETED, **columns)
+    return AttemptResult(claimed.id, claimed.lease_token, Outcome.COMPLETED, JobState.COMPLETED, **columns)
 
 
 def test_recover_commit_returns_only_recorded_results(session, noop):
@@ -75,14 +75,14 @@ def test_the_claims_of_another_worker_are_not_touched(session, noop):
 def test_unstorable_result_is_dropped_without_affecting_rest_of_batch(session, noop, caplog):
     handles = [noop.enqueue() for _ in range(5)]
     claims = claim(session)
-    verdicts = [completed(each, result='"fine"') for each in claims]
-    verdicts[2] = completed(claims[2], result='{"no": json')
+    results = [completed(each, result='"fine"') for each in claims]
+    results[2] = completed(claims[2], result='{"no": json')
 
-    report = acknowledge_separately(session, verdicts)
+    report = acknowledge_separately(session, results)
 
     assert report.acknowledged.stale == report.acknowledged.busy == frozenset()
     assert {handle.status() for handle in handles} == {JobState.COMPLETED}
-    results = {handle.id: handle for handle in handles}
-    assert [results[each.id].result() for each in (*claims[:2], *claims[3:])] == ["fine"] * 4
+    by_id = {handle.id: handle for handle in handles}
+    assert [by_id[each.id].result() for each in (*claims[:2], *claims[3:])] == ["fine"] * 4
     assert mentions(Execution.objects.get(job_id=claims[2].id).reason, "22P02")
     assert "verdict.not_stored" in caplog.text

@@ -9,7 +9,7 @@ from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.worker import run_groups
 from django_pgbroker.worker.run_groups import RunGroupUpdater
-from tests.store.jobs import completed, verdict
+from tests.store.jobs import completed, result
 from tests.store.workflow_rows import WorkflowRows
 
 
@@ -38,9 +38,9 @@ def finish_job(flow, gateway, state=JobState.COMPLETED):
     """Claim and acknowledge one job, and return its result and claim."""
     [claim] = flow.claim(gateway, 1)
     outcome = Outcome.COMPLETED if state is JobState.COMPLETED else Outcome.FAILED
-    result = completed(claim) if state is JobState.COMPLETED else verdict(claim, outcome, state)
-    acknowledge_jobs(gateway, [result])
-    return result, claim
+    ended = completed(claim) if state is JobState.COMPLETED else result(claim, outcome, state)
+    acknowledge_jobs(gateway, [ended])
+    return ended, claim
 
 
 def test_completed_job_without_group_needs_no_update(gateway, flow):

@@ -138,7 +138,7 @@ class SteppedWorker:
             self.in_flight.add(claims)
             started += self.suspects.hold(self.poller, claims)
             started += self.start_suspects()
-        assert not self.in_flight.has_verdicts, "a claim was released, which would waste a token of a rate limit"
+        assert not self.in_flight.has_results, "a claim was released, which would waste a token of a rate limit"
         return started
 
     def start_suspects(self):

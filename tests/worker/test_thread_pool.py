@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.domain.verdicts import Verdict
+from django_pgbroker.domain.verdicts import AttemptResult
 from django_pgbroker.worker.pools.thread import ThreadPool
 from tests.maintenance.waiting import wait_until
 from tests.worker.claims import make_claim
@@ -15,7 +15,7 @@ from tests.worker.timing import ManualClock
 
 
 def done(claim):
-    return Verdict(claim.id, claim.lease_token, Outcome.COMPLETED, JobState.COMPLETED)
+    return AttemptResult(claim.id, claim.lease_token, Outcome.COMPLETED, JobState.COMPLETED)
 
 
 class ThreadPoolHarness:

@@ -42,12 +42,12 @@ def test_a_notification_during_an_empty_poll_starts_the_job(noop, notify, start,
 def test_a_notification_during_a_reconnect_starts_the_job(noop, notify, start, monkeypatch):
     handles = [noop.enqueue()]
 
-    def fail_the_first_acknowledgement(session, verdicts, *arguments):
-        if verdicts and len(handles) == 1:
+    def fail_the_first_acknowledgement(session, results, *arguments):
+        if results and len(handles) == 1:
             handles.append(noop.enqueue())
             notify()
             raise psycopg.OperationalError("The connection was lost.")
-        return run_cycle_safely(session, verdicts, *arguments)
+        return run_cycle_safely(session, results, *arguments)
 
     monkeypatch.setattr(worker, "run_cycle_safely", fail_the_first_acknowledgement)
     start()

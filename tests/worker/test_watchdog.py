@@ -10,7 +10,7 @@ from unittest import mock
 import psycopg
 import pytest
 
-from django_pgbroker.domain.records import Verdict
+from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import CUT_OFF, JobStopped
 from django_pgbroker.runtime import awake_clock
@@ -219,7 +219,7 @@ def test_awake_clock_ignores_time_while_process_was_suspended(monkeypatch):
 def test_a_health_probe_does_not_hide_a_result_from_the_watchdog(gate):
     state = WorkerState(Stopping())
     put = state.inbox.put
-    put(Verdict(1, 1, Outcome.COMPLETED, JobState.COMPLETED))
+    put(AttemptResult(1, 1, Outcome.COMPLETED, JobState.COMPLETED))
     state.inbox.put = lambda item: (gate.wait(), put(item))
 
     with ThreadPoolExecutor() as threads:

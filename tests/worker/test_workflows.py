@@ -141,7 +141,7 @@ def test_until_empty_also_runs_callbacks(run_until_empty, flow, handlers):
 
 def test_locked_group_is_updated_once_unlocked(start, other_gateway, flow, handlers, monkeypatch):
     # Keep retrying on a slow machine, because no maintenance task is running to take over.
-    monkeypatch.setattr("django_pgbroker.worker.run_groups._MOST_TRIES", 100)
+    monkeypatch.setattr("django_pgbroker.worker.run_groups._MAX_TRIES", 100)
     good, _ = handlers
     group = flow.group()
     member = flow.add_job(good, group=group)

@@ -19,7 +19,7 @@ class ManualClock:
 @pytest.fixture
 def tolerate_late_heartbeats(monkeypatch):
     """Keep a worker with a short heartbeat interval from giving up when the machine stalls."""
-    monkeypatch.setattr(leases, "_MOST_MISSED", 1_000)
+    monkeypatch.setattr(leases, "_MAX_MISSED", 1_000)
 
 
 @pytest.fixture

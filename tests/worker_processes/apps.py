@@ -11,4 +11,4 @@ class ScenariosConfig(AppConfig):
 
         # Three missed heartbeats take 1.5 seconds here, which a busy machine can cause. Only the lease limits these
         # workers. tests/worker/test_renewals.py covers the limit on missed heartbeats.
-        leases._MOST_MISSED = 1_000
+        leases._MAX_MISSED = 1_000

@@ -33,7 +33,7 @@ from django_pgbroker.admin.job_list.tabs import ALL_STATES, TAB_PARAMETERS, Coun
 from django_pgbroker.admin.keyset import AFTER, BEFORE, FURTHER, FURTHER_SCALE, KeysetChangeList
 from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
 from django_pgbroker.domain.job_search import parse_search
-from django_pgbroker.domain.options import LARGEST_ID
+from django_pgbroker.domain.options import MAX_ID
 from django_pgbroker.domain.states import FINISHED_STATES, JobState
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, Worker
 from django_pgbroker.models.index_scan import has_id
@@ -45,8 +45,8 @@ from django_pgbroker.presenters.text import format_count
 
 _MODELS: dict[str, list[Any]] = {"live": [Job], "finished": [ArchivedJob], "dead": [DeadLetter, ArchivedJob]}
 ARCHIVE_SCALE = 10
-_MOST_TERMS = 12
-_LONGEST_SEARCH = 1_000
+_MAX_TERMS = 12
+_MAX_SEARCH_LENGTH = 1_000
 _PARAMETERS = {*TAB_PARAMETERS, *(each.parameter_name for each in JOB_FILTERS)}
 _MIXED_COLUMNS = ["number", "state_badge", "summary", "queue", "attempts", "enqueued", "ending"]
 
@@ -169,9 +169,9 @@ class JobChangeList(KeysetChangeList):
     def _find(self) -> Batch:
         if not self.search:
             return self.finder.find(self.cursor)
-        if len(self.search.terms) > _MOST_TERMS or len(self.query) > _LONGEST_SEARCH:
+        if len(self.search.terms) > _MAX_TERMS or len(self.query) > _MAX_SEARCH_LENGTH:
             message = _("Search for at most %(terms)s words and %(length)s characters. Put a phrase in quotes.")
-            messages.error(self.request, message % {"terms": _MOST_TERMS, "length": format_count(_LONGEST_SEARCH)})
+            messages.error(self.request, message % {"terms": _MAX_TERMS, "length": format_count(_MAX_SEARCH_LENGTH)})
             return Batch()
         first, *others = self.search.terms
         if first.job_id is not None and not (others or first.field or self.resume):
@@ -217,9 +217,7 @@ class JobChangeList(KeysetChangeList):
         elif self.batch.unfinished:
             is_sparse = len(ids) < self.list_per_page
             cursor = self.batch.next_cursor(FURTHER_SCALE if is_sparse else 1)
-            self.older_query = self.position_query(
-                BEFORE, (LARGEST_ID,), self._signer.sign_object(cursor, compress=True)
-            )
+            self.older_query = self.position_query(BEFORE, (MAX_ID,), self._signer.sign_object(cursor, compress=True))
             self.further_query = self.older_query if is_sparse else None
         return page
 

@@ -11,7 +11,7 @@ from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, TYPES_KEY
 from django_pgbroker.domain.redaction import REDACTED
 from django_pgbroker.domain.text import make_printable
 
-_MOST_ARGUMENTS = 8
+_MAX_ARGUMENTS = 8
 
 
 class ArgumentsPreview(Func):
@@ -30,7 +30,7 @@ class ArgumentsPreview(Func):
                 WHERE jsonb_typeof(%(expressions)s -> '{ENCRYPTED_KEY}') = 'object'
             ) AS argument
             WHERE key <> '{TYPES_KEY}' AND octet_length(key) <= 500
-            LIMIT {_MOST_ARGUMENTS + 1}
+            LIMIT {_MAX_ARGUMENTS + 1}
         )) END
     """  # noqa: S608
 
@@ -42,12 +42,12 @@ def describe_arguments(preview: list[list[Any]] | None, sensitive: Collection[st
     preview = [[each[0], f'"{REDACTED}"'] if each[0] in sensitive else each for each in preview]
     parts = [
         f"{shorten(name, 40)}={shorten(value[0], 60) if value else '…'}"
-        for name, *value in preview[:_MOST_ARGUMENTS]
+        for name, *value in preview[:_MAX_ARGUMENTS]
         if name != FILE_KEY
     ]
     parts.sort(key=lambda part: len(part) > 30)  # A long value must not push the IDs out of view.
     if any(name == FILE_KEY for name, *_value in preview):
         parts.append(_("(more in file storage)"))
-    elif len(preview) > _MOST_ARGUMENTS:
+    elif len(preview) > _MAX_ARGUMENTS:
         parts.append("…")
     return make_printable(" ".join(parts))

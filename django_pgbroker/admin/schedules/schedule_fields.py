@@ -11,17 +11,17 @@ from django.utils.translation import gettext_lazy as _
 from django_pgbroker.admin.action_form import ReasonForm
 from django_pgbroker.admin.schedules.schedule_inputs import SpanField
 from django_pgbroker.admin.schedules.schedule_words import DAY_RULES, MISFIRES, MISSING, OVERLAPS, REPEATED
-from django_pgbroker.domain.options import LONGEST_TEXT
-from django_pgbroker.domain.schedules.job_plan import LONGEST_JOB_SECONDS, MOST_ATTEMPTS
-from django_pgbroker.domain.schedules.misfire import LONGEST_GRACE, LONGEST_WINDOW, SHORTEST_GRACE
-from django_pgbroker.domain.schedules.recurrence import LONGEST_INTERVAL, LONGEST_JITTER, MOST_LISTED, SHORTEST_INTERVAL
+from django_pgbroker.domain.options import MAX_TEXT_LENGTH
+from django_pgbroker.domain.schedules.job_plan import MAX_ATTEMPTS, MAX_JOB_SECONDS
+from django_pgbroker.domain.schedules.misfire import MAX_GRACE, MAX_WINDOW, MIN_GRACE
+from django_pgbroker.domain.schedules.recurrence import MAX_INTERVAL, MAX_JITTER, MAX_LISTED, MIN_INTERVAL
 from django_pgbroker.presenters.text import Text
 
 #: The id of the list of places that the field of the zone suggests from.
 ZONES_ID = "pgb-zones"
 
 _SECOND = timedelta(seconds=1)
-_LONGEST_JOB = timedelta(seconds=LONGEST_JOB_SECONDS)
+_MAX_JOB = timedelta(seconds=MAX_JOB_SECONDS)
 
 
 @dataclass(frozen=True)
@@ -111,22 +111,22 @@ class ScheduleFields(ReasonForm):
     priority = forms.CharField(
         required=False, max_length=60, label=_("Priority"), help_text=_("From -100 to 100, or a named level.")
     )
-    max_attempts = forms.IntegerField(required=False, min_value=1, max_value=MOST_ATTEMPTS, label=_("Maximum attempts"))
+    max_attempts = forms.IntegerField(required=False, min_value=1, max_value=MAX_ATTEMPTS, label=_("Maximum attempts"))
     timeout = SpanField(
         _SECOND,
-        _LONGEST_JOB,
+        _MAX_JOB,
         label=_("Timeout"),
         help_text=_("The time limit for one attempt, such as 90 s, 15 min, 6 h or 1 d."),
     )
     expires = SpanField(
         _SECOND,
-        _LONGEST_JOB,
+        _MAX_JOB,
         label=_("Expires after"),
         help_text=_("The job expires if it has not started this long after it was created."),
     )
     deadline = SpanField(
         _SECOND,
-        _LONGEST_JOB,
+        _MAX_JOB,
         label=_("Deadline"),
         help_text=_("No attempt starts later than this after the job was created."),
     )
@@ -140,7 +140,7 @@ class ScheduleFields(ReasonForm):
     )
     cron = forms.CharField(
         required=False,
-        max_length=LONGEST_TEXT,
+        max_length=MAX_TEXT_LENGTH,
         label=_("Cron expression"),
         widget=forms.TextInput(attrs={"autocomplete": "off", "spellcheck": "false", "class": "pgb-code"}),
         help_text=_("Minute, hour, day of month, month and day of week, such as 0 7 * * mon-fri."),
@@ -152,8 +152,8 @@ class ScheduleFields(ReasonForm):
         help_text=_("A time zone name, such as Europe/Berlin or UTC."),
     )
     every = SpanField(
-        SHORTEST_INTERVAL,
-        LONGEST_INTERVAL,
+        MIN_INTERVAL,
+        MAX_INTERVAL,
         label=_("Interval"),
         help_text=_("A duration, such as 90 s, 15 min, 6 h or 1 d."),
     )
@@ -168,7 +168,7 @@ class ScheduleFields(ReasonForm):
     )
     jitter = SpanField(
         timedelta(0),
-        LONGEST_JITTER,
+        MAX_JITTER,
         label=_("Jitter"),
         help_text=_("Delay each job by up to this long to spread the load."),
     )
@@ -176,20 +176,20 @@ class ScheduleFields(ReasonForm):
     has_seconds = forms.BooleanField(required=False, label=_("The cron expression starts with a seconds field"))
     misfire = _choose(MISFIRES, _("Misfire policy"))
     grace = SpanField(
-        SHORTEST_GRACE,
-        LONGEST_GRACE,
+        MIN_GRACE,
+        MAX_GRACE,
         label=_("Grace period"),
         help_text=_("How late an occurrence can be and still count as on time."),
     )
     catch_up_count = forms.IntegerField(
         required=False,
         min_value=1,
-        max_value=MOST_LISTED,
+        max_value=MAX_LISTED,
         label=_("Catch-up limit"),
         help_text=_("The maximum number of missed occurrences to run."),
     )
     catch_up_window = SpanField(
-        SHORTEST_GRACE, LONGEST_WINDOW, label=_("Catch-up window"), help_text=_("Older occurrences are not caught up.")
+        MIN_GRACE, MAX_WINDOW, label=_("Catch-up window"), help_text=_("Older occurrences are not caught up.")
     )
     overlap = _choose(OVERLAPS, _("If the previous run has not finished"))
     is_enabled = forms.BooleanField(required=False, initial=True, label=_("Enabled"))

@@ -18,7 +18,7 @@ from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.schedules.schedule_overview import narrow_to_standing
 
 #: A longer list of names helps nobody; others still work in a link.
-_LONGEST_LIST = 300
+_MAX_LIST_LENGTH = 300
 
 
 class ScheduleStateFilter(SimpleListFilter):
@@ -73,7 +73,7 @@ class ScheduledTypeFilter(WordFilter):
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         """All types: to find those that schedules have would read all schedules."""
-        names = JobType.objects.order_by("name").values_list("name", flat=True)[:_LONGEST_LIST]
+        names = JobType.objects.order_by("name").values_list("name", flat=True)[:_MAX_LIST_LENGTH]
         return [(name, name) for name in names]
 
 

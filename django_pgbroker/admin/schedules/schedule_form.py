@@ -9,7 +9,7 @@ from django import forms
 from django.utils import timezone
 from django.utils.translation import gettext as _
 
-from django_pgbroker.admin.action_form import LONGEST_LIST, list_queues, offer_names
+from django_pgbroker.admin.action_form import MAX_LIST_LENGTH, list_queues, offer_names
 from django_pgbroker.admin.schedules.schedule_fields import GROUPS, Group, ScheduleFields
 from django_pgbroker.admin.schedules.schedule_inputs import read_time, write_span, write_time
 from django_pgbroker.admin.schedules.schedule_words import DAY_RULES
@@ -76,7 +76,7 @@ class ScheduleForm(ScheduleFields):
         declared = get_settings().queues or {}
         offer_names(self, "queue", sorted({*list_queues(), *declared}), empty=_("Job type default"))
         own = active_scope.get().names or (DEFAULT_TENANT,)
-        tenants = Tenant.objects.order_by("name").values_list("name", flat=True)[:LONGEST_LIST]
+        tenants = Tenant.objects.order_by("name").values_list("name", flat=True)[:MAX_LIST_LENGTH]
         offer_names(self, "tenant", sorted({*tenants, *own}))
         self.initial["tenant"] = own[0]
         known = {each.name for each in registry.all() if is_for_hands(each)}

@@ -8,12 +8,12 @@ from typing import Protocol, runtime_checkable
 from django_pgbroker.domain.errors import ConfigurationError, show_value
 from django_pgbroker.domain.plain import make_fields_plain, plain
 
-LONGEST_DELAY_SECONDS = 365 * 24 * 3600.0
-LONGEST_CAP_SECONDS = 256.0
-MOST_DELAYS = 100
+MAX_DELAY_SECONDS = 365 * 24 * 3600.0
+MAX_CAP_SECONDS = 256.0
+MAX_DELAYS = 100
 
 #: Draws of a decorrelated chain: after so many tripled steps it has long forgotten where it began.
-_MOST_DRAWS = 64
+_MAX_DRAWS = 64
 
 
 @runtime_checkable
@@ -55,7 +55,7 @@ class Exponential:
 
     base_seconds: float = 1.0
     factor: float = 2.0
-    cap_seconds: float = LONGEST_CAP_SECONDS
+    cap_seconds: float = MAX_CAP_SECONDS
     jitter: bool = True
 
     def __post_init__(self) -> None:
@@ -102,7 +102,7 @@ class Decorrelated:
     """
 
     base_seconds: float = 1.0
-    cap_seconds: float = LONGEST_CAP_SECONDS
+    cap_seconds: float = MAX_CAP_SECONDS
 
     def __post_init__(self) -> None:
         make_fields_plain(self)
@@ -113,7 +113,7 @@ class Decorrelated:
     def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
         """Return the number of seconds to wait after the given attempt fails."""
         base = wait = float(self.base_seconds)
-        for _ in range(min(max(attempt, 1), _MOST_DRAWS)):
+        for _ in range(min(max(attempt, 1), _MAX_DRAWS)):
             wait = min(float(self.cap_seconds), base + (3 * wait - base) * random())
         return wait
 
@@ -140,7 +140,7 @@ class Constant:
 
     def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
         """Return the number of seconds to wait after the given attempt fails."""
-        return _spread(self.seconds, self.jitter, LONGEST_DELAY_SECONDS, random)
+        return _spread(self.seconds, self.jitter, MAX_DELAY_SECONDS, random)
 
 
 @dataclass(frozen=True)
@@ -158,7 +158,7 @@ class Linear:
     """
 
     step_seconds: float
-    cap_seconds: float = LONGEST_CAP_SECONDS
+    cap_seconds: float = MAX_CAP_SECONDS
     jitter: float = 0.2
 
     def __post_init__(self) -> None:
@@ -194,9 +194,9 @@ class Delays:
 
     def __post_init__(self) -> None:
         make_fields_plain(self)
-        if not isinstance(self.seconds, list | tuple) or not 1 <= len(self.seconds) <= MOST_DELAYS:
+        if not isinstance(self.seconds, list | tuple) or not 1 <= len(self.seconds) <= MAX_DELAYS:
             raise ConfigurationError(
-                f"Delays requires a list of 1 to {MOST_DELAYS} delays in seconds, got {show_value(self.seconds)}."
+                f"Delays requires a list of 1 to {MAX_DELAYS} delays in seconds, got {show_value(self.seconds)}."
             )
         for position, seconds in enumerate(self.seconds):
             _check_seconds(f"Delays.seconds[{position}]", seconds)
@@ -206,7 +206,7 @@ class Delays:
     def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
         """Return the number of seconds to wait after the given attempt fails."""
         seconds = self.seconds[min(max(attempt, 1), len(self.seconds)) - 1]
-        return _spread(seconds, self.jitter, LONGEST_DELAY_SECONDS, random)
+        return _spread(seconds, self.jitter, MAX_DELAY_SECONDS, random)
 
 
 def _spread(seconds: float, jitter: float, cap: float, random: Callable[[], float]) -> float:
@@ -226,9 +226,9 @@ def _check_seconds(name: str, value: object) -> None:
             f"{name} must be a number of seconds, got a timedelta. Use {value.total_seconds():.15g} or call "
             ".total_seconds()."
         )
-    if not _is_number(value) or not 0 <= value <= LONGEST_DELAY_SECONDS:  # type: ignore[operator]
+    if not _is_number(value) or not 0 <= value <= MAX_DELAY_SECONDS:  # type: ignore[operator]
         raise ConfigurationError(
-            f"{name} must be between 0 and {LONGEST_DELAY_SECONDS:,.0f} seconds, got {show_value(value)}."
+            f"{name} must be between 0 and {MAX_DELAY_SECONDS:,.0f} seconds, got {show_value(value)}."
         )
 
 

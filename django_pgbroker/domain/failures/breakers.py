@@ -10,9 +10,9 @@ from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.options import Duration, read_duration, read_whole
 from django_pgbroker.domain.plain import make_fields_plain
 
-MOST_FAILURES = 100_000
-MOST_PROBES = 100
-LONGEST_SECONDS = 86_400
+MAX_FAILURES = 100_000
+MAX_PROBES = 100
+MAX_SECONDS = 86_400
 
 _RESOURCE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,99}")
 
@@ -56,8 +56,8 @@ class CircuitBreaker:
     def __post_init__(self) -> None:
         make_fields_plain(self)
         try:
-            read_whole("failures", self.failures, 1, MOST_FAILURES)
-            read_whole("probes", self.probes, 1, MOST_PROBES)
+            read_whole("failures", self.failures, 1, MAX_FAILURES)
+            read_whole("probes", self.probes, 1, MAX_PROBES)
             _read_span("open_for", self.open_for)
             _read_span("window", self.window)
             _check_resource(self.resource)
@@ -167,8 +167,6 @@ def _check_resource(value: Any) -> None:
 
 def _read_span(name: str, value: Any) -> float:
     seconds = read_duration(name, value)
-    if not 1 <= seconds <= LONGEST_SECONDS:
-        raise InvalidOption(
-            f"{name} must be between 1 and {LONGEST_SECONDS:,} seconds (one day), got {show_value(value)}."
-        )
+    if not 1 <= seconds <= MAX_SECONDS:
+        raise InvalidOption(f"{name} must be between 1 and {MAX_SECONDS:,} seconds (one day), got {show_value(value)}.")
     return seconds

@@ -9,9 +9,9 @@ from django_pgbroker.domain.plain import plain
 
 type ErrorName = type[BaseException] | str
 
-MOST_NAMES = 100
+MAX_NAMES = 100
 
-_LONGEST_NAME = 200
+_MAX_NAME_LENGTH = 200
 _MRO = type.__dict__["__mro__"]
 
 
@@ -71,7 +71,7 @@ def read_error_name(place: str, value: object) -> ErrorName:
     value = plain(value)
     if isinstance(value, type) and issubclass(value, BaseException):
         return value
-    if isinstance(value, str) and len(value) <= _LONGEST_NAME:
+    if isinstance(value, str) and len(value) <= _MAX_NAME_LENGTH:
         parts = value.split(".")
         if len(parts) > 1 and all(part.isidentifier() for part in parts):
             return value
@@ -89,9 +89,9 @@ def read_error_names(place: str, value: object) -> tuple[ErrorName, ...]:
     """
     given: Iterable[object] = value if isinstance(value, list | tuple | set | frozenset) else (value,)
     names = tuple(read_error_name(place, each) for each in given)
-    if len(names) > MOST_NAMES:
+    if len(names) > MAX_NAMES:
         raise ConfigurationError(
-            f"{place} has {len(names):,} exception classes, but the limit is {MOST_NAMES}. Use a common base class."
+            f"{place} has {len(names):,} exception classes, but the limit is {MAX_NAMES}. Use a common base class."
         )
     return names
 

@@ -2,23 +2,23 @@
 
 from collections.abc import Collection
 
-from django_pgbroker.domain.records import Verdict
+from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.domain.states import FAILURES, JobState
 
 _WAITING = (JobState.SCHEDULED, JobState.PENDING)
 
 
-def park_quarantined(verdict: Verdict, quarantined: Collection[int]) -> Verdict:
+def park_quarantined(result: AttemptResult, quarantined: Collection[int]) -> AttemptResult:
     """The verdict, with its job parked where it would be tried again after a quarantined error; else as it is.
 
     Args:
         verdict: on a claim that ended.
         quarantined: fingerprints of errors.
     """
-    error = verdict.error
+    error = result.error
     if error is None or error.fingerprint not in quarantined:
-        return verdict
-    if verdict.next_state not in _WAITING or verdict.outcome not in FAILURES:
-        return verdict
+        return result
+    if result.next_state not in _WAITING or result.outcome not in FAILURES:
+        return result
     reason = f"error group {error.fingerprint:016x} is quarantined"
-    return verdict._replace(next_state=JobState.PARKED, delay_seconds=0.0, reason=reason)
+    return result._replace(next_state=JobState.PARKED, delay_seconds=0.0, reason=reason)

@@ -7,11 +7,11 @@ from datetime import UTC, datetime, timedelta
 from email.utils import parsedate_to_datetime
 from typing import Any
 
-from django_pgbroker.domain.failures.backoff import LONGEST_DELAY_SECONDS
+from django_pgbroker.domain.failures.backoff import MAX_DELAY_SECONDS
 
 _HEADER = "Retry-After"
-_LONGEST_TEXT = 100
-_LONGEST_CHAIN = 10
+_MAX_TEXT_LENGTH = 100
+_MAX_CHAIN_LENGTH = 10
 
 #: The wait is at most this much longer than was asked, so that those who were asked together come apart.
 _JITTER = 0.1
@@ -28,7 +28,7 @@ def lengthen_to_request(seconds: float, error: BaseException, choose: Callable[[
     asked = find_retry_after(error)
     if asked is None or asked <= 0:
         return seconds
-    return max(seconds, min(asked * (1 + _JITTER * choose()), LONGEST_DELAY_SECONDS))
+    return max(seconds, min(asked * (1 + _JITTER * choose()), MAX_DELAY_SECONDS))
 
 
 def find_retry_after(error: BaseException) -> float | None:
@@ -47,7 +47,7 @@ def find_retry_after(error: BaseException) -> float | None:
 
 
 def _chain(error: BaseException | None) -> Iterator[BaseException]:
-    for _ in range(_LONGEST_CHAIN):
+    for _ in range(_MAX_CHAIN_LENGTH):
         if not isinstance(error, BaseException):
             return
         yield error
@@ -77,11 +77,11 @@ def _read_seconds(value: object) -> float | None:
     if isinstance(value, timedelta):
         value = value.total_seconds()
     if isinstance(value, str):
-        value = float(value) if len(value) <= _LONGEST_TEXT and _is_plain_number(value) else None
+        value = float(value) if len(value) <= _MAX_TEXT_LENGTH and _is_plain_number(value) else None
     if not isinstance(value, int | float) or isinstance(value, bool):
         return None
     seconds = float(value)
-    return min(seconds, LONGEST_DELAY_SECONDS) if math.isfinite(seconds) and seconds >= 0 else None
+    return min(seconds, MAX_DELAY_SECONDS) if math.isfinite(seconds) and seconds >= 0 else None
 
 
 def _is_plain_number(text: str) -> bool:
@@ -89,7 +89,7 @@ def _is_plain_number(text: str) -> bool:
 
 
 def _read_date(value: object) -> float | None:
-    if not isinstance(value, str) or len(value) > _LONGEST_TEXT:
+    if not isinstance(value, str) or len(value) > _MAX_TEXT_LENGTH:
         return None
     moment = parsedate_to_datetime(value)
     if moment.tzinfo is None:

@@ -7,9 +7,9 @@ from datetime import timedelta
 from typing import Any, NamedTuple
 
 from django_pgbroker.domain.errors import ConfigurationError, show_value
-from django_pgbroker.domain.failures.backoff import LONGEST_DELAY_SECONDS, Exponential, RetryPolicy
+from django_pgbroker.domain.failures.backoff import MAX_DELAY_SECONDS, Exponential, RetryPolicy
 from django_pgbroker.domain.failures.error_classes import (
-    MOST_NAMES,
+    MAX_NAMES,
     ErrorName,
     is_named,
     list_classes,
@@ -51,9 +51,9 @@ class ByError:
     default: RetryPolicy = field(default_factory=Exponential)
 
     def __post_init__(self) -> None:
-        if not isinstance(self.policies, Mapping) or not 1 <= len(self.policies) <= MOST_NAMES:
+        if not isinstance(self.policies, Mapping) or not 1 <= len(self.policies) <= MAX_NAMES:
             raise ConfigurationError(
-                f"ByError requires a dict that maps 1 to {MOST_NAMES} exception classes to retry policies, got "
+                f"ByError requires a dict that maps 1 to {MAX_NAMES} exception classes to retry policies, got "
                 f"{show_value(self.policies)}."
             )
         read = {}
@@ -237,7 +237,7 @@ def _read_answer(answer: object) -> float | None:
         return None
     if not answer >= 0:  # NaN too
         return None
-    return float(min(answer, LONGEST_DELAY_SECONDS))
+    return float(min(answer, MAX_DELAY_SECONDS))
 
 
 def _fall_back(attempt: int, choose: Callable[[], float], why: str) -> Wait:

@@ -11,7 +11,7 @@ from django_pgbroker.domain.failures.error_classes import spell_error_name
 from django_pgbroker.domain.failures.retry_by_error import ByError, Computed, Substitute, read_policy, wait_after
 from django_pgbroker.domain.plain import plain
 
-MOST_PREVIEWED = 1000
+MAX_PREVIEWED = 1000
 
 _ALMOST_ONE = math.nextafter(1.0, 0.0)
 
@@ -50,9 +50,9 @@ def preview_delays(policy: object, attempts: int) -> list[DelayBounds]:
         ConfigurationError: The policy is invalid or `attempts` is out of range.
     """
     attempts = plain(attempts)
-    if type(attempts) is not int or not 1 <= attempts <= MOST_PREVIEWED:
+    if type(attempts) is not int or not 1 <= attempts <= MAX_PREVIEWED:
         raise ConfigurationError(
-            f"attempts must be an integer between 1 and {MOST_PREVIEWED:,}, got {show_value(attempts)}."
+            f"attempts must be an integer between 1 and {MAX_PREVIEWED:,}, got {show_value(attempts)}."
         )
     return list_delays(read_policy(policy), range(1, attempts + 1))
 

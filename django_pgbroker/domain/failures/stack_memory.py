@@ -6,10 +6,10 @@ from threading import Lock
 from types import CodeType, TracebackType
 
 #: So many ways through the code are remembered.
-_MOST_KNOWN = 256
+_MAX_KNOWN = 256
 
 #: A longer key is replaced by its hash, so that huge tracebacks don't fill the memory.
-_LONGEST_KEY = 4_000
+_MAX_KEY_LENGTH = 4_000
 
 
 class StackMemory[Made]:
@@ -37,7 +37,7 @@ class StackMemory[Made]:
             places += (id(code), step.tb_lasti)
             step = step.tb_next
         key = tuple(places)
-        if len(key) > _LONGEST_KEY:
+        if len(key) > _MAX_KEY_LENGTH:
             key, codes = (hash(key),), list({id(code): code for code in codes}.values())
         with self._lock:
             if found := self._known.get(key):
@@ -46,6 +46,6 @@ class StackMemory[Made]:
         made = self._make(traceback)
         with self._lock:
             self._known[key] = (codes, made)
-            if len(self._known) > _MOST_KNOWN:
+            if len(self._known) > _MAX_KNOWN:
                 self._known.popitem(last=False)
         return made

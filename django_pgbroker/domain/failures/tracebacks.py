@@ -18,13 +18,13 @@ _CAUSED = "\nThe above exception was the direct cause of the following exception
 _DURING = "\nDuring handling of the above exception, another exception occurred:\n\n"
 
 #: Chains of so many errors are written this way.
-_LONGEST_CHAIN = 20
+_MAX_CHAIN_LENGTH = 20
 
 #: With more causes, group members and notes than this, an exception is summarized.
-_MOST_PARTS = 100
+_MAX_PARTS = 100
 
 #: Or with more frames in all of them. A RecursionError at Python's default limit has fewer.
-_MOST_FRAMES = 2_000
+_MAX_FRAMES = 2_000
 
 #: The limits of a summary.
 _SHOWN_FRAMES_PER_END = 20
@@ -48,8 +48,8 @@ def format_traceback(error: BaseException) -> str:
     """
     if is_oversized(error):
         return summarize_traceback(error)
-    chain = list(islice(_follow_causes(error), _LONGEST_CHAIN + 1))
-    if len(chain) > _LONGEST_CHAIN or any(isinstance(link, BaseExceptionGroup) for link, _ in chain):
+    chain = list(islice(_follow_causes(error), _MAX_CHAIN_LENGTH + 1))
+    if len(chain) > _MAX_CHAIN_LENGTH or any(isinstance(link, BaseExceptionGroup) for link, _ in chain):
         return redact("".join(format_exception(error)))
     parts = []
     for link, joint in reversed(chain):
@@ -64,8 +64,8 @@ def is_oversized(error: BaseException) -> bool:
     size = frames = 0
     for count, part in enumerate(_walk(error)):
         if isinstance(part, BaseException):
-            frames += sum(1 for _ in islice(_follow_frames(part.__traceback__), _MOST_FRAMES + 1))
-        if count >= _MOST_PARTS or frames > _MOST_FRAMES or not is_cheap_to_print(part):
+            frames += sum(1 for _ in islice(_follow_frames(part.__traceback__), _MAX_FRAMES + 1))
+        if count >= _MAX_PARTS or frames > _MAX_FRAMES or not is_cheap_to_print(part):
             return True
         size += len(_read_text(part))
     return size > TRACEBACK_LIMIT
@@ -128,7 +128,7 @@ def _summarize_stack(traceback: TracebackType) -> str:
 def cut_stack(traceback: TracebackType | None) -> TracebackType | None:
     """Return a traceback that log handlers can format quickly: only both ends of a huge one."""
     outer, omitted, inner = _split_stack(traceback)
-    return _join_frames([*outer, *inner]) if omitted > _MOST_FRAMES // 2 else traceback
+    return _join_frames([*outer, *inner]) if omitted > _MAX_FRAMES // 2 else traceback
 
 
 def _split_stack(traceback: TracebackType | None) -> tuple[list[TracebackType], int, list[TracebackType]]:

@@ -12,13 +12,13 @@ from django_pgbroker.domain.options import Duration, read_duration, read_whole
 from django_pgbroker.domain.plain import make_fields_plain
 
 #: A key's row lists its running jobs, and each claim for the key checks all of them.
-MOST_RUNNING = 10_000
-LARGEST_RATE = 1_000_000_000
-LARGEST_WEIGHT = 10_000
+MAX_RUNNING = 10_000
+MAX_RATE = 1_000_000_000
+MAX_WEIGHT = 10_000
 DEFAULT_WEIGHT = 10
 
-_SHORTEST_PERIOD_SECONDS = 0.01
-_LONGEST_PERIOD_SECONDS = 366 * 86_400
+_MIN_PERIOD_SECONDS = 0.01
+_MAX_PERIOD_SECONDS = 366 * 86_400
 
 
 class LimitKind(IntEnum):
@@ -67,7 +67,7 @@ class Concurrency:
     def __post_init__(self) -> None:
         make_fields_plain(self)
         with blaming("Concurrency"):
-            read_whole("limit", self.limit, 1, MOST_RUNNING)
+            read_whole("limit", self.limit, 1, MAX_RUNNING)
             _check_sharing(self)
 
 
@@ -104,12 +104,12 @@ class RateLimit:
     def __post_init__(self) -> None:
         make_fields_plain(self)
         with blaming("RateLimit"):
-            read_whole("limit", self.limit, 1, LARGEST_RATE)
-            read_whole("burst", self.burst, 1, LARGEST_RATE)
-            if not _SHORTEST_PERIOD_SECONDS <= self.per_seconds <= _LONGEST_PERIOD_SECONDS:
+            read_whole("limit", self.limit, 1, MAX_RATE)
+            read_whole("burst", self.burst, 1, MAX_RATE)
+            if not _MIN_PERIOD_SECONDS <= self.per_seconds <= _MAX_PERIOD_SECONDS:
                 raise InvalidOption(f"per must be between 0.01 seconds and 366 days, got {show_value(self.per)}.")
             if not isinstance(self.cost, str):
-                read_whole("cost", self.cost, 1, LARGEST_RATE)
+                read_whole("cost", self.cost, 1, MAX_RATE)
             elif KeyTemplate.parse("cost", self.cost).pattern != "%s":
                 raise InvalidOption(f'cost must be an integer or one argument, such as "{{count}}", got {self.cost!r}.')
             _check_sharing(self)

@@ -6,15 +6,15 @@ from types import MappingProxyType
 
 from django_pgbroker.domain.errors import ConfigurationError, show_value
 from django_pgbroker.domain.limits.rules import (
-    LARGEST_WEIGHT,
-    MOST_RUNNING,
+    MAX_RUNNING,
+    MAX_WEIGHT,
     RateLimit,
     blaming,
     read_count,
     read_plain_rate,
 )
 from django_pgbroker.domain.names import check_queue_name, check_tenant_name
-from django_pgbroker.domain.options import LARGEST_ID, describe_unknown
+from django_pgbroker.domain.options import MAX_ID, describe_unknown
 from django_pgbroker.domain.plain import plain
 
 #: The entry that applies to every tenant, option by option, unless the tenant's own entry sets the option.
@@ -63,11 +63,11 @@ def _read_tenant(name: str, options: object) -> TenantSettings:
                 "use a shorter period for smaller bursts."
             )
         return TenantSettings(
-            weight=read_count("weight", options.get("weight"), LARGEST_WEIGHT),
-            concurrency=read_count("concurrency", options.get("concurrency"), MOST_RUNNING),
+            weight=read_count("weight", options.get("weight"), MAX_WEIGHT),
+            concurrency=read_count("concurrency", options.get("concurrency"), MAX_RUNNING),
             rate_limit=read_plain_rate("rate_limit", options.get("rate_limit")),
             queue=None if queue is None else check_queue_name(queue),
-            max_pending=read_count("max_pending", options.get("max_pending"), LARGEST_ID),
-            max_bytes=read_count("max_bytes", options.get("max_bytes"), LARGEST_ID),
+            max_pending=read_count("max_pending", options.get("max_pending"), MAX_ID),
+            max_bytes=read_count("max_bytes", options.get("max_bytes"), MAX_ID),
             enqueue_rate=enqueue_rate,
         )

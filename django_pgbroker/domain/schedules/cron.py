@@ -25,7 +25,7 @@ from django_pgbroker.domain.schedules.cron_fields import (
     read_field,
 )
 
-LONGEST_EXPRESSION = 500
+MAX_EXPRESSION_LENGTH = 500
 
 ALIASES: Final = {
     "@yearly": "0 0 1 1 *",
@@ -125,11 +125,11 @@ def parse_cron(text: object, *, has_seconds: bool = False, day_rule: DayRule | s
         raise InvalidSchedule(
             "cron", f"The cron expression must be a string such as '0 7 * * mon-fri', got {show_value(text)}."
         )
-    if len(text) > LONGEST_EXPRESSION:
+    if len(text) > MAX_EXPRESSION_LENGTH:
         raise InvalidSchedule(
             "cron",
-            f"The cron expression has {len(text):,} characters, but the limit is {LONGEST_EXPRESSION}. Split it into "
-            "two schedules.",
+            f"The cron expression has {len(text):,} characters, but the limit is {MAX_EXPRESSION_LENGTH}. Split it "
+            "into two schedules.",
         )
     return _parse(text, bool(has_seconds), read_choice("day_rule", day_rule, DayRule))
 

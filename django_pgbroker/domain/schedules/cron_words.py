@@ -13,10 +13,10 @@ _MONTHS = (
 _NTH = ("", "first", "second", "third", "fourth", "fifth")
 
 #: So many times of day are written as times; more are described by their fields.
-_MOST_TIMES = 6
+_MAX_TIMES = 6
 
 #: So many numbers of a step are written out.
-_MOST_NUMBERS = 6
+_MAX_NUMBERS = 6
 
 
 def describe_cron(expression: CronExpression) -> str:
@@ -27,7 +27,7 @@ def describe_cron(expression: CronExpression) -> str:
 
 def _describe_times(expression: CronExpression) -> str:
     second, minute, hour = expression.fields[:3]
-    if len(second.values) * len(minute.values) * len(hour.values) <= _MOST_TIMES:
+    if len(second.values) * len(minute.values) * len(hour.values) <= _MAX_TIMES:
         pattern = "{:02}:{:02}" if second.values == [0] else "{:02}:{:02}:{:02}"
         times = [pattern.format(h, m, s) for h in hour.values for m in minute.values for s in second.values]
         return f"At {_join(times)}"
@@ -79,7 +79,7 @@ def _describe_days(expression: CronExpression, day: Field, weekday: Field) -> st
     if days or weekdays:
         return f" on {days or weekdays}"
     hour = expression.fields[2]
-    runs_through = hour.covers_all or (_step_of_all(hour) and len(hour.values) > _MOST_TIMES)
+    runs_through = hour.covers_all or (_step_of_all(hour) and len(hour.values) > _MAX_TIMES)
     return "" if runs_through else " every day"
 
 
@@ -130,7 +130,7 @@ def _spell(part: Part, name: Callable[[int], str]) -> list[str]:
 
 
 def _is_long_step(part: Part) -> bool:
-    return part.step > 1 and len(range(part.first, part.last + 1, part.step)) > _MOST_NUMBERS
+    return part.step > 1 and len(range(part.first, part.last + 1, part.step)) > _MAX_NUMBERS
 
 
 def _name_step(unit: str, part: Part) -> str:

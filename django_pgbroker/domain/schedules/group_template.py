@@ -7,7 +7,7 @@ from typing import Any
 
 from django_pgbroker.domain.errors import InvalidSchedule, PgbrokerError, show_value
 from django_pgbroker.domain.names import suggest
-from django_pgbroker.domain.options import LONGEST_TEXT, read_required_text
+from django_pgbroker.domain.options import MAX_TEXT_LENGTH, read_required_text
 from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.schedules.job_plan import JOB_WORDS, JobPlan, read_job
 from django_pgbroker.domain.workflows.completion import Completion, at_least, read_completion, share
@@ -15,7 +15,7 @@ from django_pgbroker.domain.workflows.dependencies import read_policy
 from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy
 
 #: Jobs of one template at most.
-MOST_JOBS = 200
+MAX_JOBS = 200
 
 _FIELD = "run_group"
 _OWN_WORDS = ("jobs", "completion", "on_completed", "on_failed", "on_ended")
@@ -78,10 +78,10 @@ def read_template(given: object) -> GroupTemplate:
         raise InvalidSchedule(
             _FIELD, "The run group has no jobs. Set 'jobs' to a dict that maps names to job definitions."
         )
-    if len(jobs) > MOST_JOBS:
+    if len(jobs) > MAX_JOBS:
         raise InvalidSchedule(
             _FIELD,
-            f"The run group has {len(jobs):,} jobs, but the limit is {MOST_JOBS}. Enqueue additional jobs from a "
+            f"The run group has {len(jobs):,} jobs, but the limit is {MAX_JOBS}. Enqueue additional jobs from a "
             "handler.",
         )
     members = {each.name: each for each in (_read_member(name, value) for name, value in jobs.items())}
@@ -134,7 +134,7 @@ def _put_in_order(members: Mapping[str, TemplateJob]) -> tuple[TemplateJob, ...]
     for each in members.values():
         for other in each.depends_on:
             if other not in members:
-                hint = suggest(other[:LONGEST_TEXT], members)
+                hint = suggest(other[:MAX_TEXT_LENGTH], members)
                 raise InvalidSchedule(
                     _FIELD,
                     f"Job {each.name!r} depends on {show_value(other)}, which is not in this run group. "

@@ -18,9 +18,9 @@ _SPANS = ("timeout", "expires", "deadline")
 #: The words that describe one job.
 JOB_WORDS = ("job", "arguments", "queue", "priority", "max_attempts", *_SPANS, "tags")
 
-_LARGEST_ARGUMENTS = 1_000_000
-LONGEST_JOB_SECONDS = 366 * 86_400
-MOST_ATTEMPTS = 1_000
+_MAX_ARGUMENTS = 1_000_000
+MAX_JOB_SECONDS = 366 * 86_400
+MAX_ATTEMPTS = 1_000
 
 
 @dataclass(frozen=True)
@@ -85,10 +85,10 @@ def read_job(given: Mapping[str, Any]) -> JobPlan:
     if "priority" in values:
         values["priority"] = _read_priority(values["priority"])
     if "max_attempts" in values:
-        values["max_attempts"] = read_whole("max_attempts", values["max_attempts"], 1, MOST_ATTEMPTS)
+        values["max_attempts"] = read_whole("max_attempts", values["max_attempts"], 1, MAX_ATTEMPTS)
     for word in _SPANS:
         if word in values:
-            values[word] = read_seconds(word, values[word], 1, LONGEST_JOB_SECONDS)
+            values[word] = read_seconds(word, values[word], 1, MAX_JOB_SECONDS)
     if "tags" in values:
         values["tags"] = list(read_tags(values["tags"])) or None
     return JobPlan(**values)
@@ -106,8 +106,8 @@ def _read_arguments(given: object) -> dict[str, Any]:
     if not isinstance(given, Mapping):
         raise InvalidOption(f"arguments must be a dict of the handler's arguments, got {type(given).__name__}.")
     if TYPES_KEY in given or ENCRYPTED_KEY in given:  # already in the stored form
-        text = encode_arguments(given, _LARGEST_ARGUMENTS)
+        text = encode_arguments(given, _MAX_ARGUMENTS)
     else:
-        text = encode(dict(given), "arguments", _LARGEST_ARGUMENTS)
+        text = encode(dict(given), "arguments", _MAX_ARGUMENTS)
     kept: dict[str, Any] = json.loads(text)
     return kept

@@ -11,17 +11,17 @@ from typing import NamedTuple
 
 from django_pgbroker.domain.errors import InvalidSchedule, show_value
 from django_pgbroker.domain.schedules.choices import read_choice
-from django_pgbroker.domain.schedules.recurrence import MOST_LISTED, Recurrence
+from django_pgbroker.domain.schedules.recurrence import MAX_LISTED, Recurrence
 
 DEFAULT_GRACE = timedelta(minutes=1)
 DEFAULT_CATCH_UP_COUNT = 10
 DEFAULT_CATCH_UP_WINDOW = timedelta(days=1)
-SHORTEST_GRACE = timedelta(seconds=1)
-LONGEST_GRACE = timedelta(days=31)
-LONGEST_WINDOW = timedelta(days=366)
+MIN_GRACE = timedelta(seconds=1)
+MAX_GRACE = timedelta(days=31)
+MAX_WINDOW = timedelta(days=366)
 
 #: Occurrences that one decision makes at most; the next decision goes on where this one ended.
-MOST_DUE = 100
+MAX_DUE = 100
 
 _TICK = timedelta(microseconds=1)
 
@@ -55,11 +55,11 @@ class MisfireRule:
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "policy", read_choice("misfire", self.policy, MisfirePolicy))
-        _check_span("grace", self.grace, LONGEST_GRACE)
-        _check_span("window", self.window, LONGEST_WINDOW)
-        if type(self.count) is not int or not 1 <= self.count <= MOST_LISTED:
+        _check_span("grace", self.grace, MAX_GRACE)
+        _check_span("window", self.window, MAX_WINDOW)
+        if type(self.count) is not int or not 1 <= self.count <= MAX_LISTED:
             raise InvalidSchedule(
-                "count", f"Expected an integer between 1 and {MOST_LISTED:,}, got {show_value(self.count)}."
+                "count", f"Expected an integer between 1 and {MAX_LISTED:,}, got {show_value(self.count)}."
             )
 
 
@@ -123,7 +123,7 @@ def decide(recurrence: Recurrence, rule: MisfireRule, next_run_at: datetime, now
     """What is owed of the occurrences from ``next_run_at`` to ``now``, both among them.
 
     An occurrence is missed when it is older than the grace. The others are made, each of them, under every policy.
-    After any outage of any schedule this looks at a few thousand instants at most and makes ``MOST_DUE`` at most.
+    After any outage of any schedule this looks at a few thousand instants at most and makes ``MAX_DUE`` at most.
 
     Args:
         recurrence: as it is now; an occurrence that it no longer has is not made.
@@ -135,15 +135,15 @@ def decide(recurrence: Recurrence, rule: MisfireRule, next_run_at: datetime, now
     missed = _find_missed(recurrence, next_run_at, on_time_from)
     caught_up, dropped = _catch_up(recurrence, rule, missed, now) if missed else ([], None)
     owed = [Due(each, is_missed=True) for each in caught_up]
-    on_time, following = _walk_on_time(recurrence, on_time_from, now, MOST_DUE + 1 - len(owed))
+    on_time, following = _walk_on_time(recurrence, on_time_from, now, MAX_DUE + 1 - len(owed))
     owed += [Due(each) for each in on_time]
     if missed and rule.policy is MisfirePolicy.RUN_ONCE:
         # the run that comes next anyway stands for them; where none does, the last of them runs itself
         owed = [owed[0]._replace(missed=missed), *owed[1:]] if owed else [Due(missed.last, True, missed)]
         dropped = None
-    if len(owed) > MOST_DUE:
-        following = owed[MOST_DUE].scheduled_for
-        return Decision(tuple(owed[:MOST_DUE]), dropped, following, following - _TICK)
+    if len(owed) > MAX_DUE:
+        following = owed[MAX_DUE].scheduled_for
+        return Decision(tuple(owed[:MAX_DUE]), dropped, following, following - _TICK)
     return Decision(tuple(owed), dropped, following, max(now, next_run_at - _TICK))
 
 
@@ -186,7 +186,7 @@ def _catch_up(
 
 
 def _check_span(name: str, value: object, longest: timedelta) -> None:
-    if not isinstance(value, timedelta) or not SHORTEST_GRACE <= value <= longest:
+    if not isinstance(value, timedelta) or not MIN_GRACE <= value <= longest:
         raise InvalidSchedule(
             name, f"Expected a duration between 1 second and {longest.days} days, got {show_value(value)}."
         )

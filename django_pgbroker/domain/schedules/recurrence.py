@@ -15,10 +15,10 @@ from django_pgbroker.domain.schedules.occurrences import CronPattern, IntervalPa
 from django_pgbroker.domain.schedules.time_zones import find_zone
 from django_pgbroker.domain.schedules.wall_time import FIRST_YEAR, LAST_YEAR, MissingTime, RepeatedTime
 
-SHORTEST_INTERVAL = timedelta(seconds=1)
-LONGEST_INTERVAL = timedelta(days=3660)
-LONGEST_JITTER = timedelta(days=1)
-MOST_LISTED = 1000
+MIN_INTERVAL = timedelta(seconds=1)
+MAX_INTERVAL = timedelta(days=3660)
+MAX_JITTER = timedelta(days=1)
+MAX_LISTED = 1000
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _TICK = timedelta(microseconds=1)
@@ -84,7 +84,7 @@ class Recurrence:
             object.__setattr__(self, name, _check_instant(name, getattr(self, name), self.zone))
         if self.start is not None and self.end is not None and self.end <= self.start:
             raise InvalidSchedule("end", f"The end ({self.end}) must be later than the start ({self.start}).")
-        _check_span("jitter", self.jitter, timedelta(0), LONGEST_JITTER)
+        _check_span("jitter", self.jitter, timedelta(0), MAX_JITTER)
         object.__setattr__(self, "_pattern", self._make_pattern())
 
     def next_after(self, instant: datetime) -> datetime | None:
@@ -126,22 +126,22 @@ class Recurrence:
 
     def list_next(self, instant: datetime, count: int) -> list[datetime]:
         """Up to ``count`` occurrences after ``instant``, in order; 1,000 at most."""
-        return list(islice(self.walk_from(instant), min(count, MOST_LISTED)))
+        return list(islice(self.walk_from(instant), min(count, MAX_LISTED)))
 
     def list_previous(self, instant: datetime, count: int) -> list[datetime]:
         """Up to ``count`` occurrences before ``instant``, in order; 1,000 at most."""
-        return list(islice(self.walk_back_from(instant), min(count, MOST_LISTED)))[::-1]
+        return list(islice(self.walk_back_from(instant), min(count, MAX_LISTED)))[::-1]
 
-    def list_between(self, first: datetime, last: datetime, limit: int = MOST_LISTED) -> list[datetime]:
+    def list_between(self, first: datetime, last: datetime, limit: int = MAX_LISTED) -> list[datetime]:
         """The occurrences from ``first`` to before ``last``, the earliest ``limit`` of them; 1,000 at most."""
         found = []
-        for each in islice(self.walk_from(first - _TICK), min(limit, MOST_LISTED)):
+        for each in islice(self.walk_from(first - _TICK), min(limit, MAX_LISTED)):
             if each >= last:
                 break
             found.append(each)
         return found
 
-    def count_between(self, first: datetime, last: datetime, most: int = MOST_LISTED) -> tuple[int, bool]:
+    def count_between(self, first: datetime, last: datetime, most: int = MAX_LISTED) -> tuple[int, bool]:
         """How many occurrences there are from one occurrence to another, and whether that is exact.
 
         An interval is counted by division. A cron expression is walked, to ``most`` of them.
@@ -204,7 +204,7 @@ class Recurrence:
         if self.anchor is not None and self.every is None:
             raise InvalidSchedule("anchor", "An anchor only applies to an interval. Remove it or set 'every'.")
         if self.every is not None:
-            _check_span("every", self.every, SHORTEST_INTERVAL, LONGEST_INTERVAL)
+            _check_span("every", self.every, MIN_INTERVAL, MAX_INTERVAL)
             return IntervalPattern(self.every, self.anchor or self.start or _EPOCH)
         if self.at is not None:
             if self.start is not None or self.end is not None:

@@ -8,7 +8,7 @@ from typing import Any
 from django_pgbroker.domain.errors import InvalidPayload
 from django_pgbroker.domain.payload import (
     DEFAULT_LIMIT_BYTES,
-    LARGEST_PAYLOAD_BYTES,
+    MAX_PAYLOAD_BYTES,
     RESERVED_KEYS,
     TYPES_KEY,
     VALUE_KEY,
@@ -21,7 +21,7 @@ from django_pgbroker.domain.typed.records import dump_model, dump_record, is_pyd
 from django_pgbroker.domain.typed.scalars import SCALARS, find_scalar
 
 
-def encode(value: object, root: str, limit: int = LARGEST_PAYLOAD_BYTES, classes: KnownClasses | None = None) -> str:
+def encode(value: object, root: str, limit: int = MAX_PAYLOAD_BYTES, classes: KnownClasses | None = None) -> str:
     """Return the stored form of arguments or a result as JSON text.
 
     Args:

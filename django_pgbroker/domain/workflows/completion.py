@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
-from django_pgbroker.domain.options import LARGEST_ID, read_whole
+from django_pgbroker.domain.options import MAX_ID, read_whole
 from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy
 
 #: The policies that need no number, by the word for them.
@@ -34,7 +34,7 @@ def at_least(count: int) -> Completion:
     Raises:
         InvalidOption: `count` is not a positive integer.
     """
-    return Completion(CompletionPolicy.AT_LEAST, float(read_whole("at_least", count, 1, LARGEST_ID)))
+    return Completion(CompletionPolicy.AT_LEAST, float(read_whole("at_least", count, 1, MAX_ID)))
 
 
 def share(part: float) -> Completion:

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.options import (
-    LARGEST_ID,
+    MAX_ID,
     NOT_GIVEN,
     Instant,
     JobOptions,
@@ -19,7 +19,7 @@ from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.workflows.dependency_states import Callback, OnFailure
 
 #: Edges of one job; beyond it one edge on a run group says the same.
-MOST_EDGES = 1_000
+MAX_EDGES = 1_000
 
 
 class TargetKind(IntEnum):
@@ -197,9 +197,9 @@ def read_dependencies(depends_on: object) -> tuple[Edge, ...]:
     # handles of two databases stay two until it is known whether these are one
     edges = tuple(dict.fromkeys(read_edge(item) for item in items))
     unite_edges(edges)
-    if len(edges) > MOST_EDGES:
+    if len(edges) > MAX_EDGES:
         raise InvalidOption(
-            f"depends_on has {len(edges):,} items, but the limit is {MOST_EDGES:,}. Put those jobs in a run_group() "
+            f"depends_on has {len(edges):,} items, but the limit is {MAX_EDGES:,}. Put those jobs in a run_group() "
             "and depend on the group."
         )
     return edges
@@ -308,7 +308,7 @@ def _read_deferred(given: object, target: Target) -> bool:
 
 def _read_id(name: str, value: object) -> int:
     value = plain(value)
-    if type(value) is int and 0 < value <= LARGEST_ID:
+    if type(value) is int and 0 < value <= MAX_ID:
         return value
     raise InvalidOption(f"{name} must be a positive integer, got {show_value(value)}.")
 

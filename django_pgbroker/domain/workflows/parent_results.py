@@ -11,7 +11,7 @@ from django_pgbroker.domain.payload import JsonList
 from django_pgbroker.domain.plurals import counted
 
 #: Who needs more reads them by itself, a page at a time.
-MOST_RESULTS = 10_000
+MAX_RESULTS = 10_000
 
 
 class ParentResult(NamedTuple):

@@ -29,7 +29,7 @@ from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.management.printable_command import PrintableCommand
-from django_pgbroker.operations.schedules.tick_work import MOST_TOGETHER
+from django_pgbroker.operations.schedules.tick_work import MAX_TOGETHER
 
 #: What a shell reports for a process that Ctrl-C ended.
 _STOPPED = 130
@@ -145,7 +145,7 @@ MEASUREMENTS = {
         "Measure a scheduler tick against raw SQL, the calculation of next run times, and an idle tick.",
         "--schedules 1000 --planned 10000",
         {
-            "schedules": Option(1_000, 1, MOST_TOGETHER, "Make this many schedules due at once."),
+            "schedules": Option(1_000, 1, MAX_TOGETHER, "Make this many schedules due at once."),
             "planned": Option(10_000, 1, 1_000_000, "Calculate the next run time for this many schedules."),
             "runs": _RUNS,
         },

@@ -17,7 +17,7 @@ from django_pgbroker.management.listing import write_json, write_rows
 from django_pgbroker.management.paging import add_paging_options, read_id, tell_more
 from django_pgbroker.operations.audit_log import AuditQuery, read_audit
 from django_pgbroker.operations.job_changes import Matches
-from django_pgbroker.operations.workflows.dependency_graph import MOST_NODES, read_group_graph, read_job_graph
+from django_pgbroker.operations.workflows.dependency_graph import MAX_NODES, read_group_graph, read_job_graph
 from django_pgbroker.operations.workflows.group_overview import find_group, list_groups
 
 #: So many acts are shown with one group.
@@ -74,7 +74,7 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
             parser,
             "graph",
             self.graph,
-            f"Draw the dependency graph of a run group or a job, up to {MOST_NODES} jobs.",
+            f"Draw the dependency graph of a run group or a job, up to {MAX_NODES} jobs.",
             "manage.py pgbroker_groups graph daily-2026-11-30\n"
             "manage.py pgbroker_groups graph --job 4711\n"
             "manage.py pgbroker_groups graph daily-2026-11-30 --ascii",

@@ -55,30 +55,30 @@ class Command(DatabaseCommand):
         except (psycopg.Error, Error) as error:
             raise CommandError(f"Cannot use the database: {describe_error(error)}") from error
         self._show(job_id, ended)
-        if not (ended.is_recorded and ended.verdict.outcome is Outcome.COMPLETED):
+        if not (ended.is_recorded and ended.result.outcome is Outcome.COMPLETED):
             sys.exit(1)
 
     def _tell(self, line: str) -> None:
         self.stderr.write(make_printable(line))
 
     def _show(self, job_id: int, ended: Ended) -> None:
-        verdict = ended.verdict
-        seconds = verdict.run_microseconds / 1_000_000
-        if verdict.error and verdict.error.traceback:
+        result = ended.result
+        seconds = result.run_microseconds / 1_000_000
+        if result.error and result.error.traceback:
             # Indented, so that a line of the exception's message cannot pass for a line of this command.
-            self.stdout.write(indent(make_lines_printable(verdict.error.traceback.rstrip()), "    "))
-        self.stdout.write(f"Job {job_id}: {verdict.outcome.label} after {seconds:.3f} s.")
-        if verdict.reason:
-            self.stdout.write(f"Reason: {make_printable(verdict.reason)}")
-        if verdict.result is not None:
-            self.stdout.write(f"Result: {make_printable(verdict.result)}")
+            self.stdout.write(indent(make_lines_printable(result.error.traceback.rstrip()), "    "))
+        self.stdout.write(f"Job {job_id}: {result.outcome.label} after {seconds:.3f} s.")
+        if result.reason:
+            self.stdout.write(f"Reason: {make_printable(result.reason)}")
+        if result.result is not None:
+            self.stdout.write(f"Result: {make_printable(result.result)}")
         if not ended.is_recorded:
             self.stdout.write(
                 "The outcome was not recorded because the claim was lost or the database was unreachable."
             )
         if ended.state is not None:
-            waits = ended.state is JobState.SCHEDULED and verdict.delay_seconds
+            waits = ended.state is JobState.SCHEDULED and result.delay_seconds
             self.stdout.write(
                 f"The job is now {ended.state.label}"
-                + (f" and will run again in {verdict.delay_seconds:.1f} s." if waits else ".")
+                + (f" and will run again in {result.delay_seconds:.1f} s." if waits else ".")
             )

@@ -10,7 +10,7 @@ from django_pgbroker.management.listing import write_json, write_moment, write_r
 from django_pgbroker.management.paging import add_paging_options, tell_more
 from django_pgbroker.operations.pages import Page
 from django_pgbroker.operations.workflows.signal_overview import (
-    MOST_AWAITED,
+    MAX_AWAITED,
     Awaited,
     AwaitedSignals,
     check_tenant,
@@ -39,7 +39,7 @@ manage.py pgbroker_signals send paid-order-7 --payload '{"by": "finance"}'
             parser,
             "list",
             self.list_all,
-            f"List up to {MOST_AWAITED} signals that jobs are waiting for, then sent signals, newest first.",
+            f"List up to {MAX_AWAITED} signals that jobs are waiting for, then sent signals, newest first.",
             "manage.py pgbroker_signals list\nmanage.py pgbroker_signals list --state awaited --json",
         )
         text = f"Show only signals in this state: {_AWAITED} or {_SENT}."
@@ -70,7 +70,7 @@ manage.py pgbroker_signals send paid-order-7 --payload '{"by": "finance"}'
             write_rows(self.stdout, _HEAD, rows, empty="No signals found.")
         if awaited.has_more:
             self.stderr.write(
-                f"Only the first {MOST_AWAITED} awaited signals are listed, ordered by tenant and name.", str
+                f"Only the first {MAX_AWAITED} awaited signals are listed, ordered by tenant and name.", str
             )
         tell_more(self.stderr, sent)
 

@@ -38,7 +38,7 @@ from django_pgbroker.worker.green_threads import refuse_green_threads
 from django_pgbroker.worker.handlers.job_log import job_log
 from django_pgbroker.worker.leases import LEASES_NOT_KEPT
 from django_pgbroker.worker.options import WorkerOptions, count_children, parse_patterns
-from django_pgbroker.worker.supervisor import MOST_PROCESSES, ORDERED_AWAY, Supervisor, follow_control_pipe
+from django_pgbroker.worker.supervisor import MAX_PROCESSES, ORDERED_AWAY, Supervisor, follow_control_pipe
 from django_pgbroker.worker.windows import refuse_windows
 from django_pgbroker.worker.worker import Worker
 
@@ -109,7 +109,7 @@ class Command(PrintableCommand):
         parser.add_argument(
             "--processes",
             type=int,
-            help=f"Supervise this many worker processes (1 to {MOST_PROCESSES}), each with its own --concurrency. "
+            help=f"Supervise this many worker processes (1 to {MAX_PROCESSES}), each with its own --concurrency. "
             "A process that exits is restarted unless an operator drained or stopped it.",
         )
         parser.add_argument(
@@ -214,8 +214,8 @@ class Command(PrintableCommand):
         return checking_setup(workers, disconnect)
 
     def _run_supervisor(self, workers: Sequence[WorkerOptions], processes: int, *, with_maintenance: bool) -> int:
-        if not 1 <= processes <= MOST_PROCESSES:
-            raise CommandError(f"--processes must be between 1 and {MOST_PROCESSES}, got {processes}.")
+        if not 1 <= processes <= MAX_PROCESSES:
+            raise CommandError(f"--processes must be between 1 and {MAX_PROCESSES}, got {processes}.")
         command, total, until_empty = repeat_command(self._argv), processes * len(workers), workers[0].until_empty
         if self._health:
             self._health.require(total)

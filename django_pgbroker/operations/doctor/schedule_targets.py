@@ -19,10 +19,10 @@ from django_pgbroker.operations.pipeline.prepare import decide
 from django_pgbroker.registry import registry
 
 #: Schedules that the figures name, of each obstacle.
-_MOST_NAMED = 100
+_MAX_NAMED = 100
 
 #: Schedules whose jobs are looked at, those first that are due next.
-_MOST_EXAMINED = 10_000
+_MAX_EXAMINED = 10_000
 
 #: Workers of a queue may be started for the night: who serves it counts for what is due within this.
 _SOON = timedelta(days=1)
@@ -78,7 +78,7 @@ def examine_schedule_targets(subject: Subject) -> Finding:
 def _list_aims(database: str) -> Iterator[_Aim]:
     is_soon = ExpressionWrapper(Q(next_run_at__lte=Clock() + _SOON), output_field=BooleanField())
     due = Schedule.objects.using(database).active().filter(wake_at__isnull=False).annotate(is_soon=is_soon)
-    rows = due.order_by("wake_at", "pk").values_list("name", "definition", "tenant__name", "is_soon")[:_MOST_EXAMINED]
+    rows = due.order_by("wake_at", "pk").values_list("name", "definition", "tenant__name", "is_soon")[:_MAX_EXAMINED]
     for name, definition, tenant, soon in rows:
         for each in _list_jobs(definition):
             yield _Aim(name, _canonical(each["job"]), _queue_of(each, tenant), soon)
@@ -172,14 +172,14 @@ def _write_figures(found: _Obstacles) -> dict[str, Any]:
         "paused_queues": _cut(found.paused_queues),
         "unserved_queues": _cut(found.unserved_queues),
         "untaken": [
-            {"queue": queue, "job_type": job_type, "schedules": names[:_MOST_NAMED]}
+            {"queue": queue, "job_type": job_type, "schedules": names[:_MAX_NAMED]}
             for (queue, job_type), names in sorted(found.untaken.items())
         ],
     }
 
 
 def _cut(names: Mapping[str, list[str]]) -> dict[str, list[str]]:
-    return {key: names[key][:_MOST_NAMED] for key in sorted(names)}
+    return {key: names[key][:_MAX_NAMED] for key in sorted(names)}
 
 
 def _name_some(names: Sequence[str]) -> str:

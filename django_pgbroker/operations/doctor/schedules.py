@@ -23,7 +23,7 @@ from django_pgbroker.runtime.schedule_secrets import decrypt_definition
 _ALARM_AFTER = timedelta(minutes=5)
 
 #: Schedules that the figures name.
-_MOST_NAMED = 100
+_MAX_NAMED = 100
 
 
 def examine_schedules(subject: Subject) -> Finding:
@@ -39,7 +39,7 @@ def examine_schedules(subject: Subject) -> Finding:
     if not late:
         told = ", ".join(f"{count:,} {word}" for word, count in health.standings.items() if count)
         return Finding(Level.OK, f"No schedules are late ({told})." if told else "No schedules yet.", figures=figures)
-    more = "" if len(late) < _MOST_NAMED else "At least "
+    more = "" if len(late) < _MAX_NAMED else "At least "
     return Finding(
         judge(_waited(late[0]), LATE_AFTER.total_seconds(), _ALARM_AFTER.total_seconds()),
         f"{more}{counted(len(late), 'schedule is', 'schedules are')} late. {late[0].name!r} has been due for "
@@ -53,7 +53,7 @@ def examine_schedules(subject: Subject) -> Finding:
 def examine_failing_schedules(subject: Subject) -> Finding:
     """Whether there are some whose occurrences cannot be made."""
     active = Schedule.objects.using(subject.database).active().select_related("tenant")
-    failing = list(active.filter(failures__gt=0).order_by("name", "pk")[:_MOST_NAMED])
+    failing = list(active.filter(failures__gt=0).order_by("name", "pk")[:_MAX_NAMED])
     figures = {
         "failing": [
             {
@@ -128,7 +128,7 @@ def _list_late(database: str) -> QuerySet[Any, Any]:
     """A failing one is looked at again later, so it is late only when that was not done."""
     late = Schedule.objects.using(database).active().filter(wake_at__lt=Clock() - LATE_AFTER)
     late = late.select_related("tenant").annotate(read_at=Clock())
-    listed: QuerySet[Any, Any] = late.order_by("wake_at", "pk")[:_MOST_NAMED]
+    listed: QuerySet[Any, Any] = late.order_by("wake_at", "pk")[:_MAX_NAMED]
     return listed
 
 

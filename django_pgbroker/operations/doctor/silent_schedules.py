@@ -18,15 +18,15 @@ from django_pgbroker.operations.doctor.finding import Finding, Level, Subject
 _AHEAD = timedelta(minutes=1)
 
 #: Schedules that the figures name.
-_MOST_NAMED = 100
+_MAX_NAMED = 100
 
 #: Schedules that are looked at, those first that were furthest ahead.
-_MOST_EXAMINED = 10_000
+_MAX_EXAMINED = 10_000
 
 
 def examine_silent_schedules(subject: Subject) -> Finding:
     """Whether some count from the future, so that nothing of theirs is due before it comes."""
-    silent = list(islice(_list_silent(subject.database), _MOST_NAMED))
+    silent = list(islice(_list_silent(subject.database), _MAX_NAMED))
     figures = {
         "silent": [
             {
@@ -43,7 +43,7 @@ def examine_silent_schedules(subject: Subject) -> Finding:
     if not silent:
         return Finding(Level.OK, "No schedules are stalled by a clock change.", figures=figures)
     first = silent[0]
-    more = "" if len(silent) < _MOST_NAMED else "At least "
+    more = "" if len(silent) < _MAX_NAMED else "At least "
     return Finding(
         Level.WARNING,
         f"{more}{counted(len(silent), 'schedule is', 'schedules are')} stalled after running while the database clock "
@@ -55,7 +55,7 @@ def examine_silent_schedules(subject: Subject) -> Finding:
 
 
 def _list_silent(database: str) -> Iterator[Any]:
-    return (each for each in _list_ahead(database)[:_MOST_EXAMINED] if not _is_over(each))
+    return (each for each in _list_ahead(database)[:_MAX_EXAMINED] if not _is_over(each))
 
 
 def _list_ahead(database: str) -> QuerySet[Any, Any]:

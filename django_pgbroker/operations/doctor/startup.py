@@ -15,7 +15,7 @@ from django_pgbroker.registry import registry
 from django_pgbroker.store.workers import find_left_types
 
 #: Each queue that is searched for pending jobs takes one query.
-_MOST_SEARCHED = 100
+_MAX_SEARCHED = 100
 
 
 def find_unserved_queues(database: str, own_queues: Collection[str]) -> list[str]:
@@ -25,7 +25,7 @@ def find_unserved_queues(database: str, own_queues: Collection[str]) -> list[str
     ignored = {*own_queues, *paused, *name_served(list_workers(database))}
     routed = _find_default_queues(database) if database in get_settings().databases else set()
     # The sampled counts are out of date if no worker was running, so look at the jobs.
-    others = queues.exclude(name__in=ignored | routed).order_by("-pk").values_list("pk", "name")[:_MOST_SEARCHED]
+    others = queues.exclude(name__in=ignored | routed).order_by("-pk").values_list("pk", "name")[:_MAX_SEARCHED]
     gateway = open_caller_gateway(database)
     waiting = {name for queue_id, name in others if find_left_types(gateway, queue_id)}
     return sorted((routed - ignored) | waiting)

@@ -18,7 +18,7 @@ from django_pgbroker.store.failures.barred_jobs import wake_barred_jobs
 from django_pgbroker.store.failures.breakers import HeldBreaker, change_breaker, find_breaker_names, hold_breaker
 from django_pgbroker.store.gateway import CallerGateway
 
-LONGEST_NAME = 220
+MAX_NAME_LENGTH = 220
 
 #: Jobs that are pending again with the close itself; a duty brings the others.
 _BATCH = 1_000
@@ -63,7 +63,7 @@ def close_breaker(
 
 def _steer(action: Action, name: object, acting: Actor, using: str | None) -> bool:
     name = plain(name)
-    if not isinstance(name, str) or not 0 < len(name) <= LONGEST_NAME or not name.isprintable():
+    if not isinstance(name, str) or not 0 < len(name) <= MAX_NAME_LENGTH or not name.isprintable():
         raise InvalidOption(
             "A circuit breaker name must have the form 'type:NAME', 'queue:NAME' or 'resource:NAME', got "
             f"{show_value(name)}."

@@ -11,7 +11,7 @@ from django.db.models import Exists, Func, OuterRef, Q, QuerySet
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action import Action
-from django_pgbroker.domain.actions import LONGEST_NOTE
+from django_pgbroker.domain.actions import MAX_NOTE_LENGTH
 from django_pgbroker.domain.errors import ErrorGroupNotFound, InvalidOption, show_value
 from django_pgbroker.domain.failures.error_filter import EVERY_ERROR, ErrorFilter
 from django_pgbroker.domain.instants import from_microseconds, to_microseconds
@@ -217,9 +217,9 @@ def read_note(note: object) -> str | None:
         InvalidOption: it is no text, too long, or has characters that cannot be shown.
     """
     text = "\n".join(line.rstrip() for line in note.strip().splitlines()) if isinstance(note, str) else None
-    if text is None or len(text) > LONGEST_NOTE or not text.replace("\n", "").replace("\t", "").isprintable():
+    if text is None or len(text) > MAX_NOTE_LENGTH or not text.replace("\n", "").replace("\t", "").isprintable():
         raise InvalidOption(
-            f"A note must be a string of at most {LONGEST_NOTE:,} printable characters, got {show_value(note)}."
+            f"A note must be a string of at most {MAX_NOTE_LENGTH:,} printable characters, got {show_value(note)}."
         )
     return text or None
 

@@ -32,7 +32,7 @@ from django_pgbroker.store.gateway import CallerGateway
 _BATCH = 1_000
 
 #: A release wakes so many jobs of an error by itself.
-_MOST_WOKEN = 100_000
+_MAX_WOKEN = 100_000
 
 
 def quarantine_job_type(
@@ -186,7 +186,7 @@ def _change_type(run: ActionRun, name: str, held: HeldType) -> bool:
 def _decide_error(action: Action, fingerprint: int | str, acting: Actor, using: str | None) -> bool:
     number = read_fingerprint(fingerprint)
     with performing(action, acting, using, f"change the quarantine of error group {write_fingerprint(number)}") as run:
-        return _change_error(run, number, _MOST_WOKEN)[0]
+        return _change_error(run, number, _MAX_WOKEN)[0]
 
 
 def _change_error(run: ActionRun, number: int, most_woken: int) -> tuple[bool, int]:

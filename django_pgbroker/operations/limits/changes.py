@@ -11,9 +11,9 @@ from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, Unk
 from django_pgbroker.domain.limits.declared import Limit, LimitValue
 from django_pgbroker.domain.limits.renames import find_suffix
 from django_pgbroker.domain.limits.rules import (
-    LARGEST_RATE,
-    LARGEST_WEIGHT,
-    MOST_RUNNING,
+    MAX_RATE,
+    MAX_RUNNING,
+    MAX_WEIGHT,
     LimitKind,
     LimitScope,
     RateLimit,
@@ -82,10 +82,10 @@ def set_limit(
     """
     values = []
     if concurrency is not None:
-        values.append(LimitValue(LimitKind.CONCURRENCY, read_whole("concurrency", concurrency, 0, MOST_RUNNING)))
+        values.append(LimitValue(LimitKind.CONCURRENCY, read_whole("concurrency", concurrency, 0, MAX_RUNNING)))
     if weight is not None:
-        values.append(LimitValue(LimitKind.WEIGHT, read_whole("weight", weight, 1, LARGEST_WEIGHT)))
-    rate_parts = (read_count("rate", rate, LARGEST_RATE), _read_period(per), read_count("burst", burst, LARGEST_RATE))
+        values.append(LimitValue(LimitKind.WEIGHT, read_whole("weight", weight, 1, MAX_WEIGHT)))
+    rate_parts = (read_count("rate", rate, MAX_RATE), _read_period(per), read_count("burst", burst, MAX_RATE))
     if not (values or any(rate_parts)):
         raise InvalidOption("No value was given. Set at least one of concurrency, rate, per, burst and weight.")
 

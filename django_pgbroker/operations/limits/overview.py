@@ -15,8 +15,8 @@ from django_pgbroker.models import Job, Limit, LimitJobType
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.limits.changes import check_limit_name
 from django_pgbroker.store.limits.usage import (
-    MOST_KEYS,
-    MOST_PARKED,
+    MAX_KEYS,
+    MAX_PARKED,
     JobKeyRow,
     UsageRow,
     find_job_limits,
@@ -152,7 +152,7 @@ def _overview(limit: Any, rows: list[UsageRow]) -> LimitOverview:
     parked = Count(rows[0].all_parked)
     if not rows[0].is_exact:
         parked = Count(max(sum(key.parked.number for key in keys), rows[0].all_parked - len(keys)), is_exact=False)
-    return LimitOverview(limit, keys, Count.up_to(MOST_KEYS, rows[0].all_keys), parked)
+    return LimitOverview(limit, keys, Count.up_to(MAX_KEYS, rows[0].all_keys), parked)
 
 
 def _key_usage(value: LimitValue | None, row: UsageRow | JobKeyRow, parked: int) -> KeyUsage:
@@ -161,7 +161,7 @@ def _key_usage(value: LimitValue | None, row: UsageRow | JobKeyRow, parked: int)
     if value is not None and value.burst is not None:
         # A bucket holds slightly more than its burst, and a job that costs more than the burst leaves a debt.
         running, tokens = None, value.burst if row.room is None else min(max(row.room, 0.0), value.burst)
-    return KeyUsage(row.key, row.tenant, running, tokens, Count.up_to(MOST_PARKED, parked))
+    return KeyUsage(row.key, row.tenant, running, tokens, Count.up_to(MAX_PARKED, parked))
 
 
 def _limit_wait(limit: Any, row: JobKeyRow) -> LimitWait:

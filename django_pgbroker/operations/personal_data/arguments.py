@@ -11,7 +11,7 @@ from django.db import Error
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY
 from django_pgbroker.domain.personal_data.audit import as_dict
-from django_pgbroker.domain.verb_report import MOST_NAMED
+from django_pgbroker.domain.verb_report import MAX_NAMED
 from django_pgbroker.models import Tenant
 from django_pgbroker.operations.personal_data.request import Request
 from django_pgbroker.runtime.encryption import decrypt_arguments, redact_arguments
@@ -28,7 +28,7 @@ class Problems:
     def add(self, name: str, why: str) -> None:
         if name not in self.described:
             self.count += 1
-            if len(self.described) < MOST_NAMED:
+            if len(self.described) < MAX_NAMED:
                 self.described[name] = why
 
     def include(self, other: "Problems", prefix: str = "") -> None:

@@ -22,8 +22,8 @@ _BYTES_PER_JOB = 100
 _SLOW_SECONDS = 0.02
 #: A process reuses a measurement for this multiple of the time it took, so it spends about 5% of its time measuring.
 REUSE_FACTOR = 20
-_LONGEST_REUSE_SECONDS = 5
-_MOST_MEASUREMENTS = 10_000
+_MAX_REUSE_SECONDS = 5
+_MAX_MEASUREMENTS = 10_000
 
 _STATEMENTS = {
     "queue": "count_queue_depth",
@@ -114,9 +114,9 @@ def _find_usage(gateway: CallerGateway, demand: Demand) -> int:
     seconds = monotonic() - started
     _measurements.pop(key, None)
     if is_large or seconds > _SLOW_SECONDS:
-        if len(_measurements) >= _MOST_MEASUREMENTS:
+        if len(_measurements) >= _MAX_MEASUREMENTS:
             _measurements.clear()
-        _measurements[key] = _Measurement(used, monotonic() + min(seconds * REUSE_FACTOR, _LONGEST_REUSE_SECONDS))
+        _measurements[key] = _Measurement(used, monotonic() + min(seconds * REUSE_FACTOR, _MAX_REUSE_SECONDS))
     return used
 
 

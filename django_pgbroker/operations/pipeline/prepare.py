@@ -8,7 +8,7 @@ from typing import Any
 
 from django.core.signals import setting_changed
 
-from django_pgbroker.conf import LONGEST_ATOMIC_SECONDS, LONGEST_TIMEOUT_SECONDS, MOST_ATTEMPTS, Settings, get_settings
+from django_pgbroker.conf import MAX_ATOMIC_SECONDS, MAX_ATTEMPTS, MAX_TIMEOUT_SECONDS, Settings, get_settings
 from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, UnknownQueue
 from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.failures.stored_policy import write_retry
@@ -156,7 +156,7 @@ def decide(job_type: JobType, options: JobOptions, settings: Settings) -> JobSpe
             "max_attempts",
             _first(options.max_attempts, job_type.max_attempts, settings.default_max_attempts),
             1,
-            MOST_ATTEMPTS,
+            MAX_ATTEMPTS,
         ),
         timeout_seconds=_decide_timeout(job_type, options.timeout, settings),
         available=_debounce(job_type, options, _decide_start(options)),
@@ -168,9 +168,9 @@ def decide(job_type: JobType, options: JobOptions, settings: Settings) -> JobSpe
 
 
 def _decide_timeout(job_type: JobType, asked: Duration | None, settings: Settings) -> int:
-    longest, default = LONGEST_TIMEOUT_SECONDS, settings.default_timeout_seconds
+    longest, default = MAX_TIMEOUT_SECONDS, settings.default_timeout_seconds
     if job_type.is_atomic:
-        longest, default = LONGEST_ATOMIC_SECONDS, settings.atomic_timeout_seconds
+        longest, default = MAX_ATOMIC_SECONDS, settings.atomic_timeout_seconds
     return read_seconds("timeout", _first(asked, job_type.timeout_seconds, default), 1, longest)
 
 

@@ -16,7 +16,7 @@ from django_pgbroker.domain.errors import (
     VerbRefused,
 )
 from django_pgbroker.domain.job_spec import NewJob
-from django_pgbroker.domain.options import LONGEST_TEXT, JobOptions
+from django_pgbroker.domain.options import MAX_TEXT_LENGTH, JobOptions
 from django_pgbroker.domain.own_headers import SCHEDULE_HEADER
 from django_pgbroker.domain.schedules.group_template import GroupTemplate
 from django_pgbroker.domain.schedules.job_plan import JobPlan
@@ -253,7 +253,7 @@ def _find_earlier(gateway: CallerGateway, schedule: DueSchedule) -> list[JobHand
 def _cancel(earlier: JobHandle | RunGroupHandle, schedule: DueSchedule) -> None:
     """What has ended meanwhile, or cannot be cancelled now, is waited for."""
     told: dict[str, Any] = {
-        "actor": f"schedule {schedule.name}"[:LONGEST_TEXT],
+        "actor": f"schedule {schedule.name}"[:MAX_TEXT_LENGTH],
         "reason": "the next occurrence is due",
         "source": "duty",
         "using": earlier.using,
@@ -316,7 +316,7 @@ def _store_group(
         name_occurrence(schedule.id, planned.scheduled_for),
         template.completion,
         tenant=schedule.tenant,
-        created_by=f"schedule {schedule.name}"[:LONGEST_TEXT],
+        created_by=f"schedule {schedule.name}"[:MAX_TEXT_LENGTH],
     )
     callbacks = read_callbacks(
         **{name: _sign(plan, schedule.tenant, schedule.name) for name, plan in template.callbacks.items()}
@@ -336,5 +336,5 @@ def _store_group(
 
 def _sign(plan: JobPlan, tenant: str, schedule: str, /, **more: Any) -> Signature:
     job_type = registry.get(plan.job)
-    options = plan.options(tenant=tenant, created_by=f"schedule {schedule}"[:LONGEST_TEXT], **more)
+    options = plan.options(tenant=tenant, created_by=f"schedule {schedule}"[:MAX_TEXT_LENGTH], **more)
     return Signature(job_type, job_type.bind_stored(plan.arguments, warn=False, strict=False), options)

@@ -18,7 +18,7 @@ from django_pgbroker.operations.schedules.schedule_overview import condition_of
 PUNCTUALITY_PERIOD = timedelta(hours=1)
 
 #: How many of them, the latest ones.
-MOST_OCCURRENCES = 1_000
+MAX_OCCURRENCES = 1_000
 
 _TOTALS = ("made", "missed", "skipped", "conflict", "failed")
 
@@ -28,7 +28,7 @@ class Punctuality:
     """How long after their instants the latest occurrences were made that nobody had missed or asked for.
 
     Args:
-        count: occurrences of the last hour that were looked at, ``MOST_OCCURRENCES`` at most.
+        count: occurrences of the last hour that were looked at, ``MAX_OCCURRENCES`` at most.
         median_seconds: half of them came within this; None where there is none. The others are alike.
         p95_seconds: 95 % of them did.
         longest_seconds: all of them did.
@@ -116,7 +116,7 @@ def _latest_occurrences(database: str) -> Any:
     """Which of them count is decided afterwards: a condition here could have the whole history read."""
     lately = ScheduleRun.objects.using(database).filter(created_at__gt=Clock() - PUNCTUALITY_PERIOD)
     columns = lately.order_by("-created_at").values_list("created_at", "scheduled_for", "state", "cause")
-    return columns[:MOST_OCCURRENCES]
+    return columns[:MAX_OCCURRENCES]
 
 
 def _percentile(ordered: list[float], percent: int) -> float:

@@ -24,7 +24,7 @@ from django_pgbroker.store.schedules.schedule_reads import find_last_runs
 from django_pgbroker.store.workflows import group_reads
 
 #: Occurrences that a strip of days looks at.
-MOST_IN_STRIP = 5_000
+MAX_IN_STRIP = 5_000
 
 #: Days of a strip: thirteen weeks.
 STRIP_DAYS = 91
@@ -213,13 +213,13 @@ def read_heat_strip(
     rows = list(
         ScheduleRun.objects.using(database)
         .filter(schedule_id=schedule_id, scheduled_for__gte=since)
-        .order_by("-scheduled_for")[: MOST_IN_STRIP + 1]
+        .order_by("-scheduled_for")[: MAX_IN_STRIP + 1]
     )
-    is_cut = len(rows) > MOST_IN_STRIP
+    is_cut = len(rows) > MAX_IN_STRIP
     if is_cut:
-        earliest = rows[MOST_IN_STRIP - 1].scheduled_for.astimezone(place).date()
+        earliest = rows[MAX_IN_STRIP - 1].scheduled_for.astimezone(place).date()
         first = min(max(first, earliest + timedelta(days=1)), today)
-    return HeatStrip(_fill(first, today, _count(overview_runs(rows[:MOST_IN_STRIP], database), place)), is_cut)
+    return HeatStrip(_fill(first, today, _count(overview_runs(rows[:MAX_IN_STRIP], database), place)), is_cut)
 
 
 def _count(runs: Iterable[RunOverview], place: ZoneInfo) -> Mapping[date, Counter[str]]:

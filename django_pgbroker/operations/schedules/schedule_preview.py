@@ -9,7 +9,7 @@ from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.schedules.declared_schedules import JobSchedule
-from django_pgbroker.domain.schedules.recurrence import MOST_LISTED, Occurrence
+from django_pgbroker.domain.schedules.recurrence import MAX_LISTED, Occurrence
 from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec, read_schedule, read_stored
 from django_pgbroker.domain.schedules.schedule_words import describe_policies, describe_when
 from django_pgbroker.domain.schedules.wall_time import FIRST_YEAR, LAST_YEAR
@@ -72,8 +72,8 @@ def preview_schedule(
         ScheduleNotFound: The schedule does not exist.
     """
     count = plain(count)
-    if type(count) is not int or not 1 <= count <= MOST_LISTED:
-        raise InvalidOption(f"count must be an integer between 1 and {MOST_LISTED:,}, got {show_value(count)}.")
+    if type(count) is not int or not 1 <= count <= MAX_LISTED:
+        raise InvalidOption(f"count must be an integer between 1 and {MAX_LISTED:,}, got {show_value(count)}.")
     if now is not None and (not isinstance(now, datetime) or now.utcoffset() is None):
         raise InvalidOption(f"now must be an aware datetime, such as timezone.now(), got {show_value(now)}.")
     if now is not None and not FIRST_YEAR <= now.year < LAST_YEAR - 1:  # timetables stop within their last year

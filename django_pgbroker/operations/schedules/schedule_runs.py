@@ -32,10 +32,10 @@ from django_pgbroker.store.schedules.occurrences import count_made, keep_live_ru
 from django_pgbroker.store.schedules.schedule_changes import FoundSchedule, find_occurrences
 
 #: Occurrences of one backfill at most.
-MOST_BACKFILLED = 1_000
+MAX_BACKFILLED = 1_000
 
 #: Jobs of one backfill at most, those of run groups and their callbacks: they are stored in one transaction.
-MOST_BACKFILLED_JOBS = 2_000
+MAX_BACKFILLED_JOBS = 2_000
 
 _TICK = timedelta(microseconds=1)
 
@@ -111,7 +111,7 @@ def backfill_schedule(
     last: datetime,
     *,
     actor: Acting,
-    limit: int = MOST_BACKFILLED,
+    limit: int = MAX_BACKFILLED,
     dry_run: bool = False,
     reason: str | None = None,
     source: str = "code",
@@ -144,7 +144,7 @@ def backfill_schedule(
         PgbrokerError: The jobs cannot be enqueued. See `enqueue()` for the specific exceptions.
     """
     begin, end = read_time("first", first), read_time("last", last)
-    most = read_whole("limit", limit, 1, MOST_BACKFILLED)
+    most = read_whole("limit", limit, 1, MAX_BACKFILLED)
     if end <= begin:
         raise InvalidOption(
             f"last ({end:%Y-%m-%d %H:%M:%S} UTC) must be later than first ({begin:%Y-%m-%d %H:%M:%S} UTC)."
@@ -185,11 +185,11 @@ def _refuse_overlap(gateway: CallerGateway, held: FoundSchedule, spec: ScheduleS
 
 def _refuse_too_many_jobs(spec: ScheduleSpec, wanted: Sequence[datetime]) -> None:
     each = count_jobs(spec)
-    most = MOST_BACKFILLED_JOBS // each
+    most = MAX_BACKFILLED_JOBS // each
     if len(wanted) > most:
         raise InvalidOption(
             f"{counted(len(wanted), 'occurrence')} with {counted(each, 'job')} each would create "
-            f"{len(wanted) * each:,} jobs, but the limit for a backfill is {MOST_BACKFILLED_JOBS:,}. Use a shorter "
+            f"{len(wanted) * each:,} jobs, but the limit for a backfill is {MAX_BACKFILLED_JOBS:,}. Use a shorter "
             f"range. Ending it at {wanted[most]:%Y-%m-%d %H:%M:%S} UTC covers the first {most:,}."
         )
 

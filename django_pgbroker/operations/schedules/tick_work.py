@@ -34,12 +34,12 @@ from django_pgbroker.store.schedules.occurrences import (
 )
 
 #: Occurrences of one transaction; the rest of a batch comes in the next tick.
-MOST_TOGETHER = 1_000
+MAX_TOGETHER = 1_000
 
 #: Jobs with ties, which are stored one by one, of one transaction; one occurrence may have more.
-MOST_TIED = 200
+MAX_TIED = 200
 
-_LONGEST_REASON = 1_000
+_MAX_REASON_LENGTH = 1_000
 
 
 class TickWork:
@@ -69,7 +69,7 @@ class TickWork:
         """
         tied: list[int] = []
         for schedule in schedules:
-            if len(self._new) >= MOST_TOGETHER:
+            if len(self._new) >= MAX_TOGETHER:
                 self._is_cut = True
                 break
             try:
@@ -89,7 +89,7 @@ class TickWork:
             if is_plain(plan.spec):
                 self._add(plan)
             else:
-                self._make_tied(plan.cut(max(MOST_TIED // count_jobs(plan.spec), 1)))
+                self._make_tied(plan.cut(max(MAX_TIED // count_jobs(plan.spec), 1)))
 
     def _add(self, plan: SchedulePlan) -> None:
         """Raises as ``describe_new`` does, and then adds nothing."""
@@ -220,4 +220,4 @@ def describe_failure(error: Exception) -> str:
     except Exception:  # somebody else's __str__
         lines = []
     name = "" if isinstance(error, PgbrokerError) else f"{type(error).__name__}: "
-    return sanitise_text(f"{name}{lines[0] if lines else 'no message'}", _LONGEST_REASON)
+    return sanitise_text(f"{name}{lines[0] if lines else 'no message'}", _MAX_REASON_LENGTH)

@@ -23,16 +23,16 @@ from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows import group_reads
 
 #: So many nodes are read.
-MOST_NODES = 200
+MAX_NODES = 200
 
 #: So many groups within the one that is drawn, and dead members of each; these among the first that have ended.
-MOST_NESTED = 50
+MAX_NESTED = 50
 DEAD_OF_GROUP = 5
 LOOKED_AT = 500
 
 
 def read_group_graph(
-    meant: int | str, *, most: int = MOST_NODES, tenant: str | None = None, using: str | None = None
+    meant: int | str, *, most: int = MAX_NODES, tenant: str | None = None, using: str | None = None
 ) -> Graph:
     """The members of a run group, what they wait for and what waits for them, also in other groups.
 
@@ -49,7 +49,7 @@ def read_group_graph(
     """
     gateway = open_caller_gateway(using or current_database())
     group = resolve_group(gateway, meant, tenant)
-    within = group_reads.find_nested_groups(gateway, group.id, min(MOST_NESTED, most // 2) + 1)
+    within = group_reads.find_nested_groups(gateway, group.id, min(MAX_NESTED, most // 2) + 1)
     counts = group_reads.count_group_members(gateway, {group.id, *within}, most)
     dead = _find_dead(gateway, [each for each in within if each != group.id and counts[each].failed], most // 4)
     # the group is a node too, where something waits for it or is within it
@@ -62,7 +62,7 @@ def read_group_graph(
     return Graph(graph.nodes, graph.links, max(graph.left_out, hidden))
 
 
-def read_job_graph(job_id: int, *, most: int = MOST_NODES, using: str | None = None) -> Graph:
+def read_job_graph(job_id: int, *, most: int = MAX_NODES, using: str | None = None) -> Graph:
     """All that a job waits for and all that waits for it, however far.
 
     Raises:

@@ -18,7 +18,7 @@ from django_pgbroker.store.held_jobs import find_cutoff
 from django_pgbroker.store.workflows.group_reads import find_nested_groups
 
 #: Groups within one group, however deep.
-MOST_NESTED = 10_000
+MAX_NESTED = 10_000
 
 
 def change_group_in_background(
@@ -44,7 +44,7 @@ def change_group_in_background(
         )
         if not is_allowed(change.actor, change.verb):
             raise Cancel(f"{change.actor.name} no longer has permission for this action")
-        within = find_nested_groups(change.gateway, run_group, MOST_NESTED)
+        within = find_nested_groups(change.gateway, run_group, MAX_NESTED)
         total, _ = estimate_members(change, within)
 
         def show(report: VerbReport) -> None:

@@ -19,7 +19,7 @@ MEMBER_VERBS = {CANCEL_GROUP.name: CANCEL_JOB, REDRIVE_GROUP.name: REDRIVE_JOB}
 LOOKED_AT = 5_000
 
 #: Changes of each group that are not folded yet and are counted with it.
-_MOST_UNFOLDED = 10_000
+_MAX_UNFOLDED = 10_000
 
 
 def change_members(
@@ -81,7 +81,7 @@ def estimate_members(change: JobChange, group_ids: Sequence[int]) -> tuple[int, 
     Raises:
         django.db.DatabaseError: as the server answered.
     """
-    counts = count_group_members(change.gateway, group_ids, _MOST_UNFOLDED).values()
+    counts = count_group_members(change.gateway, group_ids, _MAX_UNFOLDED).values()
     found = sum(each.open if change.verb is CANCEL_GROUP else each.ended - each.completed for each in counts)
     return found, all(each.is_exact for each in counts)
 

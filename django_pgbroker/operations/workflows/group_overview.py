@@ -28,10 +28,10 @@ from django_pgbroker.store.workflows import group_reads
 SHOWN_ROWS = 20
 
 #: Open members are counted by state up to here.
-MOST_COUNTED = 10_000
+MAX_COUNTED = 10_000
 
 #: So many changes that are not folded yet are added to the counters of each group.
-MOST_UNFOLDED = 10_000
+MAX_UNFOLDED = 10_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +93,7 @@ class GroupDetail:
 
     Args:
         overview: as in a list.
-        open_by_state: live members by state, among the first ``MOST_COUNTED``.
+        open_by_state: live members by state, among the first ``MAX_COUNTED``.
         open_members: the newest ``Job`` rows, with their names.
         dead_members: the newest dead letters among its members, as ``ArchivedJob`` rows with their names.
         nested: the groups within it, which count as one member each, the newest first.
@@ -114,7 +114,7 @@ class GroupDetail:
     @property
     def is_open_exact(self) -> bool:
         """Whether all live members were counted."""
-        return sum(self.open_by_state.values()) < MOST_COUNTED
+        return sum(self.open_by_state.values()) < MAX_COUNTED
 
 
 def list_groups(
@@ -207,7 +207,7 @@ def overview_groups(groups: Iterable[Any], using: str | None = None) -> list[Gro
     if not rows:
         return []
     gateway = open_caller_gateway(using or current_database())
-    counts = group_reads.count_group_members(gateway, [row.pk for row in rows], MOST_UNFOLDED)
+    counts = group_reads.count_group_members(gateway, [row.pk for row in rows], MAX_UNFOLDED)
     # one that was deleted since has no counters any more
     return [GroupOverview(row, counts.get(row.pk, GroupCounts())) for row in rows]
 
@@ -226,7 +226,7 @@ def _read_members(jobs: QuerySet[Any, Any], group_id: int) -> tuple[Any, ...]:
 def _count_open(gateway: CallerGateway, group_id: int, shown: tuple[Any, ...]) -> dict[JobState, int]:
     """A few were all read; more are counted."""
     if len(shown) == SHOWN_ROWS:
-        return group_reads.count_open_members(gateway, group_id, MOST_COUNTED)
+        return group_reads.count_open_members(gateway, group_id, MAX_COUNTED)
     return dict(sorted(Counter(JobState(job.state) for job in shown).items()))
 
 

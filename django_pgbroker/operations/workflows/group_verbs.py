@@ -12,10 +12,10 @@ from django_pgbroker.operations.action_runner import ActionRun
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
 from django_pgbroker.operations.databases import alias_for_id, open_caller_gateway
 from django_pgbroker.operations.job_batch import JobChange
-from django_pgbroker.operations.job_changes import MOST_AT_ONCE
+from django_pgbroker.operations.job_changes import MAX_AT_ONCE
 from django_pgbroker.operations.named_changes import wrapping_errors
 from django_pgbroker.operations.permissions import require
-from django_pgbroker.operations.workflows.group_job import MOST_NESTED, leave_group_to_job
+from django_pgbroker.operations.workflows.group_job import MAX_NESTED, leave_group_to_job
 from django_pgbroker.operations.workflows.group_lookup import resolve_group
 from django_pgbroker.operations.workflows.group_members import MEMBER_VERBS, change_members, estimate_members
 from django_pgbroker.store.gateway import CallerGateway
@@ -210,10 +210,10 @@ def _seal_all(gateway: CallerGateway, group_id: int, reason: str) -> tuple[list[
 
 
 def _find_within(gateway: CallerGateway, group_id: int) -> list[int]:
-    found = find_nested_groups(gateway, group_id, MOST_NESTED)
-    if len(found) >= MOST_NESTED:
+    found = find_nested_groups(gateway, group_id, MAX_NESTED)
+    if len(found) >= MAX_NESTED:
         raise VerbRefused(
-            f"The run group has more than {MOST_NESTED:,} nested groups. Apply the action to each nested group "
+            f"The run group has more than {MAX_NESTED:,} nested groups. Apply the action to each nested group "
             "separately."
         )
     return found
@@ -246,7 +246,7 @@ def _note_members(change: JobChange, group: FoundGroup, report: VerbReport) -> N
 def _change(change: JobChange, group: FoundGroup, within: Sequence[int], in_background: bool | None) -> VerbReport:
     if in_background is None:
         found, is_complete = estimate_members(change, within)
-        in_background = found > MOST_AT_ONCE or not is_complete
+        in_background = found > MAX_AT_ONCE or not is_complete
     if in_background:
         return leave_group_to_job(change, group.id, _target(group))
     return change_members(change, within)

@@ -18,7 +18,7 @@ from django_pgbroker.domain.options import read_handle_id
 from django_pgbroker.domain.workflows.dependencies import TargetKind
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.domain.workflows.group_counts import GroupProgress
-from django_pgbroker.domain.workflows.parent_results import MOST_RESULTS, ParentResults, collect_results
+from django_pgbroker.domain.workflows.parent_results import MAX_RESULTS, ParentResults, collect_results
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.enqueue import enqueue
 from django_pgbroker.operations.handles import JobHandle
@@ -32,7 +32,7 @@ from django_pgbroker.store.workflows.parent_results import find_parent_results
 from django_pgbroker.store.workflows.run_groups import announce_seal, find_run_group, seal_run_groups
 
 #: So many changes that are not folded yet are added to the counters of a group.
-MOST_UNFOLDED = 10_000
+MAX_UNFOLDED = 10_000
 
 #: The longest wait of a seal for those who are adding members, outside of a transaction of the caller.
 SEAL_TIMEOUT_MILLISECONDS = 3_000
@@ -131,7 +131,7 @@ class RunGroupHandle:
         with self._reading() as gateway:
             # Read the seal first, or the counts could miss a member that was added just before it.
             is_sealed = any(found.is_sealed for found in find_run_groups(gateway, group_id=self._row_id))
-            counts = count_group_members(gateway, [self._row_id], MOST_UNFOLDED).get(self._row_id)
+            counts = count_group_members(gateway, [self._row_id], MAX_UNFOLDED).get(self._row_id)
         if counts is None:
             raise self._describe_missing()
         progress = GroupProgress(*counts)
@@ -155,10 +155,10 @@ class RunGroupHandle:
             BrokerDatabaseError: A database error occurred.
         """
         with self._reading() as gateway:
-            found = find_parent_results(gateway, MOST_RESULTS + 1, group_id=self._row_id)
+            found = find_parent_results(gateway, MAX_RESULTS + 1, group_id=self._row_id)
             if not found and find_run_group(gateway, group_id=self._row_id) is None:
                 raise self._describe_missing()
-        return collect_results(found, MOST_RESULTS, f"Run group {self.name!r} has", registry.load_result)
+        return collect_results(found, MAX_RESULTS, f"Run group {self.name!r} has", registry.load_result)
 
     async def aresults(self) -> ParentResults:
         """Async version of `results()`."""

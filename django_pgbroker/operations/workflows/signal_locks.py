@@ -18,14 +18,14 @@ from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.signals import find_edges_of_sent_signals, satisfy_edges, take_signal_locks
 
 #: Half of PostgreSQL's default ``max_locks_per_transaction``.
-MOST_SIGNAL_LOCKS = 32
+MAX_SIGNAL_LOCKS = 32
 
 _BATCH = 1_000
 
 
 def lock_signals(gateway: CallerGateway, tenant: str, names: Collection[str], *, is_sending: bool) -> None:
     """Lock distinct signals until the caller's transaction ends, to send them or to wait for them."""
-    held = take_signal_locks(gateway, tenant, names, is_sending=is_sending, most=MOST_SIGNAL_LOCKS)
+    held = take_signal_locks(gateway, tenant, names, is_sending=is_sending, most=MAX_SIGNAL_LOCKS)
     if held == len(names) or not gateway.connection.in_atomic_block:
         return
     hooks = (entry[1] for entry in gateway.connection.run_on_commit)

@@ -15,10 +15,10 @@ from django_pgbroker.operations.workflows.send_signal import send_signal
 from django_pgbroker.store.workflows.signals import find_awaited_signals
 
 #: Jobs that wait for one signal are counted up to here.
-MOST_COUNTED = 1_000
+MAX_COUNTED = 1_000
 
 #: So many awaited signals are read.
-MOST_AWAITED = 100
+MAX_AWAITED = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +28,7 @@ class Awaited:
     Args:
         name: of the signal.
         tenant: whose jobs.
-        jobs: how many wait, up to ``MOST_COUNTED``.
+        jobs: how many wait, up to ``MAX_COUNTED``.
         deadline_at: the nearest one among them.
     """
 
@@ -40,12 +40,12 @@ class Awaited:
     @property
     def count(self) -> str:
         """How many wait, in words."""
-        return f"{self.jobs:,}{'+' if self.jobs == MOST_COUNTED else ''}"
+        return f"{self.jobs:,}{'+' if self.jobs == MAX_COUNTED else ''}"
 
 
 @dataclass(frozen=True, slots=True)
 class AwaitedSignals:
-    """The first ``MOST_AWAITED`` of them by tenant and name, and whether there are more."""
+    """The first ``MAX_AWAITED`` of them by tenant and name, and whether there are more."""
 
     signals: tuple[Awaited, ...]
     has_more: bool
@@ -58,9 +58,9 @@ def list_awaited_signals(using: str | None = None) -> AwaitedSignals:
         django.db.DatabaseError: as the server answered.
     """
     gateway = open_caller_gateway(using or current_database())
-    found = find_awaited_signals(gateway, MOST_AWAITED + 1, MOST_COUNTED)
-    shown = tuple(Awaited(each.name, each.tenant, each.jobs, each.deadline_at) for each in found[:MOST_AWAITED])
-    return AwaitedSignals(shown, has_more=len(found) > MOST_AWAITED)
+    found = find_awaited_signals(gateway, MAX_AWAITED + 1, MAX_COUNTED)
+    shown = tuple(Awaited(each.name, each.tenant, each.jobs, each.deadline_at) for each in found[:MAX_AWAITED])
+    return AwaitedSignals(shown, has_more=len(found) > MAX_AWAITED)
 
 
 def is_awaited(name: str, tenant: str, using: str) -> bool:

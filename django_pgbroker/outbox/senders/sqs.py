@@ -13,7 +13,7 @@ from django_pgbroker.outbox.senders.virtual import VirtualSender
 
 _REGION = re.compile(r"\b([a-z]+(?:-[a-z]+)+-\d+)\.(?:(?:queue\.|vpce\.)?amazonaws\.com|api\.aws)")
 _TOO_LARGE = re.compile(r"must be shorter than \d+ bytes|\(413\)")
-_LARGEST_MESSAGE_BYTES = 1024 * 1024
+_MAX_MESSAGE_BYTES = 1024 * 1024
 
 
 class _Channel(SQS.Channel):  # type: ignore[misc]
@@ -46,7 +46,7 @@ class SqsSender(VirtualSender):
 
     def is_too_large(self, error: Exception, envelope: dict[str, Any]) -> bool:
         """The upload of a huge message can fail before SQS replies."""
-        return bool(_TOO_LARGE.search(str(error))) or len(envelope["body"]) > _LARGEST_MESSAGE_BYTES
+        return bool(_TOO_LARGE.search(str(error))) or len(envelope["body"]) > _MAX_MESSAGE_BYTES
 
     def properties(self, message: Message) -> dict[str, str]:
         if not self.destination.queue.endswith(".fifo"):

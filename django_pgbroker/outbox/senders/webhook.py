@@ -16,7 +16,7 @@ from django_pgbroker.domain.errors import DeliveryFailed, MessageRejected
 from django_pgbroker.outbox.message import Message, encode_body
 from django_pgbroker.outbox.senders.base import SequentialSender
 
-_LONGEST_RESPONSE_BYTES = 65_536
+_MAX_RESPONSE_BYTES = 65_536
 
 #: Other 4xx statuses can come from a wrong secret or a bad deploy, so a retry may succeed.
 _PERMANENT = (HTTPStatus.REQUEST_ENTITY_TOO_LARGE, HTTPStatus.UNPROCESSABLE_ENTITY)
@@ -76,7 +76,7 @@ class WebhookSender(SequentialSender):
                     connection.request("POST", self._target, body, self._headers(message, body))
                 # Only the status counts. The body is read so that the connection can be reused.
                 with connection.getresponse() as response, suppress(OSError, HTTPException):
-                    response.read(_LONGEST_RESPONSE_BYTES)
+                    response.read(_MAX_RESPONSE_BYTES)
                     is_reusable = response.isclosed() and response.status >= 200
         except ConnectionError:
             raise

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from django_pgbroker.domain.failures.quarantined import park_quarantined
-from django_pgbroker.domain.records import Verdict
+from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
@@ -83,19 +83,19 @@ def set_error_quarantine(
     gateway.execute("set_error_quarantine", params)
 
 
-def divert_quarantined(gateway: Gateway, verdicts: Iterable[Verdict]) -> list[Verdict]:
+def divert_quarantined(gateway: Gateway, results: Iterable[AttemptResult]) -> list[AttemptResult]:
     """The verdicts, with those jobs parked that would be tried again after an error that is quarantined.
 
     Raises:
         psycopg.Error: as the server answered.
     """
-    verdicts = list(verdicts)
-    fingerprints = {verdict.error.fingerprint for verdict in verdicts if verdict.error is not None}
+    results = list(results)
+    fingerprints = {result.error.fingerprint for result in results if result.error is not None}
     if not fingerprints:
-        return verdicts
+        return results
     rows = gateway.fetch("find_quarantined_errors", {"fingerprints": array_of_integers(sorted(fingerprints))})
     quarantined = {fingerprint for (fingerprint,) in rows}
-    return [park_quarantined(verdict, quarantined) for verdict in verdicts]
+    return [park_quarantined(result, quarantined) for result in results]
 
 
 def find_type_names(gateway: CallerGateway) -> list[str]:

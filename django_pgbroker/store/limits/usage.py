@@ -11,10 +11,10 @@ from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import CallerGateway
 
 #: Counts stop one above these numbers.
-MOST_KEYS = 100_000
-MOST_PARKED = 10_000
+MAX_KEYS = 100_000
+MAX_PARKED = 10_000
 
-_MOST_SUGGESTED = 1_000
+_MAX_SUGGESTED = 1_000
 
 
 class StoredLimit(NamedTuple):
@@ -66,18 +66,18 @@ def find_limits(gateway: CallerGateway, name: str) -> dict[LimitKind, StoredLimi
 
 def find_limit_targets(gateway: CallerGateway) -> list[str]:
     """Return names that ``set_limit()`` accepts. Long lists are cut off."""
-    return [name for (name,) in gateway.fetch("find_limit_targets", {"most": _MOST_SUGGESTED})]
+    return [name for (name,) in gateway.fetch("find_limit_targets", {"most": _MAX_SUGGESTED})]
 
 
 def find_limit_usage(gateway: CallerGateway, limit_ids: Iterable[int], shown: int) -> list[UsageRow]:
     """Return the ``shown`` busiest keys of each limit."""
-    params = {"ids": array_of_integers(limit_ids), "shown": shown, "most_keys": MOST_KEYS, "most_parked": MOST_PARKED}
+    params = {"ids": array_of_integers(limit_ids), "shown": shown, "most_keys": MAX_KEYS, "most_parked": MAX_PARKED}
     return [UsageRow(*row) for row in _fetch_by_index(gateway, "find_limit_usage", params)]
 
 
 def find_job_limits(gateway: CallerGateway, job_id: int) -> list[JobKeyRow]:
     """Return the keys that a live job needs."""
-    params = {"id": job_id, "most_parked": MOST_PARKED}
+    params = {"id": job_id, "most_parked": MAX_PARKED}
     return [JobKeyRow(*row) for row in _fetch_by_index(gateway, "find_job_limits", params)]
 
 

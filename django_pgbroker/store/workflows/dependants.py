@@ -9,7 +9,7 @@ from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import Gateway
 
 #: In one turn, which must stay short; what is left of a larger fan-out is for the settler.
-MOST_RELEASED = 2_000
+MAX_RELEASED = 2_000
 
 
 class Released(NamedTuple):
@@ -20,13 +20,13 @@ class Released(NamedTuple):
 
 
 def send_release_dependants(gateway: Gateway, ids: Iterable[int]) -> psycopg.Cursor[Any]:
-    """Release ``MOST_RELEASED`` dependants of completed jobs at most; ``read_released`` reads the answer.
+    """Release ``MAX_RELEASED`` dependants of completed jobs at most; ``read_released`` reads the answer.
 
     Args:
         gateway: the connection that acknowledged them, in the same transaction.
         ids: jobs that were archived as completed a moment ago; releasing twice is harmless.
     """
-    return gateway.send("release_dependants", {"ids": array_of_integers(ids), "most": MOST_RELEASED})
+    return gateway.send("release_dependants", {"ids": array_of_integers(ids), "most": MAX_RELEASED})
 
 
 def read_released(cursor: psycopg.Cursor[Any]) -> Released:

@@ -80,8 +80,8 @@ def _fold_level(gateway: Gateway | CallerGateway, ids: Sequence[int], batch: int
     groups = [_read_counts(row[:-1]) for row in rows]
     if deltas >= batch:
         return Folded(deltas, busy, unfinished=frozenset(held))
-    verdicts = {group: decide_group(group) for group in groups}
-    decided = {group: verdict for group, verdict in verdicts.items() if verdict.is_news}
+    results = {group: decide_group(group) for group in groups}
+    decided = {group: result for group, result in results.items() if result.is_news}
     if decided:
         _decide(gateway, decided)
     return Folded(
@@ -90,8 +90,8 @@ def _fold_level(gateway: Gateway | CallerGateway, ids: Sequence[int], batch: int
         decided=frozenset(group.id for group in decided),
         parents=frozenset(
             group.parent_id
-            for group, verdict in decided.items()
-            if group.parent_id is not None and verdict.state is not group.state
+            for group, result in decided.items()
+            if group.parent_id is not None and result.state is not group.state
         ),
     )
 
@@ -109,13 +109,13 @@ def _read_counts(row: Sequence[object]) -> GroupCounts:
 
 def _decide(gateway: Gateway | CallerGateway, decided: dict[GroupCounts, GroupVerdict]) -> None:
     ordered = sorted(decided)
-    verdicts = [decided[group] for group in ordered]
+    results = [decided[group] for group in ordered]
     failed = [group for group in ordered if decided[group].state is GroupState.FAILED]
     causes = _find_causes(gateway, failed)
     params = {
         "ids": array_of_integers(group.id for group in ordered),
-        "states": array_of_integers(verdict.state for verdict in verdicts),
-        "ended": array_of_booleans(verdict.has_ended for verdict in verdicts),
+        "states": array_of_integers(result.state for result in results),
+        "ended": array_of_booleans(result.has_ended for result in results),
         "culprits": array_of_numbers(causes.get(group.id, _NO_CAUSE)[0] for group in ordered),
         "reasons": array_of_texts(causes.get(group.id, _NO_CAUSE)[1] for group in ordered),
     }

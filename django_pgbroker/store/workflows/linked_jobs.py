@@ -13,7 +13,7 @@ from django_pgbroker.store.enqueue import write_json
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 #: Beyond this, one lock covers all tenants. It is high because two transactions that both exceed it can deadlock.
-_MOST_TENANT_LOCKS = 500
+_MAX_TENANT_LOCKS = 500
 
 #: How ``find_parents`` numbers a signal; jobs and run groups are ``TargetKind.JOB`` and ``GROUP``.
 _SIGNAL = TargetKind.SIGNAL
@@ -174,7 +174,7 @@ def lock_dependencies_of_tenant(gateway: CallerGateway, tenant: str) -> None:
     Raises:
         django.db.DatabaseError: as the server answered.
     """
-    gateway.fetch("lock_dependencies_of_tenant", {"tenant": tenant, "most": _MOST_TENANT_LOCKS})
+    gateway.fetch("lock_dependencies_of_tenant", {"tenant": tenant, "most": _MAX_TENANT_LOCKS})
 
 
 def find_cycle(

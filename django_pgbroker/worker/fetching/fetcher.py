@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterable, Sequence
 
 from django_pgbroker.domain.executor_kinds import ExecutorKind
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.worker.claims import InFlightJobs, release_waiting
 from django_pgbroker.worker.cycle import PollResult
 from django_pgbroker.worker.fetching.poller import Poll, QueuePoller
@@ -32,7 +32,7 @@ _SMOOTHING = 0.3
 _RELIABLE_CALLS = 100
 
 #: The lower bound of handler time, which accounts for the worker's own overhead.
-_SHORTEST_SECONDS = 0.00001
+_MIN_SECONDS = 0.00001
 
 #: A backlog that has not moved for this long is released.
 _STALL_SECONDS = 1.0
@@ -89,7 +89,7 @@ class Fetcher:
         if calls <= self._concurrency and last_calls >= max(_RELIABLE_CALLS, 2 * self._concurrency):
             # The slowest jobs of a batch finish last. On their own, they would misrepresent it.
             calls, run_seconds = calls + last_calls, run_seconds + last_seconds
-        newest = max(run_seconds / calls, _SHORTEST_SECONDS)
+        newest = max(run_seconds / calls, _MIN_SECONDS)
         known = newest if self._handler_seconds is None else self._handler_seconds
         self._handler_seconds = known + max(_SMOOTHING, min(calls / _RELIABLE_CALLS, 1)) * (newest - known)
 
@@ -186,8 +186,8 @@ class PoolFeeder:
             self._moved_at = time.monotonic()
         self.pool.give(claims)
 
-    def measure(self, verdicts: Iterable[Verdict], in_flight: InFlightJobs) -> None:
-        run_microseconds = [verdict.run_microseconds for verdict in verdicts if verdict.outcome]
+    def measure(self, results: Iterable[AttemptResult], in_flight: InFlightJobs) -> None:
+        run_microseconds = [result.run_microseconds for result in results if result.outcome]
         self.measure_calls(len(run_microseconds), sum(run_microseconds), in_flight)
 
     def seconds_to_stall(self, now: float) -> float:
@@ -280,16 +280,16 @@ class Dispatcher:
         if claims:
             self._feeders[self._kind_of(claims[0])].give(claims)
 
-    def measure(self, verdicts: Sequence[Verdict]) -> None:
+    def measure(self, results: Sequence[AttemptResult]) -> None:
         if self._only:
-            self._only.measure(verdicts, self._in_flight)
+            self._only.measure(results, self._in_flight)
             return
         calls, microseconds = dict.fromkeys(self._feeders, 0.0), dict.fromkeys(self._feeders, 0.0)
-        for verdict in verdicts:
-            claim = self._in_flight.find(verdict.job_id)
-            if claim and verdict.outcome:
+        for result in results:
+            claim = self._in_flight.find(result.job_id)
+            if claim and result.outcome:
                 kind, weight = self._kind_of(claim), self._weigh(claim)
                 calls[kind] += weight
-                microseconds[kind] += weight * verdict.run_microseconds
+                microseconds[kind] += weight * result.run_microseconds
         for kind, feeder in self._feeders.items():
             feeder.measure_calls(calls[kind], microseconds[kind], self._in_flight)

@@ -12,7 +12,7 @@ _ADMIT_SECONDS = 1.0
 
 #: While polls park jobs, each looks at this many times as many jobs as the last one parked, up to a maximum.
 _SCAN_GROWTH = 4
-_LARGEST_SCAN = 2_000
+_MAX_SCAN = 2_000
 
 #: Multiples of the golden ratio are spread most evenly between 0 and 1.
 _PHASE_STEP = (math.sqrt(5) - 1) / 2
@@ -45,7 +45,7 @@ class LimitMode:
 
     def scan(self, batch: int) -> int:
         """Return how many jobs to look at in order to claim ``batch``."""
-        return max(batch, min(self._parked * _SCAN_GROWTH, _LARGEST_SCAN))
+        return max(batch, min(self._parked * _SCAN_GROWTH, _MAX_SCAN))
 
     def take_skipped_types(self) -> frozenset[int]:
         """Return the job types that one poll leaves out, so that other jobs need not wait until a backlog is parked."""
@@ -69,7 +69,7 @@ class LimitMode:
         self._is_fair = status.is_fair
         if not has_skipped:
             self._parked = status.parked
-            if status.parked > _LARGEST_SCAN / 2 and not status.is_fair:
+            if status.parked > _MAX_SCAN / 2 and not status.is_fair:
                 self._skipped_type_ids = status.parked_type_ids
         self._token_at = math.inf if status.token_seconds is None else now + status.token_seconds
         if status.limited:

@@ -23,7 +23,7 @@ _PROMOTE_HEAD_SECONDS = 10.0
 
 #: After a wake that found nothing, the random delay doubles within this range.
 _FIRST_SPREAD_SECONDS = 0.001
-_LONGEST_SPREAD_SECONDS = 0.25
+_MAX_SPREAD_SECONDS = 0.25
 
 #: A slower claim means that dead entries have piled up at the head of the claim index.
 _SLOW_SECONDS = 0.003
@@ -41,7 +41,7 @@ _HEAD_SHARE = 0.05
 
 #: On a busy queue, poll the head once in this many polls, but at least this often.
 _POLLS_PER_HEAD_POLL = 200
-_LONGEST_HEAD_SECONDS = 10.0
+_MAX_HEAD_SECONDS = 10.0
 _MANY_A_SECOND = 4
 
 #: How far below the last claim a bounded poll starts. Urgent jobs and jobs that commit later than this
@@ -51,7 +51,7 @@ _MARGIN_SECONDS = 0.25
 #: Claiming this many jobs from a backlog needs a permit. After each refusal, the delay doubles within this range.
 _LARGE_BATCH = 100
 _FIRST_REFUSED_SECONDS = 0.05
-_LONGEST_REFUSED_SECONDS = 1.0
+_MAX_REFUSED_SECONDS = 1.0
 
 #: A backlog gets a general claim this often, and only general claims for this long after a short prefetch.
 _GENERAL_CLAIM_SECONDS = 1.0
@@ -145,7 +145,7 @@ class QueuePoller:
         self._is_woken = False
         self._has_news = False
         self._spread = 0.0
-        self._refusals = BackoffTimer(_FIRST_REFUSED_SECONDS, _LONGEST_REFUSED_SECONDS)
+        self._refusals = BackoffTimer(_FIRST_REFUSED_SECONDS, _MAX_REFUSED_SECONDS)
         self._ignores_wakes = False
         self._next_due_at = 0.0
         #: The earliest due time announced since the last poll began. That poll's result may not include it.
@@ -284,7 +284,7 @@ class QueuePoller:
 
     def _next_spread(self, *, found_nothing: bool) -> float:
         if found_nothing:
-            return min(max(self._spread * 2, _FIRST_SPREAD_SECONDS), _LONGEST_SPREAD_SECONDS)
+            return min(max(self._spread * 2, _FIRST_SPREAD_SECONDS), _MAX_SPREAD_SECONDS)
         return self._spread / 2 if self._spread > _FIRST_SPREAD_SECONDS else 0.0
 
     def _plan_next_poll(self, poll: Poll, found: int, now: float) -> None:
@@ -335,9 +335,9 @@ class ClaimFloor:
         if is_idle:
             return passed >= (min(fair_seconds, _HEAD_SECONDS) if has_news else _HEAD_SECONDS)
         if passed < max(_HEAD_SECONDS, fair_seconds):
-            return passed >= _LONGEST_HEAD_SECONDS
+            return passed >= _MAX_HEAD_SECONDS
         is_rarely_claimed = self._polls_since_head < _MANY_A_SECOND * passed
-        return is_rarely_claimed or self._polls_since_head >= _POLLS_PER_HEAD_POLL or passed >= _LONGEST_HEAD_SECONDS
+        return is_rarely_claimed or self._polls_since_head >= _POLLS_PER_HEAD_POLL or passed >= _MAX_HEAD_SECONDS
 
     def learn(self, poll: Poll, claims: list[ClaimedJob]) -> None:
         """Record a poll that claimed at least one job."""

@@ -11,7 +11,7 @@ from django.db import Error, transaction
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.progress import Progress
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.runtime.django_connections import simulated
 from django_pgbroker.runtime.running_claim import enter_job
@@ -37,8 +37,8 @@ _current: ContextVar["_AtomicRun | None"] = ContextVar("pgbroker_atomic_run", de
 
 
 def run_atomic(
-    claim: ClaimedJob, directory: Directory, call: Callable[[], Any], judge: Callable[[Any], Verdict]
-) -> Verdict:
+    claim: ClaimedJob, directory: Directory, call: Callable[[], Any], judge: Callable[[Any], AttemptResult]
+) -> AttemptResult:
     """Run ``call`` in a transaction, and record the outcome that ``judge`` makes of its result before the commit.
 
     Exceptions from the handler or the commit propagate. If the connection was lost during a commit that succeeded, the
@@ -51,10 +51,10 @@ def run_atomic(
         run = _AtomicRun(claim, gateway, directory)
         _current.set(run)
         try:
-            verdict = run.perform(call, judge)
+            result = run.perform(call, judge)
         finally:
             _current.set(None)
-    return verdict._replace(is_recorded=True)
+    return result._replace(is_recorded=True)
 
 
 class AtomicLink:
@@ -87,7 +87,7 @@ class _AtomicRun:
         self._is_extended = False
         self._has_progress = False
 
-    def perform(self, call: Callable[[], Any], judge: Callable[[Any], Verdict]) -> Verdict:
+    def perform(self, call: Callable[[], Any], judge: Callable[[Any], AttemptResult]) -> AttemptResult:
         alias, claim = self._gateway.alias, self._claim
         committed: list[bool] = []
         try:
@@ -98,8 +98,8 @@ class _AtomicRun:
                     self._extend_lease()
                 with self._transaction.guard():
                     value = call()
-                verdict = judge(value)
-                self._complete(verdict)
+                result = judge(value)
+                self._complete(result)
         except BaseException as error:
             if not committed:
                 if stop := _STOPS.get(find_sqlstate(error) or ""):
@@ -111,7 +111,7 @@ class _AtomicRun:
         if self._has_progress:
             with suppress(Error):
                 archive_progress(self._gateway, claim.id)
-        return verdict
+        return result
 
     def _extend_lease(self) -> None:
         try:
@@ -130,11 +130,11 @@ class _AtomicRun:
             self._has_progress = True
             self._transaction.take_snapshot()
 
-    def _complete(self, verdict: Verdict) -> None:
+    def _complete(self, result: AttemptResult) -> None:
         try:
             if self._is_extended:
                 self._transaction.avoid_table_scans()
-            complete_job(self._gateway, verdict, self._transaction.marker)
+            complete_job(self._gateway, result, self._transaction.marker)
         except psycopg.Error as error:
             is_known = self._type in _uses_snapshot
             if error.sqlstate != _SERIALIZATION_FAILURE or (is_known and not self._is_extended):

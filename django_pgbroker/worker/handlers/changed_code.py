@@ -15,7 +15,7 @@ from django_pgbroker.domain.errors import InvalidPayload
 from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.own_headers import UPCAST_HEADER
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, sanitise_text
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import WAITING_FOR_DEPLOY, JobState, Outcome
 from django_pgbroker.domain.typed.encoding import encode
 from django_pgbroker.domain.verdicts import REASON_LIMIT, release
@@ -26,17 +26,17 @@ from django_pgbroker.tenancy import Scoped, scope_of_job
 from django_pgbroker.worker.handlers.link import Directory
 
 #: A job that is older than this fails instead of waiting for a deploy to finish.
-LONGEST_WAIT_SECONDS = 3_600
+MAX_WAIT_SECONDS = 3_600
 
-_LONGEST_DELAY_SECONDS = 60
+_MAX_DELAY_SECONDS = 60
 _LOG_INTERVAL_SECONDS = 60
 
 
 class NotStarted(Exception):
     """The job goes back to its queue with this outcome, and uses no attempt."""
 
-    def __init__(self, verdict: Verdict) -> None:
-        self.verdict = verdict
+    def __init__(self, result: AttemptResult) -> None:
+        self.result = result
 
 
 class ArgumentLoader:
@@ -79,16 +79,16 @@ class ArgumentLoader:
         gateway = CallerGateway(self._directory.database)
         with Scoped(scope_of_job(claim.tenant_name)), autocommit(gateway.connection):
             age = find_job_age(gateway, claim.id)
-        if age >= LONGEST_WAIT_SECONDS:
+        if age >= MAX_WAIT_SECONDS:
             return
         reason = WAITING_FOR_DEPLOY + sanitise_text(problem, REASON_LIMIT - len(WAITING_FOR_DEPLOY))
         if time.monotonic() - self._logged_at.get(job_type.name, float("-inf")) >= _LOG_INTERVAL_SECONDS:
             self._logged_at[job_type.name] = time.monotonic()
             message = f"{job_type.name} is {reason} If no deploy is in progress, run `manage.py pgbroker_check`."
             telemetry.warning("job.arguments_mismatch", message, about=self._directory.identify(claim))
-        delay = min(max(age, 2), _LONGEST_DELAY_SECONDS) * random.uniform(0.5, 1)  # noqa: S311
+        delay = min(max(age, 2), _MAX_DELAY_SECONDS) * random.uniform(0.5, 1)  # noqa: S311
         raise NotStarted(
-            Verdict(claim.id, claim.lease_token, Outcome.SNOOZED, JobState.SCHEDULED, delay, reason=reason)
+            AttemptResult(claim.id, claim.lease_token, Outcome.SNOOZED, JobState.SCHEDULED, delay, reason=reason)
         )
 
     def _update_limit_keys(self, job_type: JobType, claim: ClaimedJob, arguments: dict[str, Any]) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import show_value
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.domain.verdicts import interrupt
 from django_pgbroker.worker.handlers.context import JobContext
@@ -95,25 +95,25 @@ def split_by_tenant(claims: Iterable[ClaimedJob]) -> list[list[ClaimedJob]]:
 class ChunkJudge:
     """Decide the outcome of each job of one call."""
 
-    judge_value: Callable[[ClaimedJob, object], Verdict]
-    judge_error: Callable[[ClaimedJob, BaseException], Verdict]
+    judge_value: Callable[[ClaimedJob, object], AttemptResult]
+    judge_error: Callable[[ClaimedJob, BaseException], AttemptResult]
     find_stop: Callable[[int], Stop | None]
     most_interruptions: int | None
 
-    def judge(self, jobs: Iterable[ChunkJob], raised: BaseException | None) -> list[Verdict]:
+    def judge(self, jobs: Iterable[ChunkJob], raised: BaseException | None) -> list[AttemptResult]:
         """Use the outcome that the handler set for a job, and otherwise the exception that it ``raised``, if any."""
         jobs = list(jobs)
         stops = [stop for job in jobs if (stop := self.find_stop(job.claim.lease_token))]
         return [self._judge_safely(job, raised, stops) for job in jobs]
 
-    def _judge_safely(self, job: ChunkJob, raised: BaseException | None, stops: Sequence[Stop]) -> Verdict:
+    def _judge_safely(self, job: ChunkJob, raised: BaseException | None, stops: Sequence[Stop]) -> AttemptResult:
         """Inspecting one job's result or error can raise, which must not affect the other jobs."""
         try:
             return self._judge_one(job, raised, stops)
         except BaseException as error:
             return self.judge_error(job.claim, error)
 
-    def _judge_one(self, job: ChunkJob, raised: BaseException | None, stops: Sequence[Stop]) -> Verdict:
+    def _judge_one(self, job: ChunkJob, raised: BaseException | None, stops: Sequence[Stop]) -> AttemptResult:
         if isinstance(raised, OpenTransaction):
             # The writes for all jobs of the chunk were rolled back.
             return self.judge_error(job.claim, raised)

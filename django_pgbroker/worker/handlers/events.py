@@ -13,7 +13,7 @@ from django_pgbroker.domain.directives import Directive, Discard, Retry
 from django_pgbroker.domain.failures.error_classes import name_class
 from django_pgbroker.domain.failures.job_failure import JobFailure
 from django_pgbroker.domain.job_identity import JobIdentity
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.sensitive import redact_stored
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
@@ -81,7 +81,7 @@ def _describe_running(ctx: JobContext) -> dict[str, Any]:
 
 
 def send_outcome_signals(
-    ended: Iterable[tuple[Verdict, ClaimedJob]],
+    ended: Iterable[tuple[AttemptResult, ClaimedJob]],
     directory: Directory,
     *,
     refused: Collection[int] = (),
@@ -94,56 +94,56 @@ def send_outcome_signals(
     """
     has_receivers = any(signal.receivers for signal in _OF_CYCLES)
     calls: list[Sending | HookCall] = []
-    for verdict, claim in ended:
-        if verdict.job_id in refused:
-            calls += _choose_lost_hook(verdict, claim, directory)
+    for result, claim in ended:
+        if result.job_id in refused:
+            calls += _choose_lost_hook(result, claim, directory)
             continue
-        if verdict.outcome is Outcome.COMPLETED and not (has_receivers or job_log.is_enabled):
+        if result.outcome is Outcome.COMPLETED and not (has_receivers or job_log.is_enabled):
             continue
         is_cancelled = _is_cancelled(stops.find(claim.lease_token))
-        if job_log.is_enabled and verdict.outcome is Outcome.COMPLETED:
-            job_log.returned(verdict, claim, directory, is_cancelled=is_cancelled)
+        if job_log.is_enabled and result.outcome is Outcome.COMPLETED:
+            job_log.returned(result, claim, directory, is_cancelled=is_cancelled)
         if has_receivers:
-            calls += _choose(verdict, claim, directory, is_cancelled=is_cancelled)
+            calls += _choose(result, claim, directory, is_cancelled=is_cancelled)
         if not is_cancelled:
-            calls += _choose_hooks(verdict, claim, directory)
+            calls += _choose_hooks(result, claim, directory)
     send_later(calls)
 
 
-def call_lost_hooks(lost: Iterable[tuple[Verdict, ClaimedJob]], directory: Directory) -> None:
+def call_lost_hooks(lost: Iterable[tuple[AttemptResult, ClaimedJob]], directory: Directory) -> None:
     """Queue ``on_lost`` hooks for outcomes that were dropped before a poll cycle because the lease was lost."""
-    send_later([call for verdict, claim in lost for call in _choose_lost_hook(verdict, claim, directory)])
+    send_later([call for result, claim in lost for call in _choose_lost_hook(result, claim, directory)])
 
 
-def _choose_lost_hook(verdict: Verdict, claim: ClaimedJob, directory: Directory) -> list[HookCall]:
+def _choose_lost_hook(result: AttemptResult, claim: ClaimedJob, directory: Directory) -> list[HookCall]:
     hook = directory.job_types[claim.job_type_id].on_lost
-    if hook is None or verdict.outcome is Outcome.RELEASED:
+    if hook is None or result.outcome is Outcome.RELEASED:
         return []
-    return [_call_of("on_lost", hook, verdict, claim, directory)]
+    return [_call_of("on_lost", hook, result, claim, directory)]
 
 
-def _choose_hooks(verdict: Verdict, claim: ClaimedJob, directory: Directory) -> list[HookCall]:
+def _choose_hooks(result: AttemptResult, claim: ClaimedJob, directory: Directory) -> list[HookCall]:
     job_type = directory.job_types[claim.job_type_id]
-    on_failure = job_type.on_failure if verdict.outcome in _FAILED else None
-    on_dead = job_type.on_dead if verdict.next_state is JobState.DEAD else None
+    on_failure = job_type.on_failure if result.outcome in _FAILED else None
+    on_dead = job_type.on_dead if result.next_state is JobState.DEAD else None
     if on_failure is None and on_dead is None:
         return []
     hooks = (("on_failure", on_failure), ("on_dead", on_dead))
-    return [_call_of(option, hook, verdict, claim, directory) for option, hook in hooks if hook is not None]
+    return [_call_of(option, hook, result, claim, directory) for option, hook in hooks if hook is not None]
 
 
-def _call_of(option: str, hook: Hook, verdict: Verdict, claim: ClaimedJob, directory: Directory) -> HookCall:
+def _call_of(option: str, hook: Hook, result: AttemptResult, claim: ClaimedJob, directory: Directory) -> HookCall:
     job_type = directory.job_types[claim.job_type_id]
     load = (
         None
         if claim.arguments is None
         else partial(load_arguments, job_type, claim.arguments, claim.version, claim.tenant_name)
     )
-    failure = _describe(verdict, claim, directory)
+    failure = _describe(result, claim, directory)
     return HookCall(option, hook, failure, directory.identify(claim), load, has_secrets(job_type, claim.arguments))
 
 
-def _describe(verdict: Verdict, claim: ClaimedJob, directory: Directory) -> JobFailure:
+def _describe(result: AttemptResult, claim: ClaimedJob, directory: Directory) -> JobFailure:
     job_type = directory.job_types[claim.job_type_id]
     return JobFailure(
         job_id=claim.id,
@@ -151,12 +151,12 @@ def _describe(verdict: Verdict, claim: ClaimedJob, directory: Directory) -> JobF
         queue=directory.queues[claim.queue_id],
         tenant=claim.tenant_name,
         attempt=claim.attempt,
-        outcome=verdict.outcome,
-        next_state=verdict.next_state,
-        reason=verdict.reason,
-        error=verdict.error,
-        delay_seconds=verdict.delay_seconds,
-        run_seconds=verdict.run_microseconds / 1_000_000,
+        outcome=result.outcome,
+        next_state=result.next_state,
+        reason=result.reason,
+        error=result.error,
+        delay_seconds=result.delay_seconds,
+        run_seconds=result.run_microseconds / 1_000_000,
         arguments=None if claim.arguments is None else redact_stored(json.loads(claim.arguments), job_type.sensitive),
     )
 
@@ -165,16 +165,16 @@ def _is_cancelled(stop: Stop | None) -> bool:
     return stop is not None and stop.kind is StopKind.CANCELLED
 
 
-def _choose(verdict: Verdict, claim: ClaimedJob, directory: Directory, *, is_cancelled: bool) -> list[Sending]:
+def _choose(result: AttemptResult, claim: ClaimedJob, directory: Directory, *, is_cancelled: bool) -> list[Sending]:
     signals: list[Signal] = []
-    if verdict.outcome in _FAILED and not is_cancelled:
+    if result.outcome in _FAILED and not is_cancelled:
         signals.append(job_failed)
-    if verdict.outcome is Outcome.LOST:
+    if result.outcome is Outcome.LOST:
         signals.append(job_lost)
     if is_cancelled:
         signals.append(job_cancelled)
-    elif (verdict.outcome in _FAILED or verdict.next_state >= JobState.COMPLETED) and verdict.next_state in _ENDINGS:
-        signals.append(_ENDINGS[verdict.next_state])
+    elif (result.outcome in _FAILED or result.next_state >= JobState.COMPLETED) and result.next_state in _ENDINGS:
+        signals.append(_ENDINGS[result.next_state])
     signals = [signal for signal in signals if signal.receivers]
     if not signals:
         return []
@@ -185,14 +185,14 @@ def _choose(verdict: Verdict, claim: ClaimedJob, directory: Directory, *, is_can
         "queue": directory.queues[claim.queue_id],
         "tenant": claim.tenant_name,
         "attempt": claim.attempt,
-        "outcome": verdict.outcome,
-        "reason": verdict.reason,
-        "error": verdict.error,
-        "run_seconds": verdict.run_microseconds / 1_000_000,
+        "outcome": result.outcome,
+        "reason": result.reason,
+        "error": result.error,
+        "run_seconds": result.run_microseconds / 1_000_000,
     }
     more: dict[Signal, dict[str, Any]] = {
-        job_retried: {"delay_seconds": verdict.delay_seconds},
-        job_lost: {"next_state": verdict.next_state, "worker_id": None},
+        job_retried: {"delay_seconds": result.delay_seconds},
+        job_lost: {"next_state": result.next_state, "worker_id": None},
     }
     return [Sending(signal, job_type, told | more.get(signal, {})) for signal in signals]
 
@@ -200,7 +200,7 @@ def _choose(verdict: Verdict, claim: ClaimedJob, directory: Directory, *, is_can
 def log_outcome(
     about: JobIdentity,
     claim: ClaimedJob,
-    verdict: Verdict,
+    result: AttemptResult,
     error: BaseException | None = None,
     *,
     is_muted: bool = False,
@@ -211,14 +211,14 @@ def log_outcome(
     """
     for shows_traceback in (True, False):
         with suppress(BaseException):
-            _log(about, claim, verdict, error, is_muted=is_muted, shows_traceback=shows_traceback)
+            _log(about, claim, result, error, is_muted=is_muted, shows_traceback=shows_traceback)
             return
 
 
 def _log(
     about: JobIdentity,
     claim: ClaimedJob,
-    verdict: Verdict,
+    result: AttemptResult,
     error: BaseException | None,
     *,
     is_muted: bool,
@@ -226,40 +226,40 @@ def _log(
 ) -> None:
     # Not isinstance(): an exception can override __class__.
     kind = type(error)
-    fields = _list_fields(verdict)
+    fields = _list_fields(result)
     is_asked = issubclass(kind, Directive | JobStopped)
     has_failed = error is not None and (not is_asked or issubclass(kind, Retry | Discard))
     name = None if is_asked or error is None else name_class(kind).rpartition(".")[2]
-    words = ": ".join(each for each in (name, verdict.reason) if each)
-    message = _format_message(about.job_type, claim, verdict, words)
-    if verdict.next_state is JobState.DEAD:
+    words = ": ".join(each for each in (name, result.reason) if each)
+    message = _format_message(about.job_type, claim, result, words)
+    if result.next_state is JobState.DEAD:
         log = telemetry.info if is_muted else telemetry.error
-        is_shown = has_failed and shows_traceback and is_readable(verdict.error)
+        is_shown = has_failed and shows_traceback and is_readable(result.error)
         log("job.dead", message, exc_info=error if is_shown else None, about=about, **fields)
-    elif verdict.next_state is JobState.PARKED:
+    elif result.next_state is JobState.PARKED:
         tell_quarantined(words, about=about, **fields)
-    elif verdict.outcome is Outcome.TIMED_OUT:
+    elif result.outcome is Outcome.TIMED_OUT:
         telemetry.warning("job.timed_out", message, about=about, **fields)
-    elif is_asked or error is None or verdict.outcome is Outcome.CANCELLED:
-        telemetry.info(f"job.{verdict.outcome.label}", message, about=about, **fields)
+    elif is_asked or error is None or result.outcome is Outcome.CANCELLED:
+        telemetry.info(f"job.{result.outcome.label}", message, about=about, **fields)
     else:
         # The traceback is in the job's history. It is only logged for a dead letter.
         telemetry.warning("job.failed", message, about=about, **fields)
 
 
-def _format_message(job_type: str | None, claim: ClaimedJob, verdict: Verdict, cause: str) -> str:
-    what = _PHRASES.get(verdict.outcome, verdict.outcome.label)
+def _format_message(job_type: str | None, claim: ClaimedJob, result: AttemptResult, cause: str) -> str:
+    what = _PHRASES.get(result.outcome, result.outcome.label)
     text = f"{job_type} {what} (attempt {claim.attempt} of {claim.max_attempts})"
     text += f": {cause.rstrip('.')}." if cause else "."
-    if verdict.next_state is JobState.DEAD:
+    if result.next_state is JobState.DEAD:
         return f"{text} The job is now a dead letter."
-    if verdict.next_state is JobState.CANCELLED:
+    if result.next_state is JobState.CANCELLED:
         return text
-    return f"{text} Retrying in {verdict.delay_seconds:.1f}s."
+    return f"{text} Retrying in {result.delay_seconds:.1f}s."
 
 
-def _list_fields(verdict: Verdict) -> dict[str, Any]:
-    fields: dict[str, Any] = {"token": verdict.lease_token}
-    if verdict.error is not None:
-        fields["fingerprint"] = f"{verdict.error.fingerprint:016x}"
+def _list_fields(result: AttemptResult) -> dict[str, Any]:
+    fields: dict[str, Any] = {"token": result.lease_token}
+    if result.error is not None:
+        fields["fingerprint"] = f"{result.error.fingerprint:016x}"
     return fields

@@ -19,7 +19,7 @@ from django_pgbroker.domain.directives import Directive, TransactionEnded
 from django_pgbroker.domain.errors import EncryptionKeyUnavailable
 from django_pgbroker.domain.failures.exception_groups import walk_leaves
 from django_pgbroker.domain.names import is_delivery
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.redaction import active_secrets
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
@@ -101,13 +101,13 @@ class Executor:
         self._key_waits = KeyWaits()
         self._arguments = ArgumentLoader(directory, _load_arguments)
 
-    def execute(self, claim: ClaimedJob, region: Region) -> Verdict:
+    def execute(self, claim: ClaimedJob, region: Region) -> AttemptResult:
         """Run one job and return its outcome. Never raises. ``JobStopped`` can be raised in it through ``region``."""
         started = perf_counter()
         job_type = self._directory.job_types[claim.job_type_id]
         if job_type.chunk:
-            [verdict] = self.execute_chunk([claim], region)
-            return verdict
+            [result] = self.execute_chunk([claim], region)
+            return result
         if has_secrets(job_type, claim.arguments) and active_secrets.get() is None:
             with redacting():
                 return self.execute(claim, region)
@@ -120,7 +120,7 @@ class Executor:
         finally:
             self._heartbeats.end(claim.lease_token)
 
-    def execute_chunk(self, claims: Sequence[ClaimedJob], region: Region) -> list[Verdict]:
+    def execute_chunk(self, claims: Sequence[ClaimedJob], region: Region) -> list[AttemptResult]:
         """Call a chunked handler once and return an outcome per job, in any order. Never raises.
 
         The claims must be one group of ``split_by_tenant()``.
@@ -131,19 +131,19 @@ class Executor:
         with Scoped(scope), redacting() if is_sensitive else nullcontext():
             if self._tracer is None:
                 return self._execute_chunk(claims, region)
-            with self._tracer.process(claims, self._directory.identify, is_chunk=True) as verdicts:
-                verdicts.extend(self._execute_chunk(claims, region))
-            return verdicts
+            with self._tracer.process(claims, self._directory.identify, is_chunk=True) as results:
+                results.extend(self._execute_chunk(claims, region))
+            return results
 
-    def _execute_chunk(self, claims: Sequence[ClaimedJob], region: Region) -> list[Verdict]:
+    def _execute_chunk(self, claims: Sequence[ClaimedJob], region: Region) -> list[AttemptResult]:
         started = perf_counter()
         job_type = self._directory.job_types[claims[0].job_type_id]
-        jobs, verdicts = [], []
+        jobs, results = [], []
         for claim in claims:
             try:
                 jobs.append(self._prepare_chunked(job_type, claim))
             except BaseException as error:
-                verdicts.append(self._judge(job_type, claim, error, microseconds_since(started)))
+                results.append(self._judge(job_type, claim, error, microseconds_since(started)))
         raised = self._run_chunk(job_type, jobs, region) if jobs else None
         ran = microseconds_since(started)
         judge = ChunkJudge(
@@ -152,7 +152,7 @@ class Executor:
             find_stop=self._link.find_stop,
             most_interruptions=job_type.max_interruptions,
         )
-        return verdicts + judge.judge(jobs, raised)
+        return results + judge.judge(jobs, raised)
 
     def _prepare_chunked(self, job_type: JobType, claim: ClaimedJob) -> ChunkJob:
         assert job_type.arguments is not None, "checked where it was declared"
@@ -186,13 +186,13 @@ class Executor:
             finally:
                 end_fork(process_id)
 
-    def _run_traced(self, job_type: JobType, claim: ClaimedJob, region: Region, started: float) -> Verdict:
+    def _run_traced(self, job_type: JobType, claim: ClaimedJob, region: Region, started: float) -> AttemptResult:
         assert self._tracer is not None
-        with self._tracer.process([claim], self._directory.identify) as verdicts:
-            verdicts.append(self._run(job_type, claim, region, started))
-        return verdicts[0]
+        with self._tracer.process([claim], self._directory.identify) as results:
+            results.append(self._run(job_type, claim, region, started))
+        return results[0]
 
-    def _run(self, job_type: JobType, claim: ClaimedJob, region: Region, started: float) -> Verdict:
+    def _run(self, job_type: JobType, claim: ClaimedJob, region: Region, started: float) -> AttemptResult:
         try:
             drop_dead_connections()
             if job_type.is_atomic:
@@ -208,7 +208,7 @@ class Executor:
         except BaseException as error:
             return self._judge(job_type, claim, error, microseconds_since(started))
 
-    def _run_atomic(self, job_type: JobType, claim: ClaimedJob, region: Region, started: float) -> Verdict:
+    def _run_atomic(self, job_type: JobType, claim: ClaimedJob, region: Region, started: float) -> AttemptResult:
         call = partial(self._call, job_type, claim)
         judge = partial(self._judge_value, job_type, claim, started)
         try:
@@ -217,7 +217,7 @@ class Executor:
                 copy_context().run(self._load_before_transaction, job_type, claim)
             # Outside the transaction, whose commit would keep the limits for the next job.
             with _limit(job_type):
-                verdict = copy_context().run(run_atomic, claim, self._directory, call, judge)
+                result = copy_context().run(run_atomic, claim, self._directory, call, judge)
         finally:
             region.leave()
         if aliases := settle_connections(closes_all=self._is_forced(claim)):
@@ -228,22 +228,22 @@ class Executor:
             telemetry.error(
                 "job.raised_after_commit", message, about=self._directory.identify(claim), token=claim.lease_token
             )
-        return verdict
+        return result
 
     def _load_before_transaction(self, job_type: JobType, claim: ClaimedJob) -> None:
         """Inside the job's transaction, the new limit keys would be rolled back."""
         enter_job(claim)
         self._arguments.load(job_type, claim)
 
-    def _judge_value(self, job_type: JobType, claim: ClaimedJob, started: float, value: Any) -> Verdict:
+    def _judge_value(self, job_type: JobType, claim: ClaimedJob, started: float, value: Any) -> AttemptResult:
         if not job_type.store_result:
             value = None
-        verdict = judge_result(claim, value, microseconds_since(started), self._result_limit, registry.classes)
-        if verdict.reason:
+        result = judge_result(claim, value, microseconds_since(started), self._result_limit, registry.classes)
+        if result.reason:
             telemetry.warning(
-                "result.not_stored", f"Job completed, {verdict.reason}", about=self._directory.identify(claim)
+                "result.not_stored", f"Job completed, {result.reason}", about=self._directory.identify(claim)
             )
-        return verdict
+        return result
 
     def _call(self, job_type: JobType, claim: ClaimedJob) -> Any:
         """Runs in a copied context, so that context variables do not leak into the next job."""
@@ -282,17 +282,19 @@ class Executor:
         alias, is_atomic = self._directory.database, self._directory.job_types[claim.job_type_id].is_atomic
         return JobMemory(claim.id, claim.lease_token, self._link, alias, self._result_limit, is_atomic=is_atomic)
 
-    def _judge(self, job_type: JobType, claim: ClaimedJob, error: BaseException, run_microseconds: int) -> Verdict:
+    def _judge(
+        self, job_type: JobType, claim: ClaimedJob, error: BaseException, run_microseconds: int
+    ) -> AttemptResult:
         try:
             settle_connections(error, closes_all=self._is_forced(claim))
             if type(error) is NotStarted:
-                return error.verdict
+                return error.result
             if type(error) is KeyMissing:
                 return self._key_waits.postpone(self._directory.identify(claim), claim, str(error))
-            verdict = self._judge_raised(job_type, claim, error, run_microseconds)
+            result = self._judge_raised(job_type, claim, error, run_microseconds)
         except BaseException as broken:
             error = broken
-            verdict = Verdict(
+            result = AttemptResult(
                 claim.id,
                 claim.lease_token,
                 Outcome.FAILED,
@@ -302,15 +304,15 @@ class Executor:
                 reason=f"could not process the error: {type(broken).__name__}",
             )
             with suppress(BaseException):  # The traceback includes the handler's exception.
-                verdict = verdict._replace(error=record_error(broken))
-        self._log(claim, verdict, error)
-        return verdict
+                result = result._replace(error=record_error(broken))
+        self._log(claim, result, error)
+        return result
 
-    def _log(self, claim: ClaimedJob, verdict: Verdict, error: BaseException | None = None) -> None:
-        is_muted = verdict.error is not None and self._is_muted(verdict.error.fingerprint)
-        log_outcome(self._directory.identify(claim), claim, verdict, error, is_muted=is_muted)
+    def _log(self, claim: ClaimedJob, result: AttemptResult, error: BaseException | None = None) -> None:
+        is_muted = result.error is not None and self._is_muted(result.error.fingerprint)
+        log_outcome(self._directory.identify(claim), claim, result, error, is_muted=is_muted)
 
-    def _judge_raised(self, job_type: JobType, claim: ClaimedJob, error: BaseException, ran: int) -> Verdict:
+    def _judge_raised(self, job_type: JobType, claim: ClaimedJob, error: BaseException, ran: int) -> AttemptResult:
         policy = choose_retry_policy(job_type, claim.headers)
         if isinstance(error, JobStopped):
             most = job_type.max_interruptions
@@ -332,16 +334,16 @@ class Executor:
             most_snoozes=settings.max_snoozes if job_type.max_snoozes is None else job_type.max_snoozes,
         )
 
-    def judge_abandoned(self, claim: ClaimedJob, stop: Stop, run_microseconds: int) -> Verdict:
+    def judge_abandoned(self, claim: ClaimedJob, stop: Stop, run_microseconds: int) -> AttemptResult:
         """Return the outcome of a handler that did not stop when it was asked to."""
         job_type = self._directory.job_types[claim.job_type_id]
         given_up = stop._replace(reason=f"{stop.reason}; handler did not stop and was abandoned")
         policy = choose_retry_policy(job_type, claim.headers)
-        verdict = judge_stop(claim, given_up, run_microseconds, policy, job_type=job_type.name)
-        self._log(claim, verdict)
+        result = judge_stop(claim, given_up, run_microseconds, policy, job_type=job_type.name)
+        self._log(claim, result)
         if self._tracer:
-            self._tracer.end_unfinished(claim, self._directory.identify, verdict)
-        return verdict
+            self._tracer.end_unfinished(claim, self._directory.identify, result)
+        return result
 
     def _is_forced(self, claim: ClaimedJob) -> bool:
         """Return whether the worker interrupted the handler, which leaves its connections in an unknown state."""
@@ -393,7 +395,7 @@ def microseconds_since(started: float) -> int:
 class AsyncExecutor(Executor):
     """An executor that can also await handlers. ``pools.sync_threads`` looks after their connections."""
 
-    async def execute_async(self, claim: ClaimedJob) -> Verdict:
+    async def execute_async(self, claim: ClaimedJob) -> AttemptResult:
         """Run one job in the current task and return its outcome. Never raises."""
         started = perf_counter()
         job_type = self._directory.job_types[claim.job_type_id]
@@ -409,13 +411,13 @@ class AsyncExecutor(Executor):
         finally:
             self._heartbeats.end(claim.lease_token)
 
-    async def _run_async_traced(self, job_type: JobType, claim: ClaimedJob, started: float) -> Verdict:
+    async def _run_async_traced(self, job_type: JobType, claim: ClaimedJob, started: float) -> AttemptResult:
         assert self._tracer is not None
-        with self._tracer.process([claim], self._directory.identify) as verdicts:
-            verdicts.append(await self._run_async(job_type, claim, started))
-        return verdicts[0]
+        with self._tracer.process([claim], self._directory.identify) as results:
+            results.append(await self._run_async(job_type, claim, started))
+        return results[0]
 
-    async def _run_async(self, job_type: JobType, claim: ClaimedJob, started: float) -> Verdict:
+    async def _run_async(self, job_type: JobType, claim: ClaimedJob, started: float) -> AttemptResult:
         try:
             enter_job(claim)
             arguments = await self._arguments.aload(job_type, claim)

@@ -6,7 +6,7 @@ from contextlib import contextmanager, suppress
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.job_identity import JobIdentity
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.worker.handlers.context import JobContext
 from django_pgbroker.worker.handlers.link import Directory
 
@@ -39,9 +39,9 @@ class JobLog:
         with suppress(Exception):
             telemetry.info("job.started", message, about=JobIdentity(**ctx.log_fields))
 
-    def returned(self, verdict: Verdict, claim: ClaimedJob, directory: Directory, *, is_cancelled: bool) -> None:
+    def returned(self, result: AttemptResult, claim: ClaimedJob, directory: Directory, *, is_cancelled: bool) -> None:
         """Log the committed outcome of a handler that returned."""
-        name, seconds = directory.job_types[claim.job_type_id].name, verdict.run_microseconds / 1_000_000
+        name, seconds = directory.job_types[claim.job_type_id].name, result.run_microseconds / 1_000_000
         about = directory.identify(claim)
         with suppress(Exception):
             if is_cancelled:

@@ -7,7 +7,7 @@ from contextlib import suppress
 from django_pgbroker import telemetry
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.payload import sanitise_text
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.sensitive import WAITING_FOR_KEY
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.verdicts import REASON_LIMIT
@@ -26,7 +26,7 @@ class KeyWaits:
     def __init__(self) -> None:
         self._logged_at: dict[tuple[str | None, str], float] = {}
 
-    def postpone(self, about: JobIdentity, claim: ClaimedJob, problem: str) -> Verdict:
+    def postpone(self, about: JobIdentity, claim: ClaimedJob, problem: str) -> AttemptResult:
         job_type = about.job_type
         now, last = time.monotonic(), self._logged_at.get((job_type, problem))
         if last is None or now - last >= _LOG_INTERVAL_SECONDS:
@@ -36,4 +36,4 @@ class KeyWaits:
                 telemetry.warning("job.key_unavailable", message, about=about)
         delay = random.uniform(*_DELAY_SECONDS)  # noqa: S311
         reason = WAITING_FOR_KEY + sanitise_text(problem, REASON_LIMIT - len(WAITING_FOR_KEY))
-        return Verdict(claim.id, claim.lease_token, Outcome.SNOOZED, JobState.SCHEDULED, delay, reason=reason)
+        return AttemptResult(claim.id, claim.lease_token, Outcome.SNOOZED, JobState.SCHEDULED, delay, reason=reason)

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Any
 
-from django_pgbroker.domain.workflows.parent_results import MOST_RESULTS, ParentResults, collect_results
+from django_pgbroker.domain.workflows.parent_results import MAX_RESULTS, ParentResults, collect_results
 from django_pgbroker.registry import registry
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.parent_results import find_parent_results
@@ -14,8 +14,8 @@ from django_pgbroker.store.workflows.signals import find_signals_of_job
 
 def read_parent_results(database: str, job_id: int) -> ParentResults:
     """Return the results of a job's dependencies. Raises ``TooManyResults`` or ``ResultNotStored``."""
-    found = find_parent_results(CallerGateway(database), MOST_RESULTS + 1, job_id=job_id)
-    return collect_results(found, MOST_RESULTS, f"Job {job_id} waited for", registry.load_result)
+    found = find_parent_results(CallerGateway(database), MAX_RESULTS + 1, job_id=job_id)
+    return collect_results(found, MAX_RESULTS, f"Job {job_id} waited for", registry.load_result)
 
 
 def read_signals(database: str, job_id: int) -> Mapping[str, Any]:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from django_pgbroker import telemetry
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.progress import Progress, ProgressReport
-from django_pgbroker.domain.records import AckReport, Verdict
+from django_pgbroker.domain.records import AckReport, AttemptResult
 
 #: The least time between two saves.
 INTERVAL_SECONDS = 1.0
@@ -35,7 +35,7 @@ class ProgressBuffer:
             if lease_token not in self._refused:
                 self._reports.setdefault(lease_token, ProgressReport(job_id, lease_token, None))
 
-    def take(self, verdicts: Sequence[Verdict]) -> Sequence[ProgressReport]:
+    def take(self, results: Sequence[AttemptResult]) -> Sequence[ProgressReport]:
         """Return the reports to save: all of them once a second, and always those of the jobs in ``verdicts``."""
         if not self._reports:
             return ()
@@ -45,7 +45,7 @@ class ProgressBuffer:
                 self._written_at = now
                 self._taken, self._reports = list(self._reports.values()), {}
             else:
-                ended = [verdict.lease_token for verdict in verdicts if verdict.lease_token in self._reports]
+                ended = [result.lease_token for result in results if result.lease_token in self._reports]
                 self._taken = [self._reports.pop(token) for token in ended]
         # A job can have a lost claim and a new one. The newer token wins.
         self._taken = list({report.job_id: report for report in sorted(self._taken)}.values())

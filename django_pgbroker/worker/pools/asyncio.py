@@ -15,7 +15,7 @@ from asgiref.sync import SyncToAsync, ThreadSensitiveContext
 from django_pgbroker import telemetry
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.job_identity import JobIdentity
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.worker.handlers.interruption import StatementCanceller
 from django_pgbroker.worker.pools.base import Running, pop_all
@@ -25,7 +25,7 @@ from django_pgbroker.worker.pools.sync_threads import SyncThreads, job_token
 _BEAT_SECONDS = 0.25
 
 #: Yield to running tasks after starting this many jobs.
-_MOST_AT_ONCE = 50
+_MAX_AT_ONCE = 50
 
 #: A loop that is silent for this long is blocked by a handler.
 _BLOCKED_SECONDS = 2.0
@@ -120,8 +120,8 @@ class AsyncioPool:
         self,
         capacity: int,
         sync_threads: int,
-        execute: Callable[[ClaimedJob], Awaitable[Verdict]],
-        deliver: Callable[[Verdict], None],
+        execute: Callable[[ClaimedJob], Awaitable[AttemptResult]],
+        deliver: Callable[[AttemptResult], None],
         identify: Callable[[ClaimedJob], JobIdentity],
     ) -> None:
         self.capacity = capacity
@@ -249,7 +249,7 @@ class AsyncioPool:
         if home is not self._home:
             return
         self._is_beginning = True
-        for _ in range(_MOST_AT_ONCE):
+        for _ in range(_MAX_AT_ONCE):
             if len(self._running) >= self.capacity:
                 break
             try:
@@ -267,13 +267,13 @@ class AsyncioPool:
         entry.task = asyncio.current_task()
         token = entry.claim.lease_token
         job_token.set(token)
-        verdict = await self._execute(entry.claim)
+        result = await self._execute(entry.claim)
         is_heard = self._running.pop(token, None) is not None
         self._threads.leave(token)
         if not is_heard:
             self._hung.pop(token, None)
         else:
-            self._deliver(verdict)
+            self._deliver(result)
         if not self._is_beginning:
             self._is_beginning = True
             self._ask()

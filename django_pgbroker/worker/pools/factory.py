@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 
 from django_pgbroker.domain.executor_kinds import ExecutorKind
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.verdicts import release
 from django_pgbroker.worker.handlers.executor import AsyncExecutor
 from django_pgbroker.worker.handlers.interruption import Region
@@ -27,15 +27,15 @@ def make_pools(
     """Return the pools, not yet started. A claim is released if ``may_begin`` rejects it just before it starts."""
     options, deliver = session.options, state.inbox.put
 
-    def execute(claim: ClaimedJob, region: Region) -> Verdict:
+    def execute(claim: ClaimedJob, region: Region) -> AttemptResult:
         return executor.execute(claim, region) if may_begin(claim) else release(claim)
 
-    def execute_chunk(claims: Sequence[ClaimedJob], region: Region) -> list[Verdict]:
+    def execute_chunk(claims: Sequence[ClaimedJob], region: Region) -> list[AttemptResult]:
         begun = [claim for claim in claims if may_begin(claim)]
         released = [release(claim) for claim in claims if claim not in begun]
         return released + (executor.execute_chunk(begun, region) if begun else [])
 
-    async def execute_async(claim: ClaimedJob) -> Verdict:
+    async def execute_async(claim: ClaimedJob) -> AttemptResult:
         return await executor.execute_async(claim) if may_begin(claim) else release(claim)
 
     def make_pool(kind: ExecutorKind) -> Pool:

@@ -12,7 +12,7 @@ from types import MappingProxyType
 from django.db import connections
 
 from django_pgbroker.domain.executor_kinds import ExecutorKind
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.worker.handlers.chunk import split_by_tenant
 from django_pgbroker.worker.handlers.interruption import Interruptible, StatementCanceller
@@ -44,9 +44,11 @@ class ThreadPool:
     def __init__(
         self,
         capacity: int,
-        execute: Callable[[ClaimedJob, Interruptible], Verdict],
-        deliver: Callable[[Verdict], None],
-        execute_chunk: Callable[[Sequence[ClaimedJob], Interruptible], list[Verdict]] = lambda _claims, _region: [],
+        execute: Callable[[ClaimedJob, Interruptible], AttemptResult],
+        deliver: Callable[[AttemptResult], None],
+        execute_chunk: Callable[
+            [Sequence[ClaimedJob], Interruptible], list[AttemptResult]
+        ] = lambda _claims, _region: [],
         chunks: Mapping[int, int] = MappingProxyType({}),
     ) -> None:
         self.capacity = capacity
@@ -188,10 +190,10 @@ class ThreadPool:
                 continue
             token = claim.lease_token
             running[token] = (claim, time.monotonic(), slot)
-            verdict = self._execute(claim, region)
+            result = self._execute(claim, region)
             if running.pop(token, None) is None:
                 break
-            self._deliver(verdict)
+            self._deliver(result)
         connections.close_all()
 
     def _run_bundle(self, bundle: _Bundle, slot: _Slot) -> bool:
@@ -199,11 +201,11 @@ class ThreadPool:
         self._fill(bundle)
         began_at = time.monotonic()
         self._running.update({claim.lease_token: (claim, began_at, slot) for claim in bundle})
-        verdicts = self._execute_chunk(bundle, slot.region)
-        own = [verdict for verdict in verdicts if self._running.pop(verdict.lease_token, None) is not None]
-        for verdict in own:
-            self._deliver(verdict)
-        return len(own) == len(verdicts)
+        results = self._execute_chunk(bundle, slot.region)
+        own = [result for result in results if self._running.pop(result.lease_token, None) is not None]
+        for result in own:
+            self._deliver(result)
+        return len(own) == len(results)
 
     def _fill(self, bundle: _Bundle) -> None:
         """Add the following claims of the backlog to the chunk while they fit."""

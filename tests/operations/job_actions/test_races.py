@@ -8,7 +8,7 @@ from django.db import connection, transaction
 from django.utils import timezone
 
 from django_pgbroker import BrokerDatabaseError
-from django_pgbroker.domain.records import Verdict
+from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.verb_report import RefusalKind
 from django_pgbroker.models import AuditEntry, Job
@@ -46,7 +46,7 @@ def die(gateway, job_id):
 
 def acknowledge(gateway, job_id, outcome, next_state):
     token = Job.objects.using("default").values_list("lease_token", flat=True).filter(pk=job_id).first()
-    report = acknowledge_jobs(gateway, [Verdict(job_id, token or 0, outcome, next_state, delay_seconds=600.0)])
+    report = acknowledge_jobs(gateway, [AttemptResult(job_id, token or 0, outcome, next_state, delay_seconds=600.0)])
     return not report.busy and not report.stale
 
 
@@ -157,12 +157,12 @@ def test_worker_skips_job_locked_by_action_and_succeeds_after_commit(case, state
         held = state_of(job_id)
         other_gateway.connection.execute("set lock_timeout = '5s'")
         if state is JobState.RUNNING:
-            verdict = Verdict(job_id, token, Outcome.COMPLETED, JobState.COMPLETED)
-            assert acknowledge_jobs(other_gateway, [verdict]).busy == {job_id}
+            result = AttemptResult(job_id, token, Outcome.COMPLETED, JobState.COMPLETED)
+            assert acknowledge_jobs(other_gateway, [result]).busy == {job_id}
         else:
             assert not claim(other_gateway, job_id)
     if state is JobState.RUNNING:
-        assert not any(acknowledge_jobs(other_gateway, [verdict]))
+        assert not any(acknowledge_jobs(other_gateway, [result]))
         ended = JobState.CANCELLED if case.verb.name == "job.cancel" else JobState.COMPLETED
         assert state_of(job_id) is ended
     else:

@@ -26,7 +26,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.errors import ConfigurationError, UnknownJobType
 from django_pgbroker.domain.failures.backoff import Exponential
 from django_pgbroker.domain.progress import Progress
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import JobStopped, Stop
 from django_pgbroker.domain.verdicts import judge_error
 from django_pgbroker.registry import registry
@@ -46,7 +46,7 @@ from django_pgbroker.worker.pools.process.protocol import (
     SharedPage,
     pack,
     pack_object,
-    pack_verdict,
+    pack_result,
     unpack_claims,
     unpack_object,
 )
@@ -226,16 +226,16 @@ class Child:
                 if self._bell.get():
                     continue
                 return
-            verdict = self._perform(claim)
+            result = self._perform(claim)
             self._link.flush()
-            self._send(pack_verdict(verdict))
+            self._send(pack_result(result))
             self._page.end()
             ran += 1
-            if ran == config.max_jobs or _is_out_of_memory(verdict):
+            if ran == config.max_jobs or _is_out_of_memory(result):
                 self._send(pack(Frame.RETIRED))
                 return
 
-    def _perform(self, claim: ClaimedJob) -> Verdict:
+    def _perform(self, claim: ClaimedJob) -> AttemptResult:
         token = claim.lease_token
         self._region.prepare(token)
         self._page.begin(token)
@@ -331,9 +331,9 @@ def _finds_job_type(name: str, module: str) -> bool:
     return registry.knows(name)
 
 
-def _is_out_of_memory(verdict: Verdict) -> bool:
+def _is_out_of_memory(result: AttemptResult) -> bool:
     """After a ``MemoryError``, the heap may be too full for another job."""
-    return "MemoryError" in (verdict.error.error_class if verdict.error else verdict.reason or "")
+    return "MemoryError" in (result.error.error_class if result.error else result.reason or "")
 
 
 def main(arguments: list[str]) -> None:

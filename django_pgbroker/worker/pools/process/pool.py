@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.executor_kinds import ExecutorKind
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.domain.verdicts import interrupt, judge_child_death, release
@@ -34,8 +34,8 @@ _CHECK_SECONDS = 0.25
 
 #: A child is sent up to this much handler time and this many jobs in advance, so that it stays busy.
 _WORK_SECONDS = 0.02
-_MOST_HELD = 64
-_SHORTEST_SECONDS = 0.0001
+_MAX_HELD = 64
+_MIN_SECONDS = 0.0001
 
 #: Weight of the newest job in the mean.
 _SMOOTHING = 0.1
@@ -66,7 +66,7 @@ class ProcessPool:
         link: JobLink,
         may_begin: Callable[[ClaimedJob], bool],
         now: Callable[[], float | None],
-        deliver: Callable[[Verdict], None],
+        deliver: Callable[[AttemptResult], None],
     ) -> None:
         self.capacity = capacity
         self._directory = directory
@@ -227,14 +227,14 @@ class ProcessPool:
             case Frame.FAILED:
                 child.failure = content.decode(errors="replace")
 
-    def _end(self, child: ChildProcess, verdict: Verdict) -> None:
-        token = verdict.lease_token
-        self._spawner.note_verdict(child)
-        seconds = max(verdict.run_microseconds / 1_000_000, _SHORTEST_SECONDS)
+    def _end(self, child: ChildProcess, result: AttemptResult) -> None:
+        token = result.lease_token
+        self._spawner.record_result(child)
+        seconds = max(result.run_microseconds / 1_000_000, _MIN_SECONDS)
         self._handler_seconds += _SMOOTHING * (seconds - self._handler_seconds)
         self._forget_heartbeat(token)
         if child.held.pop(token, None) is not None:
-            self._deliver(verdict)
+            self._deliver(result)
 
     def _take_recalled(self, child: ChildProcess, purpose: bytes, tokens: list[int]) -> None:
         child.is_recalled = False
@@ -253,7 +253,7 @@ class ProcessPool:
 
     def _send_claims(self) -> None:
         """Share the backlog among the children that are running out of jobs."""
-        depth = min(max(int(_WORK_SECONDS / self._handler_seconds), 1), _MOST_HELD)
+        depth = min(max(int(_WORK_SECONDS / self._handler_seconds), 1), _MAX_HELD)
         short = [
             each
             for each in self._children[: self.capacity]
@@ -351,7 +351,7 @@ class ProcessPool:
             return
         ran = int((time.monotonic() - begun_at) * 1_000_000)
         job_type = self._directory.job_types[claim.job_type_id]
-        verdict = judge_child_death(
+        result = judge_child_death(
             claim,
             child.describe_end(),
             ran,
@@ -360,7 +360,7 @@ class ProcessPool:
             quarantine_after=deaths_before_quarantine(job_type.name),
         )
         if tracer := find_tracer():
-            tracer.end_unfinished(claim, self._directory.identify, verdict)
-        if verdict.next_state in (JobState.DEAD, JobState.PARKED):
-            log_outcome(self._directory.identify(claim), claim, verdict)
-        self._deliver(verdict)
+            tracer.end_unfinished(claim, self._directory.identify, result)
+        if result.next_state in (JobState.DEAD, JobState.PARKED):
+            log_outcome(self._directory.identify(claim), claim, result)
+        self._deliver(result)

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from enum import Enum
 from typing import Any, NamedTuple
 
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import Stop, StopKind
 
@@ -82,17 +82,17 @@ def unpack_claims(content: bytes) -> list[ClaimedJob]:
     return [ClaimedJob._make(row) for row in unpack_object(content)]
 
 
-def pack_verdict(verdict: Verdict) -> bytes:
+def pack_result(result: AttemptResult) -> bytes:
     """Pack an outcome. A success without a result has a compact format."""
-    job_id, token, outcome, _, _, ran, result, _, reason, is_recorded = verdict
-    if outcome is Outcome.COMPLETED and result is None and reason is None and not is_recorded:
+    job_id, token, outcome, _, _, ran, value, _, reason, is_recorded = result
+    if outcome is Outcome.COMPLETED and value is None and reason is None and not is_recorded:
         return pack(Frame.COMPLETED, _COMPLETED.pack(job_id, token, ran))
-    return pack_object(Frame.VERDICT, verdict)
+    return pack_object(Frame.VERDICT, result)
 
 
-def unpack_completed(content: bytes) -> Verdict:
+def unpack_completed(content: bytes) -> AttemptResult:
     job_id, token, ran = _COMPLETED.unpack(content)
-    return Verdict(job_id, token, Outcome.COMPLETED, JobState.COMPLETED, 0.0, ran)
+    return AttemptResult(job_id, token, Outcome.COMPLETED, JobState.COMPLETED, 0.0, ran)
 
 
 class FrameReader:

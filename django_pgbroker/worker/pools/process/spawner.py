@@ -37,7 +37,7 @@ _READ_BYTES = 262_144
 _PROGRAM = "django_pgbroker.worker.pools.process.child"
 
 _FIRST_PAUSE_SECONDS = 0.5
-_LONGEST_PAUSE_SECONDS = 30.0
+_MAX_PAUSE_SECONDS = 30.0
 
 #: A killed child exits within this time, unless it is waiting for a disk.
 _DEATH_SECONDS = 1.0
@@ -175,7 +175,7 @@ class ProcessSpawner:
         self.capacity = capacity
         self._config = config
         self._on_start = on_start
-        self._pause = BackoffTimer(_FIRST_PAUSE_SECONDS, _LONGEST_PAUSE_SECONDS)
+        self._pause = BackoffTimer(_FIRST_PAUSE_SECONDS, _MAX_PAUSE_SECONDS)
         self._start_at = 0.0
         self.children: list[ChildProcess] = []
         #: Set when the first child is ready or has failed.
@@ -196,7 +196,7 @@ class ProcessSpawner:
         child.is_ready = True
         self.is_first_over.set()
 
-    def note_verdict(self, child: ChildProcess) -> None:
+    def record_result(self, child: ChildProcess) -> None:
         if not child.has_run:
             child.has_run = True
             self._pause.reset()
