@@ -1,4 +1,4 @@
-"""The Django app: connects the migrate hooks and checks, and finds the job types of the project."""
+"""The app configuration. It validates the settings, connects the checks and migrate hooks, and discovers job types."""
 
 import re
 from collections.abc import Mapping
@@ -31,8 +31,6 @@ _prepare_migrated_schema = lazy_function("django_pgbroker.migrations._hooks.prep
 
 
 class PgbrokerConfig(AppConfig):
-    """Configuration of django_pgbroker."""
-
     name = "django_pgbroker"
     label = "django_pgbroker"
     verbose_name = _("PostgreSQL broker")
@@ -54,11 +52,7 @@ class PgbrokerConfig(AppConfig):
         rename_permissions(self.label, using)
 
     def ready(self) -> None:
-        """Called by Django when all models are loaded.
-
-        Raises:
-            ConfigurationError: ``settings.PGBROKER`` is wrong; no process starts with it.
-        """
+        """Raise ``ConfigurationError`` if the settings are invalid, so that no process starts with them."""
         _hide_setting_in_error_reports()
         get_settings()
         telemetry.enable_loggers()
@@ -74,7 +68,7 @@ class PgbrokerConfig(AppConfig):
 
 
 def _hide_setting_in_error_reports() -> None:
-    """Django hides values by their names, and would show outbox URLs and the sensitive arguments of schedules."""
+    """Hide ``PGBROKER`` in error reports, which would show outbox URLs and the sensitive arguments of schedules."""
     # A project's own filter need not have the attribute.
     with suppress(ImportError, AttributeError):
         report_filter = import_string(settings.DEFAULT_EXCEPTION_REPORTER_FILTER)

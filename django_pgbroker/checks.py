@@ -1,4 +1,4 @@
-"""System checks: what ``manage.py check`` says about the settings of the broker. Registered by the app."""
+"""System checks for the ``PGBROKER`` setting and the job types. ``apps.py`` registers them."""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -26,7 +26,7 @@ from django_pgbroker.runtime.discovery import find_undiscovered
 from django_pgbroker.runtime.encryption import import_fernet
 from django_pgbroker.worker.handlers.middleware import is_able, load_chain
 
-#: Options of an alias that keep something on a server connection, which a pooler then hands to others.
+#: Connection options that leave state on a server connection, which a pooler then gives to other clients.
 _KEPT = {
     "options": "The pooler rejects or ignores startup options. Set them on the role with ALTER ROLE ... SET instead.",
     "assume_role": "Django sets the role once per session, so it leaks to other clients of the pool. Set it on the "
@@ -37,7 +37,7 @@ _KEPT = {
 
 
 def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
-    """``settings.PGBROKER`` is valid, and the databases it names are PostgreSQL. Connects to nothing."""
+    """Check the settings, and the job types against them, without connecting to a database."""
     try:
         settings = get_settings()
     except ConfigurationError as error:
@@ -60,7 +60,7 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
 
 
 def check_admin(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
-    """The screens find the templates of their buttons."""
+    """Check that the app with the templates of the admin buttons is installed."""
     if not apps.is_installed("django.contrib.admin") or apps.is_installed("admin_extra_buttons"):
         return []
     return [
@@ -126,7 +126,7 @@ def _find_encryption_fault() -> str | None:
 
 
 def _check_middleware(paths: Sequence[str]) -> list[CheckMessage]:
-    """Each can be imported, serves the handlers that there are, and can be built around them."""
+    """Check that each middleware can be imported and instantiated, and supports the sync and async handlers."""
     chain = load_chain()
     for is_async in (False, True):
         needing = [job_type for job_type in registry.all() if job_type.is_async == is_async]
@@ -152,7 +152,7 @@ def _check_middleware(paths: Sequence[str]) -> list[CheckMessage]:
 
 
 def _check_schedules() -> list[CheckMessage]:
-    """Names are given once, and the jobs of each could be enqueued. An error would stop migrate: the latter warns."""
+    """Check that schedule names are unique and their jobs are valid. Invalid jobs only warn, so ``migrate`` runs."""
     try:
         declared = list_declared()
     except ConfigurationError as error:
@@ -173,7 +173,7 @@ def _check_schedules() -> list[CheckMessage]:
 
 
 def _check_error_names() -> list[CheckMessage]:
-    """A misspelt name fits no error, in silence. Only a warning: the class may exist where workers run."""
+    """Warn about misspelled exception paths, which never match. The class may exist only where workers run."""
     settings = get_settings()
     places = {"PGBROKER['RETRY_ON']": settings.retry_on, "PGBROKER['NO_RETRY_ON']": settings.no_retry_on}
     for each in registry.all():
@@ -196,7 +196,7 @@ def _check_error_names() -> list[CheckMessage]:
 def _find_fault(error_name: str) -> str | None:
     try:
         found = resolve_name(error_name)
-    except Exception as error:  # a module may raise anything while it is imported
+    except Exception as error:  # A module can raise anything while it is imported.
         return f"cannot be imported ({error})"
     return None if isinstance(found, type) and issubclass(found, BaseException) else "is not an exception class"
 
@@ -266,7 +266,7 @@ def _check_routers(alias: str) -> list[CheckMessage]:
 
 
 def _check_pooled(alias: str) -> list[CheckMessage]:
-    """What Django's own connections must not do behind a pooler in transaction mode."""
+    """Warn about options of Django's own connections that are unsafe behind a pooler in transaction mode."""
     given = connections[alias].settings_dict
     messages: list[CheckMessage] = [
         Concern(

@@ -11,11 +11,7 @@ from django_pgbroker.domain.errors import ConfigurationError
 
 @lru_cache(maxsize=64)
 def import_middleware(path: str) -> Callable[[Any], Any]:
-    """The class or function behind a dotted path.
-
-    Raises:
-        ConfigurationError: it cannot be imported, or is nothing that can be called.
-    """
+    """Import a middleware class or function. Raise ``ConfigurationError`` if that fails or it isn't callable."""
     try:
         factory = import_string(path)
     except Exception as error:
@@ -28,11 +24,7 @@ def import_middleware(path: str) -> Callable[[Any], Any]:
 
 
 def capture_headers(paths: tuple[str, ...]) -> dict[str, Any] | None:
-    """What the middleware wants to travel with a job that is being enqueued here; None for nothing.
-
-    Raises:
-        ConfigurationError: a middleware cannot be imported.
-    """
+    """Return the headers that the middleware adds to a job that is being enqueued, or ``None`` if there are none."""
     headers: dict[str, Any] = {}
     for path in paths:
         if capture := getattr(import_middleware(path), "capture_headers", None):

@@ -1,4 +1,4 @@
-"""The job types that this process knows, by name. Filled by ``@job``, read by enqueue and by the workers."""
+"""``JobType``, and the registry of the job types in this process. ``@job`` adds to it."""
 
 import inspect
 import json
@@ -61,49 +61,22 @@ if TYPE_CHECKING:
 type Hook = Callable[["JobFailure"], object]
 type ErrorNames = ErrorName | Collection[ErrorName]
 
-#: The options of a job type that are told of failures.
+#: The options of a job type that are called with a ``JobFailure``.
 HOOKS = ("on_failure", "on_dead", "on_lost")
 
-#: As many jobs as one call of a chunked handler may take.
+#: The maximum number of jobs in one call of a chunked handler.
 MAX_CHUNK = 1_000
 
 
 @dataclass(frozen=True, eq=False)
 class JobType:
-    """One kind of work: a handler under a stable name, with the defaults of its jobs.
+    """A handler under a stable name, with the defaults for its jobs. Invalid options raise ``ConfigurationError``.
+
+    The fields are the options of ``@job``, which documents them. Durations are in seconds, and ``None`` means the
+    default from the settings. The fields with ``init=False`` are derived from the others.
 
     Args:
-        name: what the database stores; keep it when the function moves.
-        handler: the function, sync or async.
-        aliases: former names, under which stored jobs are still found.
-        queue, priority, max_attempts, timeout_seconds: defaults; ``None`` means the setting's.
-        statement_timeout_seconds, lock_timeout_seconds: limits of each SQL statement of the handler, and of each wait
-            for a lock; ``None`` leaves them as the connection has them.
-        heartbeat_timeout_seconds: how long a handler may go without ``ctx.heartbeat()``; ``None`` asks for none.
-        max_interruptions: how often its jobs may be interrupted by stopping workers; ``None`` is without limit.
-        max_snoozes: how often its jobs may be put off by ``Snooze``; ``None`` means the setting's.
-        retry_policy: how long to wait after a failed attempt; a function of the attempt becomes one.
-        retry_on, no_retry_on: classes of errors, or dotted names, that are retried, and that are not.
-        on_failure, on_dead, on_lost: functions that are told of it by a ``JobFailure``, after the commit.
-        version: of the arguments' shape.
-        upcasters: functions that convert the arguments of older versions.
-        store_result: whether the handler's answer is kept.
-        is_atomic: whether the handler's transaction holds the acknowledge too.
-        executor: where the handler runs; ``None`` leaves it to the queue, and else to what kind of function it is.
-        chunk: most jobs of one call of a handler that takes several at once; ``None`` for one that takes one.
-        arguments: for a chunked handler, what takes the arguments of one job; its signature is that of the jobs.
-        breaker: when its jobs are held back because too many fail; ``None`` is never.
-        quarantine_after: so many deaths of its worker put a job aside; ``None`` means the setting's.
-        schedules: those that are declared with it.
-        concurrency, rate_limit, sequence_key: as in ``@job``. They are read into ``limits`` and ``sequence``.
-        unique, debounce: as in ``@job``. They are read into ``deduplication``.
-        tags: added to every job of this type.
-        sensitive: the names of the arguments that are encrypted and redacted.
-        keep: as in ``@job``.
-        check_change: called with the old and new arguments of an edit or a clone. It raises to refuse them.
-
-    Raises:
-        ConfigurationError: a name or the handler's signature is impossible.
+        check_change: Called with the old and new arguments of an edit or a clone. It raises to reject them.
     """
 
     name: str
@@ -202,7 +175,7 @@ class JobType:
         object.__setattr__(self, "deduplication", deduplication)
 
     def _read_sensitive(self) -> None:
-        """Keys are stored as text or as a plain hash, from which a short value could be guessed."""
+        """Reject sensitive arguments in keys, which are stored as text or as a guessable hash."""
         names = read_sensitive(self.sensitive, self.signature)
         object.__setattr__(self, "sensitive", names)
         uses: list[tuple[str, Collection[str | None]]] = [
@@ -307,22 +280,18 @@ class JobType:
 
     @property
     def takes_context(self) -> bool:
-        """Whether the worker must give the job's context as ``ctx``."""
+        """Whether the handler has a ``ctx`` parameter."""
         return self.signature.takes_context
 
     @property
     def place(self) -> str:
-        """Where the handler is written, for messages."""
+        """The handler's dotted path, file and line, for error messages."""
         code = getattr(inspect.unwrap(self.handler), "__code__", None)
         where = f" ({code.co_filename}:{code.co_firstlineno})" if code else ""
         return f"{self.handler.__module__}.{getattr(self.handler, '__qualname__', repr(self.handler))}{where}"
 
     def bind(self, args: Sequence[object], kwargs: Mapping[str, object], *, warn: bool = True) -> dict[str, object]:
-        """The arguments by name.
-
-        Raises:
-            InvalidArguments: they do not fit the handler's signature.
-        """
+        """Return the arguments by name, or raise ``InvalidArguments`` if they don't fit the handler's signature."""
         bound = bind_arguments(self.name, self.signature, args, kwargs)
         if warn and self.types.typed_parameters:
             for mismatch in self.types.find_mismatches(bound):
@@ -355,7 +324,7 @@ class JobType:
 
 
 class Registry:
-    """Names and aliases to job types; one name has one handler."""
+    """Maps names and aliases to job types."""
 
     def __init__(self) -> None:
         self._by_name: dict[str, JobType] = {}
@@ -375,8 +344,8 @@ class Registry:
         """Add a job type and return it.
 
         Raises:
-            DuplicateJobType: its name or an alias is taken, by another or by itself.
-        ConfigurationError: its breaker contradicts that of another job type for the same resource.
+            DuplicateJobType: Its name or an alias is already taken.
+            ConfigurationError: Its circuit breaker or a shared limit conflicts with that of another job type.
         """
         names = (job_type.name, *job_type.aliases)
         for name in names:
@@ -399,7 +368,7 @@ class Registry:
         return job_type
 
     def _check_resource(self, job_type: JobType) -> None:
-        """Rules that differ for one resource cannot both hold: it has one breaker."""
+        """Check that job types with the same ``resource`` define the same circuit breaker."""
         rules = job_type.breaker
         if rules is None or rules.resource is None:
             return
@@ -412,11 +381,7 @@ class Registry:
                 )
 
     def get(self, name: str) -> JobType:
-        """The job type of this name or alias.
-
-        Raises:
-            UnknownJobType: there is none; the message names similar ones.
-        """
+        """Return the job type with this name or alias, or raise ``UnknownJobType``."""
         try:
             return self._by_name[name]
         except KeyError:
@@ -428,7 +393,7 @@ class Registry:
             ) from None
 
     def find(self, name: str) -> JobType | None:
-        """The job type of this name or alias; None where this process knows none."""
+        """Return the job type with this name or alias, or ``None``."""
         return self._by_name.get(name)
 
     def names_of(self, name: str) -> tuple[str, ...]:
@@ -442,15 +407,15 @@ class Registry:
         return known.deduplication if known else None
 
     def forget(self, name: str) -> JobType | None:
-        """Take a name or alias out again and return what it stood for; for tests that declare their own."""
+        """Remove a name or alias, and return its job type."""
         return self._by_name.pop(name, None)
 
     def knows(self, name: str) -> bool:
-        """Whether a job type has this name or alias."""
+        """Return whether a job type has this name or alias."""
         return name in self._by_name
 
     def names(self) -> list[str]:
-        """All names and aliases, sorted."""
+        """Return all names and aliases, sorted."""
         return sorted(self._by_name)
 
     def limits(self) -> tuple[Limit, ...]:
@@ -458,7 +423,7 @@ class Registry:
         return tuple(limit for job_type in self.all() for limit in job_type.limits)
 
     def all(self) -> list[JobType]:
-        """All job types, each once, by name."""
+        """Return each job type once, sorted by name."""
         return sorted(set(self._by_name.values()), key=lambda job_type: job_type.name)
 
 
@@ -466,11 +431,9 @@ registry = Registry()
 
 
 def choose_retry_policy(job_type: JobType | None, headers: str | None) -> RetryPolicy:
-    """How long one job waits: as was said when it was enqueued, else as its type says, else by ``Exponential()``.
+    """Return the retry policy in the job's headers, or else that of its job type, or else ``Exponential()``.
 
-    Args:
-        job_type: None where this process does not know it.
-        headers: of the job, JSON as text; where the policy in it cannot be read, the reason of the failure says so.
+    If the stored policy can't be read, the fallback adds a note to the reason for the failure.
     """
     policy = Exponential() if job_type is None else job_type.retry_policy
     try:
@@ -489,14 +452,14 @@ def _check_hook(name: str, option: str, hook: object) -> None:
 
 
 def _takes_one_argument(function: Callable[..., Any], without: str | None = None) -> bool:
-    """Whether it can be called with one argument, and has no parameter that is called as ``without`` says."""
+    """Return whether a function accepts a single argument, and has no parameter with the name ``without``."""
     try:
         signature = inspect_signature(function)
         signature.bind(None)
     except TypeError:
         return False
     except ValueError:
-        return True  # written in C: it shows no signature
+        return True  # Functions written in C have no signature.
     return without not in signature.parameters
 
 

@@ -1,4 +1,4 @@
-"""What happened, in words: the only place that writes log lines. Called by worker, duties and operations."""
+"""Structured logging. Each event has a stable name, a message and fields, and untrusted text is escaped."""
 
 import logging
 from collections.abc import Iterator
@@ -103,15 +103,12 @@ def enable_loggers() -> None:
 def emit(
     level: int, event: str, message: str, *, about: JobIdentity | None = None, exc_info: Any = None, **fields: Any
 ) -> None:
-    """Log one event; its fields travel as ``record.event`` and ``record.fields`` for structured handlers.
+    """Log an event. Structured handlers can read ``record.event`` and ``record.fields``.
 
     Args:
-        level: a level of the logging module.
-        event: a stable dotted name such as ``lease.lost``.
-        message: the sentence for people; it never holds payloads.
-        about: the job that the event is about. Its fields come first.
-        exc_info: an exception to show with its traceback.
-        fields: ids and numbers of the event.
+        event: A stable dotted name, such as ``lease.lost``.
+        message: A sentence. It must not contain a job's arguments or result.
+        about: The job that the event is about. Its fields come first.
     """
     if logger.isEnabledFor(level):
         if about is not None:
@@ -136,22 +133,20 @@ def _clean(value: object) -> str:
 
 
 def debug(event: str, message: str, **fields: Any) -> None:
-    """An event that only a developer wants to see."""
     emit(logging.DEBUG, event, message, **fields)
 
 
 def info(event: str, message: str, **fields: Any) -> None:
-    """An event of ordinary operation."""
     emit(logging.INFO, event, message, **fields)
 
 
 def warning(event: str, message: str, **fields: Any) -> None:
-    """An event that an operator should know, although the broker deals with it."""
+    """Log a problem that django_pgbroker handles by itself."""
     emit(logging.WARNING, event, message, **fields)
 
 
 def error(event: str, message: str, **fields: Any) -> None:
-    """An event that needs somebody."""
+    """Log a problem that needs an operator."""
     about = fields.get("about")
     with reporting_error(about.correlation_id if about else None):
         emit(logging.ERROR, event, message, **fields)

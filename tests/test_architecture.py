@@ -1,4 +1,4 @@
-"""The table of floors as a test: who may import whom, read from the sources; and the other rules of the layout."""
+"""Check the layers of the package and its other layout rules, by reading the imports in the source."""
 
 import ast
 import sys
@@ -47,10 +47,10 @@ FLOORS = {
 }
 EDGES = {part for part, floor in FLOORS.items() if floor == 6}
 
-#: Rules of domain may use these beyond the standard library.
-DOMAIN_MAY_USE = {"croniter", "annotationlib"}  # the latter is standard from Python 3.14 on
+#: Third-party packages that ``domain`` may import.
+DOMAIN_MAY_USE = {"croniter", "annotationlib"}  # annotationlib is in the standard library from Python 3.14.
 
-#: Edges that may use statements and cursors, with the reason.
+#: The entry points that may use statements and cursors, with the reason.
 EDGES_THAT_MAY_USE_THE_STORE = {
     "bench": "it measures the statements bare, beside the broker that runs them",
     "testing": "it runs the worker's statements on the test's connection",
@@ -87,7 +87,7 @@ MODULES = {module_name(path): path for path in sources(PACKAGE)}
 
 @cache
 def imports_of(name: str) -> set[str]:
-    """Everything that a module imports, anywhere in it; names out of our package as the modules they are in."""
+    """Return every module that a module imports, also inside functions."""
     found = set()
     for node in ast.walk(parse(MODULES[name])):
         if isinstance(node, ast.Import):
@@ -106,18 +106,18 @@ def own_imports_of(name: str) -> set[str]:
 
 
 def part_of(module: str) -> str:
-    """The package or module right below the root: what the floors speak of."""
+    """Return the package or module directly below the root, which has a layer."""
     return module.split(".")[1] if "." in module else ""
 
 
 BELOW_THE_ROOT = [name for name in MODULES if name != PACKAGE]
 
 
-def test_every_part_has_a_floor():
+def test_every_package_has_a_layer():
     assert {part_of(name) for name in MODULES} - {""} <= set(FLOORS)
 
 
-def test_a_module_imports_only_from_floors_below_and_from_its_own_part():
+def test_modules_import_only_from_lower_layers_and_their_own_package():
     for name in BELOW_THE_ROOT:
         part = part_of(name)
         upward = {
@@ -128,19 +128,19 @@ def test_a_module_imports_only_from_floors_below_and_from_its_own_part():
         assert not upward, f"{name}: floor {FLOORS[part]} may not import {sorted(upward)}"
 
 
-def test_nothing_inside_imports_the_public_face():
-    """``django_pgbroker/__init__.py`` imports the operations: whoever imports names from it stands in a circle."""
+def test_no_module_imports_the_root_package():
+    """The root package imports from most layers, so importing from it would create a cycle."""
     for name in BELOW_THE_ROOT:
         assert PACKAGE not in own_imports_of(name), name
 
 
-def test_the_rules_need_nothing_but_the_standard_library():
+def test_domain_imports_only_the_standard_library():
     for name in (each for each in MODULES if part_of(each) == "domain"):
         tops = {each.split(".")[0] for each in imports_of(name)}
         assert tops <= set(sys.stdlib_module_names) | {PACKAGE} | DOMAIN_MAY_USE, name
 
 
-def test_edges_never_import_a_statement_but_for_the_listed():
+def test_only_the_listed_entry_points_import_the_store():
     readers = {
         part_of(name)
         for name in MODULES
@@ -149,13 +149,13 @@ def test_edges_never_import_a_statement_but_for_the_listed():
     assert readers == set(EDGES_THAT_MAY_USE_THE_STORE)
 
 
-def test_models_are_read_by_operations_and_edges_only():
+def test_only_operations_and_entry_points_import_models():
     readers = {part_of(name) for name in MODULES if any(part_of(each) == "models" for each in own_imports_of(name))}
     assert readers <= {"models", "operations", *EDGES}
 
 
-def test_the_public_face_loads_no_model():
-    """It is imported by ``jobs.py`` files and by settings, when no model can be loaded yet."""
+def test_the_public_api_imports_no_models():
+    """Settings and ``jobs.py`` files import it before models can be loaded."""
     seen: set[str] = set()
     to_see = [PACKAGE]
     while to_see:
@@ -167,7 +167,7 @@ def test_the_public_face_loads_no_model():
     assert {part_of(name) for name in seen}.isdisjoint({"models", "admin", "apps", "migrations"})
 
 
-def test_no_modules_import_each_other_in_a_circle():
+def test_there_are_no_import_cycles():
     graph = {name: own_imports_of(name) - {name} for name in MODULES}
     try:
         list(TopologicalSorter(graph).static_order())
@@ -223,7 +223,7 @@ def test_only_the_gateway_opens_cursors_and_only_it_and_the_runtime_connect():
 @pytest.mark.parametrize(
     "name", [f"{PACKAGE}.worker.{each}" for each in ("pools.thread", "handlers.executor", "handlers.context")]
 )
-def test_what_runs_handlers_knows_no_statement(name):
+def test_code_that_runs_handlers_does_not_import_the_store(name):
     assert not {each for each in own_imports_of(name) if part_of(each) == "store"}
 
 
@@ -236,7 +236,7 @@ def test_handlers_and_pools_do_not_import_the_rest_of_the_worker(package, allowe
             assert imported <= set(allowed), name
 
 
-def test_every_statement_file_has_a_caller():
+def test_every_statement_has_a_caller():
     """By name, in a string: the gateway looks statements up."""
     strings = {
         node.value

@@ -39,11 +39,7 @@ __all__ = [
 
 @cache
 def get_settings() -> Settings:
-    """The settings of the broker, read once and again when a test overrides ``PGBROKER``.
-
-    Raises:
-        ConfigurationError: a key is unknown, a value impossible, or two values contradict each other.
-    """
+    """Return the settings, or raise ``ConfigurationError``. They are cached until a test overrides them."""
     return read_settings(getattr(django_settings, "PGBROKER", {}), django_settings.DATABASES)
 
 

@@ -27,10 +27,10 @@ MAX_INTERRUPTIONS = 1000
 #: The column that counts them is a smallint.
 MAX_SNOOZES = 32_000
 
-#: How history can be parted, and how many days that is at least.
+#: The values of ``PARTITION_PERIOD``, and the minimum number of days in each.
 PARTITION_PERIODS = {"day": 1, "week": 7, "month": 28}
 
-#: Every open transaction that looks a job up locks four relations in each partition; 40 are comfortable.
+#: A transaction that looks up a job locks four relations in each partition. About 40 partitions work well.
 MAX_PARTITIONS = 200
 
 
@@ -51,7 +51,7 @@ def _setting(
 
 @dataclass(frozen=True)
 class Settings:
-    """The settings of the broker; each field is a key of ``settings.PGBROKER`` in lower case."""
+    """The validated settings. Each field is a key of ``settings.PGBROKER`` in lowercase."""
 
     database: str = _setting(
         "default",
@@ -292,7 +292,7 @@ class Settings:
 
     @cached_property
     def error_rules(self) -> ErrorRules:
-        """Which errors are retried, where the job type does not say."""
+        """The default rules for which exceptions are retried."""
         return read_error_rules("the settings", self.retry_on, self.no_retry_on)
 
     @cached_property
@@ -346,23 +346,23 @@ class Settings:
         return next((alias for alias in self.databases[1:] if number in id_range_of(alias)), self.database)
 
     def is_pooled(self, alias: str) -> bool:
-        """Whether a pooler in transaction mode stands before the database ``alias``."""
+        """Return whether an alias connects through a pooler in transaction mode."""
         return self.transaction_pooler and alias in self.databases
 
     def retry_share_of(self, queue: str) -> float:
-        """The share of retries in this queue while fresh jobs wait."""
+        """Return the largest fraction of a queue's started jobs that can be retries while new jobs wait."""
         declared = (self.queues or {}).get(queue)
         return self.retry_share if declared is None or declared.retry_share is None else declared.retry_share
 
     def listening_alias(self, alias: str) -> str | None:
-        """Where a worker of the database ``alias`` can LISTEN; ``None`` where it can not."""
+        """Return the alias that a worker of this database uses for ``LISTEN``, or ``None`` if it can only poll."""
         if alias == self.database and self.listen_database is not None:
             return self.listen_database
         return None if self.is_pooled(alias) else alias
 
 
 def describe_settings() -> list[tuple[str, str, str, str]]:
-    """Every setting as (key, default, bounds, purpose), for the reference page and its test."""
+    """Return the key, default, bounds and description of each setting, for the reference page."""
     rows = []
     for each in fields(Settings):
         meta = each.metadata

@@ -29,15 +29,7 @@ _read_schedules = lazy_function("django_pgbroker.domain.schedules.declared_sched
 
 @sensitive_variables()
 def read_settings(given: Any, databases: Iterable[str]) -> Settings:
-    """Turn a ``PGBROKER`` dict into ``Settings``.
-
-    Args:
-        given: the dict, with keys in upper case.
-        databases: the aliases that exist.
-
-    Raises:
-        ConfigurationError: as ``get_settings`` says.
-    """
+    """Convert a ``PGBROKER`` dict to ``Settings``. ``databases`` are the aliases that exist."""
     if not isinstance(given, Mapping):
         raise ConfigurationError(f"PGBROKER must be a dict, got {type(given).__name__}.")
     known = {each.name.upper(): each for each in fields(Settings)}

@@ -1,4 +1,4 @@
-"""Base of middleware that does something before and after a handler, the same for sync and async ones."""
+"""The base class for middleware that runs code before and after both sync and async handlers."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
@@ -9,7 +9,7 @@ from asgiref.sync import iscoroutinefunction, markcoroutinefunction
 
 from django_pgbroker.worker.handlers.context import JobContext
 
-#: What ``around`` returns where there is nothing to do for this job.
+#: Return this from ``around()`` to skip a job.
 NOTHING: AbstractContextManager[None] = nullcontext()
 
 
@@ -30,7 +30,6 @@ class AroundMiddleware(ABC):
         """Return the context manager that the handler runs in. It may suppress exceptions."""
 
     def __call__(self, ctx: JobContext) -> Any:
-        """Called for every job."""
         if self._is_async:
             return self._acall(ctx)
         around = self.around(ctx)

@@ -1,6 +1,6 @@
-"""``ConnectionHygieneMiddleware``: session settings that a handler changed do not reach the next job.
+"""Middleware that keeps a handler's ``SET`` commands from affecting the next job.
 
-That connections live and have no transaction open is always seen to; this is for handlers that say ``SET``.
+The worker always checks for broken connections and open transactions, with or without this middleware.
 """
 
 from collections.abc import Callable
@@ -32,7 +32,6 @@ class ConnectionHygieneMiddleware:
             markcoroutinefunction(self)
 
     def __call__(self, ctx: JobContext) -> Any:
-        """Called for every job."""
         if self._is_async:
             return self._acall(ctx)
         try:
@@ -44,12 +43,12 @@ class ConnectionHygieneMiddleware:
         try:
             return await self._call_next(ctx)
         finally:
-            # the connections of async code live in the thread of its synchronous calls
+            # The connections of async code belong to the thread that runs its synchronous calls.
             await sync_to_async(reset_sessions, thread_sensitive=True)()
 
 
 def reset_sessions() -> None:
-    """Reset this thread's open connections. That of an atomic job is reset after its commit; a rollback undoes SET."""
+    """Reset this thread's open connections. For an atomic job, wait for the commit, since a rollback undoes SET."""
     for wrapper in connections.all(initialized_only=True):
         if wrapper.vendor != "postgresql" or wrapper.connection is None:
             continue

@@ -1,4 +1,4 @@
-"""``LocaleMiddleware``: a handler runs in the language and the time zone of the code that enqueued its job."""
+"""Middleware that runs a handler in the language and time zone of the code that enqueued its job."""
 
 import datetime as dt
 from collections.abc import Iterator
@@ -23,7 +23,7 @@ class LocaleMiddleware(AroundMiddleware):
 
     @staticmethod
     def capture_headers() -> dict[str, Any]:
-        """Called by enqueue."""
+        """Return the headers to store with a new job."""
         headers: dict[str, Any] = {}
         language = translation.get_language()
         if language and language != settings.LANGUAGE_CODE:
@@ -34,7 +34,6 @@ class LocaleMiddleware(AroundMiddleware):
         return headers
 
     def around(self, ctx: JobContext) -> AbstractContextManager[None]:
-        """Activate what was taken along, and restore what was there."""
         if not ctx.headers:
             return NOTHING
         language, zone = ctx.headers.get(_LANGUAGE), ctx.headers.get(_TIME_ZONE)
@@ -50,7 +49,7 @@ def _activated(language: str | None, zone: str | int | None) -> Iterator[None]:
 
 
 def _name_zone(zone: dt.tzinfo) -> str | int | None:
-    """A name, or minutes east of UTC for a fixed offset; None for a kind that cannot be carried."""
+    """Return a zone's name, or minutes east of UTC for a fixed offset. Return ``None`` for any other ``tzinfo``."""
     if key := getattr(zone, "key", None):
         return str(key)
     if isinstance(zone, dt.timezone) and (offset := zone.utcoffset(None)) is not None:

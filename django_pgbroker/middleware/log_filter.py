@@ -1,4 +1,4 @@
-"""``ContextLogFilter``: every log record of a handler, by whatever logger, says which job it belongs to."""
+"""A logging filter that adds the running job's fields to the records of any logger."""
 
 import logging
 
@@ -16,7 +16,6 @@ class ContextLogFilter(logging.Filter):
     """
 
     def filter(self, record: logging.LogRecord) -> bool:
-        """Called by logging for every record; lets all pass."""
         ctx = current_job()
         fields = ctx.log_fields if ctx else {}
         for name, attribute in _NAMES.items():

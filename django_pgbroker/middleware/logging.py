@@ -1,4 +1,4 @@
-"""``LoggingMiddleware``: a line when a handler begins and one when it ends, with the ids of its job."""
+"""Middleware that logs the start and end of each handler."""
 
 import logging
 from collections.abc import Iterator
@@ -14,13 +14,12 @@ class LoggingMiddleware(AroundMiddleware):
     """Log the start and end of every handler to `django_pgbroker.jobs.<job type>` at `INFO` level."""
 
     def around(self, ctx: JobContext) -> AbstractContextManager[None]:
-        """Log before and after."""
         return _told(ctx) if _find_logger(ctx.job_type).isEnabledFor(logging.INFO) else NOTHING
 
 
 @cache
 def _find_logger(job_type: str) -> logging.Logger:
-    """The one behind ``ctx.logger``, which would be made in vain for every job where it is off."""
+    """Return the logger behind ``ctx.logger``, to check its level without creating an adapter for each job."""
     return logging.getLogger(f"{LOGGER_PREFIX}{job_type}")
 
 

@@ -1,4 +1,4 @@
-"""The whole schema of the first release; the DDL is in ``sql/0001_schema.sql``."""
+"""The initial schema. The DDL is in ``sql/0001_schema.sql``."""
 
 import django.db.models.deletion
 from django.db import migrations, models

@@ -1,4 +1,4 @@
-"""Cancel of running jobs; the DDL is in ``sql/0002_cancel.sql``."""
+"""Cancellation of running jobs. The DDL is in ``sql/0002_cancel.sql``."""
 
 from django.db import migrations, models
 
@@ -6,7 +6,7 @@ from django_pgbroker.migrations._schema_change import SchemaChange
 
 
 class Migration(migrations.Migration):
-    """Who wants a running job cancelled, when and why."""
+    """Record who asked to cancel a running job, when and why."""
 
     dependencies = [("django_pgbroker", "0001_initial")]
 

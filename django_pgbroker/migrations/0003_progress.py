@@ -8,7 +8,7 @@ _BROKER = {"managed": False, "required_db_vendor": "postgresql"}
 
 
 class Migration(migrations.Migration):
-    """How far a job is, and what it need not do again."""
+    """Store a job's progress and its finished steps."""
 
     dependencies = [("django_pgbroker", "0002_cancel")]
 

@@ -1,4 +1,4 @@
-"""Transactional jobs; the DDL is in ``sql/0004_atomic.sql``."""
+"""Atomic jobs. The DDL is in ``sql/0004_atomic.sql``."""
 
 from django.db import migrations
 

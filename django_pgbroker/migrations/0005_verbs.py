@@ -1,4 +1,4 @@
-"""What the verbs of operators need; the DDL is in ``sql/0005_verbs.sql``."""
+"""Operator actions. The DDL is in ``sql/0005_verbs.sql``."""
 
 from django.db import migrations, models
 
@@ -8,7 +8,7 @@ _BROKER = {"managed": False, "required_db_vendor": "postgresql"}
 
 
 class Migration(migrations.Migration):
-    """Permissions of the verbs, redriven time-outs, pauses with an end, orders to one worker, an append-only audit."""
+    """Add permissions, archived timeouts, timed pauses, worker control commands and an append-only audit log."""
 
     dependencies = [("django_pgbroker", "0004_atomic")]
 

@@ -1,4 +1,4 @@
-"""What failures come to; the DDL is in ``sql/0006_failures.sql``."""
+"""Failure handling. The DDL is in ``sql/0006_failures.sql``."""
 
 from django.db import migrations, models
 
@@ -10,7 +10,7 @@ _BROKER = {"managed": False, "required_db_vendor": "postgresql"}
 
 
 class Migration(migrations.Migration):
-    """Snoozes are counted, errors grouped, job types and errors quarantined, breakers shared."""
+    """Add snooze counts, error groups, quarantine and circuit breakers."""
 
     dependencies = [("django_pgbroker", "0005_verbs")]
 

@@ -9,7 +9,7 @@ _BROKER = {"managed": False, "required_db_vendor": "postgresql"}
 
 
 class Migration(migrations.Migration):
-    """Edges with policies, run groups with counters, names of jobs, signals."""
+    """Add dependency policies, run group counters, job names and signals."""
 
     dependencies = [("django_pgbroker", "0006_failures")]
 

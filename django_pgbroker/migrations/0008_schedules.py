@@ -10,7 +10,7 @@ from django_pgbroker.models.clock import Clock
 
 _BROKER = {"managed": False, "required_db_vendor": "postgresql"}
 
-#: What schedules had in a table that nothing wrote to.
+#: The former fields of ``Schedule``. The table was still empty.
 _FORMER = (
     "cron_expression", "interval_seconds", "once_at", "time_zone", "is_declared", "priority", "arguments", "template",
     "misfire_policy", "gap_policy", "fold_policy", "catch_up_limit", "catch_up_seconds",
@@ -32,7 +32,7 @@ def _moment() -> "models.DateTimeField[Any, Any]":
 
 
 class Migration(migrations.Migration):
-    """Definitions with their state, and a row for each occurrence."""
+    """Add schedule definitions and their state, and a table of occurrences."""
 
     dependencies = [("django_pgbroker", "0007_workflows")]
 

@@ -1,1 +1,1 @@
-"""SQL-first migrations: reviewed DDL in ``sql/``, and a state that only describes it."""
+"""The schema is defined by the SQL files in ``sql/``. Django's migration state only describes unmanaged models."""

@@ -1,4 +1,4 @@
-"""What happens around ``migrate``: a schema where no migration creates it, then partitions and declared names."""
+"""Receivers for ``pre_migrate`` and ``post_migrate``. They create a missing schema, partitions and declared names."""
 
 import sys
 from typing import Any, TextIO
@@ -49,7 +49,7 @@ def reconcile_schema(*, sender: AppConfig, using: str, **_: Any) -> None:
 def prepare_migrated_schema(
     *, sender: AppConfig, using: str, verbosity: int = 1, stdout: TextIO | None = None, **_: Any
 ) -> None:
-    """Make the database ready for work, unless it has no tables of ours, as after a migration backwards."""
+    """Prepare the database for workers. Do nothing if our tables are missing, as after migrating to zero."""
     if not (_is_ours(sender, using) and is_installed(using)):
         return
     for each in restore_roles(using):

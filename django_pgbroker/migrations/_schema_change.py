@@ -1,4 +1,4 @@
-"""Run the reviewed DDL of ``migrations/sql`` as a migration operation, or at once where migrations are switched off."""
+"""Run the DDL in ``migrations/sql`` as a migration operation, or all at once if migrations are disabled."""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -40,14 +40,13 @@ HOW_TO_DISCARD = "To delete all jobs, run `DROP SCHEMA pgbroker CASCADE;` and mi
 
 
 class SchemaChange(RunSQL):
-    """One reviewed change of the schema: ``sql/<name>.sql`` forwards and ``sql/<name>.reverse.sql`` backwards.
+    """Run ``sql/<file>.sql`` forwards and ``sql/<file>.reverse.sql`` backwards.
 
-    Does nothing on a database that is not PostgreSQL, and nothing when another process has just done it.
+    It does nothing on other databases than PostgreSQL, or if another process has just applied the migration.
 
     Args:
-        file: name of the files without their suffixes.
-        migration: name of the migration that holds this operation.
-        state_operations: what Django's state is to know of the change.
+        migration: The name of the migration that contains this operation.
+        state_operations: The matching changes to Django's migration state.
         locks: The existing tables that the change locks, if there is more than one.
     """
 
@@ -65,7 +64,6 @@ class SchemaChange(RunSQL):
         self.locks = locks
 
     def describe(self) -> str:
-        """What ``migrate --plan`` says."""
         return f"Reviewed DDL sql/{self.file}.sql"
 
     def database_forwards(
@@ -75,7 +73,6 @@ class SchemaChange(RunSQL):
         from_state: ProjectState,
         to_state: ProjectState,
     ) -> None:
-        """Apply the change, unless the database is another one or it was applied meanwhile."""
         if self._is_due(app_label, schema_editor, applied=False) and not self._is_in_schema(schema_editor):
             run_ddl(schema_editor, str(self.sql), self.locks)
             write_version(schema_editor, self.number)
@@ -90,7 +87,6 @@ class SchemaChange(RunSQL):
         from_state: ProjectState,
         to_state: ProjectState,
     ) -> None:
-        """Undo the change, unless the database is another one or it was undone meanwhile."""
         if self._is_due(app_label, schema_editor, applied=True):
             run_ddl(schema_editor, str(self.reverse_sql), self.locks)
             if self.number > 1:

@@ -1,1 +1,1 @@
-"""What every long-running process shares: connections, signals, waiting, notifications."""
+"""Services shared by producers, workers and maintenance: connections, notifications, payloads and signals."""

@@ -1,7 +1,8 @@
-"""Tell listening workers that a queue has work, outside the caller's transaction. Used by enqueue and by the duties.
+"""Send ``NOTIFY`` to wake the workers of a queue, outside the caller's transaction.
 
-A NOTIFY inside the caller's transaction would serialise all commits of the database, and one after each of them would
-still cost a round trip: a thread of this process sends it, once per queue and short window. A lost one costs a poll.
+A NOTIFY inside the transaction would serialize all commits in the database, and one after each commit would cost a
+round trip. So a background thread sends them, at most once per queue in a short window. If one is lost, workers find
+the job at their next poll.
 """
 
 import atexit
@@ -23,18 +24,18 @@ from django_pgbroker.runtime.listener import CHANNEL
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.notify import notify_queues
 
-#: A queue is announced at once and then at most this often; the last job of a burst is announced too.
+#: A queue is notified immediately, and then at most this often. The last job of a burst is always notified.
 WINDOW_SECONDS = 0.02
-#: The thread and its connections end after this long without work. Opening one makes a job wait for some milliseconds.
+#: The thread exits and closes its connections after this idle time. Reconnecting delays a job by milliseconds.
 IDLE_SECONDS = 30.0
-#: In a test run much sooner: an idle connection would block the DROP DATABASE at its end.
+#: Shorter in tests, where an idle connection would block the final DROP DATABASE.
 IDLE_SECONDS_IN_TESTS = 0.5
 _PAUSE_AFTER_ERROR_SECONDS = 1.0
 _FLUSH_SECONDS = 1.0
 
 
 class Database(NamedTuple):
-    """A database as this process reaches it; the test runner changes the name behind an alias."""
+    """An alias and the database that it currently refers to, which the test runner changes."""
 
     alias: str
     name: str
@@ -43,14 +44,12 @@ class Database(NamedTuple):
 
 
 class Wake(NamedTuple):
-    """One thing to announce."""
-
     database: Database
     queue: str
 
 
 class Announcer:
-    """Collects what is to be announced and sends it from a thread that lives only while there is work."""
+    """Collects notifications and sends them from a thread that runs only while there is work."""
 
     def __init__(self) -> None:
         self._changed = threading.Condition()
@@ -61,8 +60,7 @@ class Announcer:
         self._is_closing = False
 
     def announce(self, wake: Wake) -> None:
-        """Have a queue announced soon."""
-        # No lock is needed to skip: a wake that still waits is sent after the caller's commit.
+        # Skipping needs no lock, because a notification that is still waiting is sent after the caller's commit.
         if wake in self._waiting and self._is_running:
             return
         with self._changed:
@@ -73,12 +71,12 @@ class Announcer:
             self._changed.notify_all()
 
     def flush(self, limit_seconds: float) -> bool:
-        """Wait until everything announced so far is sent; False when the limit came first."""
+        """Wait until all notifications are sent. Return ``False`` on timeout."""
         with self._changed:
             return self._changed.wait_for(lambda: not (self._waiting or self._is_sending), limit_seconds)
 
     def close(self, limit_seconds: float) -> bool:
-        """Have the thread send what waits, close its connections and end; False when the limit came first."""
+        """Send the remaining notifications, close the connections and stop the thread. Return ``False`` on timeout."""
         with self._changed:
             self._is_closing = True
             self._changed.notify_all()
@@ -105,7 +103,7 @@ class Announcer:
             is_ended = self._finish(due)
 
     def _take_due(self) -> list[Wake]:
-        """Wait for what is due and take it; empty after a long enough time without work."""
+        """Wait for notifications that are due and return them. Return an empty list after the idle time."""
         with self._changed:
             idle_at = time.monotonic() + _idle_seconds()
             while True:
@@ -122,7 +120,7 @@ class Announcer:
                 self._changed.wait(min(due_at.values(), default=idle_at) - now)
 
     def _finish(self, sent: list[Wake]) -> bool:
-        """Note that ``sent`` is done; True when there was nothing and still is nothing, so that the thread ends."""
+        """Mark ``sent`` as done. Return whether the thread should exit because it was idle and still is."""
         with self._changed:
             self._is_sending = False
             is_ended = not sent and not self._waiting
@@ -134,13 +132,7 @@ class Announcer:
 
 
 def announce(alias: str, queue: str, connection: BaseDatabaseWrapper | None = None) -> None:
-    """Announce a queue from the background thread; returns at once and never raises.
-
-    Args:
-        alias: a key of ``settings.DATABASES``.
-        queue: the queue's name.
-        connection: the alias's connection, which saves looking it up.
-    """
+    """Notify a queue from the background thread. Never blocks or raises. Passing ``connection`` saves a lookup."""
     try:
         _announcer.announce(Wake(_identify(alias, connection), queue))
     except Exception as error:
@@ -152,15 +144,10 @@ def announce(alias: str, queue: str, connection: BaseDatabaseWrapper | None = No
 
 
 def announce_on_commit(alias: str, queue: str, connection: BaseDatabaseWrapper | None = None) -> None:
-    """Announce a queue as soon as the caller's transaction has committed; at once where there is none.
+    """Notify a queue when the caller's transaction commits, or immediately if there is none.
 
-    In a transaction that Django does not manage (autocommit off, a raw BEGIN) nobody knows the commit: polling finds
-    the job.
-
-    Args:
-        alias: the caller's connection.
-        queue: the queue's name.
-        connection: the caller's, where it is at hand.
+    Django can't detect the commit of a transaction that it doesn't manage, as after a raw BEGIN or with autocommit off.
+    Workers find those jobs by polling.
     """
     connection = connection or connections[alias]
     if connection.in_atomic_block:
@@ -173,7 +160,7 @@ def announce_on_commit(alias: str, queue: str, connection: BaseDatabaseWrapper |
 
 @dataclass(frozen=True)
 class _Announcement:
-    """A hook on a commit; equal ones are the same announcement."""
+    """An ``on_commit()`` callback that compares equal to others for the same queue."""
 
     alias: str
     queue: str
@@ -183,23 +170,23 @@ class _Announcement:
 
 
 def _is_registered(connection: BaseDatabaseWrapper, hook: _Announcement) -> bool:
-    """Whether the newest hook says the same and goes with the same savepoints: the jobs of a loop need one."""
+    """Return whether the latest callback is the same and in the same savepoint, so that a loop adds only one."""
     hooks = connection.run_on_commit
     return bool(hooks) and hooks[-1][1] == hook and hooks[-1][0] == set(connection.savepoint_ids)
 
 
 def flush_announcements(limit_seconds: float = _FLUSH_SECONDS) -> bool:
-    """Wait until everything announced so far is sent, as a process does at its end; False when the limit came first."""
+    """Wait until all notifications are sent. Return ``False`` on timeout."""
     return _announcer.flush(limit_seconds)
 
 
 def close_announcer(limit_seconds: float) -> bool:
-    """Send what waits and close the connections, before a database is dropped; False when the limit came first."""
+    """Send the remaining notifications and disconnect, so a database can be dropped. Return ``False`` on timeout."""
     return _announcer.close(limit_seconds)
 
 
 def _idle_seconds() -> float:
-    # Django's test runner makes the outbox, and has no hook before it drops its databases
+    # Django's test runner creates mail.outbox. It has no hook that runs before it drops the databases.
     return IDLE_SECONDS_IN_TESTS if hasattr(mail, "outbox") else IDLE_SECONDS
 
 
@@ -218,7 +205,7 @@ def _send(due: list[Wake], gateways: dict[Database, Gateway]) -> None:
             except psycopg.Error:  # The connection may date from before a restart or a failover.
                 gateways.pop(database).connection.close()
         if _identify(database.alias) != database:
-            continue  # the alias points elsewhere by now: that database is none of this process's business
+            continue  # The alias now refers to another database.
         gateways[database] = open_gateway(database.alias, "announcer", statement_timeout="5s")
         notify_queues(gateways[database], CHANNEL, queues)
 
@@ -230,7 +217,7 @@ def _close(gateways: dict[Database, Gateway]) -> None:
 
 
 def _begin_anew() -> None:
-    """In a forked child: the parent's thread does not exist here, and its sockets are the parent's."""
+    """Start over in a forked child, which has no notifier thread and must not use its parent's sockets."""
     global _announcer  # noqa: PLW0603
     _announcer = Announcer()
 

@@ -1,10 +1,10 @@
-"""How long to wait before the next try to reach a database that is away. Used by every loop with a connection."""
+"""The delay between attempts to reconnect to the database."""
 
 import random
 
 
 class BackoffTimer:
-    """Waits that double from a tenth of a second to a few seconds, with jitter against stampedes."""
+    """Exponential backoff with jitter, so that processes don't all reconnect at once."""
 
     def __init__(self, first_seconds: float = 0.1, cap_seconds: float = 5.0) -> None:
         self._first = first_seconds
@@ -12,11 +12,10 @@ class BackoffTimer:
         self._next = first_seconds
 
     def next_seconds(self) -> float:
-        """The next wait: half of it certain, half of it drawn."""
+        """Return the next delay, a random value between half and all of the current step."""
         seconds = self._next
         self._next = min(self._next * 2, self._cap)
         return seconds * (0.5 + random.random() / 2)  # noqa: S311 - jitter, not a secret
 
     def reset(self) -> None:
-        """Begin again with the shortest wait."""
         self._next = self._first

@@ -1,4 +1,4 @@
-"""A psycopg connection that gives up a server which says nothing. Opened by ``runtime.connections``."""
+"""A psycopg connection with a client-side timeout."""
 
 import selectors
 import time
@@ -12,13 +12,14 @@ _SHORT_WAIT_SECONDS = 0.05
 
 
 class BoundedConnection(psycopg.Connection[tuple[Any, ...]]):
-    """Waits for the server for so long and no longer.
+    """Disconnects if the server doesn't respond in time.
 
-    The time-outs of PostgreSQL are kept by the server, those of TCP by its kernel. A stopped server, or a proxy that
-    swallows what it is sent, keeps neither: the socket stays good and no answer ever comes.
+    PostgreSQL's timeouts are enforced by the server, and TCP keepalives are answered by its kernel. Neither helps if
+    the
+    server process is stopped or a proxy drops the traffic: the socket stays open and no response arrives.
     """
 
-    #: Longest silence in the middle of a statement; None waits for ever. A change counts for a wait under way too.
+    #: The longest wait for data during a statement. ``None`` waits forever. A change also applies to a current wait.
     silence_seconds: float | None = 15.0
 
     _original: object = None
@@ -34,11 +35,7 @@ class BoundedConnection(psycopg.Connection[tuple[Any, ...]]):
         return connection
 
     def wait(self, gen: PQGen[RV], *args: Any, **kwargs: Any) -> RV:
-        """Run one of psycopg's generators to its end.
-
-        Raises:
-            psycopg.OperationalError: the server was silent for too long; the connection is closed.
-        """
+        """Like psycopg's method, but close the connection and raise ``OperationalError`` on timeout."""
         return super().wait(self._bound(gen), *args, **kwargs)
 
     def _bound(self, gen: PQGen[RV]) -> PQGen[RV]:
@@ -46,7 +43,7 @@ class BoundedConnection(psycopg.Connection[tuple[Any, ...]]):
             wanted = next(gen)
             heard_at = time.monotonic()
             while True:
-                # psycopg sends "nothing is ready" ten times a second
+                # psycopg resumes this ten times a second, even if nothing is ready.
                 ready = yield wanted
                 if ready and (time.monotonic() - heard_at < _SHORT_WAIT_SECONDS or self._is_ready(wanted)):
                     heard_at = time.monotonic()

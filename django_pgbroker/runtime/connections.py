@@ -1,4 +1,4 @@
-"""Open the broker's own connections from Django's settings. Used by the worker, the duties and the listener."""
+"""Open the internal connections of workers, maintenance and the listener, using Django's database settings."""
 
 from types import SimpleNamespace
 from typing import Any
@@ -19,7 +19,7 @@ from django_pgbroker.store.gateway import Gateway
 #: PostgreSQL keeps 63 bytes of an application name.
 _NAME_LIMIT = 63
 
-#: Client settings of libpq: a peer that vanished without a word is noticed within about half a minute.
+#: libpq options that detect a lost server within about 30 seconds.
 _KEEPALIVES = {
     "keepalives": 1,
     "keepalives_idle": 10,
@@ -29,14 +29,14 @@ _KEEPALIVES = {
     "connect_timeout": 10,
 }
 
-#: The server ends a statement after its time-out; where it has said nothing for so much longer, it will not any more.
+#: How long to wait beyond ``statement_timeout`` before assuming that the server will never respond.
 _GRACE_SECONDS = 5.0
 
-#: PostgreSQL 17 has ``transaction_timeout``; before, nothing ends a pipelined transaction whose client is frozen.
+#: ``transaction_timeout`` is new in PostgreSQL 17. Earlier versions never end a frozen client's pipelined transaction.
 _TRANSACTION_TIMEOUT_SINCE = 170_000
 
-#: The planner settings are insurance: statistics taken on an empty table must never choose a scan of the live table.
-#: One plan for all parameters, made once: for a claim PostgreSQL would choose to make a new one every time.
+#: The planner settings prevent a scan of the job table when its statistics were collected while it was empty. Generic
+#: plans are forced because PostgreSQL would otherwise plan each claim again.
 _SESSION_SETTINGS = {
     "default_transaction_isolation": "read committed",
     "timezone": "UTC",
@@ -54,17 +54,14 @@ _SESSION_SETTINGS = {
 
 
 def open_connection(alias: str, role: str, **session_settings: str) -> psycopg.Connection[tuple[Any, ...]]:
-    """Open a connection of the broker's own to the database ``alias``: autocommit, prepared statements, safe time-outs.
+    """Open an internal connection with autocommit, prepared statements and timeouts.
 
-    A server that stays silent for longer than ``statement_timeout`` and a grace is an ``OperationalError`` too.
+    ``OperationalError`` is also raised if the server doesn't respond within ``statement_timeout`` plus a grace period.
 
     Args:
-        alias: a key of ``settings.DATABASES``; a test database is followed.
-        role: what the connection is for, shown in ``pg_stat_activity`` as ``pgbroker <role>``.
-        session_settings: settings of PostgreSQL that replace the broker's own.
-
-    Raises:
-        psycopg.OperationalError: the server cannot be reached.
+        alias: A key of ``settings.DATABASES``. In tests, the test database is used.
+        role: The connection's purpose, shown in ``pg_stat_activity`` as ``pgbroker <role>``.
+        session_settings: PostgreSQL settings that override the defaults.
     """
     wrapper = connections[alias]
     connection = _connect(wrapper, role, is_pooled=False)
@@ -73,9 +70,9 @@ def open_connection(alias: str, role: str, **session_settings: str) -> psycopg.C
 
 
 def open_gateway(alias: str, role: str, **session_settings: str) -> Gateway:
-    """A gateway on a connection of its own, for what stands between it and the server: nothing, or a pooler.
+    """Like ``open_connection()``, but return a gateway that also works through a pooler.
 
-    The arguments and the errors are those of ``open_connection``. Close it by ``gateway.connection.close()``.
+    Close it with ``gateway.connection.close()``.
     """
     if not get_settings().is_pooled(alias):
         return Gateway(open_connection(alias, role, **session_settings), alias)
@@ -120,7 +117,7 @@ def _connect(wrapper: BaseDatabaseWrapper, role: str, *, is_pooled: bool) -> Bou
 def _compose_settings(
     connection: BoundedConnection, wrapper: BaseDatabaseWrapper, wishes: dict[str, str], *, is_local: bool
 ) -> sql.Composed:
-    """The statement that makes the broker's settings, for the session or for the transaction that it is in."""
+    """Return a statement that applies the settings to the session, or with ``is_local`` to the transaction."""
     assumed_role = wrapper.settings_dict.get("OPTIONS", {}).get("assume_role")
     values = {**({"role": assumed_role} if assumed_role else {}), **_SESSION_SETTINGS, **wishes}
     if connection.info.server_version < _TRANSACTION_TIMEOUT_SINCE:
@@ -133,7 +130,7 @@ def _compose_settings(
 
 
 def _set_up(connection: BoundedConnection, settings: sql.Composed) -> None:
-    """Make the settings, and learn from them how long the server may be silent."""
+    """Apply the settings, and derive the client-side timeout from ``statement_timeout``."""
     limit = sql.SQL(", extract(epoch from current_setting('statement_timeout')::interval)::float8")
     try:
         *_, seconds = connection.execute(settings + limit, prepare=False).fetchall()[0]
@@ -143,12 +140,12 @@ def _set_up(connection: BoundedConnection, settings: sql.Composed) -> None:
     connection.silence_seconds = seconds + min(seconds, _GRACE_SECONDS) if seconds else None
 
 
-#: A statement that this session has not prepared, or that another client of its server connection has.
+#: The SQLSTATEs for a prepared statement that already exists or is missing, which indicate a shared session.
 _STRANGE_PREPARED = ("42P05", "26000")
 
 
 def describe_error(error: Exception) -> str:
-    """What an error says, and what it most likely means where that is not obvious."""
+    """Return an error's message, with a hint if the likely cause is a pooler."""
     text = str(error).strip()
     if getattr(error, "sqlstate", None) in _STRANGE_PREPARED:
         text += (

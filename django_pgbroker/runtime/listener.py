@@ -1,4 +1,4 @@
-"""Hear that a queue has work. Only makes it sooner: polling is the truth. Used by the worker."""
+"""Receive notifications with ``LISTEN``. They only reduce latency, because workers also poll."""
 
 import os
 import select
@@ -10,41 +10,40 @@ from django_pgbroker.conf import Settings
 from django_pgbroker.runtime.backoff_timer import BackoffTimer
 from django_pgbroker.runtime.connections import open_connection, require_primary
 
-#: The channel that producers, duties and operators notify; the payload is the name of a queue, or names a cancel.
+#: The payload is a queue's name, a cancellation or ``BREAKERS_CHANGED``.
 CHANNEL = "pgbroker_wake"
 
-#: Before the id of a running job that is to be cancelled; no queue has a colon in its name.
+#: Precedes the ID of a running job to cancel. Queue names can't contain a colon.
 _CANCEL = "cancel:"
 
-#: What announces that other job types or queues are barred than before.
+#: The payload for a change to a circuit breaker or a quarantine. Workers of earlier releases expect this text.
 GATES = "gates:"
 
 
 def name_cancel(job_id: int) -> str:
-    """What announces that a running job is to be cancelled, in place of a queue's name."""
+    """Return the payload that asks a worker to cancel a running job."""
     return f"{_CANCEL}{job_id}"
 
 
 def read_cancel(payload: str | None) -> int | None:
-    """The job of such an announcement, or ``None`` for a queue."""
+    """Return the job ID in a cancellation payload, or ``None`` for any other payload."""
     number = payload.removeprefix(_CANCEL) if payload and payload.startswith(_CANCEL) else ""
     return int(number) if number.isascii() and number.isdigit() else None
 
 
-#: After this long in silence the connection is asked whether it still lives: a half-open one never errs by itself.
+#: How often to check an idle connection. A half-open connection never raises an error by itself.
 _PROBE_SECONDS = 10.0
 
-#: The answer may take twice this long; a listener that hears nothing is found out after some twenty seconds in all.
+#: With the client's grace period, a check can take twice this long. So a dead connection is found in about 20 seconds.
 _PROBE_TIMEOUT = "5s"
 
 
 class Listener(threading.Thread):
-    """A thread that LISTENs on a connection of its own and comes back by itself after any error.
+    """A thread that listens on its own connection and reconnects after any error.
 
     Args:
-        alias: a key of ``settings.DATABASES``.
-        name: shown in ``pg_stat_activity``.
-        wake: called with the name of a queue, and with None after each (re)connect: look for what was missed.
+        name: Shown in ``pg_stat_activity``.
+        wake: Called with each payload, and with ``None`` after connecting, when notifications may have been missed.
     """
 
     def __init__(self, alias: str, name: str, wake: Callable[[str | None], None]) -> None:
@@ -58,14 +57,13 @@ class Listener(threading.Thread):
         self._is_lost = False
 
     def stop(self) -> None:
-        """End the thread at once, unless it is connecting."""
+        """Stop the thread immediately, unless it is connecting."""
         if not self._stopped.is_set():
-            # Before the flag: once it is set, the thread may end and close the pipe, whose number somebody else gets.
+            # Write before setting the flag. Afterwards, the thread may close the pipe and its descriptor may be reused.
             os.write(self._stop_writer, b".")
             self._stopped.set()
 
     def run(self) -> None:
-        """Listen, and again after every error."""
         try:
             while not self._stopped.is_set():
                 self._listen_until_error()
@@ -101,7 +99,7 @@ class Listener(threading.Thread):
                     require_primary(connection)
 
     def _wait(self, connection_fileno: int) -> bool:
-        """Wait for news from the server or a stop; False after a time without either."""
+        """Wait for data from the server or a stop request. Return ``False`` on timeout."""
         poll = select.poll()
         poll.register(connection_fileno, select.POLLIN)
         poll.register(self._stop_reader, select.POLLIN)
@@ -109,14 +107,7 @@ class Listener(threading.Thread):
 
 
 def make_listener(settings: Settings, alias: str, name: str, wake: Callable[[str | None], None]) -> Listener | None:
-    """A listener for the jobs in one database, not started yet; ``None`` where polling alone has to do.
-
-    Args:
-        settings: of the broker; they say whether to listen, and on which alias.
-        alias: the database that holds the jobs.
-        name: as for ``Listener``.
-        wake: as for ``Listener``.
-    """
+    """Return an unstarted listener for a database, or ``None`` if ``LISTEN`` is disabled or unavailable."""
     if not settings.listen:
         return None
     listening_alias = settings.listening_alias(alias)

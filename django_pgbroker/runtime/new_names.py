@@ -1,6 +1,6 @@
 """Create the rows of queues, job types and tenants outside the caller's transaction.
 
-Called by enqueue for names used for the first time, and after migrate and at a worker's start for declared ones.
+Declared names are created after ``migrate`` and when a worker starts. Others are created on first use.
 """
 
 import threading
@@ -19,21 +19,18 @@ from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.names import Names, add_names, add_names_apart, find_missing_names, find_patience
 from django_pgbroker.tenancy import Scoped, active_scope
 
-#: Longest wait for a second connection: a pooler that is full lets its clients wait for minutes.
+#: The longest wait for a second connection. A full pooler can keep clients waiting for minutes.
 LIMIT_SECONDS = 5.0
 
-#: The databases whose transaction is a trial.
+#: The aliases whose current transaction is a dry run.
 _trial: ContextVar[tuple[str, ...]] = ContextVar("pgbroker_trial", default=())
 
 
 @contextmanager
 def undoing_new_names(*aliases: str) -> Iterator[None]:
-    """Create new names in the transaction of the block, so that they go when it is rolled back.
+    """Create new names in the block's own transaction, so that a rollback removes them.
 
-    For trials only, which are short: other first users of such a name wait for its end.
-
-    Args:
-        aliases: the keys of ``settings.DATABASES`` that the trial is on.
+    Use this only for short dry runs. Other transactions that use the same new name wait until it ends.
     """
     token = _trial.set(aliases)
     try:
@@ -51,17 +48,10 @@ def missing_names(gateway: CallerGateway, specs: Collection[JobSpec]) -> Names:
 
 
 def create_missing_names(gateway: CallerGateway, specs: Collection[JobSpec]) -> Names:
-    """Create the queues, job types and tenants of these jobs that do not exist, and return them.
+    """Create the missing queues, job types and tenants of these jobs, and return their names.
 
-    In a transaction of the caller a second connection does it: a new row inside that transaction would block every
-    other first user of the name until its end.
-
-    Args:
-        gateway: the caller's.
-        specs: the jobs that need the names.
-
-    Raises:
-        django.db.DatabaseError: no second connection within five seconds, or a transaction holds the name.
+    If the caller is in a transaction, a second connection is used. Otherwise, the uncommitted row would block all other
+    users of the name. Raises ``DatabaseError`` if there is no connection within five seconds, or the name stays locked.
     """
     if names := missing_names(gateway, specs):
         _add(gateway, names)
@@ -69,25 +59,14 @@ def create_missing_names(gateway: CallerGateway, specs: Collection[JobSpec]) -> 
 
 
 def create_missing_tenant(gateway: CallerGateway, tenant: str) -> None:
-    """Create the row of a tenant that does not exist, as ``create_missing_names`` does.
-
-    Raises:
-        django.db.DatabaseError: no second connection within five seconds, or a transaction holds the name.
-    """
+    """Like ``create_missing_names()``, for one tenant."""
     _add(gateway, Names(tenants=(tenant,)))
 
 
 def declare_names(alias: str, queues: Iterable[str] = ()) -> None:
-    """Create the rows of what the settings and the code declare: queues, job types and the default tenant.
+    """Create the declared queues and job types, the default tenant, and any additional ``queues``.
 
-    A queue that exists keeps its ageing: changing it means rewriting the order of the jobs that wait.
-
-    Args:
-        alias: a key of ``settings.DATABASES``.
-        queues: further queues, such as those that a worker serves.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
+    An existing queue keeps its ageing, because changing it requires reordering the waiting jobs.
     """
     settings = get_settings()
     served = set(queues)
@@ -115,7 +94,7 @@ def _is_needed(queue: str, alias: str, settings: Settings) -> bool:
 
 
 def ageing_of(queue: str, settings: Settings) -> int:
-    """The seconds of ageing that a new queue of this name gets."""
+    """Return the ``ageing_seconds`` for a new queue."""
     declared = (settings.queues or {}).get(queue)
     return declared.ageing_seconds if declared else settings.ageing_seconds
 

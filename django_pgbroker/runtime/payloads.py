@@ -35,7 +35,7 @@ from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.encryption import decrypt_arguments, encrypt_arguments, find_sensitive
 from django_pgbroker.runtime.redaction import redacting, remember_secrets
 
-#: ``store/sql/name_payload_file.sql`` builds these names.
+#: The statement ``name_payload_file`` builds these names.
 FILE_NAME = re.compile(r"pgbroker/[0-9a-f]+/(?P<job>\d{1,18})-(?P<transaction>\d{1,18})-\w+\.json")
 
 #: The credentials in a signed URL of Azure, S3 or Google Cloud Storage.

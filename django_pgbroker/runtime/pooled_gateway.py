@@ -1,4 +1,4 @@
-"""The gateway behind a pooler in transaction mode, such as PgBouncer. Made by ``runtime.connections``."""
+"""A gateway for connections through a pooler in transaction mode, such as PgBouncer."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -8,20 +8,18 @@ from psycopg import sql
 
 from django_pgbroker.store.gateway import Gateway, Params, Row
 
-#: A database, or another client of the pool, may have set another level.
+#: The database or another client of the pool may have set a different default level.
 _BEGIN = sql.SQL("begin isolation level read committed")
 
 
 class PooledGateway(Gateway):
-    """Leaves nothing on the server when its transaction is over, and relies on nothing that others have left there.
+    """Keeps no session state on the server, because each transaction may get a different server process.
 
-    Each transaction may find another server process. So every statement is in one, and every transaction begins with
-    the broker's settings for itself alone, in the round trip of its BEGIN.
+    Every statement runs in a transaction, which applies the settings locally in the same round trip as its BEGIN.
 
     Args:
-        connection: an open connection in autocommit mode that prepares no statements.
-        settings: a statement that makes the settings of the transaction.
-        alias: the key of ``settings.DATABASES`` that it was made by.
+        connection: An open connection in autocommit mode that doesn't prepare statements.
+        settings: A statement that applies the settings to the current transaction.
     """
 
     def __init__(self, connection: psycopg.Connection[Row], settings: sql.Composed, alias: str) -> None:
@@ -31,11 +29,11 @@ class PooledGateway(Gateway):
 
     @property
     def process_id(self) -> None:
-        """Unknown: the number that the connection was given is the pooler's, and may be that of a stranger."""
+        """Unknown. The pooler reports its own number, which may match an unrelated server process."""
         return None
 
     def send(self, name: str, params: Params | None = None) -> psycopg.Cursor[Row]:
-        """Run a statement and return its cursor; outside of a transaction it gets one, in the same round trip."""
+        """Run a statement and return its cursor. Outside a transaction, wrap it in one, in the same round trip."""
         if self._is_in_transaction:
             return super().send(name, params)
         with self.pipelined_transaction():
@@ -43,7 +41,7 @@ class PooledGateway(Gateway):
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
-        """One transaction, or a savepoint within one."""
+        """Start a transaction, or a savepoint if one is already open."""
         if self._is_in_transaction:
             with super().transaction():
                 yield
@@ -60,16 +58,16 @@ class PooledGateway(Gateway):
 
     @contextmanager
     def pipelined_transaction(self, meanwhile: Callable[[], None] = lambda: None) -> Iterator[None]:
-        """One transaction whose statements travel in one round trip; read the answers after the block."""
         with self._marked(), super().pipelined_transaction(meanwhile):
             yield
         self._let_go()
 
     def _let_go(self) -> None:
-        """Have the pooler take the server connection back.
+        """Make the pooler release the server connection.
 
-        psycopg may send a Flush after the end of a pipeline, when all is answered already. The server says nothing to
-        that, and PgBouncer (seen with 1.18) waits for a word from it, with the connection kept from all others.
+        psycopg may send a Flush message after a pipeline has ended. The server doesn't respond to it, and PgBouncer
+        (seen
+        with 1.18) keeps the connection reserved until a response arrives.
         """
         self.connection.execute("select 1", prepare=False)
 

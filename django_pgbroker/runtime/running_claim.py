@@ -1,4 +1,4 @@
-"""The job that the current code runs in, and what its follow-up jobs inherit from it."""
+"""The currently running job, and the values that jobs enqueued by its handler inherit."""
 
 from contextvars import ContextVar
 

@@ -1,6 +1,6 @@
-"""Limit the statements of one handler: ``statement_timeout`` and ``lock_timeout`` on its thread's Django connections.
+"""Apply a job type's ``statement_timeout`` and ``lock_timeout`` to the Django connections of its handler's thread.
 
-Set when the handler begins or a connection is opened, and put back to what they were. Used by the executor.
+They are set when the handler starts or a connection is opened, and restored afterwards.
 """
 
 from collections.abc import Iterator, Mapping
@@ -18,23 +18,16 @@ from django_pgbroker.runtime.django_connections import transaction_status
 from django_pgbroker.store.errors import find_sqlstate
 from django_pgbroker.store.gateway import autocommit
 
-#: What the server answers when a limit is exceeded: query canceled, lock not available.
+#: The SQLSTATE for each exceeded limit: query_canceled and lock_not_available.
 _SQLSTATES = {"statement_timeout": "57014", "lock_timeout": "55P03"}
 
-#: The former settings of each psycopg connection that is limited. It may return to a pool before they are put back.
+#: The previous settings of each limited psycopg connection, which may return to a pool before they are restored.
 _former: WeakKeyDictionary[Any, dict[str, str]] = WeakKeyDictionary()
 
 
 @contextmanager
 def limit_sessions(limits: Mapping[str, float]) -> Iterator[None]:
-    """Limit this thread's connections to PostgreSQL while the block runs.
-
-    Args:
-        limits: seconds by the name of the server's setting.
-
-    Raises:
-        django.db.DatabaseError: a connection refused; the block has not run.
-    """
+    """Limit this thread's PostgreSQL connections inside the block. ``limits`` maps setting names to seconds."""
     connection_created.connect(_limit_connection, dispatch_uid="pgbroker_session_limits")
     sessions = _Sessions(limits)
     token = _limited.set(sessions)
@@ -49,7 +42,7 @@ def limit_sessions(limits: Mapping[str, float]) -> Iterator[None]:
 
 
 def find_exceeded(limits: Mapping[str, float], error: BaseException) -> str | None:
-    """The name of the limit that a database error says was exceeded, if it is one of these."""
+    """Return the name of the limit that caused a database error, or ``None``."""
     sqlstate = find_sqlstate(error)
     return next((name for name in limits if _SQLSTATES[name] == sqlstate), None)
 
@@ -62,16 +55,16 @@ class _Sessions:
         self._wrappers: set[BaseDatabaseWrapper] = set()
 
     def limit(self, wrapper: BaseDatabaseWrapper) -> None:
-        """Set the limits, outside of any transaction, whose end might take them back."""
+        """Set the limits. Call this outside a transaction, because a rollback would undo them."""
         _former[wrapper.connection] = _set(wrapper, self._values)
         self._wrappers.add(wrapper)
 
     def put_back(self) -> None:
-        """Set what was before, or close. A connection with an open transaction is thrown away by others."""
+        """Restore the previous settings, or close the connection. Skip connections in a transaction."""
         for wrapper in self._wrappers:
             if transaction_status(wrapper) != TransactionStatus.IDLE:
                 continue
-            wrapper.inc_thread_sharing()  # the handler may have opened it in another thread
+            wrapper.inc_thread_sharing()  # The handler may have opened it in another thread.
             try:
                 _restore(wrapper)
             except (DatabaseError, InterfaceError):
@@ -97,7 +90,7 @@ def _restore(wrapper: BaseDatabaseWrapper) -> None:
 
 
 def _set(wrapper: BaseDatabaseWrapper, values: Mapping[str, str]) -> dict[str, str]:
-    """Set, and answer what was before, in one round trip: a list of columns is evaluated in its order."""
+    """Change settings and return their previous values, in one round trip. Columns are evaluated in order."""
     columns = ", ".join("current_setting(%s), set_config(%s, %s, false)" for _ in values)
     params = [word for name, value in values.items() for word in (name, name, value)]
     with autocommit(wrapper), wrapper.cursor() as cursor:

@@ -1,4 +1,4 @@
-"""Send signals and call hooks in a thread of their own, so that slow ones stall nobody. For workers and reclaimer."""
+"""Send Django signals and call failure hooks in a background thread, so that slow receivers don't delay jobs."""
 
 import threading
 import time
@@ -19,18 +19,18 @@ from django_pgbroker.runtime.django_connections import has_open_transaction, lea
 from django_pgbroker.runtime.redaction import redacting
 from django_pgbroker.tenancy import Scoped, scope_of_job
 
-#: So many signals may wait; what comes beyond is dropped.
+#: The maximum backlog. Further signals are dropped.
 MAX_WAITING = 10_000
 
-#: A hook that takes longer is told of in the log, once.
+#: A hook that takes longer is logged once.
 SLOW_SECONDS = 30.0
 
-#: The thread ends after this long without work.
+#: The thread exits after this idle time.
 _IDLE_SECONDS = 5.0
 
 
 class Sending(NamedTuple):
-    """One signal to be sent."""
+    """A signal that is waiting to be sent."""
 
     signal: Signal
     sender: object
@@ -38,11 +38,11 @@ class Sending(NamedTuple):
 
     @property
     def name(self) -> str:
-        """What is delivered, for the log."""
+        """A description for the log."""
         return "A signal receiver"
 
     def deliver(self) -> None:
-        """Send it; what receivers raise is logged by Django."""
+        """Send the signal. Django logs the exceptions of receivers."""
         with Scoped(scope_of_job(self.kwargs.get("tenant"))):
             responses = self.signal.send_robust(self.sender, **self.kwargs)
         for _, response in responses:
@@ -51,7 +51,7 @@ class Sending(NamedTuple):
 
 
 class HookCall(NamedTuple):
-    """One hook of a job type to be called."""
+    """A failure hook that is waiting to be called."""
 
     option: str
     hook: Callable[[JobFailure], object]
@@ -63,11 +63,11 @@ class HookCall(NamedTuple):
 
     @property
     def name(self) -> str:
-        """What is delivered, for the log."""
+        """A description for the log."""
         return f"The {self.option} hook of {self.failure.job_type}"
 
     def deliver(self) -> None:
-        """Call it; what it raises is logged."""
+        """Call the hook and log any exception."""
         with Scoped(scope_of_job(self.failure.tenant)), redacting() if self.has_secrets else nullcontext():
             self._call()
 
@@ -86,12 +86,7 @@ class HookCall(NamedTuple):
 
 
 class SignalSender:
-    """A bounded queue and a daemon thread, which lives only while there is work.
-
-    Args:
-        most_waiting: how many signals and calls of hooks may wait.
-        slow_seconds: a delivery that takes longer is told of once, by name.
-    """
+    """A bounded queue of signals and hook calls, and a daemon thread that runs only while there is work."""
 
     def __init__(self, most_waiting: int = MAX_WAITING, slow_seconds: float = SLOW_SECONDS) -> None:
         self._most = most_waiting
@@ -105,7 +100,7 @@ class SignalSender:
         self._has_told = False
 
     def put(self, sendings: Sequence[Sending | HookCall]) -> None:
-        """Have these delivered soon; never waits. Those that find the queue full are dropped, which is told once."""
+        """Queue deliveries without blocking. If the queue is full, drop them and log that once."""
         self._tell_slow()
         with self._changed:
             room = self._most - len(self._waiting)
@@ -124,14 +119,14 @@ class SignalSender:
             telemetry.warning("signals.dropped", message, waiting=self._most)
 
     def flush(self, limit_seconds: float) -> bool:
-        """Wait until everything so far is sent; False when the limit came first."""
+        """Wait until the queue is empty. Return ``False`` on timeout."""
         with self._changed:
             is_done = self._changed.wait_for(lambda: not (self._waiting or self._is_sending), limit_seconds)
         self._tell_slow()
         return is_done
 
     def _tell_slow(self) -> None:
-        """Asked by those who bring more and by the thread after each delivery: who hangs alone holds nobody up."""
+        """Log a slow delivery once. This is checked whenever a delivery is added or finishes."""
         if (begun := self._begun) is None or time.monotonic() - begun[1] <= self._slow_seconds:
             return
         name = begun[0]
@@ -147,7 +142,7 @@ class SignalSender:
             while sending := self._take():
                 _settle_connections()
                 self._begun = (sending.name, time.monotonic())
-                # a receiver may end its thread by SystemExit, which send_robust lets pass
+                # send_robust() doesn't catch SystemExit, which would end this thread.
                 with suppress(BaseException):
                     sending.deliver()
                 self._tell_slow()
@@ -160,7 +155,7 @@ class SignalSender:
             connections.close_all()
 
     def _take(self) -> Sending | HookCall | None:
-        """Wait for the next one; None after a long enough time without any: the thread is to end."""
+        """Wait for the next delivery. Return ``None`` after the idle time, when the thread should exit."""
         with self._changed:
             self._is_sending = False
             self._changed.notify_all()
@@ -174,7 +169,7 @@ class SignalSender:
 
 
 def _settle_connections() -> None:
-    """Before a signal: what a receiver left broken or in a transaction is not for the next one."""
+    """Discard connections that the previous receiver left broken or in a transaction."""
     for wrapper in connections.all(initialized_only=True):
         leave_tenant_schema(wrapper)
         if wrapper.connection is None:
@@ -186,7 +181,7 @@ def _settle_connections() -> None:
 
 
 def _discard_connections() -> None:
-    """While there is nothing to send no connection is held: an idle one would be cut off without anybody's notice."""
+    """Close this thread's connections while it is idle, because the server could drop them unnoticed."""
     for wrapper in connections.all(initialized_only=True):
         _discard(wrapper)
 
@@ -203,7 +198,7 @@ captured: ContextVar[list[Sending | HookCall] | None] = ContextVar("pgbroker_cap
 
 
 def send_later(sendings: Sequence[Sending | HookCall]) -> None:
-    """Send these signals and call these hooks from the thread of this process; returns at once and never raises."""
+    """Send signals and call hooks from the background thread. Never blocks or raises."""
     if (deliveries := captured.get()) is not None:
         deliveries += sendings
     elif sendings:
@@ -211,7 +206,7 @@ def send_later(sendings: Sequence[Sending | HookCall]) -> None:
 
 
 def flush_signals(limit_seconds: float) -> bool:
-    """Wait until all signals so far are sent, as a process does at its end; False when the limit came first."""
+    """Wait until all signals are sent. Return ``False`` on timeout."""
     return _sender.flush(limit_seconds)
 
 

@@ -1,4 +1,4 @@
-"""Two-stage stopping: the first signal drains, the second aborts. Used by every long-running command."""
+"""Two-stage shutdown for long-running commands: the first SIGTERM or SIGINT drains, and the second aborts."""
 
 import os
 import signal
@@ -11,7 +11,7 @@ _SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 
 def ignore_signals() -> None:
-    """Let SIGTERM and SIGINT change nothing any more: this process is at its end. Only in a main thread."""
+    """Ignore SIGTERM and SIGINT while the process exits. Call this in the main thread."""
     for number in _SIGNALS:
         signal.signal(number, signal.SIG_IGN)
 
@@ -24,10 +24,10 @@ def exit_after(seconds: float, status: int) -> None:
 
 
 class Stopping:
-    """Whether this process has been asked to stop, and how urgently. Signal handlers only set flags here.
+    """Records whether the process should drain or abort. Signal handlers only set these flags.
 
     Args:
-        on_change: called after each change, from a signal handler too: it must be quick and reentrant.
+        on_change: Called after each change, also from a signal handler, so it must be fast and reentrant.
     """
 
     def __init__(self, on_change: Callable[[], None] = lambda: None) -> None:
@@ -40,24 +40,20 @@ class Stopping:
         self._escalates = True
 
     def request_drain(self) -> None:
-        """Finish what runs and take nothing new."""
+        """Finish the running jobs and claim no more."""
         self.drain.set()
         self.on_change()
 
     def request_abort(self) -> None:
-        """Hand everything back and go at once."""
+        """Release all jobs and exit immediately."""
         self.abort.set()
         self.request_drain()
 
     @contextmanager
     def on_signals(self, *, escalates: bool = True) -> Iterator[None]:
-        """Within this block SIGTERM and SIGINT stop: the first one drains, a second one aborts.
+        """Handle SIGTERM and SIGINT inside the block. Call this in the main thread.
 
-        Args:
-            escalates: false where a second signal shall change nothing, for somebody else says when to abort.
-
-        Raises:
-            ValueError: not called in the main thread.
+        Pass ``escalates=False`` to ignore a second signal, when a supervisor decides whether to abort.
         """
         self._escalates = escalates
         previous = {number: signal.signal(number, self._receive) for number in _SIGNALS}
@@ -68,7 +64,7 @@ class Stopping:
                 signal.signal(number, handler)
 
     def _receive(self, _number: int, _frame: FrameType | None) -> None:
-        """Handle what has come; a signal within this handler only counts, or it would wait for a lock that we hold."""
+        """Handle a signal. A nested signal is only counted, because handling it could deadlock on a lock held here."""
         self._received += 1
         while self._handled < self._received and not self._is_handling:
             self._is_handling = True

@@ -1,4 +1,4 @@
-"""Say in the log that jobs wait for a person from now on. For workers and duties."""
+"""Log that a job is held or quarantined, and needs an operator."""
 
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -26,6 +26,6 @@ def report_held(gateway: Gateway, holds: Sequence[Change]) -> Callable[[], None]
 
 
 def tell_quarantined(reason: str, *, about: JobIdentity, **fields: Any) -> None:
-    """One line for a job that was put in quarantine, with the command that releases it."""
+    """Log that a job was quarantined, with the command that releases it."""
     message = f"Job quarantined: {reason}. Run `manage.py pgbroker_jobs release {about.job}` to retry it."
     telemetry.warning("job.quarantined", message, about=about, **fields)

@@ -178,7 +178,7 @@ class InlineWorker:
             return [self._executor.execute(claim, Interruptible()) for claim in claims]
 
     def acknowledge(self, claims: Sequence[ClaimedJob], results: Sequence[AttemptResult]) -> list[JobRun]:
-        """Record the outcomes, update their run groups and dependants, and deliver their signals and hooks."""
+        """Record the outcomes, update their run groups and dependents, and deliver their signals and hooks."""
         by_id = {result.job_id: result for result in results}
         ended = [(by_id[claim.id], claim) for claim in claims]
         report = run_cycle_safely(

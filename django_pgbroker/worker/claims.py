@@ -57,7 +57,7 @@ class InFlightJobs:
         return recorded
 
     def key_holders(self, results: Iterable[AttemptResult]) -> list[ClaimedJob]:
-        """Return the claims with keys among those of ``verdicts`` and of the atomic jobs that are not counted yet."""
+        """Return the claims with keys among those of ``results`` and of the atomic jobs that are not counted yet."""
         if not self._has_held_keys:
             return []
         ended = [*(self._claims.get(result.job_id) for result in results), *(claim for _, claim in self._recorded)]
@@ -184,7 +184,7 @@ class InFlightJobs:
             self._refuse([result for result in done if result.job_id in stale])
         ended = [(result, self._claims.pop(result.job_id)) for result in done if self._is_current(result)]
         if self._given_up:
-            for result in done:  # recorded after all
+            for result in done:  # They were recorded after all.
                 self._given_up.pop(result.lease_token, None)
         if self._lost:
             self._lost.difference_update(result.lease_token for result in done)

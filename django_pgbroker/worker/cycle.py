@@ -1,4 +1,4 @@
-"""The poll cycle: one short transaction that acknowledges finished jobs, releases their dependants and claims more."""
+"""The poll cycle: one short transaction that acknowledges finished jobs, releases their dependents and claims more."""
 
 from collections.abc import Callable, Collection, Sequence
 from functools import cached_property, partial
@@ -115,7 +115,7 @@ class CycleReport(NamedTuple):
     """The result of a poll cycle.
 
     ``acknowledged`` and ``progressed`` list the jobs that were locked or stale. ``untold`` lists completed jobs with
-    dependants that could not be released yet.
+    dependents that could not be released yet.
     """
 
     acknowledged: AckReport
@@ -135,16 +135,16 @@ def run_cycle(  # noqa: PLR0917
     freed_keys: Collection[int] = (),
     is_optimistic: bool = False,
 ) -> CycleReport:
-    """Acknowledge ``verdicts`` and run ``polls`` in one pipelined transaction.
+    """Acknowledge ``results`` and run ``polls`` in one pipelined transaction.
 
     Args:
         session: The worker's session.
-        verdicts: Outcomes to acknowledge, one per job.
+        results: Outcomes to acknowledge, one per job.
         polls: Run last, so that the transaction never waits for a lock while it holds claimed rows.
         meanwhile: Called while the server works. It must not use the session.
         reports: Progress updates. Written first, so that a finished job keeps its last update.
-        recorded: Outcomes of atomic jobs, which only need to be counted and have their dependants released.
-        freed_keys: The keys that the jobs of ``verdicts`` and ``recorded`` held. Maintenance finds any others.
+        recorded: Outcomes of atomic jobs, which only need to be counted and have their dependents released.
+        freed_keys: The keys that the jobs of ``results`` and ``recorded`` held. Maintenance finds any others.
         is_optimistic: Use a cheaper statement if there are many successes. It also reports stale and cancelled jobs
             as busy, so the cycle that retries busy jobs must not be optimistic.
 

@@ -1,4 +1,4 @@
-"""Renew the leases of in-flight jobs, and stop the worker when they cannot be renewed (decision 12)."""
+"""Renew the leases of in-flight jobs, and stop the worker when they cannot be renewed."""
 
 import math
 import random

@@ -55,7 +55,7 @@ def _log(error: Exception) -> None:
 
 
 def recover_commit(session: Session, claims: Sequence[ClaimedJob], results: Sequence[AttemptResult]) -> set[int]:
-    """After a reconnect, return the IDs of the jobs in ``verdicts`` whose outcomes were already recorded.
+    """After a reconnect, return the IDs of the jobs in ``results`` whose outcomes were already recorded.
 
     Jobs that the database assigns to this worker but that are not in ``claims`` are released. They never started, so no
     attempt is counted.

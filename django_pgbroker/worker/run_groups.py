@@ -1,4 +1,4 @@
-"""Update run groups, and the dependants of failed jobs, between poll cycles.
+"""Update run groups, and the dependents of failed jobs, between poll cycles.
 
 This is a separate short transaction because many workers run poll cycles at once. If a group or job is locked, a
 maintenance task finishes the work.
@@ -40,7 +40,7 @@ class RunGroupUpdater:
         self._tries = 0
 
     def note(self, ended: Iterable[tuple[AttemptResult, ClaimedJob]], untold: Iterable[int] = ()) -> None:
-        """Record a poll cycle's outcomes. ``untold`` are completed jobs whose dependants were locked."""
+        """Record a poll cycle's outcomes. ``untold`` are completed jobs whose dependents were locked."""
         was_empty = not (self._groups or self._jobs)
         self._jobs.update(untold)
         for result, claim in ended:
@@ -95,7 +95,7 @@ class RunGroupUpdater:
 
 
 def _settle(gateway: Gateway, groups: set[int], jobs: set[int]) -> tuple[frozenset[str], frozenset[int], set[int]]:
-    """Return the queues with new jobs, the groups to retry, and the jobs whose dependants come next."""
+    """Return the queues with new jobs, the groups to retry, and the jobs whose dependents come next."""
     woken: frozenset[str] = frozenset()
     left = frozenset(groups)
     for _ in range(_ROUNDS):

@@ -1,4 +1,4 @@
-"""Find the job that crashes workers, by running half as many suspects together after each crash (decision 10)."""
+"""Find the job that crashes workers, by running half as many suspects together after each crash."""
 
 import time
 from collections import Counter

@@ -17,7 +17,7 @@ _LOG_SECONDS = 1.0
 
 
 class Watchdog(threading.Thread):
-    """Watch the leases (decision 12) and the main loop inside a ``with`` block. ``end_process`` must exit at once."""
+    """Watch the leases and the main loop inside a ``with`` block. ``end_process`` must exit at once."""
 
     def __init__(
         self,

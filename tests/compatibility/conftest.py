@@ -1,4 +1,4 @@
-"""Databases of their own, which a role without any privilege owns."""
+"""Fixtures for separate databases that an unprivileged role owns, and for the released versions."""
 
 import json
 from collections.abc import Callable, Iterator
@@ -52,7 +52,7 @@ def closing_crew(database):
 
 @pytest.fixture
 def owner_crew(owned_database):
-    """Processes that work as the owner."""
+    """Start processes that connect as the database owner."""
     with closing_crew(owned_database) as harness:
         yield harness
 

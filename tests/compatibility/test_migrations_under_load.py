@@ -1,4 +1,4 @@
-"""``migrate`` while producers and workers are at work, as an owner that is no superuser, and backwards in the end."""
+"""Run ``migrate`` forwards and backwards under load, as a database owner that isn't a superuser."""
 
 import pytest
 
@@ -12,7 +12,7 @@ def run_migrates_at_once(harness, count):
         assert migrate.wait(60) == 0, migrate.output
 
 
-def test_workers_do_not_notice_two_migrates_at_once_and_the_owner_needs_no_privilege(owner_crew):
+def test_concurrent_migrations_by_an_unprivileged_owner_do_not_disturb_workers(owner_crew):
     run_migrates_at_once(owner_crew, 1)
     assert owner_crew.one("select count(*) from pgbroker.schedule") == 0, "their jobs would be among those of the test"
     workers = [owner_crew.start_worker("--concurrency", "2") for _ in range(2)]

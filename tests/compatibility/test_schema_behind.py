@@ -1,4 +1,4 @@
-"""A release whose migrations have not been applied yet: its worker does not begin."""
+"""A worker doesn't start while its release has unapplied migrations."""
 
 import shutil
 
@@ -17,7 +17,7 @@ class Migration(migrations.Migration):
 """
 
 
-def test_tomorrows_worker_on_todays_schema_ends_and_says_which_migrations_are_missing(shop, tmp_path):
+def test_worker_exits_and_lists_the_missing_migrations(shop, tmp_path):
     tomorrow = tmp_path / "tomorrow"
     shutil.copytree(ROOT / "django_pgbroker", tomorrow / "django_pgbroker")
     later = LATER.format(last=max(ROOT.glob("django_pgbroker/migrations/0*.py")).stem)

@@ -1,4 +1,4 @@
-"""The header of every statement says what is true: fields, parameters, legal moves, and words no statement may use."""
+"""Check each statement's header against its SQL, and the conventions that all statements follow."""
 
 import re
 from pathlib import Path
@@ -12,7 +12,7 @@ from django_pgbroker.store.statement import expand, statement, statement_names
 
 FIELDS = {"purpose", "params", "returns", "moves", "locks", "index"}
 
-#: Legal moves that no statement makes yet, and the verb that will. An entry whose statement has come must go.
+#: Legal state transitions that no statement makes yet, with the action that will. Remove an entry once it exists.
 MOVES_WITHOUT_A_VERB: dict[tuple[str, str], str] = {}
 
 _PLACEHOLDER = re.compile(r"%\((\w+)\)s")
@@ -37,7 +37,7 @@ ALL = [statement(name) for name in statement_names()]
 
 
 def declared_params(header: str) -> set[str]:
-    """The names in a ``params`` field: what is left without asides in brackets, types and glue."""
+    """Return the names in a ``params`` field, without the types, connecting words and notes in parentheses."""
     bare = _ASIDE.sub(" ", header)
     words = re.findall(r"[\w\[\]]+", bare)
     return {word for word in words if not _TYPE.match(word) and word not in _GLUE}
@@ -58,7 +58,7 @@ def test_the_header_names_exactly_the_parameters_of_the_text():
         assert declared_params(each.header["params"]) == set(_PLACEHOLDER.findall(each.text)), each.name
 
 
-def test_a_statement_moves_jobs_only_where_the_rules_allow_it():
+def test_declared_transitions_are_legal():
     for each in ALL:
         for origin, target in each.moves:
             if origin:
@@ -69,7 +69,7 @@ def test_a_statement_moves_jobs_only_where_the_rules_allow_it():
                 assert not JobState[target.upper()].is_finished, each.name
 
 
-def test_a_statement_that_writes_the_state_of_a_job_declares_a_move():
+def test_a_statement_that_writes_a_job_state_declares_a_transition():
     for each in ALL:
         writes = re.search(
             r"insert into pgbroker\.(job|archived_job) \(|update pgbroker\.job\b[^_](?:(?!\bwhere\b).)*?\bstate = "
@@ -80,7 +80,7 @@ def test_a_statement_that_writes_the_state_of_a_job_declares_a_move():
         assert bool(writes) == bool(each.moves), each.name
 
 
-def test_every_legal_move_has_its_statement_or_stands_in_the_list_of_those_to_come():
+def test_every_legal_transition_has_a_statement():
     legal = {(origin.label, target.label) for origin, targets in TRANSITIONS.items() for target in targets}
     declared = {move for each in statement_names() for move in statement(each).moves if move[0]}
 
@@ -88,13 +88,13 @@ def test_every_legal_move_has_its_statement_or_stands_in_the_list_of_those_to_co
 
 
 @pytest.mark.parametrize("state", ["pending", "scheduled"])
-def test_a_job_can_begin_its_life_in(state):
+def test_new_jobs_start_in_the_allowed_states(state):
     declared = {move for each in statement_names() for move in statement(each).moves}
     assert ("", state) in declared
 
 
-def test_time_is_read_through_the_clock_of_the_broker_alone():
-    """``clock_timestamp()`` measures the statement itself, and is no time of a job."""
+def test_statements_read_the_time_from_pgbroker_clock():
+    """``clock_timestamp()`` is allowed, because it only measures the statement's own duration."""
     for each in ALL:
         assert not re.search(
             r"\b(now|transaction_timestamp|statement_timestamp|timeofday)\s*\(|\b(current_timestamp|current_date|localtime\w*)\b",
@@ -104,7 +104,7 @@ def test_time_is_read_through_the_clock_of_the_broker_alone():
 
 
 def test_no_statement_pages_by_offset():
-    """``offset 0`` keeps the planner from flattening a lateral look-up; anything else wades."""
+    """``offset 0`` only keeps the planner from flattening a lateral lookup. Any other offset scans rows."""
     for each in ALL:
         assert set(re.findall(r"\boffset\s+([^\s)]+)", each.text, re.IGNORECASE)) <= {"0"}, each.name
 
@@ -125,7 +125,7 @@ def test_every_table_is_named_with_its_schema():
         assert all(name.startswith("pgbroker.") for name in named if "." in name), each.name
 
 
-def test_the_index_of_the_header_exists_or_the_field_says_why_there_is_none(db):
+def test_the_header_names_an_existing_index_or_explains_why_not(db):
     with connection.cursor() as cursor:
         cursor.execute("select indexname from pg_indexes where schemaname = 'pgbroker'")
         existing = {name for (name,) in cursor.fetchall()}

@@ -25,7 +25,7 @@ def load(folder, monkeypatch, files=None):
     return module
 
 
-def test_a_process_under_which_the_release_is_replaced_keeps_the_statements_that_it_began_with(tmp_path, monkeypatch):
+def test_a_process_keeps_its_statements_when_the_files_are_replaced(tmp_path, monkeypatch):
     shutil.copytree(STORE, tmp_path, dirs_exist_ok=True, ignore=shutil.ignore_patterns("*.py", "__pycache__"))
     before = load(tmp_path, monkeypatch)
 
@@ -37,7 +37,7 @@ def test_a_process_under_which_the_release_is_replaced_keeps_the_statements_that
         assert before.statement(name).text == original.statement(name).text
 
 
-def test_no_two_statements_of_different_folders_have_one_name():
+def test_statement_names_are_unique():
     names = [path.stem for path in STORE.rglob("*.sql") if path.parent.name != "fragments"]
     assert sorted(names) == original.statement_names()
 
@@ -68,7 +68,7 @@ def test_arguments_may_contain_commas_and_placeholders(tmp_path, monkeypatch):
         ("{{ pair(1, 2 }}", "Malformed"),
     ],
 )
-def test_a_bad_placeholder_fails_at_import_and_names_the_file(tmp_path, monkeypatch, placeholder, message):
+def test_an_invalid_placeholder_raises_an_error_that_names_the_statement(tmp_path, monkeypatch, placeholder, message):
     files = {
         "fragments/broken.sql": "{{ missing }}",
         "fragments/loop.sql": "{{ loop }}",

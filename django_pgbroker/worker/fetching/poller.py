@@ -301,7 +301,7 @@ class QueuePoller:
 
 
 class ClaimFloor:
-    """Skip the head of the claim index while an old transaction fills it with dead entries (decision 11)."""
+    """Skip the head of the claim index while an old transaction fills it with dead entries."""
 
     def __init__(self) -> None:
         self._claimed_to = NO_FLOOR

@@ -36,7 +36,7 @@ class ProgressBuffer:
                 self._reports.setdefault(lease_token, ProgressReport(job_id, lease_token, None))
 
     def take(self, results: Sequence[AttemptResult]) -> Sequence[ProgressReport]:
-        """Return the reports to save: all of them once a second, and always those of the jobs in ``verdicts``."""
+        """Return the reports to save: all of them once a second, and always those of the jobs in ``results``."""
         if not self._reports:
             return ()
         now = self._clock()
