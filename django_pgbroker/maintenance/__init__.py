@@ -1,1 +1,1 @@
-"""Duties that keep the broker tidy, and the runner that keeps each of them to one process at a time."""
+"""Periodic maintenance tasks, and the runner that ensures each runs in one process at a time."""

@@ -1,4 +1,4 @@
-"""Look over blocked jobs and open groups: a safety net for what older code or a lost write has left behind."""
+"""Repair blocked jobs and run groups that older code or a lost write left waiting."""
 
 from django_pgbroker import telemetry
 from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
@@ -8,10 +8,11 @@ from django_pgbroker.store.workflows.group_fold import fold_groups
 
 
 class BlockedSweeper(OnDemandTask):
-    """A window of blocked jobs and one of groups each tick, round and round.
+    """Repair blocked jobs and run groups that older code or a lost write left waiting.
 
-    What it mends should not have happened, so it says so. It only notes endings and decides groups: the settler, which
-    comes every second, tells those who wait.
+    Each tick scans the next window of jobs and of groups, wrapping around at the end. A repair should never be needed,
+    so it is logged as a warning. This task only records finished parents and finishes groups. ``DependencyUpdater``
+    then updates the dependents.
     """
 
     name = "blocked_sweeper"
@@ -25,7 +26,7 @@ class BlockedSweeper(OnDemandTask):
         self._group_id = 0
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Look over up to ``batch`` jobs and as many groups."""
+        """Check up to ``batch`` jobs and as many groups."""
         looked = look_over_blocked_jobs(gateway, self._job_id, batch)
         stalled, self._group_id = find_stalled_groups(gateway, self._group_id, batch)
         decided = len(fold_groups(gateway, stalled).decided) if stalled else 0
@@ -33,7 +34,7 @@ class BlockedSweeper(OnDemandTask):
         moved = looked.mended + looked.noted + decided
         return TickResult(
             moved,
-            # a net is drawn slowly: where something is caught, there may be more
+            # Only continue at once after a repair, because there may be more damage nearby.
             has_more=moved > 0 and bool(self._job_id or self._group_id),
             woken_queues=looked.woken_queues,
             reports=(lambda: _report(looked.mended, looked.noted, decided),) if moved else (),

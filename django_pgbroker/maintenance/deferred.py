@@ -1,4 +1,4 @@
-"""Find what deferred dependencies name, when it has been enqueued, and have them wait for that."""
+"""Link deferred dependencies to their parents once those are enqueued."""
 
 from django_pgbroker.domain.workflows.dependencies import Target, TargetKind
 from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
@@ -14,12 +14,15 @@ from django_pgbroker.store.workflows.deferred_edges import (
 from django_pgbroker.store.workflows.linked_jobs import FoundParent, find_cycle, find_parents
 from django_pgbroker.store.workflows.signals import satisfy_edges
 
-#: Each costs a few statements, and all are in one transaction.
+#: Each edge costs a few statements, all in one transaction.
 _RESOLVED_AT_ONCE = 100
 
 
 class DeferredResolver(OnDemandTask):
-    """References to edges. What is busy is seen again on a later round; rounds go over all references in turn."""
+    """Link deferred dependencies to their parents once those are enqueued.
+
+    Ticks cycle through all unresolved edges, so an edge that is locked is retried on the next pass.
+    """
 
     name = "deferred"
     interval_seconds = 1.0
@@ -29,7 +32,7 @@ class DeferredResolver(OnDemandTask):
         self._after = 0
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Look at up to ``batch`` references, and resolve up to a hundred."""
+        """Check up to ``batch`` edges and resolve up to a hundred."""
         found = find_resolvable_edges(gateway, self._after, batch)
         edges = found.edges[:_RESOLVED_AT_ONCE]
         is_cut = len(edges) < len(found.edges)
@@ -50,17 +53,17 @@ class DeferredResolver(OnDemandTask):
 
 
 def _find_settled_parents(gateway: Gateway, targets: set[Target]) -> dict[Target, FoundParent]:
-    """How those stand that cannot end before this transaction does, or have ended already."""
+    """Return the parents that have finished, or are locked so that they can't finish before this transaction does."""
     job_ids = sorted(each.id for each in targets if each.kind is TargetKind.JOB and each.id is not None)
     group_ids = sorted(each.id for each in targets if each.kind is TargetKind.GROUP and each.id is not None)
     held = hold_parents(gateway, job_ids, group_ids)
-    # a statement of its own: what ended while the first one ran is seen as it is
+    # A separate statement, so that its snapshot sees the parents that finished while the locks were taken.
     parents, _ = find_parents(gateway, job_ids, group_ids)
     return {target: parent for target, parent in parents.items() if target in held or parent.has_ended}
 
 
 def _resolve(gateway: Gateway, edge: ResolvableEdge, parent: FoundParent) -> bool | None:
-    """Whether another edge stands for this one; None when it is busy."""
+    """Resolve or reject an edge. Return whether it duplicates another edge, or ``None`` if it is locked."""
     closing = find_cycle(gateway, [edge.target], job_id=edge.job_id, group_id=edge.group_id)
     if closing is not None:
         _, is_own = closing

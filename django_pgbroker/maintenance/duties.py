@@ -1,4 +1,4 @@
-"""All duties, one a line. Workers run every one of them; dedicated processes run their share."""
+"""The lists of maintenance tasks. Workers run all of them, and the scheduler and the reaper each run a subset."""
 
 from django_pgbroker.maintenance.blocked_sweeper import BlockedSweeper
 from django_pgbroker.maintenance.deferred import DeferredResolver
@@ -30,7 +30,7 @@ from django_pgbroker.maintenance.stat_summarizer import StatSummarizer
 from django_pgbroker.maintenance.unknown_types import UnknownTypes
 from django_pgbroker.maintenance.workflow_pruner import WorkflowPruner
 
-#: What ``pgbroker_scheduler`` runs: everything that makes jobs due.
+#: The tasks of ``pgbroker_scheduler``, which make jobs due.
 SCHEDULER_DUTIES: tuple[type[MaintenanceTask], ...] = (
     Scheduler,
     Promoter,
@@ -43,7 +43,7 @@ SCHEDULER_DUTIES: tuple[type[MaintenanceTask], ...] = (
     FrozenSessions,
 )
 
-#: What ``pgbroker_reaper`` runs: everything that recovers, ends, measures and tidies.
+#: The tasks of ``pgbroker_reaper``: recovery, expiry, statistics and cleanup.
 REAPER_DUTIES: tuple[type[MaintenanceTask], ...] = (
     Reclaimer,
     Expirer,
@@ -72,5 +72,5 @@ REAPER_DUTIES: tuple[type[MaintenanceTask], ...] = (
     PayloadFilePruner,
 )
 
-#: What a worker runs unless it is started with ``--no-maintenance``.
+#: The tasks of a worker, unless it is started with ``--no-maintenance``.
 DUTIES: tuple[type[MaintenanceTask], ...] = tuple(dict.fromkeys(SCHEDULER_DUTIES + REAPER_DUTIES))

@@ -1,4 +1,4 @@
-"""The shape of a maintenance duty. Subclassed by one small module a duty, run by ``MaintenanceRunner``."""
+"""Base classes for maintenance tasks."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
@@ -12,15 +12,15 @@ from django_pgbroker.store.maintenance_work import Work
 
 @dataclass(frozen=True)
 class TickResult:
-    """What one tick did.
+    """The result of one run of a maintenance task.
 
     Args:
-        moved: how many rows.
-        has_more: the batch came back full, so another tick at once may find more.
-        woken_queues: names of queues with new pending jobs.
-        has_gate_news: whether other job types, queues or jobs are barred than before.
-        reports: called once the tick is committed, in order; what was rolled back is never told.
-        waits_for_grace: work was left until the grace period is over.
+        moved: The number of rows changed.
+        has_more: Whether the batch was full, so that another tick may find more work at once.
+        woken_queues: The names of the queues that have new pending jobs.
+        breakers_changed: Whether a circuit breaker or a quarantine changed.
+        reports: Callbacks to run in order after the commit, so that rolled-back work is never logged.
+        waits_for_grace: Whether work was postponed until the end of the grace period.
     """
 
     moved: int
@@ -32,21 +32,22 @@ class TickResult:
 
 
 class MaintenanceTask(ABC):
-    """A statement with an interval.
+    """Database work that repeats at an interval. One run is called a tick.
 
-    A tick runs in a transaction that holds the duty's lock: no other process is in the same duty at that time, and a
-    tick that fails has done nothing. It must be right when it is skipped, repeated or run by another process next.
+    A tick runs in a transaction that holds the task's advisory lock, so no other process runs the same task at that
+    time and a failed tick changes nothing. A task must stay correct if a tick is skipped or repeated, or if another
+    process runs the next one.
     """
 
-    #: Names the lock and the events.
+    #: Used in the advisory lock key and in log events.
     name: str
-    #: From the end of one tick to the next, give or take a tenth.
+    #: The pause between ticks, with 10% jitter.
     interval_seconds: float
-    #: Rows of one tick at most; fewer for a while after a time-out.
+    #: The maximum number of rows per tick. It is reduced for a while after a timeout.
     batch_size: int = 1000
-    #: Whether a tick that moves something is everyday business, told at debug level only.
+    #: Whether a tick that changes rows is logged at debug level instead of info.
     is_routine: bool = False
-    #: False for a duty that commits in steps of its own and minds other processes by itself: no transaction, no lock.
+    #: Set to ``False`` to run without the transaction and the lock. The task must then handle concurrency itself.
     in_transaction: bool = True
     #: How long after a run the task can be skipped for lack of work. See ``OnDemandTask``.
     max_skip_seconds: float = 0
@@ -55,7 +56,7 @@ class MaintenanceTask(ABC):
 
     @cached_property
     def grace(self) -> GracePeriod:
-        """While it lasts, jobs stay with workers that may be alive. The runner replaces it with its own."""
+        """The period in which jobs aren't taken from workers that may be alive. The runner sets its own."""
         return GracePeriod()
 
     def can_skip(self, work: Work) -> bool:
@@ -64,18 +65,14 @@ class MaintenanceTask(ABC):
 
     @abstractmethod
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Move at most ``batch`` rows.
-
-        Raises:
-            psycopg.Error: the runner rolls back, logs, and comes again later.
-        """
+        """Process up to ``batch`` rows. On an exception, the runner rolls back, logs the error and retries later."""
 
 
 class OnDemandTask(MaintenanceTask):
     """A frequent task that is skipped while the system is idle.
 
-    If it can have work when no job is active, it needs a condition in ``find_maintenance_work.sql``. Cleanup that can
-    wait for ``max_skip_seconds`` needs none.
+    If it can have work when no job is active, it needs a condition in the ``find_maintenance_work`` statement. Cleanup
+    that can wait for ``max_skip_seconds`` needs none.
     """
 
     max_skip_seconds: float = 600

@@ -1,4 +1,4 @@
-"""Keep the groups of errors: count what acknowledges and verbs appended, forget what nobody has seen for long."""
+"""Maintain error groups: aggregate new errors and delete old groups."""
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.maintenance.duty import MaintenanceTask, OnDemandTask, TickResult
@@ -7,7 +7,7 @@ from django_pgbroker.store.gateway import Gateway
 
 
 class ErrorGrouper(OnDemandTask):
-    """Counting here keeps acknowledges from meeting on the row of a group."""
+    """Add new errors to their groups. Doing this here keeps acknowledgements from contending for a group's row."""
 
     name = "error_grouper"
     interval_seconds = 5
@@ -15,19 +15,17 @@ class ErrorGrouper(OnDemandTask):
     is_routine = True
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Count up to ``batch`` errors."""
         folded = fold_error_deltas(gateway, batch)
         return TickResult(folded, has_more=folded >= batch)
 
 
 class ErrorPruner(MaintenanceTask):
-    """A bounded past for error groups: as long as the history of the jobs that made them."""
+    """Delete error groups that haven't been seen for as long as job history is kept."""
 
     name = "error_pruner"
     interval_seconds = 600
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Forget up to ``batch`` groups."""
         days = get_settings().retention_days
         if days is None:
             return TickResult(0)

@@ -9,9 +9,10 @@ from django_pgbroker.store.gateway import Gateway
 
 
 class FrozenSessions(OnDemandTask):
-    """PostgreSQL's idle timeout misses a session that is in a pipeline or whose client has stopped reading.
+    """Terminate the sessions of pgbroker processes that froze in a transaction, to release their locks.
 
-    This task takes no lock, because the frozen process could be the one that holds it.
+    PostgreSQL's idle timeout misses a session that is in a pipeline or whose client has stopped reading. This task
+    takes no lock, because the frozen process could be holding it.
     """
 
     name = "frozen_sessions"
@@ -19,7 +20,6 @@ class FrozenSessions(OnDemandTask):
     in_transaction = False
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Terminate up to ``batch`` sessions."""
         ended = end_frozen_sessions(gateway, batch)
         message = "Terminated the database session of a frozen process to release its locks."
         reports = (partial(telemetry.warning, "session.terminated", message, session=name) for name in ended)

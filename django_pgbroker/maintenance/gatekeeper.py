@@ -1,4 +1,4 @@
-"""Let probes through open breakers and judge them; set barred jobs aside, and bring them back in time."""
+"""Run the probes of tripped circuit breakers, and park and unpark the jobs that a breaker or quarantine suspends."""
 
 import time
 from collections.abc import Callable, Iterable
@@ -23,18 +23,18 @@ from django_pgbroker.store.failures.breakers import (
 )
 from django_pgbroker.store.gateway import Gateway
 
-#: A breaker that no process has declared for three hours guards nothing any more.
+#: How often to renew the declarations. A breaker that no process has declared for three hours is stale.
 _RENEWAL_SECONDS = 3600.0
 
-#: Breakers decided about in one tick; their rows are held so long.
+#: The number of breakers evaluated per tick. Their rows stay locked until the tick ends.
 _BREAKERS = 10
 
-#: Where this share of a batch was parked there may be more: heads of queues also hold jobs that stay.
+#: Parking this share of a batch means there may be more, because the head of a queue also has jobs that stay.
 _PLENTY = 0.1
 
 
 class Gatekeeper(OnDemandTask):
-    """Breakers and quarantine. Claims pass barred jobs over by themselves; this keeps them from wading through them."""
+    """Advance tripped breakers and park suspended jobs. Claims skip these jobs anyway, but would have to scan them."""
 
     name = "gatekeeper"
     is_routine = True
@@ -45,7 +45,7 @@ class Gatekeeper(OnDemandTask):
         self._renewed_at = float("-inf")
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Park up to ``batch`` jobs, among which probes are found; judge a few breakers; wake up to ``batch`` jobs."""
+        """Park suspended jobs, evaluate a few breakers and unpark jobs. Probes are chosen among the parked jobs."""
         self._renew(gateway)
         parked = sum(each.jobs for each in park_barred_jobs(gateway, batch))
         rounds = [_Round(gateway, breaker) for breaker in find_tripped_breakers(gateway, _BREAKERS)]
@@ -64,7 +64,7 @@ class Gatekeeper(OnDemandTask):
         )
 
     def _renew(self, gateway: Gateway) -> None:
-        """Say now and then that the breakers of this code are in use, and forget those that are not."""
+        """Periodically mark this process's breakers as in use, and delete the stale ones."""
         if time.monotonic() - self._renewed_at < _RENEWAL_SECONDS:
             return
         if self._declared:
@@ -74,12 +74,7 @@ class Gatekeeper(OnDemandTask):
 
 
 class _Round:
-    """What becomes of one tripped breaker in this tick.
-
-    Args:
-        gateway: in the duty's transaction.
-        breaker: whose row it holds.
-    """
+    """The evaluation of one tripped breaker. The task's transaction must hold the lock on the breaker's row."""
 
     def __init__(self, gateway: Gateway, breaker: TrippedBreaker) -> None:
         self._gateway = gateway
@@ -89,7 +84,7 @@ class _Round:
         self.reports: list[Callable[[], None]] = []
 
     def decide(self) -> None:
-        """Close it, let probes through, or judge those that are under way."""
+        """Close the breaker, start probes, or evaluate the probes in progress."""
         if self._breaker.is_forgotten:
             self._change(BreakerState.CLOSED, "no longer defined in code")
         elif self._breaker.state is BreakerState.HALF_OPEN:

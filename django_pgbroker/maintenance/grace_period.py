@@ -7,7 +7,10 @@ from django_pgbroker.conf import get_settings
 
 
 class GracePeriod:
-    """Two heartbeat intervals that start again whenever the maintenance loop reconnects or stalls."""
+    """Time for workers to reconnect and report after an outage, before maintenance reclaims their jobs.
+
+    It lasts two heartbeat intervals and restarts whenever the maintenance loop reconnects or stalls.
+    """
 
     def __init__(self) -> None:
         self._heartbeat_seconds = get_settings().heartbeat_seconds
@@ -26,7 +29,7 @@ class GracePeriod:
         return time.monotonic() - seconds_ago < self._outage_grace_ends_at
 
     def expect(self, wait_seconds: float) -> None:
-        """Announce a wait and the task after it. Taking a heartbeat interval longer than the wait is a stall."""
+        """Declare a wait that is followed by a task. Overrunning the wait by a heartbeat interval is a stall."""
         now = time.monotonic()  # Read first, so that a stall just after the check is noticed by the next one.
         self._restart_after_stall()
         self._stalls_at = now + wait_seconds + self._heartbeat_seconds

@@ -1,4 +1,4 @@
-"""Count what ended in run groups where no worker does: members that expired, were cancelled, or whose worker died."""
+"""Update the counters of run groups."""
 
 from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
 from django_pgbroker.runtime.waiting_log import report_held
@@ -6,23 +6,26 @@ from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.workflows.group_fold import find_uncounted_groups, fold_groups
 from django_pgbroker.store.workflows.settle import settle_through
 
-#: Batches of dependants of the groups that were decided; the settler does the rest.
+#: Batches of dependents to update after groups finish. ``DependencyUpdater`` does the rest.
 _ROUNDS = 3
 
 
 class GroupFolder(OnDemandTask):
-    """Groups that have deltas; those whose row somebody holds come at the next tick."""
+    """Aggregate the run group deltas that no worker does, such as those of expired, cancelled or lost members.
+
+    A group whose row is locked is left for the next tick.
+    """
 
     name = "group_folder"
     interval_seconds = 1.0
     is_routine = True
 
     def __init__(self) -> None:
-        #: Behind the last group of a full batch, so that busy groups do not hold up the others.
+        #: The last group of a full batch. Continuing after it keeps locked groups from delaying the others.
         self._after = 0
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Fold up to ``batch`` groups, and tell those who wait for the decided ones."""
+        """Aggregate up to ``batch`` groups, and update the dependents of the groups that finish."""
         ids = find_uncounted_groups(gateway, batch, self._after)
         self._after = ids[-1] if len(ids) >= batch else 0
         if not ids:

@@ -1,4 +1,4 @@
-"""Seal or cancel the run groups that nobody has sealed in time: their producers died, or forgot them."""
+"""Seal or cancel run groups that weren't sealed in time."""
 
 from collections.abc import Callable
 from functools import partial
@@ -16,15 +16,18 @@ from django_pgbroker.store.workflows.run_groups import (
     seal_run_groups,
 )
 
-#: Their rows are held until the end of the tick.
+#: The number of groups per tick. Their rows stay locked until the tick ends.
 _GROUPS = 20
 
-#: Groups within one that is cancelled, however deep; those beyond are cancelled by their own time.
+#: The number of nested groups, at any depth, to cancel with a group. Any others wait for their own deadline.
 _MAX_NESTED = 10_000
 
 
 class GroupSealer(OnDemandTask):
-    """Groups past ``seal_by``. One that is to be cancelled is sealed when none of its members waits any more."""
+    """Seal or cancel the run groups that are past ``seal_by``, because their producer crashed or never sealed them.
+
+    A group that is being cancelled is sealed once it has no waiting members left.
+    """
 
     name = "group_sealer"
     interval_seconds = 5.0
@@ -51,9 +54,9 @@ class GroupSealer(OnDemandTask):
 
 
 def _cancel_within(gateway: Gateway, group: OverdueGroup, reason: str, batch: int) -> tuple[int, bool]:
-    """Cancel up to ``batch`` waiting members of a group and of the groups within it, which are sealed too."""
+    """Seal the nested groups, and cancel up to ``batch`` waiting members of the group and its nested groups."""
     within = find_nested_groups(gateway, group.id, _MAX_NESTED)
-    # all groups before any member: what waits for that member ends with it, in whichever of them
+    # Update all groups first, because cancelling a member also cancels its dependents in any of them.
     seal_run_groups(gateway, set(within) - {group.id}, reason=f"cancelled by pgbroker: {reason}", is_cancel=True)
     require_all_members(gateway, within)
     cancelled = 0

@@ -7,7 +7,7 @@ from django_pgbroker.store.limits.quotas import prune_enqueue_counts
 
 
 class JobKeyPruner(MaintenanceTask):
-    """Only saves space. A key is free and a count is ignored whether or not its row has been deleted."""
+    """Delete free deduplication keys and old enqueue counts. This only saves space, as both are ignored anyway."""
 
     name = "job_key_pruner"
     interval_seconds = 60
@@ -18,7 +18,7 @@ class JobKeyPruner(MaintenanceTask):
         self._position: PrunePosition | None = None
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Look at the next ``batch`` keys, and delete up to ``batch`` counts."""
+        """Check the next ``batch`` keys, and delete up to ``batch`` counts."""
         keys, self._position = prune_keys(gateway, self._position or PrunePosition(), batch)
         counts = prune_enqueue_counts(gateway, batch)
         return TickResult(keys + counts, has_more=self._position is not None or counts >= batch)

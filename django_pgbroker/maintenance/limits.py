@@ -26,7 +26,7 @@ class LimitSweeper(OnDemandTask):
         self._after = 0
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Look at the next ``batch`` keys that have parked jobs."""
+        """Check the next ``batch`` keys that have parked jobs."""
         keys = find_awaited_keys(gateway, self._after, batch)
         self._after = keys.ids[-1] if len(keys.ids) == batch else 0
         woken = Counter(wake_misplaced_jobs(gateway, keys, batch) if keys.ids else ())
@@ -49,7 +49,6 @@ class LimitKeyPruner(MaintenanceTask):
         self._after = 0
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Look at the next ``batch`` keys."""
         deleted, self._after = prune_limit_keys(gateway, self._after, batch, self.interval_seconds)
         return TickResult(deleted, has_more=self._after > 0)
 
@@ -61,6 +60,6 @@ class FairIndexer(OnDemandTask):
     interval_seconds = 5
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Look at the first ``batch`` pending jobs of each fair queue."""
+        """Check the first ``batch`` pending jobs of each fair queue."""
         indexed = index_fair_heads(gateway, batch)
         return TickResult(sum(indexed.values()), woken_queues=frozenset(indexed))

@@ -1,4 +1,4 @@
-"""Find running jobs that nobody stops although their time-out has long passed."""
+"""Find jobs that are still running long after their timeout."""
 
 from functools import partial
 
@@ -10,12 +10,15 @@ from django_pgbroker.maintenance.taken_back import TakenBack, identify, report_t
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.overdue import find_overdue_jobs, take_back_overdue_jobs
 
-#: What a worker needs beyond the grace to notice a time-out and to have its verdict recorded.
+#: The time, beyond the stop grace period, that a worker needs to notice a timeout and record the result.
 _MARGIN_SECONDS = 30.0
 
 
 class Overdue(OnDemandTask):
-    """Jobs whose worker keeps the lease and does not stop the handler: taken back, or only told, by setting."""
+    """Handle jobs whose worker keeps renewing the lease long after the timeout.
+
+    They are reclaimed if ``TAKE_BACK_OVERDUE`` is set. Otherwise, each claim is logged once.
+    """
 
     name = "overdue"
     interval_seconds = 15.0
@@ -27,7 +30,6 @@ class Overdue(OnDemandTask):
         self._told: set[int] = set()
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Take up to ``batch`` jobs back, or tell of those that were not told of before."""
         overdue = find_overdue_jobs(gateway, batch, self._margin)
         if not overdue:
             self._told.clear()

@@ -1,4 +1,4 @@
-"""When a duty comes next and how much it takes at once. Kept by the runner, one a duty."""
+"""The timing and batch size of a maintenance task."""
 
 import random
 import time
@@ -9,24 +9,23 @@ from django_pgbroker.runtime.backoff_timer import BackoffTimer
 #: Processes that start together spread their first ticks over this long.
 _STAGGER_SECONDS = 2.0
 
-#: The pause when there was more to do than the rounds of one turn; the other duties come in between.
+#: The pause after a task has used all its consecutive ticks and has more work. Other tasks run meanwhile.
 _BREATH_SECONDS = 0.1
 
-#: A failing duty comes again within this time, and is told of this often.
+#: The longest backoff of a failing task, and the interval at which its failures are logged.
 _FAILURE_CAP_SECONDS = 60.0
 
 #: After this many failures in a row, the worker reports that it is not ready.
 _FAILING_AFTER = 3
 
-#: A batch that was made smaller grows back by this part of its full size with each tick that went well.
+#: A reduced batch size grows back to its full size in this many successful ticks.
 _RESTORE_STEPS = 20
 
 
 class Pace:
-    """The pace of one duty; Python's clock only decides when to look, the database decides what is due.
+    """The next run time and the batch size of one task.
 
-    Args:
-        duty: the duty to pace.
+    The local clock only decides when to poll. The database's clock decides which rows are due.
     """
 
     def __init__(self, duty: MaintenanceTask) -> None:
@@ -49,17 +48,17 @@ class Pace:
 
     @property
     def wait_seconds(self) -> float:
-        """How long until the next tick; zero when it is due."""
+        """The time until the next tick, or zero if it is due."""
         return max(self.due_at - time.monotonic(), 0.0)
 
     def come_again(self, has_more: bool) -> None:
-        """Set the next tick after one that was run or left to another process."""
+        """Schedule the next tick, after this process or another has run the task."""
         self._has_more = has_more
         seconds = self.duty.interval_seconds
         self._wait(min(_BREATH_SECONDS, seconds) if has_more else seconds * _draw(0.9, 1.1))
 
     def record_success(self) -> bool:
-        """Take a tick that went well into account; whether it ended a row of failures."""
+        """Record a successful tick. Return whether the previous one had failed."""
         has_recovered = self.failures > 0
         self._succeeded_at = time.monotonic()
         self.failures = 0
@@ -70,7 +69,7 @@ class Pace:
         return has_recovered
 
     def record_failure(self, is_timeout: bool) -> bool:
-        """Back off after a failed tick, with half the batch after a time-out; whether it is time to tell people."""
+        """Back off, and halve the batch size after a timeout. Return whether to log the failure."""
         self.failures += 1
         self.is_failing = self.failures >= _FAILING_AFTER and not is_timeout
         if is_timeout:

@@ -1,4 +1,4 @@
-"""Keep partitions of the history ready, so that no row lands in a default partition."""
+"""Create history partitions in advance."""
 
 from functools import partial
 
@@ -10,15 +10,15 @@ from django_pgbroker.store.partitions import ensure_partitions
 
 
 class Partitioner(MaintenanceTask):
-    """Partitions for the present period and the coming days."""
+    """Create the history partitions for the coming days, so that no row lands in a default partition."""
 
     name = "partitioner"
     interval_seconds = 3600
-    # Attaching locks the default partitions: each partition is committed by itself, never held for the next one.
+    # Attaching a partition locks the default partition, so each one is committed separately.
     in_transaction = False
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Create what is missing; all of it, whatever the batch."""
+        """Create all missing partitions, regardless of ``batch``."""
         settings = get_settings()
         created = ensure_partitions(gateway, settings.partition_period, settings.partition_days_ahead)
         report = partial(telemetry.info, "partition.created", "Created history partitions.", names=",".join(created))

@@ -10,7 +10,10 @@ from django_pgbroker.store.payload_files import find_folder
 
 
 class PayloadFilePruner(MaintenanceTask):
-    """Needs no lock: a job that is gone never comes back, and deleting a file twice is harmless."""
+    """Delete the files in ``PAYLOAD_STORAGE`` whose jobs were deleted or rolled back.
+
+    This needs no lock: a deleted job never comes back, and deleting a file twice is harmless.
+    """
 
     name = "payload_file_pruner"
     interval_seconds = 3600

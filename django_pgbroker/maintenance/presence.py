@@ -1,4 +1,4 @@
-"""Say of silent workers that they are lost, and forget those that stopped long ago."""
+"""Mark unresponsive workers as lost, and delete old worker rows."""
 
 from functools import partial
 
@@ -9,13 +9,15 @@ from django_pgbroker.store.presence import mark_lost_workers, prune_workers
 
 
 class Presence(OnDemandTask):
-    """The list of workers as people see it. What a lost worker held comes back by its lease, not by this."""
+    """Mark workers without a recent heartbeat as lost, and delete the rows of workers that stopped long ago.
+
+    This only updates the worker list. The jobs of a lost worker are reclaimed when their leases expire.
+    """
 
     name = "presence"
     interval_seconds = 10
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Mark up to ``batch`` silent workers and delete up to ``batch`` old rows."""
         lost = [] if self.grace.was_outage(seconds_ago=0) else mark_lost_workers(gateway, batch)
         pruned = prune_workers(gateway, batch)
         reports = tuple(

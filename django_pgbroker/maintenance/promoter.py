@@ -1,4 +1,4 @@
-"""Make scheduled jobs pending when their time has come, for queues that no worker looks after at the moment."""
+"""Make scheduled jobs pending when they are due."""
 
 from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
 from django_pgbroker.store.due_queues import find_due_queues
@@ -7,9 +7,10 @@ from django_pgbroker.store.promote import promote_jobs
 
 
 class Promoter(OnDemandTask):
-    """Scheduled to pending. Workers promote in their own queues too; both may, at once.
+    """Make scheduled jobs pending when they are due, in case no worker is polling their queue.
 
-    Retries that would stand beside fresh jobs are left to the workers, who know how many they claim.
+    Workers also promote jobs in their own queues, and both can do so concurrently. Retries that would compete with new
+    jobs are left to the workers, which know how many jobs they claim.
     """
 
     name = "promoter"
@@ -17,7 +18,7 @@ class Promoter(OnDemandTask):
     is_routine = True
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Promote up to ``batch`` jobs, shared out evenly so that one full queue cannot hold up the others."""
+        """Promote up to ``batch`` jobs, split evenly so that one full queue can't delay the others."""
         queues = find_due_queues(gateway)
         if not queues:
             return TickResult(0)

@@ -1,4 +1,4 @@
-"""Give the jobs of dead and stalled workers back to the queue."""
+"""Requeue the jobs of dead and stalled workers."""
 
 from collections.abc import Callable
 from functools import partial
@@ -18,7 +18,7 @@ from django_pgbroker.store.reclaim import reclaim_jobs
 
 
 class Reclaimer(OnDemandTask):
-    """Running jobs whose lease has lapsed: back to their queue, or dead when their attempts are spent."""
+    """Requeue running jobs whose lease has expired, or make them dead letters if their attempts are exhausted."""
 
     name = "reclaimer"
 
@@ -26,7 +26,7 @@ class Reclaimer(OnDemandTask):
         self.interval_seconds = get_settings().reclaim_interval_seconds
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Take up to ``batch`` jobs back; what kills its workers again and again is set aside."""
+        """Reclaim up to ``batch`` jobs, and quarantine the jobs and job types that repeatedly crash workers."""
         if not self.grace.seconds_left:
             expire_extended_leases(gateway, get_settings().lease_seconds)
         self._has_left_jobs = False
@@ -55,7 +55,7 @@ class Reclaimer(OnDemandTask):
     def _count_deaths(self, gateway: Gateway, reclaimed: list[ReclaimedJob]) -> tuple[DeadlyType, ...]:
         """Count one crash per job type and tick, so that losing a host with many workers doesn't cause a quarantine.
 
-        A type that somebody holds just now is not counted: jobs come back whatever operators have open.
+        A job type whose row is locked isn't counted, so that an operator's open transaction can't block reclaiming.
         """
         settings = get_settings()
         died = {job.job_type for job in reclaimed if job.is_charged}

@@ -18,7 +18,10 @@ _UNAVAILABLE_SECONDS = 12 * 3600
 
 
 class Reindexer(MaintenanceTask):
-    """The rebuild runs in a daemon thread, so neither the other tasks nor a shutdown wait for it."""
+    """Rebuild bloated indexes during ``REINDEX_HOUR``, and drop the leftovers of interrupted rebuilds at any hour.
+
+    The rebuild runs in a daemon thread, so neither the other tasks nor a shutdown wait for it.
+    """
 
     name = "reindexer"
     interval_seconds = 60

@@ -6,7 +6,10 @@ from django_pgbroker.store.queue_order import find_paused_reorders, reorder_jobs
 
 
 class Reorderer(OnDemandTask):
-    """Makes one pass, so that the queue resumes in the new order. The job then catches any rows that were missed."""
+    """Reorder a paused queue, whose reorder job can't run.
+
+    This makes one pass, so that the queue resumes in the new order. The job then catches any rows that were missed.
+    """
 
     name = "reorderer"
     interval_seconds = 10

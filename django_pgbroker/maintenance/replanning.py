@@ -1,4 +1,4 @@
-"""Work out anew when schedules are due: the rules of their zones may be others than when that was last done."""
+"""Recalculate the next runs of schedules."""
 
 from datetime import datetime
 from functools import partial
@@ -17,18 +17,17 @@ from django_pgbroker.store.schedules.schedule_plans import (
 
 
 class Replanning:
-    """One way through all schedules, a page at a time, when a process begins: the rules come with the process."""
+    """One pass that recalculates the next run of every schedule, because time zone rules may have changed.
+
+    It runs when a process starts, since new rules only arrive with a new process.
+    """
 
     def __init__(self) -> None:
         self._after = 0
         self.is_done = False
 
     def take_page(self, gateway: Gateway, batch: int) -> TickResult:
-        """Look at the next ``batch`` schedules.
-
-        Raises:
-            psycopg.Error: as the server answered; the page is looked at again.
-        """
+        """Recalculate the next ``batch`` schedules. After an error, the same page is processed again."""
         found = find_planned_schedules(gateway, self._after, batch)
         changes = [(each, instant) for each in found if (instant := _plan(each)) != each.next_run_at]
         replanned = replan_schedules(gateway, changes) if changes else []
@@ -41,7 +40,7 @@ def _plan(schedule: PlannedSchedule) -> datetime | None:
     try:
         return read_definition(schedule.definition).recurrence.next_after(schedule.counts_from)
     except InvalidSchedule:
-        return schedule.next_run_at  # it says so when it is due
+        return schedule.next_run_at  # The error is reported when the schedule is due.
 
 
 def _tell(replanned: Replanned) -> None:

@@ -1,4 +1,4 @@
-"""Resume queues whose pause has an end, when it has come."""
+"""Resume queues when their pause expires."""
 
 from functools import partial
 
@@ -9,14 +9,14 @@ from django_pgbroker.store.pause import resume_due_queues
 
 
 class Resumer(OnDemandTask):
-    """Without any process that runs it a queue stays paused: too long is better than too short."""
+    """Resume queues when their pause expires. If no process runs this task, they stay paused."""
 
     name = "resumer"
     interval_seconds = 10.0
     is_routine = True
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Resume all that are due; there are few queues."""
+        """Resume all due queues regardless of ``batch``, as there are few queues."""
         names = resume_due_queues(gateway, actor="pgbroker", source="duty", reason="pause expired")
         reports = tuple(
             partial(telemetry.info, "queue.resumed", "Resumed the queue because its pause expired.", queue=n)

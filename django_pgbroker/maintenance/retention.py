@@ -1,4 +1,4 @@
-"""Drop or detach old history partitions. Run by workers, the reaper and ``pgbroker_retention``."""
+"""Drop or detach old history partitions."""
 
 import psycopg
 from psycopg.errors import LockNotAvailable
@@ -10,24 +10,24 @@ from django_pgbroker.maintenance.retention_rules import AuditPruner, RetentionRu
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.retention import OldPartition, drop_partition, find_old_partitions, prune_default_rows
 
-#: The other duties come in between when there is a long past to drop.
+#: Lets other tasks run in between when there are many partitions to drop.
 _PARTITIONS_A_TICK = 8
 
 
 class Retention(MaintenanceTask):
-    """Whole partitions; dead letters have one that is not by time, so no age removes them."""
+    """Drop or detach old history partitions. Dead letters have their own partition, which is never dropped."""
 
     name = "retention"
     interval_seconds = 600
     batch_size = 5000
-    # Dropping holds up acknowledges: each partition is committed by itself, never held for the next one.
+    # Dropping a partition blocks acknowledgements, so each one is committed separately.
     in_transaction = False
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Drop a handful of old partitions, and up to ``batch`` old rows of each default partition.
+        """Drop a few old partitions, and delete up to ``batch`` old rows from each default partition.
 
         Raises:
-            psycopg.Error: the last partition that could not go, after the others have gone.
+            psycopg.Error: A partition couldn't be dropped. Raised after the remaining work is done.
         """
         policy = get_settings().retention_policy
         days = policy.partition_days
@@ -35,7 +35,7 @@ class Retention(MaintenanceTask):
             return TickResult(0)
         old = find_old_partitions(gateway, days)
         dropped, refusal = _drop(gateway, old[:_PARTITIONS_A_TICK], days, detach=policy.detach)
-        # last: a default partition that has taken a whole history may be too long to be read in time
+        # Do this last: a default partition that holds the whole history may be too large to scan before the timeout.
         pruned = prune_default_rows(gateway, days, batch) if policy.default_partition_days else 0
         if refusal is not None:
             raise refusal
@@ -45,7 +45,7 @@ class Retention(MaintenanceTask):
 def _drop(
     gateway: Gateway, partitions: list[OldPartition], days: int, *, detach: bool
 ) -> tuple[int, psycopg.Error | None]:
-    """How many went, and why one of them could not."""
+    """Return the number of partitions dropped, and the error of one that couldn't be dropped, if any."""
     dropped = 0
     refusal: psycopg.Error | None = None
     for partition in partitions:
@@ -54,7 +54,7 @@ def _drop(
                 dropped += 1
                 _tell(partition, days, detach=detach)
         except LockNotAvailable as error:
-            # the next try is the runner's, after a while: acknowledges shall not be held up again and again
+            # Let the runner retry after a backoff, because each wait for the lock blocks acknowledgements.
             return dropped, refusal or error
         except psycopg.Error as error:
             if gateway.connection.closed:

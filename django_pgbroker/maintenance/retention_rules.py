@@ -22,7 +22,12 @@ _BETWEEN_PASSES = timedelta(days=1)
 
 
 class RetentionRules(MaintenanceTask):
-    """Progress is stored with each batch, so any process can continue a pass."""
+    """Apply the periods in ``PGBROKER["RETENTION"]`` that need row deletes.
+
+    The history has no index on ``finished_at``, because every acknowledgement would pay for it. Instead, a partition is
+    read in ID order once a day, and only on the days when some of its jobs can reach the end of a period. Progress is
+    stored with each batch, so any process can continue a pass.
+    """
 
     name = "retention_rules"
     interval_seconds = 600
@@ -61,7 +66,7 @@ class AuditPruner(MaintenanceTask):
 
 
 def apply_rules_now(alias: str) -> None:
-    """Do the work of both tasks, whenever they last ran. Row locks make this safe while they are running."""
+    """Prune the history and the audit log now. Row locks make this safe while the tasks are running elsewhere."""
     policy = get_settings().retention_policy
     gateway = open_gateway(alias, "maintenance retention")
     with closing(gateway.connection):

@@ -1,4 +1,4 @@
-"""Runs duties, each in one process at a time. Started by workers, ``pgbroker_reaper`` and ``pgbroker_scheduler``."""
+"""Run maintenance tasks, each in one process at a time."""
 
 import logging
 import math
@@ -25,16 +25,16 @@ from django_pgbroker.store.errors import is_read_only
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.tenancy import all_tenants
 
-#: Full batches that a duty may take in a row before the other duties get their turn.
+#: The number of full batches that a task may process in a row before the other tasks run.
 _ROUNDS = 10
 
-#: A duty waits little for locks: it can come again.
+#: Short, because a task can simply retry.
 _LOCK_TIMEOUT = "2s"
 
-#: How long a statement that is under way may hold up the end of the thread before it is cancelled.
+#: How long a running statement may delay shutdown before it is cancelled.
 _PATIENCE_SECONDS = 3.0
 
-#: How often the main thread looks whether it was asked to stop.
+#: How often the main thread checks whether it should stop.
 _GLANCE_SECONDS = 0.2
 
 #: A task that takes this long is stuck. Each of its statements times out much sooner.
@@ -44,7 +44,7 @@ _TIMEOUTS = (errors.QueryCanceled, errors.LockNotAvailable)
 
 
 class DutyReport(NamedTuple):
-    """What one duty did in ``run_once``: rows moved, or None when another process was in it."""
+    """The result of one task in ``run_once()``. ``moved`` is ``None`` if another process was running the task."""
 
     name: str
     moved: int | None
@@ -52,7 +52,7 @@ class DutyReport(NamedTuple):
 
 @dataclass
 class TaskTotals:
-    """What a maintenance task has done in this process."""
+    """The totals of a maintenance task in this process."""
 
     runs: int = 0
     rows: int = 0
@@ -61,17 +61,17 @@ class TaskTotals:
 
 
 class MaintenanceRunner:
-    """A loop over duties, in a thread and on a connection of its own.
+    """Runs maintenance tasks in a loop, with its own thread and connection.
 
-    Each tick is a transaction that begins with the duty's advisory lock, so any number of runners may exist: a duty
-    whose lock is taken is skipped until its next turn. Nothing ends the loop but ``stopping``: errors and a database
-    that is away are met with back-off.
+    Each tick is a transaction that first takes the task's advisory lock, so any number of runners can exist. A task
+    whose lock is taken is skipped until it is next due. Only ``stopping`` ends the loop. Errors and database outages
+    cause a backoff.
 
     Args:
-        alias: a key of ``settings.DATABASES``.
-        duties: the classes of the duties.
-        stopping: ends the loop when set.
-        label: shown in ``pg_stat_activity`` behind ``pgbroker maintenance``.
+        alias: A key of ``settings.DATABASES``.
+        tasks: The task classes.
+        stopping: Set this to stop the loop.
+        label: Shown in ``pg_stat_activity`` after ``pgbroker maintenance``.
     """
 
     def __init__(
@@ -97,7 +97,7 @@ class MaintenanceRunner:
         self._thread = threading.Thread(target=self._run, name="pgbroker-maintenance", daemon=True)
 
     def start(self) -> None:
-        """Begin the loop. A task that calls another service gets its own, which affects neither health nor shutdown."""
+        """Start the loop. A task that calls another service gets its own, which affects neither health nor shutdown."""
         for pace in list(self._paces):
             if pace.duty.calls_service and len(self._paces) > 1:
                 self._paces.remove(pace)
@@ -129,13 +129,13 @@ class MaintenanceRunner:
         return {"process": self._role}
 
     def run_in_foreground(self) -> None:
-        """Begin the loop and return when it has ended, for a process that does nothing else.
+        """Start the loop and block until it stops, for a process that does nothing else.
 
-        The loop has its own thread here too: a signal handler that sets ``stopping`` would deadlock now and then with a
-        wait for the same event in the main thread.
+        The loop still gets its own thread: a signal handler that sets ``stopping`` could deadlock with a wait for the
+        same event in the main thread.
 
         Raises:
-            RuntimeError: the loop ended by itself, or does not end.
+            RuntimeError: The loop crashed or didn't stop.
         """
         self.start()
         while self._thread.is_alive() and not self._stopping.is_set():
@@ -146,7 +146,7 @@ class MaintenanceRunner:
             raise RuntimeError("The maintenance loop did not stop because the database is not responding.")
 
     def join(self, timeout_seconds: float = 10.0) -> bool:
-        """Wait for the thread after ``stopping`` was set, and cancel what holds it up; whether it has ended."""
+        """Wait for the thread after ``stopping`` is set, cancelling a slow statement. Return whether it stopped."""
         self._thread.join(min(_PATIENCE_SECONDS, timeout_seconds))
         gateway = self._gateway
         if self._thread.is_alive() and gateway is not None and not gateway.connection.closed:
@@ -181,10 +181,10 @@ class MaintenanceRunner:
         return self._stopping.wait(seconds)
 
     def run_once(self) -> list[DutyReport]:
-        """Run each duty until nothing is left for it, one after the other.
+        """Run each task in order until it has no work left.
 
         Raises:
-            psycopg.Error: the first error; the duties before it have done their work.
+            psycopg.Error: The first error. The work of the earlier tasks is committed.
         """
         try:
             return [self._run_to_the_end(pace) for pace in self._paces]
@@ -206,7 +206,7 @@ class MaintenanceRunner:
     def _take_turn(self, pace: Pace) -> None:
         try:
             gateway = self._connect()
-        except Exception as error:  # a resolver, a driver or settings may raise anything
+        except Exception as error:  # DNS, the driver or the settings can raise anything.
             self._wait_for_database(error)
             return
         try:
@@ -216,7 +216,7 @@ class MaintenanceRunner:
                 self._note_database_is_there()
             else:
                 pace.come_again(has_more=self._sweep_in_rounds(gateway, pace))
-        except Exception as error:  # whatever a duty raises, the others go on
+        except Exception as error:  # One failing task must not stop the others.
             if self._stopping.is_set():
                 return
             if gateway.connection.closed or is_read_only(error):
@@ -243,7 +243,7 @@ class MaintenanceRunner:
         return swept
 
     def _tell(self, pace: Pace, swept: TickResult, seconds: float) -> None:
-        """Announce and log what is committed by now; before that workers would look in vain."""
+        """Send notifications and log. Call this after the commit, or workers would poll before the jobs are visible."""
         duty, totals = pace.duty, self.totals[pace.duty.name]
         totals.runs += 1
         totals.rows += swept.moved
@@ -305,7 +305,7 @@ class MaintenanceRunner:
         self._stopping.wait(self._reconnect.next_seconds())
 
     def _note_database_is_there(self) -> None:
-        """Only a transaction that went well counts: a server may take connections and drop them again."""
+        """Call this after a successful transaction. A server can accept connections and then drop them."""
         if self._is_away:
             telemetry.info("maintenance.database_back", "Database connection restored. Resuming maintenance.")
         self._is_away = False

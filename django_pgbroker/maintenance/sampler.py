@@ -1,4 +1,4 @@
-"""Sample depth and age of the queues, so that pages and back-pressure never count."""
+"""Sample the depth and age of queues."""
 
 import threading
 import time
@@ -11,12 +11,12 @@ from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.sampling import sample_queues
 
-#: A process that ends spends no more than this on its last samples.
+#: The maximum time that an exiting process spends on its final samples.
 _LAST_SECONDS = 2.0
 
 
 class Sampler(OnDemandTask):
-    """Bounded counts by state and the oldest pending time, written into the queue rows."""
+    """Store each queue's depth and age in its row, so that admin pages and backpressure never count jobs."""
 
     name = "sampler"
     interval_seconds = 5
@@ -25,32 +25,29 @@ class Sampler(OnDemandTask):
     is_routine = True
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Sample up to ``batch`` queues; those that another process has just sampled are left alone."""
+        """Sample up to ``batch`` queues, skipping any that another process has just sampled."""
         sampled = sample_queues(gateway, batch, max_age_seconds=self.interval_seconds * 0.8)
         return TickResult(sampled, has_more=sampled >= batch)
 
 
 class LastSampler(Sampler):
-    """One more sample of all queues: the last one was taken while jobs still ran."""
+    """Sample all queues once more, because the previous sample was taken while jobs were running."""
 
     def __init__(self) -> None:
         self._began = time.monotonic()
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Sample up to ``batch`` queues that were not sampled since this began."""
+        """Sample up to ``batch`` queues that haven't been sampled since this task was created."""
         age = time.monotonic() - self._began
         sampled = sample_queues(gateway, batch, max_age_seconds=age)
         return TickResult(sampled, has_more=sampled >= batch and age < _LAST_SECONDS)
 
 
 def leave_samples(alias: str, label: str) -> None:
-    """Sample once more when a worker ends, or its last jobs would be shown as running until another process samples.
+    """Sample the queues as a worker exits, or its last jobs would show as running until another process samples.
 
-    A failure is only logged: the worker has done its work.
-
-    Args:
-        alias: a key of ``settings.DATABASES``.
-        label: as ``MaintenanceRunner`` takes it.
+    A failure is only logged, because the worker has finished its work. The arguments are passed to
+    ``MaintenanceRunner``.
     """
     try:
         MaintenanceRunner(alias, [LastSampler], threading.Event(), label=label).run_once()

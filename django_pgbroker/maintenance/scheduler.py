@@ -1,4 +1,4 @@
-"""Make the jobs and run groups of schedules that are due."""
+"""Enqueue the jobs and run groups of schedules that are due."""
 
 import time
 from collections.abc import Callable
@@ -21,10 +21,10 @@ from django_pgbroker.store.schedules.failed_schedules import find_failed_schedul
 from django_pgbroker.store.schedules.occurrences import has_due_schedules
 from django_pgbroker.store.schedules.schedule_plans import rewind_schedules
 
-#: A schedule that was stored by a long transaction is seen this late at most.
+#: The interval of full scans, and so the longest delay in noticing a schedule that a long transaction stored.
 _LOOK_BACK_SECONDS = 10.0
 
-#: A clock that goes back by less is waited for.
+#: If the clock goes back by less than this, schedules wait for it to catch up.
 _STEP_BACK = timedelta(minutes=1)
 
 #: A schedule fails and is retried if its payload storage or key function takes longer. The other schedules wait.
@@ -32,10 +32,10 @@ SERVICE_TIMEOUT_SECONDS = 5.0
 
 
 class Scheduler(OnDemandTask):
-    """Occurrences of schedules. Where nothing is due, a tick is one query.
+    """Create the occurrences of due schedules. If none is due, a tick is one query.
 
-    The jobs are stored as those of any caller are, on Django's connection of this thread, in a transaction that holds
-    the scheduler's lock. What is missed while nobody looked is decided by each schedule's policy.
+    Jobs are enqueued through the normal code path, on this thread's Django connection, in a transaction that holds the
+    scheduler's lock. Each schedule's misfire policy decides what happens to runs that were missed.
     """
 
     name = "scheduler"
@@ -50,7 +50,6 @@ class Scheduler(OnDemandTask):
         self._seen: datetime | None = None
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Make the occurrences of up to ``batch`` schedules."""
         if not self._replanning.is_done:
             return self._begin(gateway, batch)
         if self._is_due(gateway):
@@ -68,17 +67,17 @@ class Scheduler(OnDemandTask):
         return self._seen is not None and now < self._seen - _STEP_BACK
 
     def _begin(self, gateway: Gateway, batch: int) -> TickResult:
-        """Work out a page of the schedules anew; with the last one, set back what counts from a time to come."""
+        """Recalculate a page of schedules. After the last page, rewind the schedules that count from a future time."""
         swept = self._replanning.take_page(gateway, batch)
         if self._replanning.is_done:
             self._rewind(gateway)
         return swept
 
     def _is_due(self, gateway: Gateway) -> bool:
-        """Whether there is something to do.
+        """Return whether any schedule is due.
 
-        Beside a snapshot that is held for hours, what schedules were woken for before stays in the index. Most looks
-        begin where the last one that found nothing ended; a whole one finds what was committed late.
+        While an old snapshot is held, the index keeps dead entries for past wake times. Most polls avoid them by
+        starting where the last empty poll ended. A periodic full scan finds schedules that were committed late.
         """
         is_whole = self._quiet_since is None or time.monotonic() >= self._look_back_at
         is_due, now = has_due_schedules(gateway, None if is_whole else self._quiet_since)
@@ -92,7 +91,7 @@ class Scheduler(OnDemandTask):
 
     @staticmethod
     def _rewind(gateway: Gateway) -> bool:
-        """What was counted while the database's clock was ahead is no reason to wait until it is as late again."""
+        """Reset the schedules that advanced while the database's clock was ahead, so they don't wait for that time."""
         rewound = rewind_schedules(gateway)
         for name, counted_from in rewound:
             telemetry.warning(
@@ -116,7 +115,6 @@ class ScheduleRetrier(OnDemandTask):
         self._tried: set[tuple[int, datetime]] = set()
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Try up to ``batch`` schedules."""
         failed = find_failed_schedules(gateway)
         self._tried &= failed
         untried = sorted(failed - self._tried)[:batch]
@@ -128,10 +126,10 @@ class ScheduleRetrier(OnDemandTask):
 
 
 def _run_tick(alias: str, make: Callable[[], ScheduleTick | None]) -> TickResult:
-    """Call ``make``, which uses this thread's Django connection, and report what it did."""
+    """Call ``run``, which uses this thread's Django connection, and convert its result."""
     connection = connections[alias]
     if not connection.in_atomic_block and not connection.get_autocommit():
-        # DATABASES says AUTOCOMMIT: False, and nobody would commit here
+        # With AUTOCOMMIT: False in DATABASES, nothing would commit in this thread.
         connection.set_autocommit(True)
     try:
         with service_timeout(SERVICE_TIMEOUT_SECONDS):

@@ -1,4 +1,4 @@
-"""Tell those who wait what has ended, where the worker that ended it has not, and end the waits that took too long."""
+"""Update the dependents of finished parents."""
 
 from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
 from django_pgbroker.runtime.waiting_log import report_held
@@ -7,21 +7,24 @@ from django_pgbroker.store.workflows.settle import join, settle_endings, settle_
 
 
 class Settler(OnDemandTask):
-    """Notices of endings, in order, and deadlines. What others hold at the moment is told at the next tick."""
+    """Update the dependents of finished parents if no worker has, and fail dependencies that are past their deadline.
+
+    Rows that are locked are left for the next tick.
+    """
 
     name = "settler"
     interval_seconds = 1.0
     is_routine = True
 
     def __init__(self) -> None:
-        #: The last notice that was looked at: those that cannot be settled must not hold up the ones behind them.
+        #: The last ``ParentEnding`` that was checked, so that locked rows don't delay the later ones.
         self._after = 0
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Settle up to ``batch`` notices, edges of jobs, edges of groups, and late edges."""
+        """Process up to ``batch`` each of finished parents, job edges, group edges and overdue edges."""
         endings = settle_endings(gateway, batch, self._after)
         late = settle_late_edges(gateway, batch)
-        # a full batch of which nothing could be settled is passed over until the others have had their turn
+        # Skip a full batch that made no progress until the later rows have been processed.
         self._after = endings.reached if endings.is_stuck else 0
         settled = join([endings, late])
         return TickResult(

@@ -1,4 +1,4 @@
-"""Satisfy dependencies on signals that were sent while their rows were busy, or there were too many."""
+"""Satisfy dependencies on signals that were already sent."""
 
 from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
 from django_pgbroker.store.gateway import Gateway
@@ -6,12 +6,12 @@ from django_pgbroker.store.workflows.signals import find_missed_signals, satisfy
 
 _FIRST = (0, "")
 
-#: Names of signals that are looked at in one tick.
+#: The number of signal names checked per tick.
 _NAMES = 1_000
 
 
 class SignalSweeper(OnDemandTask):
-    """Sending a signal satisfies what it can without waiting; this does the rest, name by name in turn."""
+    """Satisfy the dependencies that sending a signal skipped, because they were locked or there were too many."""
 
     name = "signals"
     interval_seconds = 5.0
@@ -21,7 +21,7 @@ class SignalSweeper(OnDemandTask):
         self._after = _FIRST
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Look at up to a thousand names that are waited for, and satisfy up to ``batch`` dependencies on each."""
+        """Check up to a thousand awaited signal names, and satisfy up to ``batch`` dependencies on each."""
         missed = find_missed_signals(gateway, self._after, _NAMES, batch)
         satisfied = satisfy_edges(gateway, missed.edge_ids)
         has_more = satisfied.edges >= batch

@@ -1,4 +1,4 @@
-"""Tell what became of jobs that a duty took from their workers: log, signals, hooks. For the reclaimer and overdue."""
+"""Log, send signals and call hooks for jobs that maintenance took from their workers."""
 
 from collections.abc import Callable
 from functools import partial
@@ -18,7 +18,7 @@ from django_pgbroker.signals import job_dead, job_failed, job_lost, job_retried
 
 
 class TakenBack(NamedTuple):
-    """One job that was taken back, and where it went."""
+    """A job that was taken from its worker because of an expired lease or a timeout, and its new state."""
 
     id: int
     job_type: str
@@ -38,7 +38,7 @@ def identify(job: TakenBack | ReclaimedJob | OverdueJob) -> JobIdentity:
 
 
 def report_taken_back(job: TakenBack) -> list[Callable[[], None]]:
-    """What to do once the transaction of the duty is over: log a dead or parked job, send signals, call hooks."""
+    """Return the callbacks to run after the commit. They send signals, call hooks and log a dead or parked job."""
     reports: list[Callable[[], None]] = [partial(_tell, job)]
     if job.next_state is JobState.DEAD:
         message = f"{job.job_type} is now a dead letter: {job.reason}."

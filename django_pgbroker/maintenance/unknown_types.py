@@ -1,4 +1,4 @@
-"""Set jobs of unknown types aside, and bring them back when a worker knows their type."""
+"""Park jobs of unknown types."""
 
 from functools import partial
 
@@ -10,13 +10,15 @@ from django_pgbroker.store.unknown_types import Moved, park_unknown_jobs, wake_k
 
 
 class UnknownTypes(OnDemandTask):
-    """Claims pass over types they do not know; a queue whose head is full of them would make every claim dear."""
+    """Park jobs of unknown types, and unpark them when a worker has their type.
+
+    Claims skip these jobs anyway, but many of them at the head of a queue would make every claim slow.
+    """
 
     name = "unknown_types"
     interval_seconds = 15
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Wake up to ``batch`` jobs and park up to ``batch`` jobs."""
         woken = wake_known_jobs(gateway, batch)
         parked = park_unknown_jobs(gateway, batch, registry.names())
         woken_count = sum(queue.jobs for queue in woken)

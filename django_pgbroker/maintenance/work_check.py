@@ -19,7 +19,10 @@ _RETRY_SECONDS = 60.0
 
 
 class WorkCheck:
-    """Caches the result until ``expires_at``. The check looks that far ahead, so a known due time is never missed."""
+    """One check for work that the frequent tasks share, so that an idle process runs few transactions.
+
+    The result is cached until ``expires_at``. The check looks that far ahead, so a known due time is never missed.
+    """
 
     def __init__(self) -> None:
         self._seconds = min(_INTERVAL_SECONDS, get_settings().reclaim_interval_seconds)
@@ -30,7 +33,7 @@ class WorkCheck:
         """Return whether the task can wait until ``expires_at``.
 
         Raises:
-            psycopg.Error: the connection was lost.
+            psycopg.Error: The connection was lost.
         """
         if time.monotonic() >= self.expires_at:
             self._refresh(gateway)

@@ -1,4 +1,4 @@
-"""Forget the edges, names, tags, signals, run groups and occurrences of jobs whose history is gone."""
+"""Delete old workflow data."""
 
 from collections.abc import Callable
 
@@ -16,7 +16,7 @@ from django_pgbroker.store.workflows.workflow_pruning import (
     prune_tags,
 )
 
-#: Edges first: a group stays while one names it.
+#: Edges come first, because a group is kept while an edge refers to it.
 _PRUNINGS: tuple[Callable[[Gateway, int, int, int], Pruned], ...] = (
     prune_edges,
     prune_job_names,
@@ -28,7 +28,10 @@ _PRUNINGS: tuple[Callable[[Gateway, int, int, int], Pruned], ...] = (
 
 
 class WorkflowPruner(MaintenanceTask):
-    """A window of each table at a time, from the oldest row to the youngest that may go."""
+    """Delete the edges, names, tags, signals, run groups and occurrences of jobs whose history was deleted.
+
+    Each tick scans the next window of each table, from the oldest row to the newest that can be deleted.
+    """
 
     name = "workflow_pruner"
     interval_seconds = 600
@@ -38,7 +41,7 @@ class WorkflowPruner(MaintenanceTask):
         self._is_done = [False] * len(_PRUNINGS)
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        """Look at up to ``batch`` rows of each table that was not gone through in this round."""
+        """Check up to ``batch`` rows of each table that this pass hasn't finished."""
         policy = get_settings().retention_policy
         if policy.days is None or policy.partition_days is None or lock_holds(gateway):
             return TickResult(0)

@@ -1,4 +1,4 @@
-"""The schema's face: one unmanaged model a table, for reads, the admin and cold rows. The DDL is in ``migrations``."""
+"""An unmanaged model for each table, for queries, the admin and infrequent writes. The DDL is in ``migrations``."""
 
 from django_pgbroker.models.archived_job import ArchivedJob
 from django_pgbroker.models.audit_entry import AuditEntry

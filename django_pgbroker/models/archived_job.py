@@ -14,10 +14,10 @@ from django_pgbroker.models.state_labels import state_label
 
 
 class ArchivedJob(PayloadFields):
-    """One finished job.
+    """A finished job with its payload and its result or error.
 
-    The key of the partitioned table is ``(id, state, finished_at)``; ``id`` alone is unique because a job is archived
-    once. A lookup by id probes every partition: bound ``finished_at`` too where many rows are read.
+    The partitioned table's key is ``(id, state, finished_at)``, but ``id`` alone is unique because a job is archived
+    once. A lookup by ID probes every partition, so also filter on ``finished_at`` when you read many rows.
     """
 
     id = models.BigIntegerField(primary_key=True)

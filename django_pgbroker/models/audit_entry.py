@@ -1,4 +1,4 @@
-"""What an operator did, from the admin, a command or code."""
+"""The audit log."""
 
 from django.db import models
 from django.utils.translation import gettext
@@ -11,7 +11,7 @@ from django_pgbroker.models.moment import Moment
 
 
 class AuditEntry(models.Model):
-    """One act of an operator; written in the transaction of the act."""
+    """An operator's action from the admin, a command or code. It is written in the action's transaction."""
 
     id = models.BigAutoField(primary_key=True)
     occurred_at = Moment(db_default=Clock())

@@ -14,7 +14,7 @@ from django_pgbroker.models.state_labels import state_label
 
 
 class Breaker(models.Model):
-    """One breaker: the rules that the code declared, its state, and what it has counted."""
+    """A circuit breaker for job types or a queue, shared by all workers: its declared rules, state and counters."""
 
     id = models.BigAutoField(primary_key=True)
     name = models.TextField(unique=True)

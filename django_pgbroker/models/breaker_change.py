@@ -1,4 +1,4 @@
-"""What a circuit breaker has gone through."""
+"""The history of circuit breakers."""
 
 from django.db import models
 
@@ -10,7 +10,7 @@ from django_pgbroker.models.moment import Moment
 
 
 class BreakerChange(models.Model):
-    """One change of state; without an actor the breaker made it itself."""
+    """A state change of a circuit breaker. ``actor`` is null if the change was automatic."""
 
     id = models.BigAutoField(primary_key=True)
     breaker = link_to("Breaker", related_name="changes")

@@ -1,4 +1,4 @@
-"""The manager of every model: it goes where ``PGBROKER["DATABASE"]`` says, as the operations do."""
+"""The base manager of all models."""
 
 from contextvars import ContextVar
 from typing import Any
@@ -12,9 +12,9 @@ replica_alias: ContextVar[str | None] = ContextVar("pgbroker_replica_alias", def
 
 
 class BrokerManager(models.Manager[Any]):
-    """Rows of the broker's database; ``.using(alias)`` asks another one.
+    """Queries the database in ``PGBROKER["DATABASE"]``, so that a project needs no router for these tables.
 
-    Screens, commands and user code need not name the alias, and a project needs no router for these tables.
+    Call ``using(alias)`` to query another database.
     """
 
     def contribute_to_class(self, model: type[models.Model], name: str) -> None:
@@ -23,10 +23,10 @@ class BrokerManager(models.Manager[Any]):
         model._meta.base_manager_name = name
 
     def get_queryset(self) -> models.QuerySet[Any, Any]:
-        """All rows, in the database of the settings unless the manager was told another or follows an instance.
+        """Use the configured database, unless the manager is bound to another or belongs to an instance.
 
         Raises:
-            ConfigurationError: ``settings.PGBROKER`` is wrong.
+            ConfigurationError: ``settings.PGBROKER`` is invalid.
         """
         rows = super().get_queryset()
         if self._db:

@@ -1,4 +1,4 @@
-"""The time of the broker as an expression, for the column defaults of the models."""
+"""The database clock as an expression, for column defaults."""
 
 from django.db.models import Func
 
@@ -6,7 +6,7 @@ from django_pgbroker.models.moment import Moment
 
 
 class Clock(Func):
-    """``pgbroker.clock()``: the time of the database's statement, which the testing kit may shift."""
+    """``pgbroker.clock()``: the start time of the current statement, which the test utilities can shift."""
 
     function = "pgbroker.clock"
     arity = 0

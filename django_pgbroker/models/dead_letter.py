@@ -1,4 +1,4 @@
-"""The dead letters: archived jobs that wait for an operator."""
+"""Dead letters."""
 
 from django.utils.translation import gettext_lazy as _
 
@@ -9,15 +9,14 @@ from django_pgbroker.models.querysets import ArchivedJobQuerySet
 
 
 class DeadLetterManager(BrokerManager.from_queryset(ArchivedJobQuerySet)):  # type: ignore[misc]
-    """Sees dead letters only, so that every query stays in their partition."""
+    """Filters on the dead state, so that every query only reads the partition for dead letters."""
 
     def get_queryset(self) -> ArchivedJobQuerySet:
-        """The rows in state *dead*."""
         return super().get_queryset().filter(state=JobState.DEAD)  # type: ignore[no-any-return]
 
 
 class DeadLetter(ArchivedJob):
-    """One job whose attempts are spent, or whose error may not be retried."""
+    """An archived job that exhausted its attempts or raised an error that can't be retried."""
 
     objects = DeadLetterManager()  # type: ignore[misc]
 

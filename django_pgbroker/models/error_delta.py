@@ -1,4 +1,4 @@
-"""What error groups are still to count."""
+"""Pending updates of error groups."""
 
 from django.db import models
 
@@ -8,7 +8,7 @@ from django_pgbroker.models.moment import Moment
 
 
 class ErrorDelta(models.Model):
-    """Errors of one acknowledge or verb, until a duty has added them to their group."""
+    """The errors from one acknowledgement or action, until maintenance adds them to their group."""
 
     id = models.BigAutoField(primary_key=True)
     fingerprint = models.BigIntegerField()

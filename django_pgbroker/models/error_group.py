@@ -1,4 +1,4 @@
-"""Errors that are the same fault: how many, since when, and what operators decided about them."""
+"""Error groups."""
 
 from collections.abc import Sequence
 
@@ -12,7 +12,10 @@ from django_pgbroker.models.tenant_errors import ErrorGroupManager
 
 
 class ErrorGroup(models.Model):
-    """One fingerprint. A duty adds what was seen every few seconds; ``dead_count`` are dead letters of this moment."""
+    """The errors that share a fingerprint, and whether an operator has muted, quarantined or annotated them.
+
+    Maintenance updates the counts every few seconds. ``dead_count`` is the current number of dead letters.
+    """
 
     fingerprint = models.BigIntegerField(primary_key=True)
     error_class = models.TextField()

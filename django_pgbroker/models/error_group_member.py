@@ -1,4 +1,4 @@
-"""Where the errors of one group come from."""
+"""The breakdown of error groups."""
 
 from django.db import models
 
@@ -8,7 +8,7 @@ from django_pgbroker.models.moment import Moment
 
 
 class ErrorGroupMember(models.Model):
-    """The share of one tenant, queue and job type in an error group."""
+    """An error group's counts for one tenant, queue and job type."""
 
     id = models.BigAutoField(primary_key=True)
     fingerprint = models.BigIntegerField()

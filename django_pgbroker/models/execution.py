@@ -1,4 +1,4 @@
-"""One ended claim of a job. Rows are only ever added."""
+"""The history of attempts."""
 
 from django.db import models
 from django.utils.translation import gettext
@@ -13,10 +13,10 @@ from django_pgbroker.models.state_labels import state_label
 
 
 class Execution(models.Model):
-    """One ended claim.
+    """One finished claim of a job. The table is append-only.
 
-    The key of the partitioned table is ``(job_id, lease_token, finished_at)``. A token belongs to one claim, so it is
-    the primary key here; but only ``job_id`` leads the index, so a row is fetched with ``for_job()`` first.
+    The partitioned table's key is ``(job_id, lease_token, finished_at)``. A token identifies one claim, so it is the
+    model's primary key. The index starts with ``job_id``, so always filter with ``for_job()`` first.
     """
 
     lease_token = models.BigIntegerField(primary_key=True)

@@ -1,4 +1,4 @@
-"""A list of ids in one column. Django's ArrayField would ask every project to install ``django.contrib.postgres``."""
+"""A field for a list of IDs. Django's ``ArrayField`` would require ``django.contrib.postgres`` in every project."""
 
 from typing import Any
 
@@ -7,14 +7,12 @@ from django.db.models import Field
 
 
 class IdentifierList(Field):  # type: ignore[type-arg]
-    """A ``bigint[]``, in Python a list of ints."""
+    """A ``bigint[]`` column, which is a list of ints in Python."""
 
     description = "List of IDs"
 
     def db_type(self, connection: BaseDatabaseWrapper) -> str:
-        """The column's type."""
         return "bigint[]"
 
     def get_prep_value(self, value: Any) -> list[int] | None:
-        """Return what is sent to the database for ``value``."""
         return None if value is None else [int(item) for item in value]

@@ -94,7 +94,7 @@ class ScanResult(NamedTuple):
     labels: dict[int, int]
     is_complete: bool
     checked: int
-    #: Of the first and last rows that were checked, as JSON values.
+    #: These describe the first and last rows that were checked, as JSON values.
     last_created_at: str
     first_key: list[Any]
     last_key: list[Any]

@@ -7,7 +7,10 @@ from django_pgbroker.models.moment import Moment
 
 
 class Installation(models.Model):
-    """The only row. Changing or deleting it changes the idempotency keys of stored jobs."""
+    """The values that make idempotency keys unique to this installation.
+
+    There is one row. Changing or deleting it changes the idempotency keys of stored jobs.
+    """
 
     id = models.BigIntegerField(primary_key=True)
     key_salt = models.BigIntegerField()

@@ -1,4 +1,4 @@
-"""A live job: the narrow row that claims and acknowledges work on."""
+"""Live jobs."""
 
 from django.db import models
 from django.db.models.expressions import RawSQL
@@ -43,7 +43,7 @@ PREFETCHED_HELP = _(
 
 
 class Job(models.Model):
-    """One request to run a job type, until it is finished; then it is an :class:`ArchivedJob` with the same id."""
+    """A job that hasn't finished. When it does, it becomes an :class:`ArchivedJob` with the same ID."""
 
     id = models.BigAutoField(primary_key=True)
     tenant = link_to("Tenant")

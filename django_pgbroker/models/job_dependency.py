@@ -1,4 +1,4 @@
-"""An edge: a job that waits for another job, for a group, for a signal, or for what will be enqueued later."""
+"""Dependencies."""
 
 from django.db import models
 
@@ -10,7 +10,10 @@ from django_pgbroker.models.moment import Moment
 
 
 class JobDependency(models.Model):
-    """One edge. The jobs are plain ids, because either may have moved to the archive."""
+    """An edge from a job to the job, run group or signal that it waits for. A deferred parent may not exist yet.
+
+    The job columns are plain IDs, because either job may have moved to the archive.
+    """
 
     id = models.BigAutoField(primary_key=True)
     job_id = models.BigIntegerField()

@@ -1,4 +1,4 @@
-"""What jobs are called."""
+"""Job names and keys."""
 
 from django.db import models
 

@@ -1,4 +1,4 @@
-"""What a live job carries, in a row of its own that is read only after the claim."""
+"""The payloads of live jobs."""
 
 from django.db import models
 
@@ -7,7 +7,7 @@ from django_pgbroker.models.payload_fields import PayloadFields
 
 
 class JobPayload(PayloadFields):
-    """The arguments and headers of one live job."""
+    """The arguments and headers of a live job. They are in a separate table that is only read after the claim."""
 
     job = models.OneToOneField(
         "Job",

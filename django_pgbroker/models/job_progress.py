@@ -1,4 +1,4 @@
-"""How far a live job is, in a row of its own: it changes every second, and the job's own row does not."""
+"""The progress of live jobs."""
 
 from django.db import models
 
@@ -8,7 +8,10 @@ from django_pgbroker.models.moment import Moment
 
 
 class JobProgress(models.Model):
-    """What the handler of one live job told last; the archive keeps it in ``ArchivedJob.progress``."""
+    """The last progress that a live job reported. Archiving copies it to ``ArchivedJob.progress``.
+
+    It is in a separate table because it can change every second, unlike the job's row.
+    """
 
     job = models.OneToOneField(
         "Job",
@@ -37,5 +40,5 @@ class JobProgress(models.Model):
 
     @property
     def told(self) -> Progress:
-        """As the handler told it."""
+        """The progress that the handler reported."""
         return Progress(self.done, self.total, self.stage)

@@ -1,4 +1,4 @@
-"""What a job remembers from one attempt to the next: steps that are done, and its cursor."""
+"""The steps and cursor that a job keeps between attempts."""
 
 from django.db import models
 
@@ -7,7 +7,7 @@ from django_pgbroker.models.moment import Moment
 
 
 class JobStep(models.Model):
-    """One finished step of a live job or a dead letter; the row with the empty name is its cursor."""
+    """A completed step of a live job or a dead letter. The row with an empty name stores the job's cursor."""
 
     pk = models.CompositePrimaryKey("job_id", "name")
     job_id = models.BigIntegerField()

@@ -1,4 +1,4 @@
-"""The name of a job type as the database knows it; the handler itself lives in the registry."""
+"""Job types."""
 
 from django.db import models
 from django.utils.translation import gettext_lazy as _
@@ -10,7 +10,7 @@ from django_pgbroker.models.moment import Moment
 
 
 class JobType(models.Model):
-    """One name that jobs were enqueued under or a process has registered."""
+    """A job type name that was used to enqueue a job or registered by a process. The handler is in the registry."""
 
     id = models.BigAutoField(primary_key=True)
     name = models.TextField(unique=True)
@@ -37,5 +37,5 @@ class JobType(models.Model):
 
     @property
     def is_quarantined(self) -> bool:
-        """Whether claims pass its jobs by."""
+        """Whether jobs of this type are kept from being claimed."""
         return self.quarantined_at is not None

@@ -1,4 +1,4 @@
-"""A column that holds an instant: aware in Python, whatever the project says by ``USE_TZ``. For all models."""
+"""A datetime field that is always aware."""
 
 from datetime import UTC, datetime
 from typing import Any
@@ -12,7 +12,7 @@ class Moment(DateTimeField):  # type: ignore[type-arg]
     """A ``timestamptz`` that is read in UTC, whatever ``USE_TZ`` and the connection's time zone are."""
 
     def deconstruct(self) -> Any:
-        """Migrations know it as Django's own: the column is the same."""
+        """Appear as Django's ``DateTimeField`` in migrations, because the column is the same."""
         name, _, args, kwargs = super().deconstruct()
         return name, "django.db.models.DateTimeField", args, kwargs
 

@@ -1,4 +1,4 @@
-"""A timestamp that may be *never*: ``infinity`` in the table, which Python cannot hold, and ``None`` in Python."""
+"""A timestamp field that can mean "never". The table stores ``infinity``, which Python can't represent."""
 
 from typing import Any
 
@@ -11,11 +11,10 @@ class TimestampOrNever(Moment):
     """A ``timestamptz not null`` whose ``infinity`` reads as ``None`` and whose ``None`` is stored as ``infinity``."""
 
     def select_format(self, compiler: Any, sql: str, params: Any) -> tuple[str, Any]:
-        """Turn ``infinity`` into NULL inside the SELECT: psycopg refuses to load it."""
+        """Convert ``infinity`` to NULL in the query, because psycopg can't load it."""
         return f"nullif({sql}, 'infinity')", params
 
     def get_db_prep_value(self, value: Any, connection: BaseDatabaseWrapper, prepared: bool = False) -> Any:
-        """Return what is sent to the database for ``value``."""
         if value is None:
             return "infinity"
         return super().get_db_prep_value(value, connection, prepared)

@@ -1,4 +1,4 @@
-"""What ended and has dependants that are still to be told."""
+"""Pending dependency updates."""
 
 from django.db import models
 
@@ -7,7 +7,7 @@ from django_pgbroker.models.links import link_to
 
 
 class ParentEnding(models.Model):
-    """One job or run group that ended, until a duty has settled the edges of those that wait for it."""
+    """A finished job or run group whose dependents haven't all been updated yet."""
 
     id = models.BigAutoField(primary_key=True)
     job_id = models.BigIntegerField(null=True, blank=True)

@@ -4,7 +4,7 @@ from django.db import models
 
 
 class PayloadFields(models.Model):
-    """The columns in ``store/fragments/kept_payload_columns.sql``."""
+    """The payload columns that live and archived jobs share. See the SQL fragment ``kept_payload_columns``."""
 
     version = models.SmallIntegerField(default=1)
     arguments = models.JSONField()

@@ -1,4 +1,4 @@
-"""Reads that screens and commands share."""
+"""QuerySets for the admin and the management commands."""
 
 from typing import Any, Self
 
@@ -8,17 +8,15 @@ from django.db.models.functions import Coalesce
 
 
 class JobQuerySet(models.QuerySet[Any, Any]):
-    """Reads of live jobs."""
-
     def with_names(self) -> Self:
         """Fetch queue, job type and tenant in the same query."""
         return self.select_related("queue", "job_type", "tenant")
 
 
 def with_titles(jobs: models.QuerySet[Any, Any]) -> models.QuerySet[Any, Any]:
-    """Fetch what jobs are called in the same query: ``title`` within their run group, and ``key``."""
+    """Annotate jobs with ``title``, their name within their run group, and ``key``."""
     names = apps.get_model("django_pgbroker", "JobName")._default_manager.filter(job_id=models.OuterRef("pk"))
-    # in these words, or the index of all names, or that of all keys, might be read for each job
+    # A plain condition on run_group_id could make the planner scan the index of all names or all keys for each job.
     names = names.alias(group=Coalesce("run_group_id", 0, output_field=models.BigIntegerField()))
     titled: models.QuerySet[Any, Any] = jobs.annotate(
         title=models.Subquery(names.filter(group__gt=0).values("name")[:1]),
@@ -28,10 +26,11 @@ def with_titles(jobs: models.QuerySet[Any, Any]) -> models.QuerySet[Any, Any]:
 
 
 class Leads(models.Func):
-    """A condition that a column has this value, for rows that are ordered by the column and their key, as an index is.
+    """``column = value``, for a query that is ordered by the column and the primary key to match an index.
 
-    An equality would take the column out of the order. The planner then walks the primary key, through the rows of
-    other values, where it takes this one for a large part of the table. It makes no equality of an array of one.
+    A plain equality would remove the column from the sort order. If the planner expects the value to be common, it then
+    scans the primary key, including the rows with other values. It doesn't simplify ``= any`` with one element to an
+    equality.
     """
 
     template = "%(expressions)s]::bigint[])"
@@ -41,46 +40,38 @@ class Leads(models.Func):
 
 
 def in_group(jobs: models.QuerySet[Any, Any], group_id: int) -> models.QuerySet[Any, Any]:
-    """The members of one run group; to be ordered by ``-run_group_id`` and ``-pk``, as their index is."""
+    """Filter on a run group. Order the result by ``-run_group_id`` and ``-pk`` to match the index."""
     members: models.QuerySet[Any, Any] = jobs.filter(Leads("run_group_id", group_id), run_group_id__isnull=False)
     return members
 
 
 class ArchivedJobQuerySet(models.QuerySet[Any, Any]):
-    """Reads of finished jobs."""
-
     def with_names(self) -> Self:
         """Fetch queue, job type and tenant in the same query."""
         return self.select_related("queue", "job_type", "tenant")
 
     def died_of(self, fingerprint: int) -> Self:
-        """Of dead letters, those of one error; to be ordered by ``-fingerprint`` and ``-pk``, as their index is."""
+        """Filter dead letters on an error. Order the result by ``-fingerprint`` and ``-pk`` to match the index."""
         return self.filter(Leads("fingerprint", fingerprint), fingerprint__isnull=False)
 
 
 class ExecutionQuerySet(models.QuerySet[Any, Any]):
-    """Reads of ended claims."""
-
     def with_names(self) -> Self:
         """Fetch queue, job type and worker in the same query."""
         return self.select_related("queue", "job_type", "worker")
 
     def for_job(self, job_id: int) -> Self:
-        """The claims of one job, oldest first; the only cheap way to a row."""
+        """Return a job's executions, oldest first. This is the only indexed lookup."""
         return self.filter(job_id=job_id).order_by("lease_token")
 
 
 class WorkerQuerySet(models.QuerySet[Any, Any]):
-    """Reads of worker processes."""
-
     def running(self) -> Self:
-        """Workers that have neither stopped nor been found dead."""
+        """Return the workers that haven't stopped or been marked as lost."""
         return self.filter(stopped_at__isnull=True)
 
 
 class ScheduleQuerySet(models.QuerySet[Any, Any]):
-    """Reads of schedules."""
-
     def active(self) -> Self:
-        """Schedules whose occurrences are made: enabled, and not removed from the code."""
+        """Return the schedules that are enabled and haven't been removed from the code."""
         return self.filter(is_enabled=True, removed_at__isnull=True)

@@ -1,4 +1,4 @@
-"""A named lane of jobs, with the pause switch and the sampled depth."""
+"""Queues."""
 
 from django.db import models
 from django.utils.translation import gettext_lazy as _
@@ -10,7 +10,7 @@ from django_pgbroker.models.moment import Moment
 
 
 class Queue(models.Model):
-    """One queue. The counts are sampled by a duty at ``sampled_at``; they are not exact at this moment."""
+    """A named queue. Its counts aren't live: maintenance sampled them at ``sampled_at``."""
 
     id = models.BigAutoField(primary_key=True)
     name = models.TextField(_("name"), unique=True)
@@ -45,5 +45,5 @@ class Queue(models.Model):
 
     @property
     def is_paused(self) -> bool:
-        """Whether claims pass this queue by."""
+        """Whether jobs in this queue are kept from being claimed."""
         return self.paused_at is not None

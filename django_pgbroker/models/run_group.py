@@ -1,4 +1,4 @@
-"""Jobs with a common fate."""
+"""Run groups."""
 
 from django.db import models
 from django.utils.translation import gettext_lazy as _
@@ -12,7 +12,7 @@ from django_pgbroker.models.moment import Moment
 
 
 class RunGroup(models.Model):
-    """One group of jobs and its counters; what is not folded into them yet stands in ``RunGroupDelta``."""
+    """A group of jobs that is tracked as a unit. Pending changes to its counters are in ``RunGroupDelta``."""
 
     id = models.BigAutoField(primary_key=True)
     tenant = link_to("Tenant")

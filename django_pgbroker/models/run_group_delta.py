@@ -1,4 +1,4 @@
-"""What run groups are still to count."""
+"""Pending updates of run groups."""
 
 from django.db import models
 
@@ -7,7 +7,7 @@ from django_pgbroker.models.links import link_to
 
 
 class RunGroupDelta(models.Model):
-    """Members that were added to a group or ended, until they are folded into its counters."""
+    """The numbers of members that joined a run group or finished, until they are added to its counters."""
 
     id = models.BigAutoField(primary_key=True)
     run_group = link_to("RunGroup", verbose_name="run group")

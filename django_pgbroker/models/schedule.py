@@ -1,4 +1,4 @@
-"""The definition of recurring work, and how it stands."""
+"""Schedules."""
 
 from typing import Any
 
@@ -16,15 +16,14 @@ from django_pgbroker.models.querysets import ScheduleQuerySet
 
 
 class _GeneratedField(models.GeneratedField):
-    """Django asks the servers of all aliases whether they have such columns; ``manage.py check`` needs none."""
+    """Skips Django's feature check, which would make ``manage.py check`` connect to every database."""
 
     def check(self, **kwargs: Any) -> list[CheckMessage]:
-        """Everything but the servers."""
         return super().check(**{**kwargs, "databases": []})
 
 
 def _word(word: str) -> models.GeneratedField:
-    """One word of the definition, which the table repeats in a column."""
+    """Return a generated column that repeats one option of ``definition``."""
     return _GeneratedField(
         expression=KeyTextTransform(word, "definition"),
         output_field=models.TextField(null=True),
@@ -34,7 +33,7 @@ def _word(word: str) -> models.GeneratedField:
 
 
 class Schedule(models.Model):
-    """One recurring definition: what runs, when, and by which policies; ``domain.schedule_spec`` reads it."""
+    """A recurring job or run group. ``definition`` stores what to run, when, and the policies that apply."""
 
     id = models.BigAutoField(primary_key=True)
     tenant = link_to("Tenant")

@@ -1,4 +1,4 @@
-"""One due instant of a schedule, and what became of it."""
+"""The occurrences of schedules."""
 
 from django.db import models
 from django.utils.translation import gettext_lazy as _
@@ -11,7 +11,7 @@ from django_pgbroker.models.moment import Moment
 
 
 class ScheduleRun(models.Model):
-    """One occurrence of a schedule; the job is a plain id, because it moves to the archive."""
+    """One occurrence of a schedule and its result. The job is a plain ID, because it moves to the archive."""
 
     id = models.BigAutoField(primary_key=True)
     schedule = link_to("Schedule")

@@ -1,4 +1,4 @@
-"""What jobs wait for from outside."""
+"""External signals that jobs can wait for."""
 
 from django.db import models
 from django.utils.translation import gettext_lazy as _
@@ -11,7 +11,7 @@ from django_pgbroker.models.moment import Moment
 
 
 class Signal(models.Model):
-    """A signal that was sent; it is kept for jobs that come to wait for it later."""
+    """A signal that was sent. It is kept for jobs that start waiting for it later."""
 
     id = models.BigAutoField(primary_key=True)
     tenant = link_to("Tenant")

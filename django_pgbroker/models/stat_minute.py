@@ -10,9 +10,9 @@ from django_pgbroker.models.moment import Moment
 
 
 class StatMinute(models.Model):
-    """Executions of one minute, worker, queue, job type, outcome and pair of buckets.
+    """Execution counts per minute, worker, queue, job type, outcome, wait time bucket and run time bucket.
 
-    A bucket is the base-two logarithm of milliseconds. Read it with aggregates; the admin cannot show a composite key.
+    A bucket is the base-two logarithm of milliseconds. Read it with aggregates: the admin can't show a composite key.
     """
 
     pk = models.CompositePrimaryKey(

@@ -6,7 +6,10 @@ from django_pgbroker.models.broker_manager import BrokerManager
 
 
 class StatTotal(models.Model):
-    """The running total of a bucket. The measures are those of ``StatSummary``, and ``state`` for ``StatDelta``."""
+    """The running total of a bucket, for the Prometheus metrics.
+
+    The measures are those of ``StatSummary``, and ``state`` for ``StatDelta``.
+    """
 
     pk = models.CompositePrimaryKey("queue_id", "job_type_id", "measure", "bucket")
     queue_id = models.BigIntegerField()

@@ -1,4 +1,4 @@
-"""The owner of jobs."""
+"""Tenants."""
 
 from django.db import models
 
@@ -8,7 +8,7 @@ from django_pgbroker.models.moment import Moment
 
 
 class Tenant(models.Model):
-    """One owner of jobs; every job has one, and a tenant named ``default`` always exists."""
+    """An owner of jobs. Every job has a tenant, and a tenant named ``default`` always exists."""
 
     id = models.BigAutoField(primary_key=True)
     name = models.TextField(unique=True)

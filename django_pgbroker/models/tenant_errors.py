@@ -11,6 +11,7 @@ from django_pgbroker.tenancy import is_limited
 
 _DEAD_LETTERS = f"pgbroker.archived_job where state = {JobState.DEAD:d} and fingerprint = member.fingerprint"
 
+#: Error groups as a tenant sees them, since the stored groups have the samples and counts of all tenants.
 #: Row-level security limits the rows that this reads. Only dead letters have an index to find a sample by.
 _GROUPS = f"""
 select

@@ -1,4 +1,4 @@
-"""The presence of a worker process, and the orders it was given."""
+"""Workers."""
 
 from django.db import models
 from django.utils.translation import gettext_lazy as _
@@ -12,7 +12,7 @@ from django_pgbroker.models.querysets import WorkerQuerySet
 
 
 class Worker(models.Model):
-    """One worker process, from its start until it stopped or was found dead."""
+    """A worker process, with its heartbeat and the control commands that were sent to it."""
 
     id = models.BigAutoField(primary_key=True)
     name = models.TextField(_("name"))

@@ -1,1 +1,6 @@
-"""The statements of the broker: one ``.sql`` file and one Python function of the same name each."""
+"""Database access: named SQL statements and the functions that run them.
+
+A function that takes a ``Gateway`` runs on an internal connection and raises psycopg's exceptions. One that takes a
+``CallerGateway`` runs on the caller's Django connection and raises Django's. A ``send_`` function returns a cursor
+without waiting, so that several statements can share a pipeline.
+"""

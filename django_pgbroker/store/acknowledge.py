@@ -1,4 +1,4 @@
-"""Record verdicts, each behind its fencing token. Called in the worker's turn and by the reclaimer."""
+"""Record the results of attempts. Each write is guarded by the claim's fencing token."""
 
 import json
 from collections.abc import Collection, Sequence
@@ -17,7 +17,7 @@ from django_pgbroker.store.gateway import Gateway
 def send_acknowledge_jobs(
     gateway: Gateway, results: Sequence[AttemptResult], *, lapsed: bool = False, spared: Collection[int] = ()
 ) -> psycopg.Cursor[Any]:
-    """Send the acknowledge; in a pipeline its answer arrives with the transaction's end. See ``acknowledge_jobs``."""
+    """Send ``acknowledge_jobs`` without waiting. Read the result with ``read_ack_report()``."""
     results = storable_results(gateway.connection, results)
     ids, tokens, outcomes, next_states, delays, run_microseconds, return_values, errors, reasons, _ = zip(
         *sorted(results, key=itemgetter(0)), strict=True
@@ -73,7 +73,6 @@ def send_omit_history(gateway: Gateway, results: Sequence[AttemptResult], job_ty
 
 
 def read_ack_report(*cursors: psycopg.Cursor[Any]) -> AckReport:
-    """The answer of an acknowledge."""
     rows = [row for cursor in cursors for row in cursor.fetchall()]
     return AckReport(
         busy=frozenset(job_id for job_id, answer in rows if answer == "busy"),
@@ -84,20 +83,19 @@ def read_ack_report(*cursors: psycopg.Cursor[Any]) -> AckReport:
 def acknowledge_jobs(
     gateway: Gateway, results: Sequence[AttemptResult], *, lapsed: bool = False, spared: Collection[int] = ()
 ) -> AckReport:
-    """Record what became of claimed jobs: history, archive or back to the queue, counters.
+    """Record results: write the history and statistics, and archive or requeue each job.
 
     Args:
-        gateway: a connection of the broker's own.
-        verdicts: at least one, one a job.
-        lapsed: only where the lease is over, asked under the lock (for the reclaimer).
-        spared: IDs of lost jobs that keep their attempt and their place in the queue.
+        results: At least one, and at most one per job.
+        only_expired: Skip the jobs whose lease hasn't expired. This is checked under the row lock.
+        spared: The IDs of lost jobs that keep their attempt and their place in the queue.
 
     Returns:
-        The exceptions: ``busy`` ones are still ours and can be tried again, ``stale`` ones changed nothing.
+        The jobs that weren't acknowledged. A ``busy`` job is locked and can be retried. A ``stale`` job's claim has
+        ended.
 
     Raises:
-        psycopg.DataError: a verdict holds what PostgreSQL cannot store; nothing was recorded.
-        psycopg.OperationalError: the database is away.
+        psycopg.DataError: A result contains data that PostgreSQL can't store. Nothing was recorded.
     """
     return read_ack_report(send_acknowledge_jobs(gateway, results, lapsed=lapsed, spared=spared))
 

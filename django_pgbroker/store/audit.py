@@ -1,4 +1,4 @@
-"""Write down what an operator did, in the transaction of the act. Called by every verb that has no entry of its own."""
+"""Write the audit log."""
 
 import json
 from collections.abc import Mapping
@@ -23,20 +23,14 @@ def write_audit(
     tenant_id: int | None = None,
     tenant: str | None = None,
 ) -> None:
-    """Append one entry.
+    """Append an audit entry. Call this in the transaction of the action.
 
     Args:
-        gateway: the caller's.
-        actor, source, reason: who acts, from where and why.
-        action: name of the verb.
-        target: what it was done to: ``{"jobs": [7]}``, ``{"queue": "mail"}``, ``{"worker": 3}``.
-        before, after: what changed, as strict JSON.
-        count: how many were changed.
-        tenant_id: whose they are, where it is one tenant.
+        target: The object of the action, such as ``{"jobs": [7]}``, ``{"queue": "mail"}`` or ``{"worker": 3}``.
+        before, after: The changed values. They must be strict JSON.
+        count: The number of objects changed.
+        tenant_id: The tenant of the objects, if they all have the same one.
         tenant: The tenant's name instead of its ID. The default tenant is recorded only with ``TENANCY`` on.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
     """
     gateway.execute(
         "write_audit",

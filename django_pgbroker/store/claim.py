@@ -1,4 +1,4 @@
-"""Take pending jobs, each with a lease and a fencing token. Called in the worker's turn."""
+"""Claim pending jobs. Each claim has a lease and a fencing token."""
 
 from collections.abc import Iterable
 from typing import Any, NamedTuple
@@ -10,7 +10,7 @@ from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import Gateway
 
-#: Looks at the whole claim index.
+#: No lower bound: scan the claim index from its start.
 NO_FLOOR = float("-inf")
 
 #: The highest value of ``job.suspicion``.
@@ -21,7 +21,7 @@ CLAIM_PERMITS = 2
 
 
 class FairTurn(NamedTuple):
-    """Where a claim from a fair queue starts. See ``claim_fair_jobs.sql``."""
+    """Where a claim from a fair queue starts. See the statement ``claim_fair_jobs``."""
 
     after_tenant: int
     phase: float
@@ -32,7 +32,7 @@ def _in_starting_order(claim: ClaimedJob) -> tuple[bool, float, int]:
 
 
 def send_try_claim_permit(gateway: Gateway, queue_id: int, job_type_ids: str, versions: str) -> psycopg.Cursor[Any]:
-    """Ask for a permit for the next claim of this transaction. The row says whether it was granted."""
+    """Request a permit for the next claim of this transaction. The returned row shows whether it was granted."""
     return gateway.send("try_claim_permit", {"group": f"{queue_id}{job_type_ids}{versions}", "permits": CLAIM_PERMITS})
 
 
@@ -55,7 +55,7 @@ def send_claim_jobs(
     needs_permit: bool = False,
     is_prefetch: bool = False,
 ) -> psycopg.Cursor[Any]:
-    """Send the claim; in a pipeline its answer arrives with the transaction's end. See ``claim_jobs``."""
+    """Send a claim without waiting. The statement ``claim_jobs`` describes the parameters."""
     params = {
         "queue_id": queue_id,
         "job_type_ids": job_type_ids,
@@ -77,7 +77,7 @@ def send_claim_jobs(
 
 
 def read_claimed_jobs(*cursors: psycopg.Cursor[Any]) -> list[ClaimedJob]:
-    """The answer of a claim: what begins at once, then what waits, each in claim order."""
+    """Return the claimed jobs: first those that start immediately, then the prefetched ones, each in claim order."""
     claims = [ClaimedJob._make(row) for cursor in cursors for row in cursor.fetchall()]
     claims.sort(key=_in_starting_order)
     return claims
@@ -94,20 +94,13 @@ def claim_jobs(
     begin: int | None = None,
     floor: float = NO_FLOOR,
 ) -> list[ClaimedJob]:
-    """Claim up to ``batch`` pending jobs of one queue: what begins at once, then what waits, each in claim order.
+    """Claim up to ``batch`` pending jobs from a queue, unless it is paused.
+
+    If the connection is lost after the commit, the jobs are reclaimed when their leases expire.
 
     Args:
-        gateway: a connection of the broker's own.
-        queue_id: the queue; a paused one gives nothing.
-        job_type_ids: the types that may be taken.
-        batch: the most jobs to take.
-        lease_seconds: how long they may be held without a renewal.
-        worker_id: who holds them.
-        begin: how many of them begin at once, by default all; the others cost no attempt when their worker dies.
-        floor: epoch seconds of the lowest ``claim_order`` to look at.
-
-    Raises:
-        psycopg.OperationalError: the database is away; what it committed comes back when the lease lapses.
+        begin: How many jobs start immediately, by default all. The others lose no attempt if the worker dies.
+        floor: The lowest ``claim_order`` to scan, in epoch seconds.
     """
     from_array = "{" + ",".join(map(str, job_type_ids)) + "}"
     return read_claimed_jobs(

@@ -1,4 +1,4 @@
-"""Complete a transactional job inside its handler's transaction, and count it afterwards."""
+"""Complete an atomic job inside its handler's transaction, and update the statistics afterwards."""
 
 from collections.abc import Sequence
 
@@ -9,17 +9,17 @@ from django_pgbroker.store.encoding import storable_results
 from django_pgbroker.store.frozen_sessions import FROZEN_SECONDS
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
-#: SQLSTATEs of the closing statement: the claim is over; somebody wants the job cancelled.
+#: The SQLSTATEs that ``complete_job`` raises if the claim has ended or a cancellation was requested.
 STALE = "PB001"
 CANCELLED = "PB002"
 
 
 def complete_job(gateway: CallerGateway, result: AttemptResult, marker: str) -> None:
-    """Record that a job is completed, behind its fencing token, in the transaction that ``gateway`` is in.
+    """Complete a job in the current transaction, guarded by its fencing token.
 
     Raises:
-        psycopg.Error: ``STALE`` or ``CANCELLED``, or as the server answered; the transaction has failed.
-        TransactionEnded: this is not the transaction that has ``marker``; nothing was recorded.
+        psycopg.Error: The transaction has failed. The SQLSTATE may be ``STALE`` or ``CANCELLED``.
+        TransactionEnded: This isn't the transaction that has ``marker``. Nothing was recorded.
     """
     gateway.connection.validate_no_broken_transaction()
     [result] = storable_results(gateway.connection.connection, [result])
@@ -37,7 +37,7 @@ def complete_job(gateway: CallerGateway, result: AttemptResult, marker: str) -> 
 
 
 def send_count_completed_jobs(gateway: Gateway, results: Sequence[AttemptResult]) -> None:
-    """Send the counting of jobs that ``complete_job`` has recorded; for the worker's turn."""
+    """Add the jobs that ``complete_job()`` recorded to the statistics."""
     params = {
         "ids": array_of_integers(result.job_id for result in results),
         "tokens": array_of_integers(result.lease_token for result in results),

@@ -1,4 +1,4 @@
-"""How many connections the server grants. Called by a worker command before it starts."""
+"""Read the server's connection limits."""
 
 from typing import NamedTuple
 
@@ -6,7 +6,7 @@ from django_pgbroker.store.gateway import CallerGateway
 
 
 class ConnectionLimit(NamedTuple):
-    """One limit, of the ``server``, the ``role`` or the ``database``: connections allowed, and in use by others."""
+    """A limit of the ``server``, ``role`` or ``database``. ``used`` doesn't include this connection."""
 
     kind: str
     name: str
@@ -15,9 +15,5 @@ class ConnectionLimit(NamedTuple):
 
 
 def find_connection_limits(gateway: CallerGateway) -> list[ConnectionLimit]:
-    """The limits that hold for the role of ``gateway``; the server's is always among them.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the limits that apply to the current role. The server's limit is always included."""
     return [ConnectionLimit(*row) for row in gateway.fetch("find_connection_limits")]

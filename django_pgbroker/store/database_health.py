@@ -1,6 +1,6 @@
-"""Database health figures for the doctor, metrics and reindexing.
+"""Database health statistics for the doctor, metrics and reindexing.
 
-These functions read only catalogs and statistics, and work for every runtime role. A figure that the role cannot see is
+These functions read only catalogs and statistics, and work for every runtime role. A value that the role cannot see is
 ``None``; ``pg_read_all_stats`` reveals replication lag and vacuum progress. Names are unique in each list.
 """
 

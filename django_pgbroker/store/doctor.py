@@ -1,4 +1,4 @@
-"""What the doctor reads from the server: statistics, locks, horizons, indexes, plans. For ``operations.doctor``."""
+"""Diagnostic queries for the doctor."""
 
 from collections.abc import Iterator, Mapping
 from datetime import datetime
@@ -10,10 +10,10 @@ from psycopg import sql
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.statement import statement
 
-#: How many sessions of one kind are shown.
+#: The maximum number of sessions to list.
 HEAD = 10
 
-#: Parameters of a claim that is only planned, with their types.
+#: The parameter types of ``claim_jobs``, which ``plan_claim()`` needs to prepare it.
 _CLAIM_TYPES = {
     "queue_id": "bigint",
     "job_type_ids": "bigint[]",
@@ -32,7 +32,7 @@ _CLAIM_TYPES = {
 
 
 class TableFigures(NamedTuple):
-    """One table or partition; rows are estimates, sizes in bytes (``table_bytes`` with TOAST), ages as named."""
+    """Statistics of a table or partition. Row counts are estimates, and ``table_bytes`` includes TOAST."""
 
     name: str
     is_partition: bool
@@ -50,7 +50,10 @@ class TableFigures(NamedTuple):
 
 
 class HorizonHolder(NamedTuple):
-    """Who keeps dead rows from being removed; seconds are ``None`` where the server does not tell them."""
+    """A session, standby, prepared transaction or replication slot that keeps vacuum from removing dead rows.
+
+    The durations are ``None`` if the server doesn't report them.
+    """
 
     kind: str
     holder: str
@@ -62,7 +65,7 @@ class HorizonHolder(NamedTuple):
 
 
 class LockWait(NamedTuple):
-    """A session that waits for a lock, and who holds it up."""
+    """A session that waits for a lock, and the sessions that block it."""
 
     pid: int
     application: str | None
@@ -85,7 +88,7 @@ class ConnectionFigures(NamedTuple):
 
 
 class IndexState(NamedTuple):
-    """One index, and whether the planner can use it."""
+    """An index. The planner can only use it if it is valid."""
 
     name: str
     table: str
@@ -94,7 +97,7 @@ class IndexState(NamedTuple):
 
 
 class ServerFigures(NamedTuple):
-    """Settings and ages of the server, and what this role may see."""
+    """The server's settings and transaction ages. ``sees_all`` is whether the role can see other roles' sessions."""
 
     read_at: datetime
     version: str
@@ -114,7 +117,7 @@ class ServerFigures(NamedTuple):
 
 
 class SlotFigures(NamedTuple):
-    """One replication slot and the WAL that it keeps."""
+    """A replication slot and the amount of WAL that it retains."""
 
     name: str
     is_active: bool
@@ -139,37 +142,35 @@ class PlanNode(NamedTuple):
 
 
 def inspect_tables(gateway: Gateway) -> list[TableFigures]:
-    """Every table and partition of the broker, by name."""
+    """Return every pgbroker table and partition, sorted by name."""
     return [TableFigures(*row) for row in gateway.fetch("inspect_tables")]
 
 
 def inspect_horizon(gateway: Gateway) -> list[HorizonHolder]:
-    """Who holds the horizon of this database, the oldest first."""
+    """Return the holders of this database's vacuum horizon, oldest first."""
     return [HorizonHolder(*row) for row in gateway.fetch("inspect_horizon", {"head": HEAD})]
 
 
 def inspect_lock_waits(gateway: Gateway) -> list[LockWait]:
-    """Who waits for a lock around the broker's tables, the longest first."""
+    """Return the sessions that wait for a lock while they use a pgbroker table, longest wait first."""
     return [LockWait(*row) for row in gateway.fetch("inspect_lock_waits", {"head": HEAD})]
 
 
 def inspect_connections(gateway: Gateway) -> ConnectionFigures:
-    """How many connections there are and may be."""
     return ConnectionFigures(*gateway.fetch_one("inspect_connections", {}))
 
 
 def inspect_indexes(gateway: Gateway) -> list[IndexState]:
-    """Every index of the broker's tables and their partitions, except the copies made by REINDEX CONCURRENTLY."""
+    """Return the indexes of all pgbroker tables and partitions, except the copies from REINDEX CONCURRENTLY."""
     return [IndexState(*row) for row in gateway.fetch("inspect_indexes")]
 
 
 def inspect_server(gateway: Gateway) -> ServerFigures:
-    """Settings and ages of the server."""
     return ServerFigures(*gateway.fetch_one("inspect_server"))
 
 
 def inspect_slots(gateway: Gateway) -> list[SlotFigures]:
-    """The replication slots of the whole server, the dearest first."""
+    """Return the replication slots of the whole server, those that retain the most WAL first."""
     return [SlotFigures(*row) for row in gateway.fetch("inspect_slots")]
 
 
@@ -184,13 +185,13 @@ def inspect_payload_sizes(gateway: Gateway, batch: int) -> PayloadSizes:
 
 
 def find_busiest_queue(gateway: Gateway) -> tuple[int, str] | None:
-    """Id and name of the queue with the most pending jobs; None when there is no queue."""
+    """Return the ID and name of the queue with the most pending jobs, or ``None`` if there are no queues."""
     rows = gateway.fetch("find_busiest_queue")
     return (int(rows[0][0]), str(rows[0][1])) if rows else None
 
 
 def find_held_dependants(gateway: Gateway, batch: int) -> tuple[dict[int, str], bool]:
-    """Why the first jobs are held, by their ids, and whether there may be more than ``batch`` steps have found."""
+    """Return the reason for each job that a failed dependency holds, and whether the scan stopped at ``batch``."""
     rows = gateway.fetch("find_held_dependants", {"batch": batch})
     return {job_id: reason for job_id, reason, is_live in rows if is_live}, len(rows) >= batch
 
@@ -204,7 +205,7 @@ def find_sequence_waits(gateway: Gateway, batch: int) -> dict[int, list[int]]:
 
 
 def find_quarantined_jobs(gateway: Gateway, batch: int) -> list[int]:
-    """Ids of up to ``batch`` jobs that wait in quarantine by themselves, not for their type."""
+    """Return the IDs of up to ``batch`` jobs that are quarantined individually or by error, not by job type."""
     return [job_id for (job_id,) in gateway.fetch("find_quarantined_jobs", {"batch": batch})]
 
 
@@ -214,15 +215,11 @@ def count_pending_versions(gateway: Gateway, batch: int) -> list[tuple[str, int,
 
 
 def plan_claim(gateway: Gateway, queue_id: int, cache_mode: str) -> list[PlanNode]:
-    """The nodes that read tables in the plan of a claim; nothing is claimed.
+    """Return the scan nodes in the query plan of a claim, without claiming anything.
 
     Args:
-        gateway: a connection of the broker's own, with the planner settings that workers have.
-        queue_id: the queue to plan for.
-        cache_mode: ``force_custom_plan`` or ``force_generic_plan``; workers come to the latter after a few turns.
-
-    Raises:
-        psycopg.Error: as the server answered; the role needs the rights of a worker.
+        gateway: An internal connection with a worker's planner settings and privileges.
+        cache_mode: ``force_custom_plan`` or ``force_generic_plan``. Workers reach the generic plan after a few polls.
     """
     values = {"queue_id": queue_id, "job_type_ids": "{0}", "floor": "-Infinity", "batch": 100, "begin": 100,
               "lease_seconds": 60, "worker_id": 0, "registration": UUID(int=0), "versions": "{1}",
@@ -243,7 +240,7 @@ def plan_claim(gateway: Gateway, queue_id: int, cache_mode: str) -> list[PlanNod
             with gateway.transaction():
                 row = connection.execute(explain, prepare=False).fetchone()
         finally:
-            # what is prepared outlives the transaction, and behind a pooler another doctor would meet it
+            # A prepared statement outlives the transaction. Behind a pooler, the next run would collide with it.
             connection.execute("deallocate pgbroker_doctor", prepare=False)
     return [] if row is None else list(_readers(row[0][0]["Plan"]))
 

@@ -1,4 +1,4 @@
-"""Which queues wait for the promoter. Called by the promoter duty."""
+"""Find the queues with due jobs."""
 
 from typing import NamedTuple
 
@@ -6,12 +6,10 @@ from django_pgbroker.store.gateway import Gateway
 
 
 class DueQueue(NamedTuple):
-    """A queue that has a scheduled job whose time has come."""
-
     id: int
     name: str
 
 
 def find_due_queues(gateway: Gateway) -> list[DueQueue]:
-    """The queues with due scheduled jobs, by id."""
+    """Return the queues that have scheduled jobs that are due, in ID order."""
     return [DueQueue(*row) for row in gateway.fetch("find_due_queues")]

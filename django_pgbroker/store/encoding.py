@@ -13,7 +13,7 @@ _CODECS = {"KOI8R": "koi8-r", "KOI8U": "koi8-u"}
 
 
 def storable_text(connection: psycopg.Connection[Any], text: str) -> str:
-    """Escape the characters that the database cannot store, as Python does. Only for text that people read."""
+    """Escape the characters that the database cannot store, as Python does. Only use this for display text."""
     codec = _codec_of(connection)
     return text if codec is None else _escape(text, codec)
 

@@ -1,4 +1,4 @@
-"""Insert jobs on the caller's Django connection. Only ``operations.pipeline`` calls this."""
+"""Insert jobs on the caller's Django connection."""
 
 import json
 from collections.abc import Iterable, Sequence

@@ -1,4 +1,4 @@
-"""Errors of the broker that are database errors too: ``except django.db.DatabaseError`` of the caller still works."""
+"""Exceptions that wrap database errors. They subclass Django's, so ``except DatabaseError`` still catches them."""
 
 from typing import Self
 
@@ -8,12 +8,12 @@ from django.db.transaction import TransactionManagementError
 
 from django_pgbroker.domain.errors import PgbrokerError
 
-#: serialisation failure, deadlock, lock not available: the same transaction may well succeed when it is run again
+#: Serialization failure, deadlock and lock not available. Retrying the transaction may succeed.
 _CONFLICTS = frozenset({"40001", "40P01", "55P03"})
 _LOCKED = "55P03"
-#: undefined table, undefined function, undefined type, no such schema
+#: Undefined table, function, type or schema.
 _NOT_MIGRATED = frozenset({"42P01", "42883", "42704", "3F000"})
-#: in failed SQL transaction
+#: The current transaction is aborted.
 _ABORTED = "25P02"
 
 
@@ -36,13 +36,13 @@ class BrokerDatabaseError(PgbrokerError, DatabaseError):
 
 
 class BrokerDataError(BrokerDatabaseError, DataError):
-    """A value that the database cannot hold."""
+    """The database cannot store a value."""
 
     code = "database_data_error"
 
 
 class BrokerUnavailable(BrokerDatabaseError, OperationalError):
-    """The database cannot be reached, or has no connection to spare."""
+    """The database cannot be reached, or has no free connections."""
 
     code = "database_unavailable"
 
@@ -54,7 +54,7 @@ class EnqueueConflict(BrokerDatabaseError, OperationalError):
 
 
 def find_sqlstate(error: BaseException) -> str | None:
-    """The server's code behind a Django or psycopg error; decisions rest on it, never on the message's language."""
+    """Return the SQLSTATE of a Django or psycopg error. Use it instead of the message, which may be translated."""
     for candidate in (error, error.__cause__):
         if state := getattr(candidate, "sqlstate", None):
             return str(state)
@@ -62,7 +62,7 @@ def find_sqlstate(error: BaseException) -> str | None:
 
 
 def find_constraint(error: BaseException) -> str | None:
-    """The name of the constraint or index that a Django or psycopg error is about."""
+    """Return the name of the constraint or index that caused a Django or psycopg error."""
     for candidate in (error, error.__cause__):
         if isinstance(candidate, psycopg.Error):
             return candidate.diag.constraint_name
@@ -70,32 +70,27 @@ def find_constraint(error: BaseException) -> str | None:
 
 
 def is_passing(error: BaseException) -> bool:
-    """Whether a concurrent transaction was in the way that is over now: the same may well succeed at once."""
+    """Return whether the error is a serialization failure or a deadlock, so that an immediate retry may succeed."""
     return find_sqlstate(error) in _CONFLICTS - {_LOCKED}
 
 
 def is_locked_out(error: BaseException) -> bool:
-    """Whether another transaction holds what was needed, and was waited for as long as the limit says."""
+    """Return whether waiting for a lock timed out."""
     return find_sqlstate(error) == _LOCKED
 
 
 def is_not_migrated(error: BaseException) -> bool:
-    """Whether a table, function or type of the schema is missing."""
+    """Return whether a pgbroker table, function or type is missing."""
     return find_sqlstate(error) in _NOT_MIGRATED
 
 
 def is_read_only(error: BaseException) -> bool:
-    """Whether a write was refused by a read-only server, such as a standby after a failover."""
+    """Return whether a read-only server, such as a standby after a failover, rejected a write."""
     return find_sqlstate(error) == "25006"
 
 
 def wrap_database_error(error: DatabaseError | InterfaceError, purpose: str) -> BrokerDatabaseError:
-    """The broker's error for one of Django's.
-
-    Args:
-        error: as caught.
-        purpose: what was attempted, as the object of "could not".
-    """
+    """Convert a Django database error. ``purpose`` completes the message "could not ..."."""
     if isinstance(error, BrokerDatabaseError):
         return error
     text = f"could not {purpose}: {error}".rstrip()

@@ -1,15 +1,12 @@
-"""End the jobs whose latest start has passed. Called by the expirer duty."""
+"""Archive expired jobs."""
 
 from django_pgbroker.store.gateway import Gateway
 
 
 def expire_jobs(gateway: Gateway, batch: int) -> list[int]:
-    """Archive up to ``batch`` overdue jobs as *expired*, in paused queues too, and return their ids.
+    """Archive up to ``batch`` jobs that are past ``expires_at``, even in paused queues, and return their IDs.
 
-    A running job is never touched: its worker minds the deadline. Safe in any number of processes: a row that somebody
-    else holds is skipped and seen again on the next tick.
-
-    Raises:
-        psycopg.Error: as the server answered; nothing has moved.
+    Running jobs are left to their worker, which enforces the deadline. Locked rows are skipped, so any number of
+    processes can call this.
     """
     return [job_id for (job_id,) in gateway.fetch("expire_jobs", {"batch": batch})]

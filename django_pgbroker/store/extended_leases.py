@@ -9,7 +9,12 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 
 def extend_lease(gateway: CallerGateway, claim: ClaimedJob, lease_seconds: float) -> None:
-    """Extend a lease until ``lease_seconds`` after the job's timeout. Does nothing if the lease is lost."""
+    """Extend a lease until ``lease_seconds`` after the job's timeout. Do nothing if the lease is lost.
+
+    This is for atomic jobs under ``REPEATABLE READ`` or ``SERIALIZABLE``, whose transaction cannot delete a row that
+    was updated after its snapshot. The lease is extended once before the transaction starts, and heartbeats then leave
+    the row alone.
+    """
     gateway.execute("extend_lease", {"id": claim.id, "token": claim.lease_token, "lease_seconds": lease_seconds})
 
 

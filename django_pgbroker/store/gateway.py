@@ -1,4 +1,4 @@
-"""The only place that runs SQL: named statements on the broker's own connections and on the caller's of Django."""
+"""Run named SQL statements, on an internal psycopg connection or on the caller's Django connection."""
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -43,11 +43,11 @@ class UTCLoader(Loader):
 
 
 class Gateway:
-    """Runs the named statements on one psycopg connection that belongs to the broker.
+    """Runs named statements on an internal psycopg connection. Errors are psycopg's.
 
     Args:
-        connection: an open connection in autocommit mode, made by ``runtime.connections``.
-        alias: the key of ``settings.DATABASES`` that it was made by.
+        connection: An open connection in autocommit mode, from ``runtime.connections``.
+        alias: The key of ``settings.DATABASES`` that the connection was created from.
     """
 
     def __init__(self, connection: psycopg.Connection[Row], alias: str = DEFAULT_DB_ALIAS) -> None:
@@ -56,19 +56,15 @@ class Gateway:
 
     @property
     def process_id(self) -> int | None:
-        """The server process behind the connection; ``None`` where that changes from one transaction to the next."""
+        """The backend's process ID, or ``None`` if it can change between transactions."""
         return self.connection.info.backend_pid
 
     def bound_silence(self, seconds: float) -> None:
-        """Wait for each word of the server for so long at most, the one that is waited for now too."""
+        """Limit how long to wait for each response from the server, including a wait in progress."""
         self.connection.silence_seconds = seconds  # type: ignore[attr-defined]
 
     def send(self, name: str, params: Params | None = None) -> psycopg.Cursor[Row]:
-        """Run a statement and return its cursor; inside ``pipeline()`` the answer arrives later.
-
-        Raises:
-            psycopg.Error: as the server answered.
-        """
+        """Run a statement and return its cursor. In a pipeline, the result arrives later."""
         given = params or {}
         if self.connection.cursor_factory is not psycopg.Cursor:  # Django's connection, during migrate.
             return self.connection.execute(statement(name).text, given)
@@ -81,31 +77,31 @@ class Gateway:
         return self.send(name, params).fetchall()
 
     def fetch_one(self, name: str, params: Params | None = None) -> Row:
-        """Run a statement that always answers one row, and return it."""
+        """Run a statement that always returns one row, and return that row."""
         row = self.send(name, params).fetchone()
         if row is None:
             raise LookupError(f"Statement {name} returned no rows.")
         return row
 
     def execute(self, name: str, params: Params | None = None) -> int:
-        """Run a statement and return how many rows it touched."""
+        """Run a statement and return the number of affected rows."""
         return self.send(name, params).rowcount
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
-        """One transaction; committed at the end of the block, rolled back by an exception."""
         with self.connection.transaction():
             yield
 
     @contextmanager
     def pipelined_transaction(self, meanwhile: Callable[[], None] = lambda: None) -> Iterator[None]:
-        """One transaction whose statements travel in one round trip; read the answers after the block.
+        """Run the block's statements in one transaction and one round trip. Read their results after the block.
 
         Args:
-            meanwhile: called when all statements are on their way, the COMMIT too.
+            meanwhile: Called after all statements and the COMMIT are sent, before waiting for the results.
 
         Raises:
-            psycopg.Error: a statement failed and all is rolled back; or the connection was lost, perhaps in the commit.
+            psycopg.Error: A statement failed and the transaction was rolled back, or the connection was lost. In that
+                case, the transaction may have committed.
         """
         try:
             with self.connection.pipeline():
@@ -126,13 +122,11 @@ _default_lock_timeout: ContextVar[int | None] = ContextVar("pgbroker_lock_timeou
 
 
 class CallerGateway:
-    """Runs the named statements on the caller's Django connection, inside the caller's transaction.
-
-    Errors are Django's own (``django.db.DatabaseError`` and below). ``fetch_guarded`` never costs the caller's writes.
+    """Runs named statements on the caller's Django connection, inside the caller's transaction. Errors are Django's.
 
     Args:
-        alias: a key of ``settings.DATABASES``.
-        connection: another Django connection to the same database; by default the alias's of this thread.
+        alias: A key of ``settings.DATABASES``.
+        connection: Another Django connection to the same database. The default is this thread's connection.
     """
 
     def __init__(self, alias: str = DEFAULT_DB_ALIAS, connection: BaseDatabaseWrapper | None = None) -> None:
@@ -141,14 +135,14 @@ class CallerGateway:
 
     @property
     def connection(self) -> BaseDatabaseWrapper:
-        """Django's connection of the thread that asked first, or the one that was given."""
+        """The connection that was passed in, or else that of the first thread to use this gateway."""
         if self._connection is None:
             self._connection = connections[self.alias]
         return self._connection
 
     @property
     def is_in_transaction(self) -> bool:
-        """Whether the caller has a transaction open, by ``atomic``, by hand or by a raw BEGIN."""
+        """Whether a transaction is open, through ``atomic()``, disabled autocommit or a raw BEGIN."""
         connection = self.connection
         if connection.in_atomic_block:
             return True
@@ -163,19 +157,16 @@ class CallerGateway:
             return list(cursor.fetchall())
 
     def execute(self, name: str, params: Params | None = None) -> int:
-        """Run a statement and return how many rows it touched."""
+        """Run a statement and return the number of affected rows."""
         with self.connection.cursor() as cursor:
             cursor.execute(statement(name).text, params or {})
             return int(cursor.rowcount)
 
     def fetch_guarded(self, name: str, params: Params | None = None) -> list[Row]:
-        """Run a statement and return its rows; when it fails, the caller's transaction stays as it was before.
+        """Run a statement in a savepoint and return its rows. An error leaves the caller's transaction usable.
 
-        Inside a transaction the statement travels between SAVEPOINT and RELEASE in one round trip. Where the connection
-        cannot send several statements at once (server-side binding, a pipeline), they are three.
-
-        Raises:
-            django.db.DatabaseError: as the server answered.
+        SAVEPOINT, the statement and RELEASE are sent in one round trip. They are sent separately if the connection
+        can't combine statements, as with server-side binding or in a pipeline.
         """
         connection = self.connection
         if not self.is_in_transaction:
@@ -209,7 +200,7 @@ class CallerGateway:
             try:
                 rows = self.fetch(name, params)
             except (DatabaseError, InterfaceError):
-                # a pipeline that has failed ignores whatever is sent before its next synchronisation
+                # After an error, a pipeline ignores all statements until the next sync.
                 synchronise()
                 self._roll_back_to_savepoint()
                 synchronise()
@@ -221,15 +212,12 @@ class CallerGateway:
     def all_or_nothing(
         self, lock_timeout_milliseconds: int | None = None, *, read_committed: bool = False
     ) -> Iterator[None]:
-        """A transaction around the block, or a savepoint in the caller's: when it fails, the caller's writes stay.
+        """Run the block in a transaction, or in a savepoint if the caller has a transaction open.
 
         Args:
-            lock_timeout_milliseconds: the longest wait for a lock; in the caller's transaction its own limit counts.
-            read_committed: override the project's isolation level, unless the transaction is the caller's. A lock
-                timeout implies it: the statement after a wait for a lock must see what its holder committed.
-
-        Raises:
-            django.db.DatabaseError: as the server answered.
+            lock_timeout_milliseconds: The maximum wait for a lock. Ignored in the caller's transaction.
+            read_committed: Override the project's isolation level, unless the transaction is the caller's. A lock
+                timeout implies this, because the statement after a lock wait must see what the lock's holder committed.
         """
         connection = self.connection
         if lock_timeout_milliseconds is None:
@@ -244,7 +232,7 @@ class CallerGateway:
                         cursor.execute(f"set local lock_timeout = {int(lock_timeout_milliseconds)}")
                 yield
             return
-        # begun by hand: Django's atomic() knows nothing of it
+        # The transaction was opened manually, so atomic() doesn't know about it.
         with connection.cursor() as cursor:
             cursor.execute(f"savepoint {_SAVEPOINT}")
             try:
@@ -266,11 +254,7 @@ class CallerGateway:
             _default_lock_timeout.reset(token)
 
     def send_closing(self, name: str, params: Params) -> int:
-        """Run the last statement of the caller's transaction, and return its number of rows.
-
-        Raises:
-            psycopg.Error: as the server answered; the transaction has failed.
-        """
+        """Run the last statement of the caller's transaction and return its row count. Errors are psycopg's."""
         return int(self.connection.connection.execute(statement(name).text, params).rowcount)
 
     def _open_cursor(self, name: str) -> AbstractContextManager[CursorWrapper]:
@@ -294,7 +278,7 @@ class CallerGateway:
                 cursor.execute(f"rollback to savepoint {_SAVEPOINT}")
                 cursor.execute(f"release savepoint {_SAVEPOINT}")
         except (DatabaseError, InterfaceError):
-            # the transaction cannot be saved: Django must not commit it as if nothing had happened
+            # The transaction is beyond repair, so Django must not commit it.
             if self.connection.in_atomic_block:
                 self.connection.needs_rollback = True
 
@@ -332,22 +316,14 @@ def _is_idle(connection: BaseDatabaseWrapper) -> bool:
 
 @contextmanager
 def separate_transaction(alias: str, lock_timeout_milliseconds: int) -> Iterator[CallerGateway]:
-    """A transaction of its own on a new connection, made by Django as the alias says and closed afterwards.
-
-    Args:
-        alias: a key of ``settings.DATABASES``.
-        lock_timeout_milliseconds: the longest wait for a lock.
-
-    Raises:
-        django.db.DatabaseError: as the server answered, or no connection is to be had.
-    """
+    """Run the block in its own transaction on a new Django connection, which is closed afterwards."""
     connection = connections.create_connection(alias)
     try:
         connection.ensure_connection()
         connection.set_autocommit(False)
         _use_read_committed(connection)
         with connection.cursor() as cursor:
-            # local: behind a transaction pooler a session setting would reach other clients
+            # Behind a transaction pooler, a session-level setting would leak to other clients.
             cursor.execute(f"set local lock_timeout = {int(lock_timeout_milliseconds)}")
         yield CallerGateway(alias, connection)
         connection.commit()

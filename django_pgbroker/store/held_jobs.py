@@ -1,4 +1,4 @@
-"""Find and hold the jobs that a verb is for, so that nothing happens to them before it is done. For ``operations``."""
+"""Find, count and lock the jobs that an action applies to, by ID or with a filter."""
 
 from collections.abc import Iterable
 from datetime import datetime
@@ -12,7 +12,7 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway, Params, Row
 
 
 class HeldJob(NamedTuple):
-    """One job whose row the caller's transaction holds; queue, tenant and job type are names."""
+    """A job whose row the caller's transaction has locked."""
 
     id: int
     state: JobState
@@ -23,19 +23,16 @@ class HeldJob(NamedTuple):
 
 
 class Cutoff(NamedTuple):
-    """What was there when a bulk verb began: jobs with ids up to ``job_id``, and those that ended before ``at``."""
+    """The jobs that existed when a bulk action began: live IDs up to ``job_id``, and jobs finished before ``at``."""
 
     job_id: int
     at: datetime
 
 
 def lock_jobs(gateway: CallerGateway, ids: Iterable[int]) -> list[HeldJob]:
-    """Hold the live jobs of these ids, and those that have finished; the ids that are missing exist nowhere.
+    """Lock live and archived jobs. IDs that are missing from the result don't exist.
 
-    Two statements: a job that finishes while the first one waits for it is found by the second.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
+    This takes two statements, so that the second finds a job that finishes while the first is waiting for it.
     """
     held = _held(gateway.fetch("lock_jobs", {"ids": array_of_integers(ids)}))
     missing = set(ids) - {job.id for job in held}
@@ -45,29 +42,16 @@ def lock_jobs(gateway: CallerGateway, ids: Iterable[int]) -> list[HeldJob]:
 
 
 def find_existing(gateway: CallerGateway | Gateway, ids: Iterable[int]) -> list[int]:
-    """Which of these jobs exist, live or finished.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the IDs that belong to a live or archived job."""
     return [int(job_id) for (job_id,) in gateway.fetch("find_existing_jobs", {"ids": array_of_integers(sorted(ids))})]
 
 
 def lock_matching_jobs(
     gateway: CallerGateway, chosen: JobFilter, states: Iterable[JobState], *, after: int, until: int, batch: int
 ) -> list[HeldJob]:
-    """Hold the next jobs that match, by ascending id.
+    """Lock up to ``batch`` matching jobs with ``after < id <= until``, in ID order.
 
-    Args:
-        gateway: the caller's, in a transaction.
-        chosen: the filter.
-        states: live ones, or finished ones.
-        after: look behind this id.
-        until: look up to this id.
-        batch: most jobs.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
+    ``states`` must be all live or all finished.
     """
     params = {"after": after, "until": until, "batch": batch}
     if _are_live(states):
@@ -86,18 +70,10 @@ def find_window(
     until: int | None,
     rows: int,
 ) -> int | None:
-    """The last id among the next ``rows`` rows behind ``after``; None when none is left up to ``until``.
+    """Return the last ID among the next ``rows`` rows with ``after < id <= until``, or ``None`` if there are none.
 
-    Args:
-        gateway: the caller's.
-        chosen: the filter: with a fingerprint the rows are those of its group, else all of these states.
-        states: live ones, or finished ones.
-        after: look behind this id.
-        until: look up to this id; None sets no end.
-        rows: so many.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
+    ``states`` must be all live or all finished. If the filter has a fingerprint, only that error group is scanned. The
+    rest of the filter is ignored.
     """
     params: Params = {"after": after, "until": MAX_ID if until is None else until, "rows": rows}
     if _are_live(states):
@@ -113,11 +89,7 @@ def find_window(
 def count_matching(
     gateway: CallerGateway, chosen: JobFilter, states: Iterable[JobState], *, most: int, rows: int
 ) -> tuple[int, bool]:
-    """How many jobs match, at most one more than ``most``, among ``rows`` rows; and whether those were all.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Count up to ``limit + 1`` matches among ``rows`` rows. Return the count and whether all rows were scanned."""
     params = {"most": most, "rows": rows}
     if _are_live(states):
         [(count, is_complete)] = gateway.fetch("count_matching_jobs", {**_live_params(chosen, states), **params})
@@ -131,24 +103,14 @@ def count_matching(
 
 
 def find_cutoff(gateway: CallerGateway) -> Cutoff:
-    """What is there now.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
     [row] = gateway.fetch("find_cutoff")
     return Cutoff._make(row)
 
 
 def find_bulk_progress(gateway: CallerGateway, target: str) -> tuple[int, int]:
-    """The last id that a bulk verb has reached, and how many jobs it has changed, by its entries in the audit log.
+    """Return the last ID that a bulk action reached and the number of jobs it changed, according to the audit log.
 
-    Args:
-        gateway: the caller's.
-        target: JSON text that the targets of its entries contain.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
+    ``target`` is JSON text that is contained in the target of each of the action's entries.
     """
     [(reached, changed)] = gateway.fetch("find_bulk_progress", {"target": target})
     return int(reached), int(changed)
@@ -160,7 +122,7 @@ def _held(rows: Iterable[Row]) -> list[HeldJob]:
 
 def _are_live(states: Iterable[JobState]) -> bool:
     chosen = frozenset(states)
-    assert chosen <= LIVE_STATES or chosen <= FINISHED_STATES, "one table at a time"
+    assert chosen <= LIVE_STATES or chosen <= FINISHED_STATES, "Live and finished states cannot be mixed."
     return chosen <= LIVE_STATES
 
 
@@ -187,7 +149,7 @@ def _archived_params(chosen: JobFilter, states: Iterable[JobState]) -> dict[str,
 
 
 def _group_params(chosen: JobFilter) -> dict[str, object]:
-    """Its states are no question: all are dead letters."""
+    """The states are left out, because these statements only read dead letters."""
     params = _archived_params(chosen, ())
     del params["states"]
     return {**params, "fingerprint": read_fingerprint(chosen.fingerprint)}

@@ -1,4 +1,4 @@
-"""Translate names to ids and back, once a connection. Called by the worker when it has connected."""
+"""Look up IDs by name."""
 
 from collections.abc import Iterable
 
@@ -7,10 +7,10 @@ from django_pgbroker.store.gateway import Gateway
 
 
 def find_queue_ids(gateway: Gateway, names: Iterable[str]) -> dict[str, int]:
-    """Queue names to ids; a name without a row is left out."""
+    """Map queue names to IDs. Unknown names are left out."""
     return dict(gateway.fetch("find_queue_ids", {"names": array_of_texts(names)}))
 
 
 def find_job_type_ids(gateway: Gateway, names: Iterable[str]) -> dict[str, int]:
-    """Job type names to ids; a name without a row is left out."""
+    """Map job type names to IDs. Unknown names are left out."""
     return dict(gateway.fetch("find_job_type_ids", {"names": array_of_texts(names)}))

@@ -1,4 +1,4 @@
-"""Change jobs whose rows the caller has locked. Called by ``operations.job_actions``."""
+"""Change jobs whose rows the caller has locked."""
 
 import json
 from collections.abc import Iterable
@@ -19,13 +19,13 @@ def change(gateway: CallerGateway, name: str, jobs: Iterable[HeldJob], **params:
 
 
 def release_blocked_jobs(gateway: CallerGateway, jobs: Iterable[HeldJob], actor: str, reason: str | None) -> list[int]:
-    """Satisfy what blocked jobs wait for; due ones are pending then, the others scheduled."""
+    """Satisfy all dependencies of blocked jobs. They become pending, or scheduled if they aren't due."""
     why = ": ".join(filter(None, (f"{RELEASED_BY}{actor}", reason)))
     return change(gateway, "release_blocked_jobs", jobs, reason=why)
 
 
 class Redriven(NamedTuple):
-    """One job that came back: its state now, and the name of its queue."""
+    """A redriven job with its new state and the name of its queue."""
 
     id: int
     state: JobState
@@ -35,13 +35,12 @@ class Redriven(NamedTuple):
 def redrive_jobs(
     gateway: CallerGateway, ids: Iterable[int], *, keep_attempts: bool, timeout_seconds: int
 ) -> list[Redriven]:
-    """Send finished jobs back to their queues; those that wait for others come back blocked.
+    """Requeue finished jobs. A job with unmet dependencies becomes blocked.
 
     Args:
-        gateway: the caller's.
-        ids: of the jobs; what they wait for is held (``hold_open_parents``).
-        keep_attempts: grant one more attempt than were used, instead of all of them anew.
-        timeout_seconds: of those whose own is not known.
+        ids: The jobs. Lock their parents with ``lock_open_parents()`` first.
+        keep_attempts: Keep the attempt count and allow at least one more attempt, instead of resetting it.
+        timeout_seconds: The timeout for jobs that were archived without one.
     """
     params = {
         "ids": array_of_integers(ids),
@@ -54,7 +53,7 @@ def redrive_jobs(
 
 
 def edit_job(gateway: CallerGateway, job_id: int, arguments: str, version: int, *, is_dead_letter: bool) -> str | None:
-    """Replace the arguments of a job, as JSON text; returns those before, or None when the job is gone."""
+    """Replace a job's arguments. Return the old arguments as JSON text, or ``None`` if the job is gone."""
     name = "edit_dead_letter" if is_dead_letter else "edit_payload"
     for (before,) in gateway.fetch(name, {"id": job_id, "arguments": arguments, "version": version}):
         return str(before)
@@ -78,6 +77,6 @@ def lock_keys_of_job(gateway: CallerGateway, job_id: int) -> list[str] | None:
 
 
 def release_keys(gateway: CallerGateway, job_id: int, keys: Iterable[str]) -> None:
-    """Take locked keys away from a job."""
+    """Remove locked keys from a job."""
     for key in keys:
         gateway.execute("release_job_key", {"key": key, "job_id": job_id})

@@ -22,7 +22,12 @@ _IDLE = "idle_in_transaction_session_timeout"
 class JobTransaction:
     """The transaction of one attempt, inside ``atomic()``. Its own statements bypass Django's query log.
 
-    The server ends it after ``idle_seconds`` without a query, so that a frozen process does not keep its locks.
+    It detects a handler that ends the transaction, using a mark: a setting with two values. ``SET LOCAL`` gives it one
+    for this transaction. ``SET`` gives it another, which appears only if the transaction commits. Neither takes a
+    snapshot, so a handler can still run ``SET TRANSACTION``.
+
+    The server ends the transaction after ``idle_seconds`` without a query, so that a frozen process does not keep its
+    locks.
     """
 
     def __init__(self, wrapper: BaseDatabaseWrapper, lease_token: int, idle_seconds: float | None = None) -> None:

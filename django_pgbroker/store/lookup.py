@@ -1,4 +1,4 @@
-"""Look one job up, live or finished. Called by the handles."""
+"""Look up a live or finished job."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -13,12 +13,11 @@ from django_pgbroker.store.gateway import CallerGateway
 
 @dataclass(frozen=True)
 class FoundJob:
-    """How a job stands.
+    """The state and result of a job.
 
     Args:
-        job_type: its name.
-        result: JSON text; ``None`` when none is stored.
-        reason: why it was cancelled, expired or given up, or why its result is not stored.
+        result: JSON text, or ``None`` if no result is stored.
+        reason: Why the job was cancelled, expired or became a dead letter, or why its result wasn't stored.
     """
 
     state: JobState
@@ -30,11 +29,7 @@ class FoundJob:
 
 
 def find_job(gateway: CallerGateway, job_id: int) -> FoundJob | None:
-    """The job of this id, or ``None``; one statement, so a job that finishes meanwhile is never missed.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return a live or archived job, or ``None``. It is one statement, so a job that finishes isn't missed."""
     for state, *rest in gateway.fetch("find_job", {"id": job_id}):
         return FoundJob(JobState(state), *rest)
     return None

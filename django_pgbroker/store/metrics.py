@@ -1,4 +1,4 @@
-"""Bounded reads for metrics. They need the planner settings of the broker's own connections."""
+"""Bounded queries for metrics. They need the planner settings of internal connections."""
 
 from collections.abc import Iterable
 from typing import NamedTuple

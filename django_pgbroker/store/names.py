@@ -1,4 +1,4 @@
-"""Find and create the rows of queues, job types and tenants. Called by enqueue and where names are declared."""
+"""Find and create the rows of queues, job types and tenants."""
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
@@ -10,13 +10,7 @@ LOCK_TIMEOUT_MILLISECONDS = 2000
 
 @dataclass(frozen=True)
 class Names:
-    """Names that should have rows.
-
-    Args:
-        queues: name to the seconds of ageing that a new queue gets.
-        job_types: names of job types.
-        tenants: names of tenants.
-    """
+    """Names of queues, job types and tenants. ``queues`` maps each name to the ``ageing_seconds`` for a new queue."""
 
     queues: Mapping[str, int] = field(default_factory=dict)
     job_types: Collection[str] = ()
@@ -38,11 +32,7 @@ def find_missing_names(gateway: CallerGateway, names: Names) -> Names:
 
 
 def add_names(gateway: CallerGateway, names: Names) -> None:
-    """Create the rows that do not exist. Never in a caller's transaction: every other first user would wait for it.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Create the missing rows. Never call this in a caller's transaction: other users of the names would wait."""
     queues = sorted(names.queues)
     gateway.execute(
         "add_names",
@@ -56,34 +46,20 @@ def add_names(gateway: CallerGateway, names: Names) -> None:
 
 
 def find_patience(gateway: CallerGateway) -> int:
-    """How long another connection may wait for names, in milliseconds: no longer than the caller's transaction would.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the lock timeout for creating names, in milliseconds. It is at most that of the caller's transaction."""
     [(limit,)] = gateway.fetch("read_lock_timeout")
     return min(LOCK_TIMEOUT_MILLISECONDS, limit or LOCK_TIMEOUT_MILLISECONDS)
 
 
 def add_names_apart(alias: str, names: Names, lock_timeout_milliseconds: int) -> None:
-    """Create the rows that do not exist in a transaction of its own, on a second connection.
+    """Create the missing rows in their own transaction, on a second connection.
 
-    Args:
-        alias: a key of ``settings.DATABASES``.
-        names: that should have rows.
-        lock_timeout_milliseconds: the longest wait for a name that another transaction is about to create.
-
-    Raises:
-        django.db.DatabaseError: as the server answered, or no connection is to be had.
+    The timeout limits the wait for another transaction that is creating the same name.
     """
     with separate_transaction(alias, lock_timeout_milliseconds) as gateway:
         add_names(gateway, names)
 
 
 def find_queue_names(gateway: CallerGateway) -> list[str]:
-    """The names of all queues, sorted.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the names of all queues, sorted."""
     return [str(name) for (name,) in gateway.fetch("find_queue_names")]

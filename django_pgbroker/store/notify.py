@@ -1,4 +1,4 @@
-"""Send the word that queues have work. Called by the announcer."""
+"""Notify workers of new jobs."""
 
 from collections.abc import Iterable
 
@@ -7,9 +7,5 @@ from django_pgbroker.store.gateway import Gateway
 
 
 def notify_queues(gateway: Gateway, channel: str, queues: Iterable[str]) -> None:
-    """Notify ``channel`` once for each queue, with the queue's name as payload.
-
-    Raises:
-        psycopg.Error: as the server answered; nobody was notified.
-    """
+    """Send a notification on ``channel`` for each queue, with the queue's name as the payload."""
     gateway.send("notify_queues", {"channel": channel, "queues": array_of_texts(queues)})

@@ -1,4 +1,4 @@
-"""Look at one job and take it by its id. Called by the run by hand (``pgbroker_run``)."""
+"""Inspect and claim one job by its ID."""
 
 from typing import NamedTuple
 
@@ -10,7 +10,7 @@ from django_pgbroker.store.limits.admission import send_admit_jobs
 
 
 class JobStanding(NamedTuple):
-    """Where a job stands; times are epoch seconds of the database's clock."""
+    """The status of a job that is to be run manually. Times are epoch seconds on the database's clock."""
 
     state: JobState
     queue: str
@@ -25,25 +25,21 @@ class JobStanding(NamedTuple):
 
 
 def find_job_standing(gateway: Gateway, job_id: int) -> JobStanding | None:
-    """Where a job stands, live or finished; None when there is none of this id."""
+    """Return the status of a live or archived job, or ``None`` if it doesn't exist."""
     for state, *rest in gateway.fetch("find_job_standing", {"id": job_id}):
         return JobStanding(JobState(state), *rest)
     return None
 
 
 def promote_one_job(gateway: Gateway, job_id: int) -> None:
-    """Make a scheduled job pending now; any other one stays as it is."""
+    """Make a job pending now if it is scheduled."""
     gateway.execute("promote_one_job", {"id": job_id})
 
 
 def claim_one_job(gateway: Gateway, job_id: int, worker_id: int, lease_seconds: float) -> ClaimedJob | None:
-    """Claim one pending job; None when it cannot be had, which ``find_job_standing`` explains.
+    """Claim one pending job. If that fails, return ``None``, and ``find_job_status()`` shows why.
 
-    Args:
-        gateway: a connection of the broker's own, in a transaction if a limit may apply to the job.
-        job_id: the job.
-        worker_id: who holds it.
-        lease_seconds: how long it may be held without a renewal.
+    Call this in a transaction if a limit may apply to the job.
     """
     params = {"id": job_id, "lease_seconds": lease_seconds, "worker_id": worker_id}
     claims = read_claimed_jobs(gateway.send("claim_one_job", params))

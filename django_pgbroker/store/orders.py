@@ -1,4 +1,4 @@
-"""Give orders to a worker, in its row. Called by ``operations.workers``."""
+"""Store control commands in a worker's row."""
 
 import json
 from dataclasses import dataclass
@@ -9,16 +9,14 @@ from django_pgbroker.store.gateway import CallerGateway
 
 @dataclass(frozen=True)
 class Standing:
-    """What a worker serves and was asked to do, by its row.
+    """A worker's queues and the control commands that it was sent.
 
     Args:
-        name: of the worker.
-        end: why it has ended; None while it runs.
-        queues: that it serves.
-        drain: whether it is to finish what runs.
-        stop: whether it is to stop at once.
-        ordered_concurrency: how many it is to run at once; None for as many as at its start.
-        paused_queues: that it is to leave.
+        end: Why the worker stopped, or ``None`` if it is running.
+        drain: Whether it should finish its running jobs and exit.
+        stop: Whether it should stop immediately.
+        ordered_concurrency: The requested concurrency, or ``None`` for the value that it started with.
+        paused_queues: The queues that it should not claim from.
     """
 
     name: str
@@ -31,11 +29,7 @@ class Standing:
 
 
 def hold_worker(gateway: CallerGateway, worker_id: int) -> Standing | None:
-    """Keep the row of a worker until the transaction ends; None where there is none.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Lock a worker's row until the transaction ends. Return ``None`` if it doesn't exist."""
     rows = gateway.fetch_guarded("hold_worker", {"worker_id": worker_id})
     if not rows:
         return None
@@ -44,11 +38,7 @@ def hold_worker(gateway: CallerGateway, worker_id: int) -> Standing | None:
 
 
 def order_worker(gateway: CallerGateway, worker_id: int, wanted: Standing) -> None:
-    """Write the orders into the row that ``hold_worker`` keeps.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Store control commands for a worker. Call ``lock_worker()`` first."""
     params = {
         "worker_id": worker_id,
         "drain": wanted.drain,
@@ -60,5 +50,5 @@ def order_worker(gateway: CallerGateway, worker_id: int, wanted: Standing) -> No
 
 
 def _read(names: Any) -> tuple[str, ...]:
-    """Names from jsonb, which connections of Django answer as text."""
+    """Django's connections return jsonb as text."""
     return tuple(json.loads(names) if isinstance(names, str) else names)

@@ -1,4 +1,4 @@
-"""Find running jobs that their worker should have stopped long ago, and take them back. Called by the overdue duty."""
+"""Find and reclaim jobs that are running long after their timeout."""
 
 from collections.abc import Sequence
 
@@ -11,23 +11,15 @@ from django_pgbroker.store.gateway import Gateway
 
 
 def find_overdue_jobs(gateway: Gateway, batch: int, margin_seconds: float) -> list[OverdueJob]:
-    """Up to ``batch`` running jobs that are so much older than their time-out.
-
-    Raises:
-        psycopg.OperationalError: the database is away.
-    """
+    """Return up to ``batch`` running jobs that are more than ``margin_seconds`` past their timeout."""
     params = {"batch": batch, "margin": float(margin_seconds)}
     return [OverdueJob._make(row) for row in gateway.fetch("find_overdue_jobs", params)]
 
 
 def take_back_overdue_jobs(gateway: Gateway, jobs: Sequence[OverdueJob]) -> dict[int, AttemptResult]:
-    """End these claims as timed out: their holder's verdict will be refused, as its token is over.
+    """End these claims as timed out. Their fencing tokens become invalid, so the worker's results are rejected.
 
-    Returns:
-        The verdicts on those that were taken back, by the ids of the jobs; others were locked, or had just ended.
-
-    Raises:
-        psycopg.OperationalError: the database is away; nothing has moved.
+    Return the results by job ID. Jobs that are locked or have just finished are left out.
     """
     judged = [judge_overdue(job, choose_retry_policy(registry.find(job.job_type), job.headers)) for job in jobs]
     results = divert_quarantined(gateway, judged)

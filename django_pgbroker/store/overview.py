@@ -1,4 +1,4 @@
-"""What the overview needs beyond the models. Called by ``operations.overview``."""
+"""Find job types that no worker runs."""
 
 from typing import NamedTuple
 
@@ -7,14 +7,14 @@ from django_pgbroker.store.gateway import CallerGateway
 
 
 class UnknownTypeRow(NamedTuple):
-    """A job type with waiting jobs, and how many of those looked at are of it."""
+    """A job type and its number of waiting jobs among the rows that were scanned."""
 
     name: str
     waiting: int
 
 
 class UntakenTypeRow(NamedTuple):
-    """A job type that waits in a queue, and how many of the jobs looked at there are of it."""
+    """A queue, a job type and its number of waiting jobs among the rows that were scanned."""
 
     queue: str
     name: str
@@ -22,22 +22,18 @@ class UntakenTypeRow(NamedTuple):
 
 
 def find_untaken_types(gateway: CallerGateway, batch: int) -> list[UntakenTypeRow]:
-    """The job types that wait in a queue where no live worker takes them, though one does elsewhere, most work first.
+    """Return the job types that live workers run, but not in the queue where their jobs wait. Most jobs first.
 
-    Args:
-        gateway: the caller's connection.
-        batch: how many rows are looked at in the head of each queue.
+    The first ``batch`` jobs of each queue are scanned.
     """
     params = {"batch": batch, "lost_after": float(LOST_AFTER_HEARTBEATS)}
     return [UntakenTypeRow(*row) for row in gateway.fetch("find_untaken_types", params)]
 
 
 def find_unknown_types(gateway: CallerGateway, batch: int) -> list[UnknownTypeRow]:
-    """The job types with waiting work that no live worker takes, most work first; empty while no worker lives.
+    """Return the job types with waiting jobs that no live worker runs, most jobs first. Empty if there are no workers.
 
-    Args:
-        gateway: the caller's connection.
-        batch: how many rows are looked at in the head of each queue, and among the parked jobs.
+    Up to ``batch`` jobs are scanned in each queue, and among the parked jobs of each type.
     """
     params = {"batch": batch, "lost_after": float(LOST_AFTER_HEARTBEATS)}
     return [UnknownTypeRow(*row) for row in gateway.fetch("find_unknown_types", params)]

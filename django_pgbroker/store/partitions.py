@@ -1,4 +1,4 @@
-"""Keep the partitions by time of the archive and of the executions. Called after migrate, by a duty and by the doctor.
+"""Create the time-based partitions of the archive and the executions.
 
 The DDL is in the SQL function ``pgbroker.create_partition``, which workers can call without owning the tables.
 """
@@ -12,16 +12,16 @@ from psycopg.pq import TransactionStatus
 from django_pgbroker.domain.schema_locks import PARTITION_LOCK
 from django_pgbroker.store.gateway import Gateway, Params
 
-#: A waiting ATTACH blocks every acknowledge behind it: give up soon, and try again.
+#: A waiting ATTACH blocks every acknowledgement, so give up quickly and retry.
 _LOCK_TIMEOUT: LiteralString = "set local lock_timeout = '500ms'"
 _TRIES = 4
 
-#: Moving this many rows out of a default partition takes about two seconds, in which acknowledges wait.
+#: Moving this many rows out of a default partition blocks acknowledgements for about two seconds.
 MOVE_LIMIT = 100_000
 
 
 class Partition(NamedTuple):
-    """One partition: the table it belongs to, its name, and its bounds in UTC (``None``: open or out of range)."""
+    """A partition with its bounds in UTC. A bound is ``None`` if it is open or out of Python's range."""
 
     parent: str
     name: str
@@ -38,7 +38,7 @@ class _Gap(NamedTuple):
 
 
 def list_partitions(gateway: Gateway) -> list[Partition]:
-    """The partitions of ``archived_job_finished`` and ``execution``, oldest first after each parent's default one."""
+    """Return the partitions of ``archived_job_finished`` and ``execution``: for each, the default, then by age."""
     return [
         Partition(parent, name, _in_utc(lower), _in_utc(upper), is_default)
         for parent, name, lower, upper, is_default in gateway.fetch("list_partitions")
@@ -46,25 +46,20 @@ def list_partitions(gateway: Gateway) -> list[Partition]:
 
 
 def ensure_partitions(gateway: Gateway, period: str, days_ahead: int = 7, move_limit: int = MOVE_LIMIT) -> list[str]:
-    """Create the partitions that are missing from the current period up to ``days_ahead`` days from now.
+    """Create the missing partitions from the current period to ``days_ahead`` days from now, and return their names.
 
-    Rows that landed in a default partition are moved into the new one in the same transaction; past periods with such
-    rows get a partition too, the latest few in one call. Where the period was changed, only what no partition covers
-    yet is added. Safe in any number of processes.
+    Rows in a default partition move to the new partition in the same transaction. Past periods with such rows get a
+    partition too, a few per call. If the period setting has changed, only the uncovered ranges are added. Any number of
+    processes can call this.
 
     Args:
-        gateway: the broker's connection.
-        period: ``day``, ``week`` (from Monday) or ``month``, all in UTC.
-        days_ahead: how many days beyond now must be covered.
-        move_limit: a period with more rows than this in a default partition is left there, for the move would hold up
-            acknowledges for long; the next period has a partition from its beginning.
-
-    Returns:
-        The names of the partitions that this call created.
+        period: ``day``, ``week`` (from Monday) or ``month``, in UTC.
+        move_limit: Skip a period with more rows than this in a default partition, because moving them would block
+            acknowledgements for too long. The following periods still get partitions.
 
     Raises:
-        psycopg.errors.LockNotAvailable: a transaction reads the history for long; call again later. Meanwhile the
-            default partition takes the rows.
+        psycopg.errors.LockNotAvailable: A long transaction is reading the history. Retry later. Until then, rows go to
+            the default partition.
     """
     created = []
     wanted = {"period": period, "days_ahead": days_ahead, "move_limit": move_limit}
@@ -96,7 +91,7 @@ def _fill(gateway: Gateway, gap: _Gap, wanted: Params) -> str | None:
     is_outermost = gateway.connection.info.transaction_status == TransactionStatus.IDLE
     with gateway.transaction():
         if is_outermost:
-            # the look after the wait for the lock must see what others have built meanwhile
+            # After waiting for the lock, the next query must see the partitions that others have created.
             gateway.connection.execute("set transaction isolation level read committed")
         gateway.connection.execute("select pg_advisory_xact_lock(%s)", [PARTITION_LOCK])
         gateway.connection.execute(_LOCK_TIMEOUT)

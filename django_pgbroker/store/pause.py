@@ -1,4 +1,4 @@
-"""Pause and resume a queue, with the audit entry in the same statement. Called by ``operations.queues`` and a duty."""
+"""Pause and resume queues."""
 
 from django_pgbroker.domain.options import NOT_GIVEN, Instant
 from django_pgbroker.store.gateway import CallerGateway, Gateway
@@ -7,11 +7,7 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway
 def pause_queue(  # noqa: PLR0917
     gateway: CallerGateway, queue: str, actor: str, source: str, reason: str | None, until: Instant = NOT_GIVEN
 ) -> bool:
-    """Pause a queue, or replace its pause; False when it is paused in just this way already or does not exist.
-
-    Raises:
-        django.db.DatabaseError: as the server answered; nothing has changed.
-    """
+    """Pause a queue or replace its pause, with an audit entry. Return ``False`` if nothing changed."""
     params = {
         "queue": queue,
         "actor": actor,
@@ -24,20 +20,12 @@ def pause_queue(  # noqa: PLR0917
 
 
 def resume_queue(gateway: CallerGateway, queue: str, actor: str, source: str, reason: str | None) -> bool:
-    """Resume a queue; False when it is not paused or does not exist.
-
-    Raises:
-        django.db.DatabaseError: as the server answered; nothing has changed.
-    """
+    """Resume a queue, with an audit entry. Return ``False`` if it isn't paused or doesn't exist."""
     params = {"queue": queue, "actor": actor, "source": source, "reason": reason}
     return bool(gateway.fetch_guarded("resume_queue", params))
 
 
 def resume_due_queues(gateway: Gateway, *, actor: str, source: str, reason: str) -> list[str]:
-    """Resume all queues whose pause was to end by now, and name them.
-
-    Raises:
-        psycopg.Error: as the server answered; nothing has changed.
-    """
+    """Resume the queues whose pause has expired, with audit entries, and return their names."""
     params = {"actor": actor, "source": source, "reason": reason}
     return [str(name) for (name,) in gateway.fetch("resume_due_queues", params)]

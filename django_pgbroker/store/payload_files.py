@@ -4,7 +4,7 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 
 def name_file(gateway: CallerGateway, job_id: int) -> str:
-    """Return a new file name. Call this in the transaction that stores the name."""
+    """Return a new file name in ``PAYLOAD_STORAGE``. Call this in the transaction that stores the name."""
     [(name,)] = gateway.fetch("name_payload_file", {"id": job_id})
     return str(name)
 

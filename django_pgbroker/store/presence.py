@@ -1,4 +1,4 @@
-"""Rows of workers that went silent. Called by the presence duty; jobs come back by their lease, never by these rows."""
+"""Mark and delete the rows of workers that have stopped."""
 
 from typing import NamedTuple
 
@@ -6,7 +6,7 @@ from django_pgbroker.store.gateway import Gateway
 
 
 class LostWorker(NamedTuple):
-    """A worker that missed five of its own heartbeats."""
+    """A worker that missed five heartbeats."""
 
     id: int
     name: str
@@ -14,20 +14,14 @@ class LostWorker(NamedTuple):
 
 
 def mark_lost_workers(gateway: Gateway, batch: int) -> list[LostWorker]:
-    """Mark up to ``batch`` silent workers as stopped, with the reason ``lost``.
+    """Mark up to ``batch`` unresponsive workers as stopped, with the reason ``lost``.
 
-    A worker that was only slow takes the mark off with its next heartbeat.
-
-    Raises:
-        psycopg.Error: as the server answered; nothing is marked.
+    A worker that was only slow clears the mark with its next heartbeat. Reclaiming jobs depends on their leases, not on
+    this mark.
     """
     return [LostWorker(*row) for row in gateway.fetch("mark_lost_workers", {"batch": batch})]
 
 
 def prune_workers(gateway: Gateway, batch: int) -> int:
-    """Delete up to ``batch`` workers that stopped seven days ago or earlier, and return how many.
-
-    Raises:
-        psycopg.Error: as the server answered; nothing is deleted.
-    """
+    """Delete up to ``batch`` workers that stopped at least seven days ago, and return their number."""
     return gateway.execute("prune_workers", {"batch": batch})

@@ -1,4 +1,4 @@
-"""Store how far running jobs are, behind their fencing tokens. Called in the worker's turn."""
+"""Store the progress of running jobs."""
 
 from collections.abc import Sequence
 from operator import itemgetter
@@ -13,13 +13,10 @@ from django_pgbroker.store.gateway import Gateway
 
 
 def send_record_progress(gateway: Gateway, reports: Sequence[ProgressReport]) -> psycopg.Cursor[Any]:
-    """Store the newest progress of claimed jobs; in a pipeline the answer arrives with the transaction's end.
+    """Store the latest progress of claimed jobs. Pass at least one report, and at most one per job.
 
-    ``acknowledge.read_ack_report`` reads it: ``busy`` ones can be tried again, ``stale`` ones changed nothing.
-
-    Args:
-        gateway: a connection of the broker's own.
-        reports: at least one, one a job.
+    Read the result with ``read_ack_report()``. Reports for ``busy`` jobs can be retried. Those for ``stale`` jobs were
+    ignored.
     """
     ids, tokens, told = zip(*sorted(reports, key=itemgetter(0)), strict=True)
     stages = [progress and progress.stage and storable_text(gateway.connection, progress.stage) for progress in told]

@@ -1,4 +1,4 @@
-"""Make scheduled jobs pending when they are due. Called by the promoter duty and by workers that look for work."""
+"""Make scheduled jobs pending when they are due."""
 
 from typing import Any
 
@@ -7,11 +7,11 @@ import psycopg
 from django_pgbroker.domain.records import Promotion
 from django_pgbroker.store.gateway import Gateway
 
-#: Looks at all scheduled jobs of the queue.
+#: No lower bound: scan all scheduled jobs of the queue.
 NO_FLOOR = float("-inf")
 
 
-#: Retries are promoted as all other jobs are.
+#: No retry budget: promote retries like any other job.
 NO_BUDGET = 1.0
 
 
@@ -24,13 +24,12 @@ def send_promote_jobs(
     *,
     claim_floor: float = NO_FLOOR,
 ) -> psycopg.Cursor[Any]:
-    """Send the promotion; in a pipeline its answer arrives with the transaction's end. See ``promote_jobs``."""
+    """Send ``promote_jobs`` without waiting. Read the result with ``read_promotion()``."""
     params = {"queue_id": queue_id, "batch": batch, "floor": floor, "retry_share": retry_share}
     return gateway.send("promote_jobs", {**params, "claim_floor": claim_floor})
 
 
 def read_promotion(cursor: psycopg.Cursor[Any]) -> Promotion:
-    """The answer of a promotion."""
     row = cursor.fetchone()
     return Promotion._make(row) if row else Promotion(0, None, None)
 
@@ -41,11 +40,8 @@ def promote_jobs(
     """Move up to ``batch`` due jobs of one queue from scheduled to pending.
 
     Args:
-        gateway: a connection of the broker's own.
-        queue_id: the queue.
-        batch: the most jobs to move.
-        floor: epoch seconds of the lowest ``available_at`` to look at.
-        retry_share: while fresh jobs wait, so much of the batch may be retries (0 to 1); the others are put off by up
-            to a quarter of a minute.
+        floor: The lowest ``available_at`` to scan, in epoch seconds.
+        retry_share: The share of the batch, from 0 to 1, that can be retries while new jobs are waiting. The other
+            retries are postponed by up to 15 seconds.
     """
     return read_promotion(send_promote_jobs(gateway, queue_id, batch, floor, retry_share))

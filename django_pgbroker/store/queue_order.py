@@ -1,4 +1,4 @@
-"""Change the ageing of a queue, and bring its jobs into the new order. Called by ``operations.queue_settings``."""
+"""Change the ageing of a queue and reorder its jobs."""
 
 from typing import NamedTuple
 
@@ -7,7 +7,7 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 
 class Reordered(NamedTuple):
-    """What one batch came to: the id it ended with (None: nothing was left), jobs out of place, and those moved."""
+    """The result of one batch. ``last_id`` is ``None`` if no jobs were left to scan."""
 
     last_id: int | None
     astray: int
@@ -17,32 +17,20 @@ class Reordered(NamedTuple):
 def set_queue_ageing(  # noqa: PLR0917
     gateway: CallerGateway, queue: str, ageing_seconds: int, actor: str, source: str, reason: str | None
 ) -> bool:
-    """Change it, with the audit entry; False when it is so already or the queue does not exist.
-
-    Raises:
-        django.db.DatabaseError: as the server answered; nothing has changed.
-    """
+    """Change a queue's ageing, with an audit entry. Return ``False`` if it is unchanged or the queue doesn't exist."""
     params = {"queue": queue, "ageing_seconds": ageing_seconds, "actor": actor, "source": source, "reason": reason}
     return bool(gateway.fetch_guarded("set_queue_ageing", params))
 
 
 def reorder_jobs(gateway: CallerGateway | Gateway, queue: str, after: int, batch: int) -> Reordered:
-    """Bring jobs of the queue into order, among the next ``batch`` jobs behind the id ``after``.
-
-    Raises:
-        django.db.DatabaseError: as the server answered; nothing has changed.
-    """
+    """Recalculate the claim order of a queue's jobs, among the next ``batch`` jobs after the ID ``after``."""
     fetch = gateway.fetch_guarded if isinstance(gateway, CallerGateway) else gateway.fetch
     [row] = fetch("reorder_jobs", {"queue": queue, "after": after, "batch": batch})
     return Reordered(*row)
 
 
 def find_job_writers(gateway: CallerGateway) -> frozenset[str]:
-    """The other transactions that have written or locked jobs and have not ended.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the virtual IDs of other open transactions that have written or locked jobs."""
     return frozenset(str(transaction) for (transaction,) in gateway.fetch_guarded("find_job_writers"))
 
 

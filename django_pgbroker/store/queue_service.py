@@ -1,14 +1,10 @@
-"""Whether anybody takes the jobs of a queue. Called by ``operations.background``."""
+"""Find out whether queues have workers."""
 
 from django_pgbroker.store.gateway import CallerGateway
 
 
 def find_queue_service(gateway: CallerGateway, queue: str) -> tuple[bool, bool]:
-    """Whether a queue is paused, and whether a live worker serves it.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return whether a queue is paused, and whether a live worker serves it."""
     [(is_paused, is_served)] = gateway.fetch("find_queue_service", {"queue": queue})
     return is_paused, is_served
 

@@ -1,4 +1,4 @@
-"""Recover jobs whose lease has lapsed, and what a worker holds after a commit in doubt."""
+"""Reclaim jobs whose lease has expired, and check a worker's claims after an uncertain commit."""
 
 import random
 from collections.abc import Callable, Collection
@@ -12,7 +12,7 @@ from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.failures.quarantine import divert_quarantined
 from django_pgbroker.store.gateway import Gateway
 
-#: Jobs that are lost together come back over so much more time for each of them: a hundred over a second.
+#: Retries of jobs that are lost together are spread over this much time per job, so a hundred take a second.
 _SPREAD_SECONDS = 0.01
 
 
@@ -24,26 +24,16 @@ def reclaim_jobs(
     grace_seconds: float = 0.0,
     review: Callable[[ExpiredLease], ExpiredLease | None] = lambda job: job,
 ) -> list[ReclaimedJob]:
-    """Move up to ``batch`` lapsed jobs back to their queue, or to the dead letters when their attempts are spent.
+    """Requeue up to ``batch`` jobs whose lease has expired, and return them.
 
-    Those of a type whose losses are quarantined as an error wait there instead.
-
-    Safe in any number of processes, and beside the owner: the acknowledge asks again, under the lock, whether the lease
-    is over, and a row that somebody else holds is seen again on the next tick. The more jobs were lost together, the
-    longer is the time over which they come back.
+    A job with no attempts left becomes a dead letter. One whose error is quarantined is parked. This is safe alongside
+    other processes and the job's worker: the expiry is checked again under the row lock, and locked rows are skipped.
 
     Args:
-        gateway: a connection of the broker's own.
-        batch: the most jobs to move.
-        quarantine_after: asked with a job type's name after how many deaths a job of it waits in quarantine.
-        grace_seconds: decides ``LapsedJob.is_worker_gone``.
-        review: called after the query, to add what only the caller knows. ``None`` leaves a job with its worker.
-
-    Returns:
-        What was moved.
-
-    Raises:
-        psycopg.OperationalError: the database is away; nothing has moved.
+        quarantine_after: Returns the number of crashes after which a job of the given type is quarantined.
+        grace_seconds: Determines ``ExpiredLease.is_worker_gone``.
+        review: Called for each job after the query, to add information that only the caller has. Returning ``None``
+            leaves the job with its worker.
     """
     rows = gateway.fetch("find_lapsed_jobs", {"batch": batch, "grace": float(grace_seconds)})
     lapsed = [job for row in rows if (job := review(ExpiredLease(*row)))]
@@ -74,20 +64,20 @@ def reclaim_jobs(
 
 
 def _judge(job: ExpiredLease, spread_seconds: float, quarantine_after: int | None) -> AttemptResult:
-    """It waits as was said when it was enqueued, or as its type says, where this process knows the type."""
+    """Use the retry policy that the job was enqueued with, or else that of its type if this process knows it."""
     policy = choose_retry_policy(registry.find(job.job_type), job.headers)
     seconds = wait_after(policy, job.attempt, random.random).seconds
     return judge_loss(job, seconds + spread_seconds * random.random(), quarantine_after)  # noqa: S311 - no secret
 
 
 def find_claims_of_worker(gateway: Gateway, worker_id: int, registration: str | None = None) -> set[tuple[int, int]]:
-    """What the database says one worker holds: pairs of job id and lease token."""
+    """Return the job ID and lease token of each claim that the database has for a worker."""
     params = {"worker_id": worker_id, "registration": registration}
     return {(job_id, token) for job_id, token in gateway.fetch("find_claims_of_worker", params)}
 
 
 def find_recorded_claims(gateway: Gateway, claims: Collection[tuple[int, int]]) -> set[tuple[int, int]]:
-    """Which of these claims, pairs of job id and lease token, their owner has acknowledged already."""
+    """Return the (job ID, lease token) pairs in ``claims`` that their worker has already acknowledged."""
     params = {
         "ids": array_of_integers(job_id for job_id, _ in claims),
         "tokens": array_of_integers(token for _, token in claims),

@@ -1,4 +1,4 @@
-"""Renew leases of jobs that still run. Called by the lease keeper."""
+"""Renew the leases of running jobs."""
 
 from collections.abc import Collection
 
@@ -12,17 +12,15 @@ _ANSWERS = RenewalReport._fields
 def renew_leases(
     gateway: Gateway, claims: Collection[ClaimedJob], begun: Collection[int], lease_seconds: float
 ) -> RenewalReport:
-    """Renew the leases of ``claims``.
+    """Renew leases for ``lease_seconds`` from now.
 
     Args:
-        gateway: a connection of the broker's own.
-        claims: at least one.
-        begun: ids of those whose handler has started.
-        lease_seconds: how long from now they may be held.
+        claims: At least one claim.
+        started: The IDs of the jobs whose handler has started.
 
     Returns:
-        The exceptions: ``busy`` ones are ours, but locked by another, to be tried again; the lease of ``stale`` ones is
-        lost; somebody wants the ``cancelled`` ones to end.
+        The jobs that need attention. A ``busy`` job is locked and should be retried, a ``stale`` job has lost its
+        lease, and a ``cancelled`` job should be stopped.
     """
     ordered = sorted(claims)
     params = {

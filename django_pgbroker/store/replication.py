@@ -1,4 +1,4 @@
-"""Read what matters for restores and logical replication. Used by the doctor."""
+"""Check sequences after a restore, and logical replication."""
 
 from typing import NamedTuple
 
@@ -8,7 +8,7 @@ from django_pgbroker.store.gateway import Gateway
 
 
 class Publication(NamedTuple):
-    """A publication that includes tables of the broker."""
+    """A logical replication publication that includes pgbroker tables."""
 
     name: str
     publishes_partitions: bool
@@ -16,7 +16,7 @@ class Publication(NamedTuple):
 
 
 def inspect_publications(gateway: Gateway) -> list[Publication]:
-    """Return the publications that include tables of the broker, by name."""
+    """Return the publications that include pgbroker tables, sorted by name."""
     return [Publication(*row) for row in gateway.fetch("inspect_publications")]
 
 

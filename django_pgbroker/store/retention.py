@@ -1,4 +1,4 @@
-"""Let old history go: whole partitions, and old rows of the default ones. Called by the retention duty."""
+"""Delete old history: whole partitions, and old rows in the default partitions."""
 
 from datetime import UTC, datetime
 from typing import LiteralString, NamedTuple
@@ -9,15 +9,15 @@ from django_pgbroker.store.arrays import array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 from django_pgbroker.store.personal_data.holds import lock_holds
 
-#: While the DETACH waits, every acknowledge waits behind it: this is the longest that one is held up.
+#: A waiting DETACH blocks every acknowledgement, so this is the longest delay that it can cause.
 _LOCK_TIMEOUT: LiteralString = "set local lock_timeout = '200ms'"
 
-#: Counting in a default partition stops here: it is meant to be empty.
+#: Default partitions should be empty, so counting their rows stops here.
 DEFAULT_ROWS_BOUND = 100_001
 
 
 class OldPartition(NamedTuple):
-    """A partition whose whole history is past the limit; ``rows`` is an estimate of the server's."""
+    """A partition that is entirely past the retention period. ``rows`` is the server's estimate."""
 
     parent: str
     name: str
@@ -28,7 +28,7 @@ class OldPartition(NamedTuple):
 
 
 class DefaultRows(NamedTuple):
-    """How many rows are in the default partition of ``parent``; counting stops at ``DEFAULT_ROWS_BOUND``."""
+    """The number of rows in the default partition of ``parent``, up to ``DEFAULT_ROWS_BOUND``."""
 
     parent: str
     rows: int
@@ -45,7 +45,7 @@ class Tally(NamedTuple):
 def count_history(
     gateway: CallerGateway, policy: RetentionPolicy, dropped: list[str]
 ) -> tuple[dict[str, Tally], dict[str, Tally]]:
-    """Return the tallies now, and after applying the policy and dropping the partitions. Reads the whole history."""
+    """Return the counts now, and after applying the policy and dropping the partitions. Reads the whole history."""
     params = {
         "policy": policy.as_json() if policy.has_row_periods else None,
         "dropped": array_of_texts(dropped),
@@ -67,9 +67,9 @@ def find_detached_partitions(gateway: Gateway | CallerGateway) -> dict[str, int]
 
 
 def find_old_partitions(gateway: Gateway | CallerGateway, days: int) -> list[OldPartition]:
-    """The partitions of the archive and of the executions that ended ``days`` days ago or earlier, oldest first.
+    """Return the history partitions that ended at least ``days`` days ago, oldest first.
 
-    Dead letters are in a partition that is not by time, so none of them is ever among these.
+    The partition for dead letters isn't time-based, so it is never included.
     """
     return [
         OldPartition(parent, name, _in_utc(lower), _in_utc(upper), rows, size)
@@ -78,19 +78,15 @@ def find_old_partitions(gateway: Gateway | CallerGateway, days: int) -> list[Old
 
 
 def count_default_rows(gateway: Gateway | CallerGateway, days: int | None) -> list[DefaultRows]:
-    """The rows in each default partition, and those older than ``days`` days; ``None``: none is too old."""
+    """Count the rows in each default partition, and those older than ``days``. With ``None``, no row is old."""
     params = {"days": days, "bound": DEFAULT_ROWS_BOUND}
     return [DefaultRows(*row) for row in gateway.fetch("count_default_rows", params)]
 
 
 def prune_default_rows(gateway: Gateway, days: int, batch: int) -> int:
-    """Delete up to ``batch`` rows a table that are older than ``days`` days from the default partitions.
+    """Delete up to ``batch`` rows that are older than ``days`` from each default partition.
 
-    Returns:
-        How many rows went from the table that lost more; ``batch`` means that there may be more.
-
-    Raises:
-        psycopg.Error: as the server answered.
+    Return the larger of the two counts. If it equals ``batch``, there may be more.
     """
     params = {"days": days, "batch": batch}
     with gateway.transaction():
@@ -99,19 +95,17 @@ def prune_default_rows(gateway: Gateway, days: int, batch: int) -> int:
 
 
 def drop_partition(gateway: Gateway, partition: OldPartition, days: int, *, detach: bool = False) -> bool:
-    """Detach one old partition and drop it, in one transaction; False when somebody else has done it meanwhile.
+    """Detach and drop an old partition in one transaction. Return ``False`` if another process already has.
 
-    Acknowledges wait for it 200 ms at most, and for the few milliseconds of the work.
+    This blocks acknowledgements for at most 200 ms, plus a few milliseconds for the work itself.
 
     Args:
-        gateway: the broker's connection.
-        partition: as ``find_old_partitions`` gave it.
-        days: the limit, looked at once more under the lock.
-        detach: keep the table under a new name.
+        days: The retention period, which is checked again under the lock.
+        detach: Keep the table under a new name instead of dropping it.
 
     Raises:
-        psycopg.errors.LockNotAvailable: somebody reads or vacuums the history; nothing has changed, call again later.
-        psycopg.Error: the server refused (a view that depends on the partition, no right); nothing has changed.
+        psycopg.errors.LockNotAvailable: The history is being read or vacuumed. Retry later.
+        psycopg.Error: For example, a view depends on the partition or a privilege is missing.
     """
     with gateway.transaction():
         gateway.connection.execute(_LOCK_TIMEOUT)

@@ -28,7 +28,7 @@ class Pass(NamedTuple):
 
 
 def list_job_partitions(gateway: Gateway) -> list[JobPartition]:
-    """The default partition is left out, because the partitioner moves its rows to new partitions."""
+    """The default partition is left out, because maintenance moves its rows to new partitions."""
     by_time = [
         JobPartition(each.name, each.lower, each.upper)
         for each in list_partitions(gateway)
@@ -50,7 +50,10 @@ def save_pass(gateway: Gateway, policy: RetentionPolicy, partition: JobPartition
 def purge_batch(
     gateway: Gateway, policy: RetentionPolicy, partition: JobPartition, progress: Pass, batch: int
 ) -> tuple[int, Pass]:
-    """Apply the policy to the next ``batch`` jobs. Return the number of jobs changed, and the new progress."""
+    """Apply the policy to the next ``batch`` jobs. Return the number of jobs changed, and the new progress.
+
+    Call ``lock_holds()`` first.
+    """
     params = {"policy": _write(policy), "after": progress.after_id, "batch": batch, **partition._asdict()}
     after_id, has_skipped, *ids = gateway.fetch_one("lock_jobs_to_purge", params)
     if changed := len(set().union(*ids)):
@@ -60,7 +63,11 @@ def purge_batch(
 
 
 def prune_audit_log(gateway: Gateway, days: int, batch: int) -> int:
-    """Delete up to ``batch`` audit entries and as many circuit breaker changes, or raise ``ConfigurationError``."""
+    """Delete up to ``batch`` audit entries and as many circuit breaker changes. Call ``lock_holds()`` first.
+
+    Raises:
+        ConfigurationError: The role isn't allowed to delete entries of this age.
+    """
     params = {"days": days, "batch": batch}
     (entries,) = gateway.fetch_one("prune_audit_log", params)
     if entries is None:

@@ -9,8 +9,9 @@ _ATTRIBUTE = "_pgbroker_cursor"
 class ReusedCursor:
     """Use ``with ReusedCursor(connection) as cursor`` in place of ``with connection.cursor() as cursor``.
 
-    The cursor keeps its last parameters and rows in memory, so use it only for small ones. Nothing is reused while
-    queries are logged, or if a backend or a test tool has replaced ``cursor()``.
+    Creating a cursor would take a tenth of the time of a single enqueue, so this keeps one per connection. The cursor
+    keeps its last parameters and rows in memory, so use it only for small ones. Nothing is reused while queries are
+    logged, or if a backend or a test tool has replaced ``cursor()``.
     """
 
     def __init__(self, connection: BaseDatabaseWrapper) -> None:

@@ -1,24 +1,18 @@
-"""Figures that pages and back-pressure read instead of counting. Called by the sampler and the stat pruner."""
+"""Sample queue depths, and delete old statistics."""
 
 from django_pgbroker.store.gateway import CallerGateway, Gateway, Row
 
 #: A sampled count that equals this bound means "this many or more".
 COUNT_BOUND = 100_001
 
-#: Pending rows looked at, in claim order, for the oldest pending time.
+#: The number of pending jobs, in claim order, that are scanned for the oldest one.
 AGE_ROWS = 1_000
 
 
 def sample_queues(gateway: Gateway, batch: int, max_age_seconds: float) -> int:
-    """Write counts by state and the oldest pending time into up to ``batch`` rows of ``queue``, and return how many.
+    """Store the counts by state and the oldest pending time of up to ``batch`` queues, and return their number.
 
-    Args:
-        gateway: a connection of the broker's own.
-        batch: how many queues at most.
-        max_age_seconds: queues sampled less than this ago are left alone, so many processes do the work of one.
-
-    Raises:
-        psycopg.Error: as the server answered; nothing is written.
+    Queues sampled within ``max_age_seconds`` are skipped, so that several processes don't repeat the work.
     """
     return gateway.execute(
         "sample_queues",
@@ -32,9 +26,5 @@ def measure_queues(gateway: CallerGateway, bound: int) -> list[Row]:
 
 
 def prune_stats(gateway: Gateway, batch: int) -> int:
-    """Delete up to ``batch`` counters of minutes that are seven days old, and return how many.
-
-    Raises:
-        psycopg.Error: as the server answered; nothing is deleted.
-    """
+    """Delete up to ``batch`` per-minute statistics that are older than seven days, and return their number."""
     return gateway.execute("prune_stats", {"batch": batch})

@@ -1,35 +1,20 @@
-"""What a job remembers over its attempts, read and written on the handler's own connection."""
+"""Read and write the steps and cursor of a job, on the handler's connection."""
 
 from django_pgbroker.store.gateway import CallerGateway
 
-#: The cursor is kept beside the steps, under the one name that no step can have: read, fenced and deleted with them.
+#: A job's cursor is stored as a step with this otherwise invalid name, so it is read, fenced and deleted like one.
 CURSOR = ""
 
 
 def find_steps(gateway: CallerGateway, job_id: int) -> dict[str, str]:
-    """Names of the finished steps of a job to their results as JSON text; the cursor, if any, under ``CURSOR``.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Map the names of a job's completed steps, and ``CURSOR`` if it has one, to their results as JSON text."""
     return dict(gateway.fetch_guarded("find_steps", {"id": job_id}))
 
 
 def record_step(gateway: CallerGateway, job_id: int, lease_token: int, name: str, result: str) -> bool:
-    """Remember one step, or the cursor under ``CURSOR``, inside the handler's transaction if there is one.
+    """Store a step's result or the cursor as JSON text, inside the handler's transaction if it has one.
 
-    Args:
-        gateway: of the handler.
-        job_id: the running job.
-        lease_token: of its claim.
-        name: of the step.
-        result: JSON as text.
-
-    Returns:
-        False when the claim is over: nothing was written.
-
-    Raises:
-        django.db.DatabaseError: as the server answered; the handler's other writes are untouched.
+    Return ``False`` and write nothing if the claim has ended. An error leaves the handler's transaction usable.
     """
     params = {"id": job_id, "token": lease_token, "name": name, "result": result}
     return bool(gateway.fetch_guarded("record_step", params))

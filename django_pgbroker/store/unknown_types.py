@@ -1,4 +1,4 @@
-"""Jobs of a type that no live worker knows. Called by the unknown types duty."""
+"""Park and unpark jobs whose type no live worker knows."""
 
 from collections.abc import Iterable
 from typing import NamedTuple
@@ -6,38 +6,27 @@ from typing import NamedTuple
 from django_pgbroker.store.arrays import array_of_texts
 from django_pgbroker.store.gateway import Gateway
 
-#: Pending rows looked at per queue, in claim order: only there do unknown jobs stand in the way of others.
+#: The number of pending jobs scanned per queue. Only jobs at the head of a queue slow down claims.
 _HEAD = 1_000
 
 
 class Moved(NamedTuple):
-    """How many jobs moved, under the name of their type or queue."""
+    """The number of jobs moved for one job type or queue."""
 
     name: str
     jobs: int
 
 
 def park_unknown_jobs(gateway: Gateway, batch: int, declared: Iterable[str] = ()) -> list[Moved]:
-    """Park up to ``batch`` pending jobs of types that no worker has taken for a minute; the answer is by job type.
+    """Park up to ``batch`` pending jobs whose type no worker has had for a minute. Return the counts by job type.
 
-    Without any live worker nothing is parked.
-
-    Args:
-        gateway: a connection of the broker's own.
-        batch: the most jobs to park.
-        declared: names of job types that are known all the same: the code has them, and workers leave them out.
-
-    Raises:
-        psycopg.Error: as the server answered; nothing has moved.
+    Nothing is parked if there are no live workers. The job types in ``declared`` count as known, even if every worker
+    excludes them.
     """
     params = {"batch": batch, "head": _HEAD, "declared": array_of_texts(declared)}
     return [Moved(*row) for row in gateway.fetch("park_unknown_jobs", params)]
 
 
 def wake_known_jobs(gateway: Gateway, batch: int) -> list[Moved]:
-    """Make up to ``batch`` such jobs pending again whose type a live worker knows by now; the answer is by queue.
-
-    Raises:
-        psycopg.Error: as the server answered; nothing has moved.
-    """
+    """Unpark up to ``batch`` jobs whose type a live worker now knows. Return the counts by queue."""
     return [Moved(*row) for row in gateway.fetch("wake_known_jobs", {"batch": batch})]

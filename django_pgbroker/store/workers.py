@@ -1,4 +1,4 @@
-"""Presence of one worker process: register, beat, end. Called by the worker and its lease keeper."""
+"""Register workers, and record their heartbeats and their exit."""
 
 import json
 from collections.abc import Iterable, Mapping
@@ -21,10 +21,9 @@ def register_worker(
     heartbeat_seconds: float,
     registration: str | None = None,
 ) -> tuple[int, float]:
-    """Make the presence row of this process; every start is a new row, whatever its name.
+    """Insert a row for this process. Return its ID and the database's time in epoch seconds.
 
-    Returns:
-        The id of the row, and the time of the database in epoch seconds.
+    Every start gets a new row, even if the name is the same.
     """
     worker_id, epoch_seconds = gateway.fetch_one(
         "register_worker",
@@ -54,17 +53,12 @@ def beat_worker(
     registration: str | None = None,
     claim_p99_seconds: float | None = None,
 ) -> Orders | None:
-    """Say that the worker lives, and bring back what operators ask of it; None when its row is gone or is held.
+    """Record a heartbeat and return the worker's control commands, or ``None`` if its row is missing or locked.
 
     Args:
-        gateway: a connection of the broker's own.
-        worker_id: from ``register_worker``.
-        running_count: handlers that run now.
-        concurrency: how many can run at once.
-        wall_clock: this process's own epoch seconds, so that a wrong clock can be shown.
-        is_draining: whether it finishes what runs and takes nothing new.
-        registration: as given to ``register_worker``.
-        claim_p99_seconds: of its recent claims, if there were enough.
+        wall_clock: The process's own time in epoch seconds, to detect clock skew.
+        registration: The value that was passed to ``register_worker()``.
+        claim_p99_seconds: The 99th percentile of recent claim durations, if there were enough claims.
     """
     params = {
         "worker_id": worker_id,
@@ -93,24 +87,23 @@ def is_registered(gateway: Gateway, worker_id: int, registration: str | None) ->
 
 
 def end_worker(gateway: Gateway, worker_id: int, reason: str, registration: str | None = None) -> None:
-    """Say that the worker has ended, and why."""
     gateway.execute("end_worker", {"worker_id": worker_id, "reason": reason, "registration": registration})
 
 
 def end_backend(gateway: Gateway, process_id: int) -> None:
-    """End the server process of a lost connection that had the same ``application_name``, and wait for its end."""
+    """Terminate the backend of a lost connection that had the same ``application_name``, and wait for it to exit."""
     with gateway.transaction():
         gateway.execute("use_login_role")
         gateway.execute("end_backend", {"process_id": process_id})
 
 
 def find_left_types(gateway: Gateway | CallerGateway, queue_id: int) -> list[str]:
-    """The job types of pending jobs in a queue, among the first thousand."""
+    """Return the job types among the first thousand pending jobs of a queue."""
     return sorted(name for (name,) in gateway.fetch("find_left_types", {"queue_id": queue_id}))
 
 
 def has_unfinished_work(gateway: Gateway, queue_id: int, versions: Mapping[int, int]) -> bool:
-    """Whether a queue holds pending, scheduled or running jobs up to these versions, by job type ID."""
+    """Return whether a queue has unfinished jobs of these types. ``versions`` maps type IDs to maximum versions."""
     params = {
         "queue_id": queue_id,
         "job_type_ids": array_of_integers(versions),

@@ -1,1 +1,1 @@
-"""Statements of error groups, breakers and quarantine."""
+"""Database access for error groups, circuit breakers and quarantine."""

@@ -1,4 +1,4 @@
-"""Jobs in quarantine or behind a breaker: set aside, and brought back. For the gatekeeper and for operators."""
+"""Park and unpark jobs that are suspended by a quarantine or a circuit breaker."""
 
 from collections.abc import Iterable
 from typing import NamedTuple
@@ -7,12 +7,12 @@ from django_pgbroker.domain.states import ParkedReason
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
-#: Pending rows looked at per queue, in claim order: only there do barred jobs stand in the way of others.
+#: The number of pending jobs scanned per queue. Only jobs at the head of a queue slow down claims.
 _HEAD = 1_000
 
 
 class Parked(NamedTuple):
-    """How many jobs of one type were parked, and why."""
+    """The number of jobs of one type that were parked, and the reason."""
 
     job_type: str
     reason: ParkedReason
@@ -20,36 +20,24 @@ class Parked(NamedTuple):
 
 
 class Woken(NamedTuple):
-    """How many jobs of one queue are pending again."""
+    """The number of jobs in one queue that became pending."""
 
     queue: str
     jobs: int
 
 
 def park_barred_jobs(gateway: Gateway, batch: int) -> list[Parked]:
-    """Park up to ``batch`` pending jobs that may not run now; the answer is by job type.
-
-    Raises:
-        psycopg.Error: as the server answered; nothing has moved.
-    """
+    """Park up to ``batch`` pending jobs that are suspended. Return the counts by job type."""
     rows = gateway.fetch("park_barred_jobs", {"batch": batch, "head": _HEAD})
     return [Parked(name, ParkedReason(reason), jobs) for name, reason, jobs in rows]
 
 
 def find_open_keys(gateway: Gateway) -> list[int]:
-    """What jobs were parked on and need not wait for any more: negated ids of job types and negated fingerprints.
-
-    Raises:
-        psycopg.Error: as the server answered.
-    """
+    """Return the ``parked_on`` keys that are no longer suspended: negated job type IDs and negated fingerprints."""
     return [int(key) for (key,) in gateway.fetch("find_open_keys")]
 
 
 def wake_barred_jobs(gateway: Gateway | CallerGateway, keys: Iterable[int], batch: int) -> list[Woken]:
-    """Make up to ``batch`` jobs pending again that were parked on these keys; the answer is by queue.
-
-    Raises:
-        psycopg.Error, django.db.DatabaseError: as the server answered; nothing has moved.
-    """
+    """Unpark up to ``batch`` jobs that are parked on these keys. Return the counts by queue."""
     params = {"keys": array_of_integers(keys), "batch": batch}
     return [Woken._make(row) for row in gateway.fetch("wake_barred_jobs", params)]

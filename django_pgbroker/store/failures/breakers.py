@@ -1,4 +1,4 @@
-"""Circuit breakers in the database: declared, counted, opened and closed. For workers, the gatekeeper and operators."""
+"""Declare circuit breakers, count results, run probes and change breaker states."""
 
 import json
 from collections.abc import Collection, Iterable, Mapping
@@ -12,19 +12,17 @@ from django_pgbroker.domain.failures.rejections import list_ignored_errors
 from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
-#: Rows looked at for a probe, in claim order.
+#: The number of jobs, in claim order, that are scanned for probes.
 _HEAD = 1_000
 
 
 class Counts(NamedTuple):
-    """What calls came to."""
-
     failures: int
     successes: int
 
 
 class Noted(NamedTuple):
-    """A breaker that took in what a worker counted; whether that opened it, and why."""
+    """A breaker whose counts were updated, and whether and why that opened it."""
 
     id: int
     name: str
@@ -33,7 +31,7 @@ class Noted(NamedTuple):
 
 
 class TrippedBreaker(NamedTuple):
-    """A breaker that is not closed, as ``find_tripped_breakers.sql`` saw it."""
+    """A breaker that is open or half-open. The fields are the columns of ``find_tripped_breakers``."""
 
     id: int
     name: str
@@ -49,7 +47,7 @@ class TrippedBreaker(NamedTuple):
 
 
 class ProbeStanding(StrEnum):
-    """What a probe tells."""
+    """The result of a probe so far. A ``GONE`` probe won't give a result soon and must be replaced."""
 
     PASSED = "passed"
     FAILED = "failed"
@@ -58,14 +56,14 @@ class ProbeStanding(StrEnum):
 
 
 class Probe(NamedTuple):
-    """A job that was let through, and the name of its queue."""
+    """A job that tests a half-open breaker, and the name of its queue."""
 
     id: int
     queue: str
 
 
 class HeldBreaker(NamedTuple):
-    """A breaker whose row the caller's transaction holds."""
+    """A breaker whose row the caller's transaction has locked."""
 
     id: int
     state: BreakerState
@@ -75,11 +73,7 @@ class HeldBreaker(NamedTuple):
 
 
 def declare_breakers(gateway: Gateway, declared: Collection[DeclaredBreaker]) -> list[StoredBreaker]:
-    """Make the rows of breakers, or give them the rules that the code has now; the answer is in no order.
-
-    Raises:
-        psycopg.Error: as the server answered; nothing has changed.
-    """
+    """Create the breakers or update their rules, and return them in no particular order."""
     described = [
         {
             "name": each.name,
@@ -103,17 +97,9 @@ def declare_breakers(gateway: Gateway, declared: Collection[DeclaredBreaker]) ->
 
 
 def note_results(gateway: Gateway, counts: Mapping[int, Counts]) -> list[Noted]:
-    """Add what was counted, and open breakers whose rule holds by that.
+    """Add counts, keyed by breaker ID, and open the breakers that reach their threshold.
 
-    Args:
-        gateway: a connection of the broker's own.
-        counts: by the id of the breaker.
-
-    Returns:
-        The breakers that took it in; one that another session holds did not, and nor did one that is gone.
-
-    Raises:
-        psycopg.Error: as the server answered; nothing was counted.
+    Return the breakers that accepted their counts. Those that are locked or deleted are left out.
     """
     ids = sorted(counts)
     params = {
@@ -125,21 +111,13 @@ def note_results(gateway: Gateway, counts: Mapping[int, Counts]) -> list[Noted]:
 
 
 def find_tripped_breakers(gateway: Gateway, batch: int) -> list[TrippedBreaker]:
-    """Up to ``batch`` that want a decision and that nobody holds; the transaction holds them from now on.
-
-    Raises:
-        psycopg.Error: as the server answered.
-    """
+    """Lock and return up to ``batch`` breakers that need to be evaluated, skipping locked rows."""
     rows = gateway.fetch("find_tripped_breakers", {"batch": batch})
     return [TrippedBreaker(number, name, BreakerState(state), *rest) for number, name, state, *rest in rows]
 
 
 def judge_probes(gateway: Gateway, breaker: TrippedBreaker) -> dict[int, ProbeStanding]:
-    """What the probes of a half-open breaker tell, by their ids.
-
-    Raises:
-        psycopg.Error: as the server answered.
-    """
+    """Return the results of a half-open breaker's probes, by job ID."""
     params = {
         "ids": array_of_integers(breaker.probe_ids),
         "since": breaker.changed_at,
@@ -154,11 +132,7 @@ def judge_probes(gateway: Gateway, breaker: TrippedBreaker) -> dict[int, ProbeSt
 
 
 def choose_probes(gateway: Gateway, breaker: TrippedBreaker, count: int) -> list[Probe]:
-    """Let up to ``count`` jobs through that a worker would take and that are no probes yet, the oldest first.
-
-    Raises:
-        psycopg.Error: as the server answered; nothing has moved.
-    """
+    """Choose up to ``count`` new probes that a worker would claim, oldest first, and make them pending."""
     params = {
         "breaker_id": breaker.id,
         "queue_id": breaker.queue_id,
@@ -171,11 +145,7 @@ def choose_probes(gateway: Gateway, breaker: TrippedBreaker, count: int) -> list
 
 
 def set_probes(gateway: Gateway, breaker_id: int, probe_ids: Iterable[int]) -> None:
-    """Name the probes of a half-open breaker; those that are dropped give back the attempt that they were given.
-
-    Raises:
-        psycopg.Error: as the server answered.
-    """
+    """Replace the probes of a half-open breaker. Jobs that are no longer probes lose their extra attempt."""
     gateway.execute("set_probes", {"breaker_id": breaker_id, "probe_ids": array_of_integers(probe_ids)})
 
 
@@ -189,18 +159,12 @@ def change_breaker(
     actor: str | None = None,
     probe_ids: Iterable[int] = (),
 ) -> bool:
-    """Bring a breaker from one state into another, and write it down; False when it is in another one by now.
+    """Change a breaker's state and record the change. Return ``False`` if it is no longer in the state ``origin``.
 
     Args:
-        gateway: any.
-        breaker_id: of its row.
-        origin, target: the states.
-        reason: kept with the change.
-        actor: who does it; None is the breaker itself. One that an actor opens stays open until somebody closes it.
-        probe_ids: of one that becomes half-open.
-
-    Raises:
-        psycopg.Error, django.db.DatabaseError: as the server answered; nothing has changed.
+        actor: The operator, or ``None`` for an automatic change. A breaker that an operator opens stays open until it
+            is closed manually.
+        probe_ids: The probes, if the breaker becomes half-open.
     """
     params = {
         "breaker_id": breaker_id,
@@ -215,20 +179,12 @@ def change_breaker(
 
 
 def remove_stale_breakers(gateway: Gateway) -> list[str]:
-    """Forget closed breakers that no code has declared for a day, and name them.
-
-    Raises:
-        psycopg.Error: as the server answered; nothing has changed.
-    """
+    """Delete closed breakers that no process has declared for a day, and return their names."""
     return [str(name) for (name,) in gateway.fetch("remove_stale_breakers")]
 
 
 def hold_breaker(gateway: CallerGateway, name: str) -> HeldBreaker | None:
-    """Keep the row of a breaker until the transaction ends; None where there is none.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Lock a breaker's row until the transaction ends. Return ``None`` if it doesn't exist."""
     rows = gateway.fetch_guarded("hold_breaker", {"name": name})
     if not rows:
         return None
@@ -237,9 +193,5 @@ def hold_breaker(gateway: CallerGateway, name: str) -> HeldBreaker | None:
 
 
 def find_breaker_names(gateway: CallerGateway) -> list[str]:
-    """The names of all breakers, sorted.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the names of all breakers, sorted."""
     return [str(name) for (name,) in gateway.fetch("find_breaker_names")]

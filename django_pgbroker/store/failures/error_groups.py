@@ -1,4 +1,4 @@
-"""Errors that are one fault: count them, forget old ones, keep what people decide. For duties and operations."""
+"""Aggregate, mute, annotate and delete error groups. A group is all the errors with one fingerprint."""
 
 import json
 from collections.abc import Collection
@@ -8,33 +8,26 @@ from django_pgbroker.domain.options import write_fingerprint
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import CallerGateway, Gateway, Params
 
-#: The traceback that a group shows is renewed when it is so old.
+#: A group's sample traceback is replaced when it is this old.
 SAMPLE_SECONDS = 3_600.0
 
-#: So often deltas of free groups are looked for behind those of groups that others hold.
+#: How many times to search for deltas again after finding that some of their groups are locked.
 _LOOKS = 5
 
 
 class MemberCounts(NamedTuple):
-    """Of how many tenants and job types the errors of a group are."""
+    """The number of tenants and job types that an error group affects."""
 
     tenants: int
     job_types: int
 
 
 def fold_error_deltas(gateway: Gateway | CallerGateway, batch: int) -> int:
-    """Count up to ``batch`` deltas in their groups, the oldest first; in the caller's transaction. Returns how many.
+    """Add up to ``batch`` deltas to their groups, oldest first, and return their number. Call this in a transaction.
 
-    What another fold has counted while this one waited for it is seen, as each statement looks anew. Where somebody
-    holds a group's row, as an operator's open transaction does, all its deltas wait, so that they stay in their order,
-    and those of others are counted.
-
-    Args:
-        gateway: in a transaction: deltas that are counted are gone with its commit.
-        batch: the most deltas.
-
-    Raises:
-        psycopg.Error: as the server answered; nothing is counted.
+    Each statement takes a new snapshot, so it sees the work of a concurrent aggregation that it waited for. If a group
+    is locked, for example by an operator's open transaction, all its deltas are left for later so that they stay in
+    order.
     """
     ids = _lock_deltas(gateway, batch)
     if not ids:
@@ -45,7 +38,7 @@ def fold_error_deltas(gateway: Gateway | CallerGateway, batch: int) -> int:
 
 
 def _lock_deltas(gateway: Gateway | CallerGateway, batch: int) -> list[int]:
-    """Up to ``batch`` of the oldest deltas whose groups are free; both are held then."""
+    """Lock up to ``batch`` of the oldest deltas and their groups, skipping the groups that are already locked."""
     held: set[int] = set()
     free: list[int] = []
     for _ in range(_LOOKS):
@@ -60,23 +53,16 @@ def _lock_deltas(gateway: Gateway | CallerGateway, batch: int) -> list[int]:
 
 
 def prune_error_groups(gateway: Gateway, days: int, batch: int) -> int:
-    """Forget up to ``batch`` groups that were not seen for so many days, and return how many.
+    """Delete up to ``batch`` groups that haven't been seen for ``days`` days, and return their number.
 
-    One with dead letters, parked jobs, a mute, a quarantine or a note stays.
-
-    Raises:
-        psycopg.Error: as the server answered; nothing is deleted.
+    Groups with dead letters, parked jobs, a mute, a quarantine or a note are kept.
     """
     [pruned] = gateway.fetch_one("prune_error_groups", {"days": days, "batch": batch})
     return int(pruned)
 
 
 def count_members(gateway: CallerGateway, fingerprints: Collection[int], most: int) -> dict[int, MemberCounts]:
-    """The tenants and job types of these groups, counted among up to ``most`` members of each.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Count the tenants and job types of each group, among up to ``limit`` of its members."""
     if not fingerprints:
         return {}
     params = {"fingerprints": array_of_integers(fingerprints), "most": most}
@@ -85,31 +71,19 @@ def count_members(gateway: CallerGateway, fingerprints: Collection[int], most: i
 
 
 def mute_error(gateway: CallerGateway, fingerprint: int, actor: str, source: str, reason: str | None) -> bool:
-    """Mute a group; False when it is muted with this reason already, or does not exist.
-
-    Raises:
-        django.db.DatabaseError: as the server answered; nothing has changed.
-    """
+    """Mute a group. Return ``False`` if it is already muted with this reason or doesn't exist."""
     return bool(gateway.fetch_guarded("mute_error", _change(fingerprint, actor, source, reason)))
 
 
 def unmute_error(gateway: CallerGateway, fingerprint: int, actor: str, source: str, reason: str | None) -> bool:
-    """Take the mute of a group back; False when it is not muted, or does not exist.
-
-    Raises:
-        django.db.DatabaseError: as the server answered; nothing has changed.
-    """
+    """Unmute a group. Return ``False`` if it isn't muted or doesn't exist."""
     return bool(gateway.fetch_guarded("unmute_error", _change(fingerprint, actor, source, reason)))
 
 
 def note_error(  # noqa: PLR0917
     gateway: CallerGateway, fingerprint: int, note: str | None, actor: str, source: str, reason: str | None
 ) -> bool:
-    """Keep a note in place of the former one; False when it says so already, or the group does not exist.
-
-    Raises:
-        django.db.DatabaseError: as the server answered; nothing has changed.
-    """
+    """Replace a group's note. Return ``False`` if the note is unchanged or the group doesn't exist."""
     params = {**_change(fingerprint, actor, source, reason), "note": note}
     return bool(gateway.fetch_guarded("note_error", params))
 

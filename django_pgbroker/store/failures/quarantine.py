@@ -1,4 +1,4 @@
-"""Quarantine of job types and of errors, in their rows. For ``operations.quarantine``, the reclaimer and the worker."""
+"""Quarantine job types and error groups."""
 
 from collections.abc import Iterable
 from typing import NamedTuple
@@ -10,7 +10,7 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 
 class HeldType(NamedTuple):
-    """A job type whose row the caller's transaction holds."""
+    """A job type whose row the caller's transaction has locked."""
 
     id: int
     is_quarantined: bool
@@ -18,7 +18,7 @@ class HeldType(NamedTuple):
 
 
 class HeldGroup(NamedTuple):
-    """An error group whose row the caller's transaction holds."""
+    """An error group whose row the caller's transaction has locked."""
 
     error_class: str
     is_quarantined: bool
@@ -26,25 +26,21 @@ class HeldGroup(NamedTuple):
 
 
 class DeadlyType(NamedTuple):
-    """A job type that has just been quarantined because its handlers died too often."""
+    """A job type that has just been quarantined for crashing too many workers."""
 
     name: str
     deaths: int
 
 
 class CountedDeaths(NamedTuple):
-    """What became of a count: the types that it quarantined, and the names of those whose rows another held."""
+    """The job types that were quarantined, and the names of those that were skipped because they were locked."""
 
     deadly: tuple[DeadlyType, ...]
     skipped: frozenset[str]
 
 
 def hold_job_type(gateway: CallerGateway, name: str) -> HeldType | None:
-    """Keep the row of a job type until the transaction ends; None where there is none.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Lock a job type's row until the transaction ends. Return ``None`` if it doesn't exist."""
     rows = gateway.fetch_guarded("hold_job_type", {"name": name})
     return HeldType._make(rows[0]) if rows else None
 
@@ -52,21 +48,13 @@ def hold_job_type(gateway: CallerGateway, name: str) -> HeldType | None:
 def set_type_quarantine(
     gateway: CallerGateway, type_id: int, *, is_quarantined: bool, actor: str, reason: str | None
 ) -> None:
-    """Write the decision into the row that ``hold_job_type`` keeps.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Quarantine or release a job type. Call ``lock_job_type()`` first."""
     params = {"id": type_id, "is_quarantined": is_quarantined, "actor": actor, "reason": reason}
     gateway.execute("set_type_quarantine", params)
 
 
 def hold_error_group(gateway: CallerGateway, fingerprint: int) -> HeldGroup | None:
-    """Keep the row of an error group until the transaction ends; None where there is none.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Lock an error group's row until the transaction ends. Return ``None`` if it doesn't exist."""
     rows = gateway.fetch_guarded("hold_error_group", {"fingerprint": fingerprint})
     return HeldGroup._make(rows[0]) if rows else None
 
@@ -74,21 +62,13 @@ def hold_error_group(gateway: CallerGateway, fingerprint: int) -> HeldGroup | No
 def set_error_quarantine(
     gateway: CallerGateway, fingerprint: int, *, is_quarantined: bool, actor: str, reason: str | None
 ) -> None:
-    """Write the decision into the row that ``hold_error_group`` keeps.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Quarantine or release an error group. Call ``lock_error_group()`` first."""
     params = {"fingerprint": fingerprint, "is_quarantined": is_quarantined, "actor": actor, "reason": reason}
     gateway.execute("set_error_quarantine", params)
 
 
 def divert_quarantined(gateway: Gateway, results: Iterable[AttemptResult]) -> list[AttemptResult]:
-    """The verdicts, with those jobs parked that would be tried again after an error that is quarantined.
-
-    Raises:
-        psycopg.Error: as the server answered.
-    """
+    """Return the results, changed to park each job that would be retried after a quarantined error."""
     results = list(results)
     fingerprints = {result.error.fingerprint for result in results if result.error is not None}
     if not fingerprints:
@@ -99,30 +79,14 @@ def divert_quarantined(gateway: Gateway, results: Iterable[AttemptResult]) -> li
 
 
 def find_type_names(gateway: CallerGateway) -> list[str]:
-    """The names of all job types, sorted.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the names of all job types, sorted."""
     return [str(name) for (name,) in gateway.fetch("find_type_names")]
 
 
 def count_deaths(gateway: Gateway, job_types: Iterable[str], most: int, window_seconds: float) -> CountedDeaths:
-    """Count once each job type whose handlers died with their process, and quarantine those that did so too often.
+    """Count one worker crash for each job type, and quarantine those that reach ``max_crashes`` within the window.
 
-    It waits for nobody: a type whose row another transaction holds is skipped, and is not counted.
-
-    Args:
-        gateway: a connection of the broker's own.
-        job_types: their names.
-        most: so many within the window quarantine a type.
-        window_seconds: from the first death that is counted.
-
-    Returns:
-        The types that are quarantined by it, and those that were skipped.
-
-    Raises:
-        psycopg.Error: as the server answered; nothing has changed.
+    The window starts at the first counted crash. This never waits: a job type whose row is locked isn't counted.
     """
     params = {"job_types": array_of_texts(sorted(job_types)), "most": most, "window_seconds": window_seconds}
     rows = gateway.fetch("count_deaths", params)

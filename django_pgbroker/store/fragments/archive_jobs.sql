@@ -1,6 +1,6 @@
 -- CTEs that move jobs that are not running to the archive. $1: the final state, cancelled or expired
 -- They read the CTE "target": locked jobs with kept_job_columns, attempt, deaths, interruptions, is_tracked, reason and
--- culprit_id. The including statement notifies the dependants.
+-- culprit_id. The including statement must add the dependency updates.
 removed as (
     delete from pgbroker.job
     where id = any (array(select id from target))

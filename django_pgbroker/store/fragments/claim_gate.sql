@@ -1,6 +1,6 @@
 -- The CTE "gate": the job types that a claim may take, and the probes of tripped circuit breakers.
--- Quarantines and breakers are checked here because workers hear of them later. Each is read once per statement, from an
--- index that is usually empty.
+-- Quarantines and breakers are checked here because workers are notified of them with a delay. Each is read once per
+-- statement, from an index that is usually empty.
 gate as materialized (
     select
         array(

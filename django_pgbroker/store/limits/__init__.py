@@ -1,1 +1,1 @@
-"""Statements for unique jobs, limits, sequences, fair queues and quotas."""
+"""Database access for unique jobs, limits, sequences, fair queues and quotas."""

@@ -45,7 +45,7 @@ def send_wake_parked_jobs(
 def read_woken(cursor: psycopg.Cursor[Any], claimed_ids: Callable[[], set[int]] = set) -> dict[str, int]:
     """Return the queues whose workers should poll, with the number of woken jobs.
 
-    Nobody needs to poll for the next jobs of sequences if the same transaction has claimed them.
+    No poll is needed for the next jobs of sequences if the same transaction has claimed them.
     """
     return {queue: jobs for queue, jobs, ids in cursor.fetchall() if not (ids and claimed_ids().issuperset(ids))}
 
@@ -56,7 +56,7 @@ def send_read_poll_status(gateway: Gateway, queue_id: int) -> psycopg.Cursor[Any
 
 
 def read_poll_status(cursor: psycopg.Cursor[Any], admission: Admission | None) -> PollStatus:
-    """Return the answer of ``send_read_poll_status``."""
+    """Return the result of ``send_read_poll_status()``."""
     [(is_fair, limited, token_seconds, not_admitted, claim_seconds)] = cursor.fetchall()
     if admission is None:
         return PollStatus(bool(is_fair), limited or 0, token_seconds, claim_seconds=claim_seconds)

@@ -20,7 +20,7 @@ class Holder(NamedTuple):
 
 
 class PrunePosition(NamedTuple):
-    """The last key that pruning has looked at."""
+    """The last key that pruning has checked."""
 
     held_until: datetime = datetime(1970, 1, 1, tzinfo=UTC)
     key: str = "0" * 32
@@ -73,7 +73,7 @@ def take_keys(gateway: CallerGateway, taken: Collection[tuple[JobKey, int, str]]
 
 
 def release_key(gateway: CallerGateway, key: JobKey, job_id: int) -> None:
-    """Take a key away from a job, if the job still has it."""
+    """Remove a key from a job, if the job still has it."""
     gateway.execute("release_job_key", {"key": key.id, "job_id": job_id})
 
 
@@ -89,7 +89,7 @@ def find_older_jobs(gateway: CallerGateway, names: Iterable[str], version: int) 
 
 
 def prune_keys(gateway: Gateway, after: PrunePosition, batch: int) -> tuple[int, PrunePosition | None]:
-    """Delete the free keys among the next ``batch``. Return their number and where to go on, or ``None`` at the end."""
+    """Delete the free keys among the next ``batch``. Return their number and the next position, or ``None``."""
     params = {"after": after.held_until, "after_key": after.key, "batch": batch}
     keys, held_until, key = gateway.fetch_one("lock_free_job_keys", params)
     deleted = gateway.execute("delete_free_job_keys", {"keys": keys})

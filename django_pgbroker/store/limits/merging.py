@@ -17,7 +17,7 @@ _REPLACED_AT_ONCE = 500
 
 
 class StoredCall(NamedTuple):
-    """What a job was enqueued with. The arguments and the headers are JSON text."""
+    """The values that a job was enqueued with. The arguments and the headers are JSON text."""
 
     job_type: str
     version: int
@@ -27,13 +27,13 @@ class StoredCall(NamedTuple):
 
 
 def find_stored_calls(gateway: CallerGateway, ids: Collection[int]) -> dict[int, StoredCall]:
-    """Return those of the jobs that still exist."""
+    """Return the jobs that still exist, by ID."""
     rows = gateway.fetch("find_stored_calls", {"ids": array_of_integers(ids)}) if ids else ()
     return {job_id: StoredCall(*row) for job_id, *row in rows}
 
 
 def find_abandoned(gateway: CallerGateway, ids: Collection[int]) -> set[int]:
-    """Return those of the jobs that were cancelled or have expired."""
+    """Return the IDs of the jobs that were cancelled or have expired."""
     rows = gateway.fetch("find_abandoned_jobs", {"ids": array_of_integers(ids)}) if ids else ()
     return {job_id for (job_id,) in rows}
 
@@ -45,7 +45,7 @@ def lock_waiting_holders(gateway: CallerGateway, ids: Iterable[int], replaced: I
 
 
 def describe_holders(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, KeyHolder]:
-    """Return those of the jobs that have not finished."""
+    """Return the jobs that have not finished, by ID."""
     holders = {}
     for job_id, job_type, version, *row in gateway.fetch("describe_key_holders", {"ids": array_of_integers(ids)}):
         terms = Terms(*row[5:])

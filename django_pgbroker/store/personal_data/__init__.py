@@ -1,1 +1,1 @@
-"""The statements for export, erasure and legal holds."""
+"""Database access for export, erasure and legal holds."""

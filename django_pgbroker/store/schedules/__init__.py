@@ -1,1 +1,1 @@
-"""Statements of schedules and their occurrences."""
+"""Database access for schedules and their occurrences."""

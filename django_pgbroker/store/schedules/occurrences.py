@@ -1,4 +1,4 @@
-"""Hold due schedules, store their occurrences, set them to the next one. Called in the scheduler's transactions."""
+"""Lock due schedules, store their occurrences and advance them."""
 
 from collections.abc import Collection, Sequence
 from datetime import datetime
@@ -13,11 +13,11 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 
 class DueSchedules(NamedTuple):
-    """What is due, of each kind the longest waiting first.
+    """The schedules that are due. Each list has the longest overdue first.
 
     Args:
-        plain: schedules whose occurrence is a job without ties.
-        tied: ids of the others.
+        plain: The schedules that enqueue a single job without dependencies.
+        linked: The IDs of the others, which create a run group or depend on their previous occurrence.
     """
 
     plain: list[DueSchedule]
@@ -25,15 +25,7 @@ class DueSchedules(NamedTuple):
 
 
 class NotedOccurrence(NamedTuple):
-    """One row of a schedule's history.
-
-    Args:
-        schedule_id: whose it is.
-        scheduled_for: its instant.
-        state: what becomes of it.
-        cause: why it is, or would have been, made.
-        details: what the history is to tell, as JSON text.
-    """
+    """A row for a schedule's history. ``details`` is JSON text."""
 
     schedule_id: int
     scheduled_for: datetime
@@ -43,14 +35,13 @@ class NotedOccurrence(NamedTuple):
 
 
 class Advance(NamedTuple):
-    """How a schedule goes on.
+    """The update of a schedule after its due occurrences were processed.
 
     Args:
-        id: of the schedule.
-        counts_from: what is after this instant is still to be made.
-        next_run_at: its next occurrence; None when there is none any more.
-        last_run_at: the last occurrence that was made now; None when none was.
-        made, missed, skipped, conflicts: how many occurrences of each kind there were now.
+        counts_from: Occurrences after this time are still to be created.
+        next_run_at: The next occurrence, or ``None`` if there are no more.
+        last_run_at: The last occurrence that was just created, if any.
+        made, missed, skipped, conflicts: The numbers to add to the schedule's counters.
     """
 
     id: int
@@ -64,70 +55,42 @@ class Advance(NamedTuple):
 
 
 def has_due_schedules(gateway: Gateway, since: datetime | None) -> tuple[bool, datetime]:
-    """Whether a schedule is due, and the database's time.
-
-    Args:
-        gateway: the scheduler's.
-        since: look only at those that are to be woken after it.
-
-    Raises:
-        psycopg.Error: as the server answered.
-    """
+    """Return whether a schedule is due, and the database's time. Schedules that wake up to ``since`` are ignored."""
     is_due, now = gateway.fetch_one("has_due_schedules", {"since": since})
     return bool(is_due), now
 
 
 def try_scheduler_lock(gateway: CallerGateway) -> bool:
-    """Whether this transaction is the one that makes occurrences; the lock ends with it.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Try to take the scheduler's lock until the transaction ends. Return whether it was free."""
     return bool(gateway.fetch("try_duty_lock", {"key": duty_key("scheduler")})[0][0])
 
 
 def find_due_schedules(gateway: CallerGateway, batch: int) -> DueSchedules:
-    """Hold up to ``batch`` schedules of each kind that are due and that nobody else holds.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Lock up to ``batch`` due schedules of each kind, skipping locked rows."""
     rows = gateway.fetch("find_due_schedules", {"batch": batch})
     plain = _mark_live(gateway, [row for is_tied, *row in rows if not is_tied])
     return DueSchedules(plain, [schedule_id for is_tied, schedule_id, *_ in rows if is_tied])
 
 
 def hold_due_schedules(gateway: CallerGateway, ids: Collection[int]) -> list[DueSchedule]:
-    """Hold those of some schedules that are due and that nobody else holds.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Lock and return the schedules in ``ids`` that are due, skipping locked rows."""
     return _mark_live(gateway, gateway.fetch("hold_due_schedules", {"ids": array_of_integers(ids)}))
 
 
 def _mark_live(gateway: CallerGateway, rows: Sequence[Sequence[Any]]) -> list[DueSchedule]:
-    """The schedules that were just held; earlier runs are looked for with a snapshot from after the lock."""
+    """Set ``has_live_run`` on locked schedules. It needs a separate statement, with a snapshot from after the lock."""
     asking = array_of_integers(schedule_id for schedule_id, *_, asks in rows if asks)
     live = {row[0] for row in gateway.fetch("find_live_schedules", {"ids": asking})} if asking != "{}" else set()
     return [DueSchedule(*row[:-1])._replace(has_live_run=row[0] in live) for row in rows]
 
 
 def keep_live_runs(gateway: CallerGateway, schedule_id: int) -> list[tuple[int | None, int | None]]:
-    """Job or run group of earlier occurrences that have not ended, the latest first; forty of very many.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the job ID and run group ID of unfinished occurrences, newest first: at most 20 from each end."""
     return [(job_id, group_id) for job_id, group_id in gateway.fetch("keep_live_runs", {"schedule_id": schedule_id})]
 
 
 def note_occurrences(gateway: CallerGateway, noted: Sequence[NotedOccurrence]) -> frozenset[tuple[int, datetime]]:
-    """Store occurrences without jobs, and answer which were not there yet, by schedule and instant.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Store occurrences without their jobs. Return the schedule ID and time of those that are new."""
     rows = gateway.fetch(
         "note_occurrences",
         {
@@ -154,11 +117,7 @@ def tie_occurrences(gateway: CallerGateway, ties: Sequence[tuple[int, datetime, 
 
 
 def advance_schedules(gateway: CallerGateway, advances: Collection[Advance]) -> None:
-    """Set schedules to their next occurrences.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Advance locked schedules to their next occurrences."""
     gateway.execute(
         "advance_schedules",
         {
@@ -175,23 +134,14 @@ def advance_schedules(gateway: CallerGateway, advances: Collection[Advance]) -> 
 
 
 def count_made(gateway: CallerGateway, schedule_id: int, made: int) -> None:
-    """Count occurrences that were made beside the timetable: by hand, or by a backfill.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Count occurrences that were created manually or by a backfill."""
     gateway.execute("count_made", {"id": schedule_id, "made": made})
 
 
 def fail_schedules(gateway: CallerGateway, reasons: Sequence[tuple[int, str]]) -> dict[int, int]:
-    """Note that occurrences of schedules could not be made, and answer how often in a row by now, by the schedule's id.
+    """Record that schedules couldn't create an occurrence, given as (schedule ID, error) pairs.
 
-    Args:
-        gateway: the caller's.
-        reasons: ids of schedules, and what was wrong.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
+    Return the number of consecutive failures by schedule ID.
     """
     rows = gateway.fetch(
         "fail_schedules",

@@ -1,4 +1,4 @@
-"""Find, create and change schedules. Called by the verbs on schedules, in their transactions."""
+"""Find, create and change schedules, in the caller's transaction."""
 
 from collections.abc import Collection
 from datetime import datetime
@@ -9,16 +9,15 @@ from django_pgbroker.store.gateway import CallerGateway
 
 
 class FoundSchedule(NamedTuple):
-    """A schedule as a verb finds it. The fields are the columns of ``find_schedules.sql``, in their order.
+    """A stored schedule. The fields are the columns of the statement ``find_schedules``.
 
     Args:
-        definition: JSON as text.
-        is_enabled: whether nobody has disabled it.
-        owner: the code base that declares it; None for one that people have made.
-        removed_at: since when that does not declare it any more.
-        counts_from: what is after this instant is still to be made.
-        next_run_at: the first of it; None when there is none any more.
-        now: the database's time.
+        definition: JSON text.
+        owner: The code base that declares it, or ``None`` if it was created manually.
+        removed_at: When its owner stopped declaring it.
+        counts_from: Occurrences after this time are still to be created.
+        next_run_at: The first of those occurrences, or ``None`` if there are no more.
+        now: The database's time.
     """
 
     id: int
@@ -35,23 +34,12 @@ class FoundSchedule(NamedTuple):
 
     @property
     def is_active(self) -> bool:
-        """Whether its occurrences are made."""
+        """Whether the schedule creates occurrences."""
         return self.is_enabled and self.removed_at is None
 
 
 class NewSchedule(NamedTuple):
-    """A schedule to be stored.
-
-    Args:
-        tenant: whose it is.
-        name: given once within the tenant.
-        definition: JSON as text.
-        is_enabled: whether its occurrences are made.
-        owner: the code base that declares it.
-        created_by: who made it.
-        counts_from: what is after this instant is to be made.
-        next_run_at: the first of it.
-    """
+    """A schedule to insert. Its name is unique within its tenant. ``FoundSchedule`` describes the fields."""
 
     tenant: str
     name: str
@@ -66,30 +54,22 @@ class NewSchedule(NamedTuple):
 def find_schedules(
     gateway: CallerGateway, *, schedule_id: int | None = None, name: str | None = None, tenant: str | None = None
 ) -> list[FoundSchedule]:
-    """The schedules of this id or name, of all tenants or of one; twenty at most.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return up to 20 schedules with this ID or name, from one tenant or from all."""
     rows = gateway.fetch("find_schedules", {"id": schedule_id, "name": name, "tenant": tenant})
     return [FoundSchedule(*row) for row in rows]
 
 
 def hold_schedule(gateway: CallerGateway, schedule_id: int) -> FoundSchedule | None:
-    """Hold a schedule until the end of the transaction; None when it is gone.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Lock a schedule until the transaction ends. Return ``None`` if it doesn't exist."""
     rows = gateway.fetch("hold_schedule", {"id": schedule_id})
     return FoundSchedule(*rows[0]) if rows else None
 
 
 def create_schedule(gateway: CallerGateway, new: NewSchedule) -> tuple[int, int] | None:
-    """Store a schedule, and answer its id and its tenant's; None when the tenant does not exist.
+    """Insert a schedule. Return its ID and its tenant's ID, or ``None`` if the tenant doesn't exist.
 
     Raises:
-        django.db.DatabaseError: as the server answered; of ``schedule_name_key`` when the tenant has one of this name.
+        django.db.IntegrityError: The tenant has a schedule with this name. The constraint is ``schedule_name_key``.
     """
     rows = gateway.fetch("create_schedule", new._asdict())
     return (int(rows[0][0]), int(rows[0][1])) if rows else None
@@ -98,11 +78,7 @@ def create_schedule(gateway: CallerGateway, new: NewSchedule) -> tuple[int, int]
 def change_schedule(
     gateway: CallerGateway, schedule_id: int, definition: str, counts_from: datetime, next_run_at: datetime | None
 ) -> None:
-    """Give a schedule another definition, and the instant that comes next by it.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Replace a schedule's definition and its next run time."""
     gateway.execute(
         "change_schedule",
         {"id": schedule_id, "definition": definition, "counts_from": counts_from, "next_run_at": next_run_at},
@@ -112,38 +88,20 @@ def change_schedule(
 def enable_schedule(
     gateway: CallerGateway, schedule_id: int, counts_from: datetime, next_run_at: datetime | None
 ) -> None:
-    """Have a schedule run again, from the given instant on.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Enable a schedule, counting occurrences from ``counts_from``."""
     gateway.execute("enable_schedule", {"id": schedule_id, "counts_from": counts_from, "next_run_at": next_run_at})
 
 
 def disable_schedule(gateway: CallerGateway, schedule_id: int, disabled_by: str, reason: str | None) -> None:
-    """Have a schedule rest.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
     gateway.execute("disable_schedule", {"id": schedule_id, "disabled_by": disabled_by, "reason": reason})
 
 
 def delete_schedule(gateway: CallerGateway, schedule_id: int) -> None:
-    """Forget a schedule.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
     gateway.execute("delete_schedule", {"id": schedule_id})
 
 
 def find_occurrences(gateway: CallerGateway, schedule_id: int, instants: Collection[datetime]) -> frozenset[datetime]:
-    """Those of the instants that have been made already.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the ``times`` for which an occurrence has already been created."""
     rows = gateway.fetch("find_occurrences", {"schedule_id": schedule_id, "instants": array_of_moments(instants)})
     return frozenset(instant for (instant,) in rows)
 
@@ -151,19 +109,14 @@ def find_occurrences(gateway: CallerGateway, schedule_id: int, instants: Collect
 def hold_declared_schedules(
     gateway: CallerGateway, owner: str, names: Collection[tuple[str, str]], *, waits: bool = True
 ) -> tuple[list[FoundSchedule], frozenset[tuple[str, str]]]:
-    """Hold what a code base owns, and what is called as it wants to call its own, after others that sync the same.
+    """Lock the schedules that ``owner`` owns or declares, after waiting for other syncs of the same owner.
 
     Args:
-        gateway: the caller's, in a transaction.
-        owner: the code base.
-        names: tenants and names that it declares.
-        waits: whether to wait for those that another transaction holds.
+        names: The (tenant, name) pairs that the owner declares.
+        waits: Whether to wait for schedules that another transaction has locked.
 
     Returns:
-        Those that are held now, and tenants and names of those that another transaction holds.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
+        The locked schedules, and the (tenant, name) pairs of those that were skipped.
     """
     gateway.fetch("lock_schedule_owner", {"owner": owner})
     rows = gateway.fetch(
@@ -182,22 +135,14 @@ def hold_declared_schedules(
 
 
 def remove_schedule(gateway: CallerGateway, schedule_id: int) -> None:
-    """Have a schedule rest that its code base does not declare any more.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Mark a schedule as removed from the code, which stops it."""
     gateway.execute("remove_schedule", {"id": schedule_id})
 
 
 def restore_schedule(
     gateway: CallerGateway, schedule_id: int, definition: str, counts_from: datetime, next_run_at: datetime | None
 ) -> None:
-    """Take a schedule up again that its code base declares again.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Restore a removed schedule that is declared again."""
     gateway.execute(
         "restore_schedule",
         {"id": schedule_id, "definition": definition, "counts_from": counts_from, "next_run_at": next_run_at},

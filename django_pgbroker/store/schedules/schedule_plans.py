@@ -1,4 +1,4 @@
-"""Set schedules to the instants that the rules of their zones, or the clock, say now. Called by the scheduler."""
+"""Correct the next run times of schedules after time zone rules change or the database's clock goes back."""
 
 from collections.abc import Collection
 from datetime import datetime
@@ -9,12 +9,12 @@ from django_pgbroker.store.gateway import Gateway
 
 
 class PlannedSchedule(NamedTuple):
-    """A schedule and its next instant. The fields are the columns of ``find_planned_schedules.sql``, in their order.
+    """A schedule and its stored next run time.
 
     Args:
-        definition: JSON as text.
-        counts_from: what is after this instant is still to be made.
-        next_run_at: the first of it, as it was worked out then.
+        definition: JSON text.
+        counts_from: Occurrences after this time are still to be created.
+        next_run_at: The first of those occurrences, as it was last calculated.
     """
 
     id: int
@@ -24,12 +24,7 @@ class PlannedSchedule(NamedTuple):
 
 
 class Replanned(NamedTuple):
-    """A schedule that has another next instant than before.
-
-    Args:
-        name: of the schedule.
-        former, next_run_at: its next instant before and now.
-    """
+    """A schedule whose next run time changed from ``former`` to ``next_run_at``."""
 
     name: str
     former: datetime | None
@@ -37,33 +32,17 @@ class Replanned(NamedTuple):
 
 
 def find_planned_schedules(gateway: Gateway, after: int, batch: int) -> list[PlannedSchedule]:
-    """The next ``batch`` enabled schedules by cron outside of UTC, behind the id ``after``.
-
-    Raises:
-        psycopg.Error: as the server answered.
-    """
+    """Return the next ``batch`` active cron schedules that aren't in UTC, after the ID ``after``."""
     return [PlannedSchedule(*row) for row in gateway.fetch("find_planned_schedules", {"after": after, "batch": batch})]
 
 
 def rewind_schedules(gateway: Gateway) -> list[tuple[str, datetime]]:
-    """Have schedules count from now that count from more than a minute to come; names, and what they counted from.
-
-    Raises:
-        psycopg.Error: as the server answered.
-    """
+    """Reset schedules whose ``counts_from`` is over a minute in the future. Return their names and old values."""
     return [(name, counted_from) for name, counted_from in gateway.fetch("rewind_schedules")]
 
 
 def replan_schedules(gateway: Gateway, changes: Collection[tuple[PlannedSchedule, datetime | None]]) -> list[Replanned]:
-    """Give schedules another next instant, unless they have gone on or were edited since they were read.
-
-    Args:
-        gateway: the scheduler's.
-        changes: schedules as they were read, and their next instants.
-
-    Raises:
-        psycopg.Error: as the server answered.
-    """
+    """Set new next run times, except for schedules that have advanced or were edited since they were read."""
     rows = gateway.fetch(
         "replan_schedules",
         {

@@ -1,4 +1,4 @@
-"""Read what became of schedules, where the ORM would need a query for each. Called by their overviews."""
+"""Read the latest occurrences of schedules."""
 
 from collections.abc import Collection
 
@@ -7,9 +7,5 @@ from django_pgbroker.store.gateway import CallerGateway
 
 
 def find_last_runs(gateway: CallerGateway, schedule_ids: Collection[int]) -> list[int]:
-    """Ids of the latest occurrences of these schedules, one of each.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the ID of each schedule's latest occurrence. The ORM would need one query per schedule."""
     return [run_id for (run_id,) in gateway.fetch("find_last_runs", {"ids": array_of_integers(schedule_ids)})]

@@ -1,17 +1,20 @@
--- purpose: record what became of claimed jobs: history, archive or back to the queue, counters; each behind its token
+-- purpose: record the results of claimed jobs, guarded by their tokens: write the history and statistics, and archive
+--          or requeue each job
 -- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[], outcomes smallint[],
 --          next_states smallint[], delays float8[] (seconds), run_microseconds bigint[], results text[] (JSON),
---          errors text[] (JSON: class, message, traceback, fingerprint), reasons text[]; lapsed boolean (the lease must be over),
+--          errors text[] (JSON: class, message, traceback, fingerprint), reasons text[]; lapsed boolean (only expired leases),
 --          spared bigint[] (lost jobs that keep their attempt and their place in the queue)
--- returns: only the exceptions: id and 'busy' (still ours, locked by another) or 'stale' (the claim is no longer ours)
+-- returns: only the jobs that weren't acknowledged: id and 'busy' (still claimed, but locked) or 'stale' (the claim has
+--          ended)
 -- moves:   running -> pending | scheduled | parked | completed | cancelled | dead
--- locks:   job rows by id, skipping rows that others hold; then nothing but rows of this worker's counters
+-- locks:   job rows by id, skipping locked rows; then only this worker's statistics rows
 -- index:   job_pkey
--- A job whose cancel was requested ends as cancelled, whatever its next state would have been.
+-- A job whose cancellation was requested is cancelled, whatever its next state would have been.
 -- Waiting for an encryption key or a deploy doesn't count against the job's snoozes.
--- One that is parked waits in quarantine, for the fingerprint of its error.
--- What a group counts and whose dependants are to be told is appended for others to take up.
--- Progress moves to the archive (a completed job is at its total); a dead letter keeps its steps, so that a redrive goes on.
+-- A job whose next state is parked is quarantined on the fingerprint of its error.
+-- Run group deltas and dependency updates are only appended here, and processed later.
+-- Progress moves to the archive, where a completed job is at its total. A dead letter keeps its steps, so that a
+-- redrive can resume.
 with locked as materialized (
     select
         ctid as row_version, {{ kept_job_columns }}, worker_id, lease_token, leased_at,

@@ -3,7 +3,7 @@
 --          results text[] (JSON), reasons text[]
 -- returns: id and 'busy' for each job that is left to acknowledge_jobs: locked, just changed, stale or being cancelled
 -- moves:   running -> completed
--- locks:   job rows by id, skipping rows that others hold; then nothing but rows of this worker's counters
+-- locks:   job rows by id, skipping locked rows; then only this worker's statistics rows
 -- index:   job_running
 with deleted as (
     delete from pgbroker.job

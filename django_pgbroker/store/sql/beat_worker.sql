@@ -1,14 +1,15 @@
--- purpose: the heartbeat of one worker; it brings back what operators ask of it
--- params:  worker_id bigint, registration text, running_count int, concurrency int, wall_clock float8 (the worker's own epoch, to show its
---          skew), is_draining bool (for a signal or an order; the first time stays), claim_p99_seconds float8
--- returns: whether to drain, whether to stop, the time as epoch float8, how many handlers are to run at once (null: as at
---          its start), the names of queues to leave as a JSON array, what is barred as a JSON object of arrays (types,
---          queues, probes: ids; quarantined, muted: fingerprints, the latest thousand); no row when the presence row is gone, or when an
---          operator who gives an order holds it
+-- purpose: record a worker's heartbeat, and read its control commands and the current suspensions
+-- params:  worker_id bigint, registration text, running_count int, concurrency int, wall_clock float8 (the worker's own
+--          epoch time, to show its skew), is_draining bool (the time of the first true is kept), claim_p99_seconds
+--          float8
+-- returns: whether to drain, whether to stop, the epoch time, the requested concurrency (null: as at startup), the
+--          paused queues as a JSON array, and a JSON object of arrays: the IDs of suspended types and queues and of
+--          probes, and the latest thousand quarantined and muted fingerprints; no row if the worker's row is missing or
+--          locked
 -- moves:
--- locks:   the worker's own row, unless it is held: an operator's open transaction must not cost the worker its leases
+-- locks:   the worker's row, skipped if it is locked, so that an operator's open transaction can't cost it its leases
 -- index:   worker_pkey, job_pkey
--- A probe is told only where every tripped breaker that guards the job names it.
+-- A job is only reported as a probe if it is a probe of every tripped breaker that guards it.
 update pgbroker.worker
 set heartbeat_at = pgbroker.clock(),
     running_count = %(running_count)s::int,

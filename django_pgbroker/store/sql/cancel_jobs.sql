@@ -1,4 +1,4 @@
--- purpose: archive jobs that have not begun as cancelled
+-- purpose: archive waiting jobs as cancelled
 -- params:  ids bigint[], actor text, reason text (or null)
 -- returns: id; no row for a job that runs, has finished or does not exist
 -- moves:   pending | scheduled | blocked | parked -> cancelled

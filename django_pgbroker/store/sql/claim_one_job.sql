@@ -1,8 +1,8 @@
--- purpose: take one pending job by its id, in a paused queue too, with a lease and a fencing token; it begins at once
+-- purpose: lease one pending job by its ID, even in a paused queue, and mark it as started
 -- params:  id bigint, lease_seconds float8, worker_id bigint
 -- returns: a ClaimedJob; no row when it is not pending, has expired, is locked or just changed, or is left to admit_jobs
 -- moves:   pending -> running
--- locks:   the job row, skipped if another holds it
+-- locks:   the job row, skipped if it is locked
 -- index:   job_pkey
 with candidate as materialized (
     select {{ candidate_columns }}

@@ -1,8 +1,8 @@
 -- purpose: complete a job inside the transaction of its handler, as the last statement before the commit
 -- params:  id bigint, token bigint, run_microseconds bigint, result text (JSON, or null), reason text (or null),
 --          marker text (of the transaction that the handler started in), idle_milliseconds bigint
--- returns: one row, or none in another transaction, where it changes nothing; an error of SQLSTATE PB001 where the claim
---          is over, PB002 where the job is to be cancelled
+-- returns: one row, or none in another transaction, where it changes nothing; raises SQLSTATE PB001 if the claim has
+--          ended, or PB002 if a cancellation was requested
 -- moves:   running -> completed
 -- locks:   the job's row, waited for
 -- index:   job_pkey

@@ -1,9 +1,9 @@
--- purpose: count executions that were recorded without the counters: those of transactional jobs, whose commits must not
---          meet on a row
+-- purpose: add the executions of atomic jobs to the statistics; this is separate so that their commits don't contend
+--          for a row
 -- params:  ids bigint[], and by the same position: tokens bigint[]
 -- returns: nothing
 -- moves:
--- locks:   rows of this worker's counters
+-- locks:   this worker's statistics rows
 -- index:   execution_pkey, archived_job_pkey
 with ended as materialized (
     select done.*, (extract(epoch from done.leased_at - archived.available_at) * 1000000)::bigint as waited

@@ -1,6 +1,6 @@
--- purpose: count the rows that landed in a default partition, and how many of them are older than a limit
--- params:  days bigint (null: nothing is ever too old), bound bigint (rows looked at in each)
--- returns: parent, rows, those older than the limit; both reach the bound at most
+-- purpose: count the rows in the default partitions, and those older than a limit
+-- params:  days bigint (null: no row is old), bound bigint (rows scanned in each)
+-- returns: parent, rows, old rows; both counts stop at the bound
 -- moves:
 -- locks:   none
 -- index:   the catalogue's own; default partitions are meant to be empty

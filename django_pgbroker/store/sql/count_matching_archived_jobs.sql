@@ -1,8 +1,8 @@
 -- purpose: count the finished jobs that match a filter, among a bounded number of rows
--- params:  most bigint (matches), rows bigint (looked at), states smallint[], tried boolean, queue, job_type,
---          tenant, error_class, error text, created_after, created_before, finished_after, finished_before timestamptz
---          (null: any; error is contained in the message, in whatever case)
--- returns: how many match, at most one more than most; whether all rows of these states were looked at
+-- params:  most bigint (matches), rows bigint (scanned), states smallint[], tried boolean, queue, job_type, tenant,
+--          error_class, error text, created_after, created_before, finished_after, finished_before timestamptz (null:
+--          any; error is a case-insensitive substring of the message)
+-- returns: the number of matches, up to most + 1; whether all rows of these states were scanned
 -- moves:
 -- locks:   none
 -- index:

@@ -1,7 +1,7 @@
 -- purpose: count the live jobs that match a filter, among a bounded number of rows
--- params:  most bigint (matches), rows bigint (looked at), states smallint[], tried boolean, queue, job_type,
---          tenant text, created_after, created_before timestamptz (null: any)
--- returns: how many match, at most one more than most; whether all rows were looked at
+-- params:  most bigint (matches), rows bigint (scanned), states smallint[], tried boolean, queue, job_type, tenant
+--          text, created_after, created_before timestamptz (null: any)
+-- returns: the number of matches, up to most + 1; whether all rows were scanned
 -- moves:
 -- locks:   none
 -- index:

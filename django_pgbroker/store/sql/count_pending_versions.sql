@@ -1,5 +1,5 @@
 -- purpose: count the jobs of each type and payload version above 1 at the head of each queue, for the doctor
--- params:  batch bigint (pending rows looked at in each queue)
+-- params:  batch bigint (pending rows scanned in each queue)
 -- returns: job_type name, version, count
 -- moves:
 -- locks:   none

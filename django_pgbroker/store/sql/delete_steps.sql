@@ -2,6 +2,6 @@
 -- params:  id bigint
 -- returns: nothing
 -- moves:
--- locks:   the steps' rows; the caller holds the job's
+-- locks:   the steps' rows; the caller has locked the job's
 -- index:   job_step_pkey
 delete from pgbroker.job_step where job_id = %(id)s::bigint

@@ -1,8 +1,8 @@
--- purpose: end the stay of dead letters: cancelled, they go with the history when it is old
+-- purpose: turn dead letters into cancelled jobs, which retention deletes with the rest of the history
 -- params:  ids bigint[], actor text, reason text (or null)
 -- returns: id
 -- moves:   dead -> cancelled
--- locks:   the archived rows, which the caller holds
+-- locks:   the archived rows, which the caller has locked
 -- index:   archived_job_pkey
 with discarded as materialized (
     delete from pgbroker.archived_job

@@ -1,8 +1,8 @@
--- purpose: replace what a dead letter carries, before it is redriven
+-- purpose: replace a dead letter's arguments before a redrive
 -- params:  id bigint, arguments jsonb, version int
--- returns: the arguments before, as JSON text; no row when the job is no dead letter any more
+-- returns: the old arguments as JSON text; no row if the job is no longer a dead letter
 -- moves:
--- locks:   the archived row, which the caller holds
+-- locks:   the archived row, which the caller has locked
 -- index:   archived_job_pkey
 with before as materialized (
     select id, arguments::text as arguments

@@ -1,8 +1,8 @@
--- purpose: replace what a waiting job carries
+-- purpose: replace a waiting job's arguments
 -- params:  id bigint, arguments jsonb, version int
--- returns: the arguments before, as JSON text; no row when the job runs or is gone
+-- returns: the old arguments as JSON text; no row if the job is running or gone
 -- moves:   parked -> pending
--- locks:   the payload's row; the caller holds the job's
+-- locks:   the payload's row; the caller has locked the job's
 -- index:   job_payload_pkey, job_pkey
 -- A job that is parked on a key is woken, because its new arguments may need other keys. Any other job is rewritten
 -- unchanged, so that a claim with an older snapshot skips it (see lease_jobs).

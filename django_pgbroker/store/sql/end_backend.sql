@@ -1,10 +1,10 @@
--- purpose: end the server process of a connection that this worker has lost, whatever it does, and wait for its end
+-- purpose: terminate the backend of a connection that this worker has lost, and wait for it to exit
 -- params:  process_id bigint
--- returns: whether it has ended; no row when it had already
+-- returns: whether it has exited; no row if it already had
 -- moves:
 -- locks:   none
 -- index:
--- The name, which is this connection's own too, guards against a process id that somebody else has got meanwhile.
+-- Comparing application_name with this connection's guards against a reused process ID.
 select pg_terminate_backend(pid, 5000)
 from pg_stat_activity
 where pid = %(process_id)s::bigint

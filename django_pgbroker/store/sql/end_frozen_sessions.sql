@@ -1,4 +1,4 @@
--- purpose: terminate the broker's own sessions that have been waiting for their client inside a transaction
+-- purpose: terminate pgbroker sessions that have been waiting for their client inside a transaction
 -- params:  batch bigint, seconds float8
 -- returns: application_name
 -- moves:

@@ -1,4 +1,4 @@
--- purpose: a worker says good-bye
+-- purpose: mark a worker as stopped
 -- params:  worker_id bigint, registration text, reason text
 -- returns: nothing
 -- moves:

@@ -2,7 +2,7 @@
 -- params:  lease_seconds float8
 -- returns: nothing
 -- moves:
--- locks:   job rows by id, skipping rows that others hold
+-- locks:   job rows by id, skipping locked rows
 -- index:   job_running, worker_pkey
 -- An extended lease is recognized by its exact length. One from a worker with another LEASE_SECONDS runs to its end.
 update pgbroker.job as job

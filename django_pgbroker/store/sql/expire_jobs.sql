@@ -1,8 +1,8 @@
--- purpose: archive the jobs whose latest start has passed before a worker claimed them
+-- purpose: archive the jobs that expired before a worker claimed them
 -- params:  batch bigint
 -- returns: id
 -- moves:   pending | scheduled | blocked | parked -> expired
--- locks:   job rows, oldest expiry first, skipping rows that a claim, a promotion or a producer of edges holds
+-- locks:   job rows, oldest expiry first, skipping rows locked by a claim, a promotion or a new dependency
 -- index:   job_expiring
 with target as materialized (
     select

@@ -1,6 +1,6 @@
--- purpose: how far the next finished jobs reach, so that a filter looks at a bounded number of them
--- params:  after, until bigint (ids: behind the one, up to the other), states smallint[], rows bigint
--- returns: the last id among them (null: none is left)
+-- purpose: find the end of the next window of finished jobs, so that a filter scans a bounded number of rows
+-- params:  after, until bigint (after < id <= until), states smallint[], rows bigint
+-- returns: the window's last ID (null: no rows are left)
 -- moves:
 -- locks:   none
 -- index:   archived_job_pkey

@@ -1,4 +1,4 @@
--- purpose: how far a bulk verb has come, by what it has written into the audit log with its changes
+-- purpose: read the progress of a bulk action from the audit entries that it wrote with its changes
 -- params:  target jsonb (as in {"bulk": 7})
 -- returns: the last id that it has reached (0: none), how many jobs it has changed
 -- moves:

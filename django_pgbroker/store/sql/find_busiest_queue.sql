@@ -1,4 +1,4 @@
--- purpose: name the queue with the most pending jobs by the latest samples, or any where none was sampled
+-- purpose: find the queue with the most pending jobs in the latest samples, or any queue if none was sampled
 -- params:
 -- returns: id, name; no row when there is no queue
 -- moves:

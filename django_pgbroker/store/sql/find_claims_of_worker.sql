@@ -1,4 +1,4 @@
--- purpose: what one worker holds according to the database, after its commit was in doubt
+-- purpose: list a worker's claims, after it lost its connection during a commit
 -- params:  worker_id bigint, registration text
 -- returns: id, lease_token
 -- moves:

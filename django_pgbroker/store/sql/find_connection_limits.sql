@@ -1,11 +1,11 @@
--- purpose: how many connections this role may have at once, by each limit that the server knows, and how many are in use
+-- purpose: read the connection limits that apply to this role, and their usage
 -- params:
--- returns: a row for each limit: what it belongs to (server, role, database), its name, connections allowed, and in use
---          without this one
+-- returns: for each limit: its kind (server, role or database), name, allowed connections, and connections in use other
+--          than this one
 -- moves:
 -- locks:   none
 -- index:   the catalogue's own
--- Superusers may use what is reserved, and no limit of a role or database holds for them.
+-- Superusers can use the reserved connections, and role and database limits don't apply to them.
 with me as materialized (
     select oid, rolname, rolsuper, rolconnlimit
     from pg_roles

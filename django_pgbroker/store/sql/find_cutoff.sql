@@ -1,4 +1,4 @@
--- purpose: where a bulk verb ends: it takes no job that is newer than itself, so that none is taken twice
+-- purpose: find the cutoff for a bulk action, which ignores newer jobs so that it changes none twice
 -- params:
 -- returns: the highest id of a live job (0: none), the time as timestamptz
 -- moves:

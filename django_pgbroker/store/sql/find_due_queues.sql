@@ -1,4 +1,4 @@
--- purpose: the queues that have scheduled jobs whose time has come
+-- purpose: list the queues that have scheduled jobs that are due
 -- params:
 -- returns: id, name
 -- moves:

@@ -1,4 +1,4 @@
--- purpose: when a live job was enqueued, without locking the partitions of the archive in the caller's transaction
+-- purpose: read when a live job was enqueued, without locking the archive's partitions in the caller's transaction
 -- params:  id bigint
 -- returns: created_at; no row when the job has finished or is unknown
 -- moves:

@@ -1,4 +1,4 @@
--- purpose: which of some ids are jobs, live or finished, in one snapshot
+-- purpose: find which IDs belong to live or finished jobs, in one snapshot
 -- params:  ids bigint[]
 -- returns: id
 -- moves:

@@ -1,11 +1,13 @@
--- purpose: how far the next dead letters of one group of errors reach, so that a filter looks at a bounded number of them
--- params:  fingerprint bigint, after, until bigint (ids: behind the one, up to the other), rows bigint
--- returns: the last id among them (null: none is left)
+-- purpose: find the end of the next window of an error group's dead letters, so that a filter scans a bounded number of
+--          rows
+-- params:  fingerprint bigint, after, until bigint (after < id <= until), rows bigint
+-- returns: the window's last ID (null: no rows are left)
 -- moves:
 -- locks:   none
 -- index:   archived_job_dead_fingerprint
--- Pairs are compared and sorted by, which that index alone serves: the key would walk the dead letters of all groups.
--- No state is above dead; to ask for it alone is taken for a few rows, as long as nothing was analysed.
+-- Only this index can serve the row comparison and the order. The primary key would scan the dead letters of all
+-- groups.
+-- "state >= dead" means "state = dead", for which the planner would expect very few rows until the table is analyzed.
 select max(id)
 from (
     select id

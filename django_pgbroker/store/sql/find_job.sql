@@ -1,4 +1,4 @@
--- purpose: how one job stands, live or finished, in one snapshot
+-- purpose: read the state and result of a live or finished job, in one snapshot
 -- params:  id bigint
 -- returns: state, job_type, result (json text, null when none is stored), reason, error_class, error_message;
 --          no row when the job is unknown

@@ -1,4 +1,4 @@
--- purpose: one job, live or finished, with its payload and its executions, in one snapshot
+-- purpose: read a live or finished job with its payload and its executions, in one snapshot
 -- params:  id bigint
 -- returns: a row per execution, oldest first, or one row if there is none: state, job_type, created_at, finished_at,
 --          reason, version, arguments (json text), headers (json text), correlation_id, worker_id and leased_at of a

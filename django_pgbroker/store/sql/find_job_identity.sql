@@ -1,4 +1,4 @@
--- purpose: the log fields of a live job, for an event that has only its ID
+-- purpose: read the log fields of a live job, for an event that has only its ID
 -- params:  id bigint
 -- returns: one JobIdentity; no row if the job has finished
 -- moves:

@@ -1,8 +1,8 @@
--- purpose: where one job stands, live or finished, and who has it, for somebody who wants to run it by hand
+-- purpose: read the status and worker of a live or finished job, before running it manually
 -- params:  id bigint
--- returns: state, queue, whether the queue is paused, job type, worker (its name, null when none has it), and as epochs
---          leased_at, available_at, finished_at; whether it has expired, whether a limit or a sequence applies;
---          no row when the job is unknown
+-- returns: state, queue, whether the queue is paused, job type, worker name (or null), leased_at, available_at and
+--          finished_at as epoch times, whether it has expired, whether a limit or a sequence applies; no row if the job
+--          is unknown
 -- moves:
 -- locks:   none
 -- index:   job_pkey

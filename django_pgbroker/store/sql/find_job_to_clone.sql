@@ -1,4 +1,4 @@
--- purpose: read what a clone copies from a live or archived job
+-- purpose: read the values that a clone copies from a live or archived job
 -- params:  id bigint
 -- returns: tenant (name), arguments and headers as text, the other kept columns as a JSON object, tags; no row when the job
 --          or its payload does not exist

@@ -1,4 +1,4 @@
--- purpose: the ids of job types by name
+-- purpose: look up job type IDs by name
 -- params:  names text[]
 -- returns: name, id
 -- moves:

@@ -1,6 +1,6 @@
--- purpose: how far the next rows of the live table reach, so that a filter looks at a bounded number of them
--- params:  after, until bigint (ids: behind the one, up to the other), rows bigint
--- returns: the last id among them (null: none is left)
+-- purpose: find the end of the next window of live jobs, so that a filter scans a bounded number of rows
+-- params:  after, until bigint (after < id <= until), rows bigint
+-- returns: the window's last ID (null: no rows are left)
 -- moves:
 -- locks:   none
 -- index:   job_pkey

@@ -1,7 +1,7 @@
--- purpose: the other transactions that have written or locked jobs, or are about to: they may have read what is out of
---          date by now, or hold rows that were passed over
+-- purpose: list the other transactions that write or lock jobs, which may have read outdated values or locked skipped
+--          rows
 -- params:
--- returns: the virtual id of a transaction, one a row
+-- returns: the virtual ID of each transaction
 -- moves:
 -- locks:   none
 -- index:

@@ -1,6 +1,6 @@
--- purpose: running jobs whose lease has lapsed, for the reclaimer; whether it still has is asked again under the lock
+-- purpose: find running jobs whose lease has expired; acknowledge_jobs checks that again under the lock
 -- params:  batch bigint, grace float8 (seconds)
--- returns: one LapsedJob per row
+-- returns: one ExpiredLease per row
 -- moves:
 -- locks:   none
 -- index:   job_running, worker_pkey

@@ -1,4 +1,4 @@
--- purpose: the job types of pending jobs that a worker leaves behind when its queues hold nothing for it (--until-empty)
+-- purpose: list the types of the pending jobs that a worker with --until-empty leaves in a queue
 -- params:  queue_id bigint
 -- returns: names of job types among the first 1,000 pending jobs
 -- moves:

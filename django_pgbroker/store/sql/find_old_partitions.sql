@@ -1,10 +1,10 @@
--- purpose: list the partitions by time whose whole history is older than a limit, oldest first
+-- purpose: list the time-based partitions that are entirely older than a limit, oldest first
 -- params:  days bigint
 -- returns: parent, name, lower and upper bound, rows (an estimate), bytes with indexes
 -- moves:
 -- locks:   none
 -- index:   the catalogue's own
--- A partition without an upper bound, or with one that a date cannot hold, is never old.
+-- A partition without an upper bound, or with one beyond the range of dates, is never old.
 select
     parent.relname::text as parent,
     child.relname::text as name,

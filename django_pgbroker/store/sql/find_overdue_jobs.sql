@@ -1,6 +1,6 @@
--- purpose: running jobs whose time-out has long passed although their lease is kept, whoever holds them
--- params:  batch bigint, margin float8 (seconds beyond the time-out)
--- returns: id, lease_token, attempt, max_attempts, worker_id, queue name, job type name, seconds beyond the time-out,
+-- purpose: find jobs that are running long after their timeout, although their lease is still renewed
+-- params:  batch bigint, margin float8 (seconds beyond the timeout)
+-- returns: id, lease_token, attempt, max_attempts, worker_id, queue name, job type name, seconds beyond the timeout,
 --          headers (JSON), tenant name, correlation_id
 -- moves:
 -- locks:   none

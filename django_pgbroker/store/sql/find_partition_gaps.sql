@@ -1,5 +1,5 @@
--- purpose: name the stretches of time that still lack a partition: from the current period to the days ahead, and
---          the latest periods whose rows landed in a default partition
+-- purpose: list the time ranges that lack a partition: from the current period to days_ahead, and the latest past
+--          periods that have rows in a default partition
 -- params:  period text (day, week or month), days_ahead int, move_limit bigint (rows in a default partition)
 -- returns: parent, name for the new partition, lower and upper bound as text
 -- moves:
@@ -12,7 +12,7 @@ with horizon as (
         ('1 ' || %(period)s::text)::interval as step
 ),
 stranded as (
-    -- bounded: a default partition that has taken a whole history must not keep the coming periods from being made
+    -- The limits keep a default partition that holds the whole history from blocking the creation of future partitions.
     (
         select 'execution' as parent, finished_at at time zone 'UTC' as finished_at
         from pgbroker.execution_default
@@ -37,7 +37,7 @@ wanted as (
     cross join (values ('archived_job_finished'), ('execution')) as parents (parent)
     cross join generate_series(current_at, now_at + make_interval(days => %(days_ahead)s::int), step) as starts_at
     union
-    -- a handful at a time, and none from far-off dates: a wrong clock must not breed partitions
+    -- Take a few at a time and ignore distant dates, so that a wrong clock can't create many partitions.
     select parent, starts_at
     from (
         select parent, starts_at, row_number() over (partition by parent order by starts_at desc) as place

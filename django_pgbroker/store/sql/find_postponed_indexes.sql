@@ -1,4 +1,4 @@
--- purpose: List the indexes whose comment postpones scheduled maintenance. Times in UTC and ISO 8601 sort as text.
+-- purpose: list the indexes whose comment postpones scheduled maintenance. Times in UTC and ISO 8601 sort as text.
 -- params:  prefix text, comment text (the comment for the current time)
 -- returns: name
 -- moves:

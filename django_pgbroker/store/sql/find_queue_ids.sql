@@ -1,4 +1,4 @@
--- purpose: the ids of queues by name
+-- purpose: look up queue IDs by name
 -- params:  names text[]
 -- returns: name, id
 -- moves:

@@ -1,4 +1,4 @@
--- purpose: the names of all queues
+-- purpose: list the names of all queues
 -- params:
 -- returns: name
 -- moves:

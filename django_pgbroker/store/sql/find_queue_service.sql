@@ -1,4 +1,4 @@
--- purpose: whether anybody takes the jobs of a queue now
+-- purpose: check whether a queue's jobs are being claimed
 -- params:  queue text
 -- returns: whether it is paused, whether a live worker serves it
 -- moves:

@@ -1,4 +1,4 @@
--- purpose: which of these claims have already been acknowledged by their owner, after its commit was in doubt
+-- purpose: find which of these claims their worker has acknowledged, after it lost its connection during a commit
 -- params:  ids bigint[], tokens bigint[] (by the same position)
 -- returns: job_id, lease_token
 -- moves:

@@ -1,4 +1,4 @@
--- purpose: the next jobs by ID, live or finished, in one snapshot, and whether each can have sensitive arguments
+-- purpose: list the next live or finished jobs by ID, in one snapshot, and whether each can have sensitive arguments
 -- params:  after bigint, batch bigint, job_types text[] (those that declare sensitive arguments)
 -- returns: id, tenant_id, is_sensitive
 -- moves:

@@ -1,4 +1,4 @@
--- purpose: list who waits for whom among the jobs that could be deadlocked through a sequence
+-- purpose: list the waits among the jobs that could be deadlocked through a sequence
 -- params:  batch bigint (blocked jobs that are read, and jobs behind them)
 -- returns: the waiting and the awaited ID, a pair per row; the ID of a run group is negated
 -- moves:

@@ -1,4 +1,4 @@
--- purpose: all that a job remembers from earlier attempts: its finished steps and its cursor
+-- purpose: read a job's completed steps and its cursor from earlier attempts
 -- params:  id bigint
 -- returns: name (empty: the cursor), result (json text)
 -- moves:

@@ -1,5 +1,5 @@
--- purpose: whether a queue still holds jobs that this worker could run now or later (for --until-empty); the pending
---          ones of a paused queue are none
+-- purpose: check whether a queue has jobs that this worker could run now or later, for --until-empty; the pending jobs
+--          of a paused queue don't count
 -- params:  queue_id bigint, job_type_ids bigint[], versions bigint[]
 -- returns: one boolean
 -- moves:

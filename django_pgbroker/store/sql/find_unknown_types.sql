@@ -1,13 +1,12 @@
--- purpose: name the job types with waiting work that no live worker takes, for it does not know them or leaves them out;
---          nothing while no worker lives at all
--- params:  batch bigint (rows looked at: pending ones in the head of each queue, parked ones of each type),
---          lost_after float8 (heartbeats)
--- returns: name, waiting (among the rows looked at)
+-- purpose: list the job types with waiting jobs that every live worker lacks or excludes; none if there are no live
+--          workers
+-- params:  batch bigint (rows scanned: pending jobs per queue, parked jobs per type), lost_after float8 (heartbeats)
+-- returns: name, waiting (among the rows scanned)
 -- moves:
 -- locks:   none
 -- index:   job_claim, job_parked
--- A duty parks such jobs under the negated id of their type, so they are found by index; those it has not parked yet
--- are in the head of their queue, or not in anybody's way.
+-- Maintenance parks these jobs on their negated type ID, so an index finds them. Those that aren't parked yet are
+-- either at the head of their queue or don't slow down claims.
 with live as materialized (
     select job_type_ids
     from pgbroker.worker

@@ -1,11 +1,10 @@
--- purpose: name the job types that wait in a queue where no live worker takes them, though one does in another queue;
---          nothing while no worker lives at all
--- params:  batch bigint (pending rows looked at in the head of each queue), lost_after float8 (heartbeats)
--- returns: queue, job_type name, waiting (among the rows looked at)
+-- purpose: list the job types that live workers run, but not in the queue where their jobs wait
+-- params:  batch bigint (pending rows scanned in the head of each queue), lost_after float8 (heartbeats)
+-- returns: queue, job_type name, waiting (among the rows scanned)
 -- moves:
 -- locks:   none
 -- index:   job_claim
--- A paused queue waits for its pause. A type that nobody takes anywhere is one of find_unknown_types.
+-- Paused queues are ignored. find_unknown_types reports the types that no worker runs in any queue.
 with live as materialized (
     select queues, job_type_ids
     from pgbroker.worker

@@ -1,4 +1,4 @@
--- purpose: check whether one of the broker's own sessions has been in a transaction long enough to be frozen
+-- purpose: check whether a pgbroker session has been in a transaction long enough to be frozen
 -- params:  seconds float8
 -- returns: a boolean
 -- moves:

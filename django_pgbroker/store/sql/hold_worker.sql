@@ -1,8 +1,7 @@
--- purpose: keep the row of a worker, to give it an order; its heartbeats pass the row by meanwhile
+-- purpose: lock a worker to send it a control command; its heartbeats skip the row meanwhile
 -- params:  worker_id bigint
--- returns: its name, why it has ended (null: it runs), the names of its queues (JSON object or array), whether it is to
---          drain, whether it is to stop, how many handlers are to run at once (null: as at its start), the queues it is to
---          leave (JSON array); no row when it does not exist
+-- returns: name, stop reason (null: running), queues (JSON object or array), whether to drain, whether to stop, the
+--          requested concurrency (null: as at startup), paused queues (JSON array); no row if it doesn't exist
 -- moves:
 -- locks:   the worker's row
 -- index:   worker_pkey

@@ -3,7 +3,7 @@
 --          in specs, from 1), arguments jsonb (an array), headers jsonb (an array)
 -- returns: ids bigint[]; empty, and nothing is inserted, when any queue, job type or tenant does not exist
 -- moves:   -> pending | scheduled | blocked
--- locks:   none but the new rows
+-- locks:   only the new rows
 -- index:   queue_name_key
 with spec as materialized (
     {{ resolve_specs(json_populate_recordset(null::pgbroker.job_spec, %(specs)s::json) with ordinality) }}

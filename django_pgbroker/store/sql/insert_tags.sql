@@ -2,7 +2,7 @@
 -- params:  by position: ids bigint[], tenants text[], tags text[]
 -- returns: nothing
 -- moves:
--- locks:   none but the new rows
+-- locks:   only the new rows
 -- index:   tenant_name_key
 insert into pgbroker.job_tag (job_id, tenant_id, tag)
 select job_id, (select id from pgbroker.tenant where name = item.tenant), tag

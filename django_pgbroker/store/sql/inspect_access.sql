@@ -1,4 +1,4 @@
--- purpose: How roles and row-level security affect the current role. It needs no privileges.
+-- purpose: read how roles and row-level security affect the current role; this needs no privileges
 -- params:  comment text (the start of the comment on the schema)
 -- returns: the fields of SessionAccess; no row without the tables
 -- moves:

@@ -1,7 +1,7 @@
--- purpose: how many connections there are, and how many there may be
+-- purpose: read the number of connections and their limits
 -- params:
--- returns: connections of all databases, of this one, and of the broker's own; max_connections, those reserved, the limit
---          of this database (null: none)
+-- returns: connections to all databases, to this one, and from pgbroker; max_connections, reserved connections, this
+--          database's limit (or null)
 -- moves:
 -- locks:   none
 -- index:   the catalogue's own

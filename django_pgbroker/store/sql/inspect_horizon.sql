@@ -1,4 +1,5 @@
--- purpose: list who keeps dead rows from being removed: sessions, standbys, prepared transactions, replication slots
+-- purpose: list the sessions, standbys, prepared transactions and replication slots that keep vacuum from removing dead
+--          rows
 -- params:  head bigint
 -- returns: kind, holder (pid or name), application or owner, state, age in transactions, seconds since its transaction and
 --          since its latest statement began (null: unknown to slots, and hidden from a role without pg_read_all_stats)
@@ -19,7 +20,7 @@ from (
     where (backend_xmin is not null or backend_xid is not null)
         and pid <> pg_backend_pid()
         and (datname = current_database() or datname is null)
-        -- a vacuum's own snapshot holds up nobody
+        -- A vacuum's own snapshot doesn't hold back the horizon.
         and backend_type is distinct from 'autovacuum worker'
     union all
     select

@@ -1,4 +1,5 @@
--- purpose: Compare the size of each valid, fixed-width B-tree of some tables with an estimate of its size after a rebuild.
+-- purpose: compare the size of each valid, fixed-width B-tree of some tables with an estimate of its size after a
+--          rebuild
 -- params:  tables text[]
 -- returns: the fields of IndexHealth
 -- moves:

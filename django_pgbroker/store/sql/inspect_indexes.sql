@@ -1,4 +1,4 @@
--- purpose: list the indexes of the broker's tables and whether the planner can use them
+-- purpose: list the indexes of pgbroker tables, and whether the planner can use them
 -- params:
 -- returns: name, table, whether it is valid, whether the table is a partition
 -- moves:

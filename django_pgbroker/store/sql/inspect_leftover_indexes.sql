@@ -1,4 +1,4 @@
--- purpose: List the indexes left by an interrupted REINDEX CONCURRENTLY. A running rebuild holds a lock on its copy.
+-- purpose: list the indexes left by an interrupted REINDEX CONCURRENTLY. A running rebuild holds a lock on its copy.
 -- params:
 -- returns: name
 -- moves:

@@ -1,4 +1,4 @@
--- purpose: Count the sessions that inspect_lock_waits lists, without the cost of finding their blockers.
+-- purpose: count the sessions that inspect_lock_waits lists, without the cost of finding their blockers
 -- params:
 -- returns: the count
 -- moves:

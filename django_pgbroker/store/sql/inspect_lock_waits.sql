@@ -1,6 +1,6 @@
--- purpose: list sessions that wait for a lock while they hold, or want, one on a table of the broker; the longest first
+-- purpose: list the sessions that wait for a lock while they use a pgbroker table, longest wait first
 -- params:  head bigint
--- returns: pid, application, kind of lock, mode, relation, seconds waited, who holds it up (pids and applications)
+-- returns: pid, application, kind of lock, mode, relation, seconds waited, blockers (pids and applications)
 -- moves:
 -- locks:   none
 -- index:   the catalogue's own

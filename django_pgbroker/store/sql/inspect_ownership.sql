@@ -1,4 +1,4 @@
--- purpose: Check whether the current role has the privileges of the tables' owner.
+-- purpose: check whether the current role has the privileges of the tables' owner
 -- params:
 -- returns: the role, the owner, whether the role has its privileges
 -- moves:

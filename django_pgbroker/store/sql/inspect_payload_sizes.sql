@@ -1,4 +1,4 @@
--- purpose: Measure the stored size of the newest jobs' arguments, live or finished, without reading TOAST data.
+-- purpose: measure the stored size of the newest jobs' arguments, live or finished, without reading TOAST data
 -- params:  batch bigint
 -- returns: the fields of PayloadSizes
 -- moves:

@@ -1,5 +1,5 @@
--- purpose: The schema and its objects with their owners, grants and policies. The schema comes first, then the tables.
---          Policies name the schema of a function only if it isn't in search_path.
+-- purpose: list the schema and its objects with their owners, grants and policies. The schema comes first, then the
+--          tables. Policies name the schema of a function only if it isn't in search_path.
 -- params:
 -- returns: the fields of SchemaObject
 -- moves:

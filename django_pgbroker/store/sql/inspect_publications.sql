@@ -1,4 +1,4 @@
--- purpose: list the logical replication publications that include tables of the broker
+-- purpose: list the logical replication publications that include pgbroker tables
 -- params:
 -- returns: name, whether it publishes partitions under their own names, its tables without a replica identity
 -- moves:

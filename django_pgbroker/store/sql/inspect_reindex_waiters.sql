@@ -1,4 +1,4 @@
--- purpose: Check whether a session waits for a table lock or an advisory lock because of this session or the rebuild.
+-- purpose: check whether a session waits for a table lock or an advisory lock because of this session or the rebuild
 -- params:  pid int (the session that rebuilds)
 -- returns: whether one does
 -- moves:

@@ -1,5 +1,5 @@
--- purpose: The server's roles with their attributes and memberships. Since PostgreSQL 16, the creator of a role is a
---          member that can neither inherit it nor switch to it, which doesn't count.
+-- purpose: list the server's roles with their attributes and memberships. Since PostgreSQL 16, the creator of a role is
+--          a member that can neither inherit it nor switch to it, which doesn't count.
 -- params:
 -- returns: the fields of Role
 -- moves:

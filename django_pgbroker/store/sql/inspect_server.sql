@@ -1,4 +1,4 @@
--- purpose: what the server is set to, how old its oldest transactions are, and what this role may see
+-- purpose: read the server's settings and transaction ages, and the visibility of other sessions to this role
 -- params:
 -- returns: the time, version, whether a standby; fsync, full_page_writes, synchronous_commit, autovacuum, track_counts;
 --          share of the NOTIFY queue in use; age of the database in transactions and multixacts with the ages at which

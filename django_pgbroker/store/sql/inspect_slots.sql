@@ -1,4 +1,4 @@
--- purpose: list the replication slots and how much WAL each of them keeps on the disk
+-- purpose: list the replication slots and the WAL that each retains
 -- params:
 -- returns: name, whether in use, state of its WAL, bytes kept
 -- moves:

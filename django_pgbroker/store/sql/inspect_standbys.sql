@@ -1,4 +1,4 @@
--- purpose: List the connected standbys and their replay lag. Backups and WAL archivers replay nothing and are left out.
+-- purpose: list the connected standbys and their replay lag. Backups and WAL archivers replay nothing and are left out.
 -- params:
 -- returns: the fields of StandbyLag
 -- moves:

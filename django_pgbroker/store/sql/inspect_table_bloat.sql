@@ -1,4 +1,4 @@
--- purpose: Compare the size of each unpartitioned table with an estimate of the size that its live rows need.
+-- purpose: compare the size of each unpartitioned table with an estimate of the size that its live rows need
 -- params:
 -- returns: the fields of TableHealth
 -- moves:

@@ -1,8 +1,8 @@
--- purpose: dead rows, vacuums, sizes and ages of the tables of the broker
+-- purpose: read the dead rows, vacuum times, sizes and ages of pgbroker tables
 -- params:
--- returns: name, whether a partition, live and dead rows (estimates), dead rows that start a vacuum, whether autovacuum
---          looks after it, seconds since the last autovacuum or vacuum and since the last analyze, bytes of the table with
---          TOAST, of TOAST alone and of the indexes, age in transactions and in multixacts
+-- returns: name, whether it is a partition, live and dead rows (estimates), the dead rows that trigger a vacuum,
+--          whether autovacuum is enabled, seconds since the last vacuum and since the last analyze, bytes of the table
+--          with TOAST, of TOAST alone and of the indexes, age in transactions and in multixacts
 -- moves:
 -- locks:   none
 -- index:   the catalogue's own

@@ -1,4 +1,4 @@
--- purpose: List the longest running vacuum of each table. Partitions and TOAST tables count as their table.
+-- purpose: list the longest running vacuum of each table. Partitions and TOAST tables count as their table.
 -- params:
 -- returns: the fields of RunningVacuum
 -- moves:

@@ -1,4 +1,4 @@
--- purpose: Read the server's WAL position. On a standby, this is the replayed position.
+-- purpose: read the server's WAL position. On a standby, this is the replayed position.
 -- params:
 -- returns: bytes since the server was created
 -- moves:

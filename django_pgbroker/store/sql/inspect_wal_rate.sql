@@ -1,4 +1,4 @@
--- purpose: Measure the WAL written since the last completed checkpoint began. Its time is stored in whole seconds.
+-- purpose: measure the WAL written since the last completed checkpoint began. Its time is stored in whole seconds.
 -- params:
 -- returns: bytes, seconds (at least 2)
 -- moves:

@@ -1,4 +1,4 @@
--- purpose: whether the tables of the broker exist
+-- purpose: check whether the pgbroker tables exist
 -- params:
 -- returns: one boolean
 -- moves:

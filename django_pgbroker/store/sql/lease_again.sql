@@ -1,6 +1,6 @@
 -- purpose: lease interrupted jobs again for run_jobs(deliver_twice=True), without admitting them against their limits
 -- params:  ids bigint[], lease_seconds float8, worker_id bigint
--- returns: a ClaimedJob a row, in no order
+-- returns: one ClaimedJob per row, unordered
 -- moves:   pending -> running
 -- locks:   job rows
 -- index:   job_pkey

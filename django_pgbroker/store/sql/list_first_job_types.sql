@@ -1,4 +1,4 @@
--- purpose: name the oldest job types
+-- purpose: list the oldest job types
 -- params:  first bigint
 -- returns: id, name
 -- moves:

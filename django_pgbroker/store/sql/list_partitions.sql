@@ -1,6 +1,7 @@
--- purpose: list the partitions by time of the archive and of the executions
+-- purpose: list the time-based partitions of the archive and the executions
 -- params:
--- returns: parent, name, lower and upper bound (null: open, or beyond what Python can hold), whether it is the default one
+-- returns: parent, name, lower and upper bound (null: open, or out of Python's range), whether it is the default
+--          partition
 -- moves:
 -- locks:   none
 -- index:   the catalogue's own

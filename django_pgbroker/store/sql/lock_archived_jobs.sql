@@ -1,8 +1,8 @@
--- purpose: hold some finished jobs by their ids, whatever their states
+-- purpose: lock finished jobs by ID
 -- params:  ids bigint[]
 -- returns: id, state, queue, tenant, job_type (names), priority
 -- moves:
--- locks:   the jobs' rows by id, waiting for a verb that has them
+-- locks:   the jobs' rows by id, waiting for other actions
 -- index:   archived_job_pkey
 select {{ matched_columns }}
 from pgbroker.archived_job

@@ -1,8 +1,8 @@
--- purpose: hold some live jobs by their ids, whatever their states
+-- purpose: lock live jobs by ID
 -- params:  ids bigint[]
 -- returns: id, state, queue, tenant, job_type (names), priority
 -- moves:
--- locks:   the jobs' rows by id, waiting for a claim or a verb that has them
+-- locks:   the jobs' rows by id, waiting for claims and other actions
 -- index:   job_pkey
 select {{ matched_columns }}
 from pgbroker.job

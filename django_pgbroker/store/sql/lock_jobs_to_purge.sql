@@ -3,7 +3,7 @@
 -- returns: the last ID read (null: the partition's end), whether a job was skipped, and the IDs of the jobs to delete,
 --          of those whose result to clear and of those whose errors to clear
 -- moves:
--- locks:   archived rows, skipping those that others hold. A job that was redriven since the snapshot is skipped too.
+-- locks:   archived rows, skipping locked rows. A job that was redriven since the snapshot is skipped too.
 -- index:   archived_job_pkey
 with seen as materialized (
     select {{ retention_columns }}

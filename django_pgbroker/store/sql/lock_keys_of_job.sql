@@ -2,7 +2,7 @@
 -- params:  id bigint
 -- returns: key, whether it was locked
 -- moves:
--- locks:   the keys' rows, skipping those that others hold: a producer that holds one may be waiting for the job
+-- locks:   the keys' rows, skipping locked rows: a producer that holds one may be waiting for the job
 -- index:
 -- This scans the table. An index on job_id would slow down every enqueue with a key for the sake of rare edits.
 with owned as materialized (

@@ -1,13 +1,12 @@
--- purpose: hold the next dead letters of one group of errors that match a filter
--- params:  fingerprint bigint, after, until bigint (ids: behind the one, up to the other), batch bigint,
---          tried boolean, queue, job_type, tenant, error_class, error text, created_after, created_before,
---          finished_after, finished_before timestamptz (null: any; error is contained in the message, in whatever case)
+-- purpose: lock the next dead letters of one error group that match a filter
+-- params:  fingerprint bigint, after, until bigint (after < id <= until), batch bigint, tried boolean, queue, job_type,
+--          tenant, error_class, error text, created_after, created_before, finished_after, finished_before timestamptz
+--          (null: any; error is a case-insensitive substring of the message)
 -- returns: id, state, queue, tenant, job_type (names), priority
 -- moves:
--- locks:   the jobs' rows by id, waiting for a verb that has them; what no longer matches then is left out
+-- locks:   the jobs' rows by id, waiting for other actions; jobs that no longer match after the wait are left out
 -- index:   archived_job_dead_fingerprint
--- Pairs are compared and sorted by, which that index alone serves: the key would walk the dead letters of all groups.
--- No state is above dead; to ask for it alone is taken for a few rows, as long as nothing was analysed.
+-- The conditions on state and fingerprint select the index, as in find_group_window.
 select {{ matched_columns }}
 from pgbroker.archived_job
 where state >= {{ job.dead }}

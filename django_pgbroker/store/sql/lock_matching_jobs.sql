@@ -1,9 +1,10 @@
--- purpose: hold the next live jobs that match a filter
--- params:  after, until bigint (ids: behind the one, up to the other), batch bigint, states smallint[],
---          tried boolean, queue, job_type, tenant text, created_after, created_before timestamptz (null: any)
+-- purpose: lock the next live jobs that match a filter
+-- params:  after, until bigint (after < id <= until), batch bigint, states smallint[], tried boolean, queue, job_type,
+--          tenant text, created_after, created_before timestamptz (null: any)
 -- returns: id, state, queue, tenant, job_type (names), priority
 -- moves:
--- locks:   the jobs' rows by id, waiting for a claim or a verb that has them; what no longer matches then is left out
+-- locks:   the jobs' rows by id, waiting for claims and other actions; jobs that no longer match after the wait are
+--          left out
 -- index:   job_pkey
 select {{ matched_columns }}
 from pgbroker.job

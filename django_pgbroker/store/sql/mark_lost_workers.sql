@@ -1,8 +1,8 @@
--- purpose: mark the workers that have been silent for five of their own heartbeats as stopped
+-- purpose: mark the workers that have missed five heartbeats as stopped
 -- params:  batch bigint
--- returns: id, name, silent for this many seconds
+-- returns: id, name, seconds since the last heartbeat
 -- moves:
--- locks:   worker rows, longest silence first, skipping rows that their owner holds in a heartbeat
+-- locks:   worker rows, oldest heartbeat first, skipping locked rows
 -- index:   worker_live
 with silent as materialized (
     select id

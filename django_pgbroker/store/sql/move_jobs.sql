@@ -1,8 +1,8 @@
--- purpose: have jobs wait in another queue
+-- purpose: move waiting jobs to another queue
 -- params:  ids bigint[], queue text
--- returns: id; no row for a job that is there already, and none at all when there is no such queue
+-- returns: id; no row for a job that is already in that queue, and no rows if the queue doesn't exist
 -- moves:
--- locks:   the jobs' rows, which the caller holds
+-- locks:   the jobs' rows, which the caller has locked
 -- index:   job_pkey
 update pgbroker.job
 set queue_id = (select id from pgbroker.queue where name = %(queue)s::text),

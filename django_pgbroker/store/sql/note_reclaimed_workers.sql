@@ -2,7 +2,7 @@
 -- params:  ids bigint[]
 -- returns: nothing
 -- moves:
--- locks:   worker rows, skipping rows that others hold
+-- locks:   worker rows, skipping locked rows
 -- index:   worker_pkey
 update pgbroker.worker
 set reclaimed_at = pgbroker.clock()

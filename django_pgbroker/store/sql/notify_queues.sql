@@ -1,6 +1,6 @@
--- purpose: tell the listening workers that queues have work
+-- purpose: notify listening workers that queues have work
 -- params:  channel text, queues text[] (as a literal)
--- returns: nothing of use
+-- returns: nothing
 -- moves:
 -- locks:   the notification queue of the server, while the transaction commits
 -- index:

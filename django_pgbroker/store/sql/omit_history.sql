@@ -1,6 +1,6 @@
--- purpose: tell acknowledge_jobs which of the jobs from lock_successes need no history, and delete their tags
+-- purpose: pass the jobs from lock_successes that need no history to acknowledge_jobs, and delete their tags
 -- params:
--- returns: nothing of use
+-- returns: nothing
 -- moves:
 -- locks:   the tags of locked jobs
 -- index:   job_dependency_parent, job_dependency_child, job_name_job, job_tag_job, execution_pkey, job_payload_pkey,

@@ -1,5 +1,6 @@
--- purpose: write down what an operator asks of a worker, whose row is held; its next heartbeat brings it back
--- params:  worker_id bigint, drain, stop bool (the first time stays), concurrency int (or null), paused_queues jsonb
+-- purpose: store control commands in a locked worker's row, for its next heartbeat to read
+-- params:  worker_id bigint, drain, stop bool (the time of the first true is kept), concurrency int (or null),
+--          paused_queues jsonb
 -- returns: nothing
 -- moves:
 -- locks:   the worker's row

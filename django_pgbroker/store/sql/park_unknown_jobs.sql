@@ -1,13 +1,14 @@
--- purpose: move jobs of a type that no worker knows out of the head of their queue, so that claims need not wade through them
--- params:  batch bigint, head bigint (pending rows looked at per queue), declared text[] (names of job types that the code
---          of this process has: none of them is unknown, also where every worker leaves it out)
+-- purpose: park jobs of unknown types at the head of their queue, so that claims don't have to scan them
+-- params:  batch bigint, head bigint (pending rows scanned per queue), declared text[] (job types in this process's
+--          code, which count as known even if every worker excludes them)
 -- returns: job_type name, count
 -- moves:   pending -> parked
--- locks:   job rows, by id, skipping rows that a claim holds
+-- locks:   job rows, by id, skipping locked rows
 -- index:   job_claim
--- A type counts as known while a live worker takes it, and for a minute after: a restart of workers parks nothing. With
--- no live worker at all nothing is parked. parked_on holds the negated id of the type: limits and sequences have
--- positive keys, so no acknowledge wakes these rows, and the waking finds them by index.
+-- A type stays known for a minute after its last worker stops, so restarting workers parks nothing. Nothing is parked
+-- if there are no live workers.
+-- parked_on is the negated job type ID, which an index finds. Limits and sequences have positive keys, so no
+-- acknowledgement wakes these jobs.
 with known as materialized (
     select distinct unnest(job_type_ids) as id
     from pgbroker.worker

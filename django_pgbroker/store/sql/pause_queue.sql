@@ -1,7 +1,7 @@
--- purpose: stop the claims of a queue and record who did it, in one statement; a pause that is there already is replaced
--- params:  queue, actor, source text; reason text (or null); resume_at timestamptz, resume_seconds float8 (when the pause
---          ends, the latter from now; never if both are null)
--- returns: true; no row when the queue is paused in just this way already, or does not exist
+-- purpose: pause a queue or replace its pause, and write an audit entry
+-- params:  queue, actor, source text; reason text (or null); resume_at timestamptz, resume_seconds float8 (the end of
+--          the pause, absolute or from now; never if both are null)
+-- returns: true; no row if the queue already has this pause or doesn't exist
 -- moves:
 -- locks:   the queue's row
 -- index:   queue_name_key

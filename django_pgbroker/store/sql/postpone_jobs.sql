@@ -1,8 +1,8 @@
--- purpose: have jobs start later; one that expires before that stays as it is
+-- purpose: postpone jobs, except those that would expire first
 -- params:  ids bigint[], run_at timestamptz
 -- returns: id
 -- moves:   pending -> scheduled
--- locks:   the jobs' rows, which the caller holds
+-- locks:   the jobs' rows, which the caller has locked
 -- index:   job_pkey
 update pgbroker.job as job
 set state = {{ job.scheduled }},

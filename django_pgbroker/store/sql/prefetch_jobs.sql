@@ -1,9 +1,9 @@
 -- purpose: a cheaper claim_jobs for a backlog of ordinary jobs, none of which starts at once
 -- params:  queue_id bigint, job_type_ids bigint[], floor float8, batch bigint, lease_seconds float8, worker_id bigint,
 --          registration text, versions bigint[], most_suspicion bigint, needs_permit boolean (all as for claim_jobs)
--- returns: a ClaimedJob a row, in no order
+-- returns: one ClaimedJob per row, unordered
 -- moves:   pending -> running
--- locks:   job rows in claim order, skipping rows that others hold; nothing is waited for
+-- locks:   job rows in claim order, skipping locked rows; never waits
 -- index:   job_claim
 -- Probes, suspects, limited jobs, unknown payload versions and jobs whose lease has expired before are left to claim_jobs.
 -- They make the batch short, so the caller must follow a short batch with that statement.

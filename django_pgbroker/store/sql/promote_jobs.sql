@@ -1,15 +1,16 @@
--- purpose: make the scheduled jobs of one queue pending when they are due, few retries at a time while fresh jobs wait, and
---          tell when the next one will be due
--- params:  queue_id bigint, batch bigint, floor float8 (epoch of the lowest available_at to look at), retry_share float8
---          (0 to 1: so much of the batch may be retries while as many fresh jobs wait; 1: all of it),
---          claim_floor float8 (epoch of the lowest claim_order at which to look for fresh jobs)
--- returns: how many moved, the seconds until the next scheduled job is due (null: none waits), the epoch of the latest time
---          among those that moved (null: none did), and how many retries were put off
+-- purpose: make the due scheduled jobs of one queue pending, limiting retries while new jobs wait, and find the next
+--          due time
+-- params:  queue_id bigint, batch bigint, floor float8 (epoch of the lowest available_at to scan), retry_share float8
+--          (0 to 1: the share of the batch that can be retries while enough new jobs wait), claim_floor float8 (epoch
+--          of the lowest claim_order to scan for new jobs)
+-- returns: the number promoted, the seconds until the next scheduled job is due (or null), the epoch of the latest
+--          available_at among the due jobs (or null), the number of retries postponed
 -- moves:   scheduled -> pending
--- locks:   job rows in order of their time, skipping rows that others hold
+-- locks:   job rows by available_at, skipping locked rows
 -- index:   job_due
--- A retry is what has had an attempt. Those beyond the budget are put off by up to a quarter of a minute: they leave the head
--- of the due ones, and come back spread out. Those within it queue up behind the fresh jobs that wait already.
+-- A retry is a job that has had an attempt. Retries beyond the budget are postponed by up to 15 seconds, which clears
+-- them from the head of the index and spreads them out. Those within it then queue behind the new jobs that are already
+-- waiting.
 with due as materialized (
     select id, available_at, attempt > 0 as is_retry
     from pgbroker.job

@@ -1,8 +1,8 @@
--- purpose: make one scheduled job pending before it is due, for somebody who wants to run it by hand
+-- purpose: make a scheduled job pending before it is due, to run it manually
 -- params:  id bigint
 -- returns: nothing
 -- moves:   scheduled -> pending
--- locks:   the job row, skipped if another holds it
+-- locks:   the job row, skipped if it is locked
 -- index:   job_pkey
 update pgbroker.job
 set state = {{ job.pending }}, available_at = least(available_at, pgbroker.clock())

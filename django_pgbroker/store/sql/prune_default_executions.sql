@@ -1,8 +1,8 @@
--- purpose: delete rows older than a limit that landed in the default partition, where no partition is dropped with them
+-- purpose: delete old rows from the executions' default partition, which is never dropped
 -- params:  days bigint, batch bigint
--- returns: nothing; the count of rows is the answer
+-- returns: nothing; the row count is the number deleted
 -- moves:
--- locks:   rows of execution_default, skipping locked ones
+-- locks:   rows of execution_default, skipping locked rows
 -- index:   the catalogue's own; a default partition is read whole, and is meant to be empty
 delete from pgbroker.execution_default
 where ctid = any (array(

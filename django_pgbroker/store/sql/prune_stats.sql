@@ -1,8 +1,8 @@
--- purpose: delete the counters of minutes that are seven days old
+-- purpose: delete per-minute statistics that are older than seven days
 -- params:  batch bigint
--- returns: nothing; the count of rows is the answer
+-- returns: nothing; the row count is the number deleted
 -- moves:
--- locks:   stat_minute rows, oldest minute first, skipping locked ones
+-- locks:   stat_minute rows, oldest minute first, skipping locked rows
 -- index:   stat_minute_pkey
 delete from pgbroker.stat_minute
 where ctid = any (array(

@@ -1,8 +1,8 @@
--- purpose: forget the workers that stopped seven days ago or earlier
+-- purpose: delete the workers that stopped at least seven days ago
 -- params:  batch bigint
 -- returns: id
 -- moves:
--- locks:   worker rows, by id, skipping locked ones
+-- locks:   worker rows, by id, skipping locked rows
 -- index:   worker_pkey
 with old as materialized (
     select id

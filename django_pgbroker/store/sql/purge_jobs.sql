@@ -2,7 +2,7 @@
 -- params:  ids bigint[], results_of bigint[], errors_of bigint[]
 -- returns: nothing
 -- moves:
--- locks:   the archived rows, which the caller holds, and the rows that belong to them
+-- locks:   the archived rows, which the caller has locked, and the rows that belong to them
 -- index:   archived_job_pkey, execution_pkey, job_tag_job, job_name_job, job_step_pkey, job_progress_pkey, job_dependency_child
 with purged as (
     delete from pgbroker.archived_job

@@ -1,4 +1,4 @@
--- purpose: say what time it is by the database
+-- purpose: read the database's time
 -- params:
 -- returns: now
 -- moves:

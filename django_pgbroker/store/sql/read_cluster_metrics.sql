@@ -1,4 +1,4 @@
--- purpose: read the figures that don't belong to one queue
+-- purpose: read the metrics that don't belong to one queue
 -- params:  bound bigint (rows read per count), heartbeats int (after which a worker is lost)
 -- returns: the fields of ClusterFigures
 -- moves:

@@ -1,6 +1,6 @@
--- purpose: tell how long this transaction waits for a lock
+-- purpose: read this transaction's lock timeout
 -- params:
--- returns: milliseconds; 0 where that has no limit
+-- returns: milliseconds; 0 if there is no timeout
 -- moves:
 -- locks:   none
 -- index:

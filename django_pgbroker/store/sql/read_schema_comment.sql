@@ -1,4 +1,4 @@
--- purpose: what the schema says about its own version
+-- purpose: read the schema's version marker
 -- params:
 -- returns: the comment on pgbroker.clock(), whether the schema is that of 0.1.0 (migration 0008, which wrote no comment);
 --          no row when the tables do not exist

@@ -1,10 +1,11 @@
--- purpose: store the newest progress of running jobs, and mark those that have rows to be cleaned up after them
+-- purpose: store the latest progress of running jobs, and set is_tracked so that their extra rows are deleted with them
 -- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[], dones float8[] (null: only mark),
 --          totals float8[], stages text[]
--- returns: only the exceptions: id and 'busy' (ours, locked by another: try again) or 'stale' (the claim is no longer ours)
+-- returns: only the jobs that weren't updated: id and 'busy' (still claimed, but locked) or 'stale' (the claim has
+--          ended)
 -- moves:
--- locks:   job rows by id, skipping rows that others hold; KEY SHARE, so that renewals and cancels pass, but for the rows
---          that are marked, once a job
+-- locks:   job rows by id, skipping locked rows; KEY SHARE, which allows renewals and cancellations, except once per
+--          job to set is_tracked
 -- index:   job_pkey
 with held as materialized (
     select id, is_tracked, width_bucket(id, %(ids)s::bigint[]) as position

@@ -1,10 +1,9 @@
--- purpose: remember the result of one finished step of a running job, or its cursor (the empty name)
+-- purpose: store the result of a running job's step, or its cursor (the empty name)
 -- params:  id bigint, token bigint, name text, result text (JSON)
--- returns: job_id; no row when the claim is no longer ours, and then nothing was written
+-- returns: job_id; no row, and nothing is written, if the claim has ended
 -- moves:
--- locks:   KEY SHARE on the job row to the end of the caller's transaction: renewals and cancels pass, while an
---          acknowledge or a reclaim leaves the job until what the step did is committed or rolled back; waits for one
---          that is under way
+-- locks:   KEY SHARE on the job row until the caller's transaction ends. Renewals and cancellations proceed, but an
+--          acknowledgement or a reclaim skips the job until then. Waits for one that is in progress.
 -- index:   job_running
 with held as materialized (
     select id

@@ -1,14 +1,14 @@
--- purpose: send finished jobs back to their queues, as the same jobs
--- params:  ids bigint[], keep_attempts boolean (one more than were used; else all of them anew),
---          timeout_seconds int (of a job that was archived before its own was kept),
---          is_revival boolean (they never began and come back to their former times, with what waited for them)
+-- purpose: requeue finished jobs, keeping their IDs
+-- params:  ids bigint[], keep_attempts boolean (keep the count and allow at least one more, instead of resetting it),
+--          timeout_seconds int (for jobs that were archived without one), is_revival boolean (they were cancelled by a
+--          parent before starting, and keep their start times)
 -- returns: id, state, queue (name), run_group_id
 -- moves:   dead | cancelled | expired -> pending | scheduled | blocked
--- locks:   the archived rows, which the caller holds, as it holds what these jobs wait for; their edges
+-- locks:   the archived rows and the jobs' parents, which the caller has locked; their edges
 -- index:   archived_job_pkey
--- Its expiry and deadline are gone: they have passed, or are of another life. So are passed deadlines of its open edges,
--- unless it is revived.
--- Whoever was cancelled because of it is told, and comes back.
+-- A job's expiry and deadline are cleared, because they applied to its previous run. So are the passed deadlines of its
+-- unsatisfied edges, unless is_revival is set.
+-- A dependency update is added, which restores the jobs that were cancelled because of it.
 with taken as materialized (
     delete from pgbroker.archived_job
     where id = any (%(ids)s::bigint[]) and state in ({{ job.cancelled }}, {{ job.expired }}, {{ job.dead }})

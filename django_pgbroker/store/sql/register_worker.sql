@@ -1,4 +1,4 @@
--- purpose: a new worker process says that it is there; every start is a new row, whatever its name
+-- purpose: register a worker process; every start gets a new row, even if the name is the same
 -- params:  name, hostname, version text, process_id int, queues text (JSON: name to weight), job_type_ids bigint[],
 --          concurrency int, heartbeat_seconds float8, registration text
 -- returns: id, the time as epoch float8

@@ -1,8 +1,8 @@
--- purpose: have blocked jobs wait for nothing any more: their open edges are satisfied
+-- purpose: satisfy all remaining dependencies of blocked jobs
 -- params:  ids bigint[], reason text
--- returns: id; one of whose edges others are satisfying just now is unblocked by them
+-- returns: id; a job with an edge that another transaction is satisfying is unblocked by that transaction
 -- moves:   blocked -> pending | scheduled
--- locks:   edges, skipping those that an acknowledge satisfies just now; job rows, which the caller holds
+-- locks:   edges, skipping those that an acknowledgement is satisfying; job rows, which the caller has locked
 -- index:   job_dependency_child, job_pkey
 with edge as materialized (
     select id, job_id

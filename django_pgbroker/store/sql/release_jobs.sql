@@ -1,10 +1,10 @@
--- purpose: make parked jobs pending, whatever they were parked for
+-- purpose: make parked jobs pending, whatever their parked reason
 -- params:  ids bigint[]
 -- returns: id
 -- moves:   parked -> pending
--- locks:   the jobs' rows, which the caller holds
+-- locks:   the jobs' rows, which the caller has locked
 -- index:   job_pkey
--- 'state = 4' would lure the planner into the index of all parked jobs.
+-- "state = parked" would let the planner scan the partial index of all parked jobs.
 update pgbroker.job
 set {{ unpark }}
 where id = any (%(ids)s::bigint[]) and state > {{ job.blocked }}

@@ -1,9 +1,9 @@
--- purpose: renew the leases of jobs that one worker still holds, and mark those that have begun
+-- purpose: renew a worker's leases, and record which jobs have started
 -- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[], begun boolean[]; lease_seconds float8
--- returns: only the exceptions: id and 'busy' (ours, locked by another: seen again next time), 'stale', or 'cancelled' (renewed,
---          but somebody wants the job cancelled)
+-- returns: only the jobs that need attention: id and 'busy' (locked, so retry next time), 'stale', or 'cancelled'
+--          (renewed, but a cancellation was requested)
 -- moves:
--- locks:   job rows by id, skipping rows that others hold (one locked row must not stall all leases)
+-- locks:   job rows by id, skipping locked rows, so that one locked row can't delay all leases
 -- index:   job_pkey
 -- A lease that is already longer is not written, because its atomic job may have a snapshot open.
 with held as materialized (

@@ -1,9 +1,9 @@
--- purpose: give the live jobs of one queue, among the next ones by id, the place that the queue's ageing says
--- params:  queue text, after bigint (the id to begin behind), batch bigint (jobs to look at, of whatever queue)
--- returns: the last id that was looked at (null: there was none), how many were out of place, and how many of them have
---          moved; the others were locked, or have ended meanwhile
+-- purpose: recalculate claim_order from a queue's ageing, for its jobs among the next live jobs by ID
+-- params:  queue text, after bigint (the ID to start after), batch bigint (jobs to scan, from any queue)
+-- returns: the last ID scanned (or null), the number of jobs out of order, and the number moved; the others were locked
+--          or have finished
 -- moves:
--- locks:   job rows, skipping locked ones
+-- locks:   job rows, skipping locked rows
 -- index:   job_pkey
 with seen as materialized (
     select job.id, own.id is not null

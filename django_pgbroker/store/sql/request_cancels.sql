@@ -1,8 +1,8 @@
--- purpose: mark running jobs, so that their workers stop them and their acknowledges end them as cancelled
+-- purpose: request the cancellation of running jobs; their workers stop them, and the acknowledgement archives them
 -- params:  ids bigint[], actor text, reason text (or null)
--- returns: id; no row for a job that does not run, or is marked already: the first mark stays
+-- returns: id; no row for a job that isn't running or already has a request, which is kept
 -- moves:
--- locks:   the jobs' rows, which the caller holds
+-- locks:   the jobs' rows, which the caller has locked
 -- index:   job_running
 update pgbroker.job
 set cancel_requested_at = pgbroker.clock(), cancel_requested_by = %(actor)s::text, cancel_reason = %(reason)s::text

@@ -1,8 +1,8 @@
--- purpose: let queues be claimed again whose pause was to end by now, and record it
+-- purpose: resume the queues whose pause has expired, and write audit entries
 -- params:  actor, source, reason text (for the audit)
--- returns: the queue's name, one a row
+-- returns: the name of each queue
 -- moves:
--- locks:   rows of queues, skipping rows that others hold
+-- locks:   rows of queues, skipping locked rows
 -- index:
 with due as materialized (
     select id, name, paused_at, paused_by, pause_reason, resume_at

@@ -1,4 +1,4 @@
--- purpose: let a queue be claimed again and record who did it, in one statement
+-- purpose: resume a queue, and write an audit entry
 -- params:  queue, actor, source text; reason text (or null)
 -- returns: true; no row when the queue is not paused or does not exist
 -- moves:

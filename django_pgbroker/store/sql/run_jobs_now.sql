@@ -2,9 +2,9 @@
 -- params:  ids bigint[]
 -- returns: id
 -- moves:   scheduled -> pending
--- locks:   the jobs' rows, which the caller holds
+-- locks:   the jobs' rows, which the caller has locked
 -- index:   job_pkey
--- 'state = 2' would lure the planner into the index of all scheduled jobs.
+-- "state = scheduled" would let the planner scan the partial index of all scheduled jobs.
 update pgbroker.job as job
 set state = {{ job.pending }},
     available_at = pgbroker.clock(),

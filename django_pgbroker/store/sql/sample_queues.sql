@@ -1,9 +1,9 @@
 -- purpose: write bounded counts and the oldest pending time of the queues whose sample is old
--- params:  batch bigint (queues), bound bigint (rows counted per state), head bigint (rows looked at for the age),
---          max_age_seconds float8 (samples younger than this are left alone)
--- returns: nothing; the count of queues is the answer
+-- params:  batch bigint (queues), bound bigint (rows counted per state), head bigint (rows scanned for the age),
+--          max_age_seconds float8 (samples younger than this are skipped)
+-- returns: nothing; the row count is the number of queues sampled
 -- moves:
--- locks:   queue rows after all is counted, by id, skipping rows that an operator holds
+-- locks:   queue rows by id, after counting, skipping locked rows
 -- index:   job_claim, job_due, job_running, job_blocked, job_parked
 with stale as materialized (
     select id

@@ -1,8 +1,8 @@
--- purpose: give jobs that wait another priority
+-- purpose: change the priority of waiting jobs
 -- params:  ids bigint[], priority int
 -- returns: id; no row for a job that has this priority already
 -- moves:
--- locks:   the jobs' rows, which the caller holds
+-- locks:   the jobs' rows, which the caller has locked
 -- index:   job_pkey
 update pgbroker.job as job
 set priority = %(priority)s::int,

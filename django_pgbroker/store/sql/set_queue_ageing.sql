@@ -1,7 +1,7 @@
--- purpose: change by how much waiting outweighs priority in a queue and record who did it; the jobs that are there keep
---          their order until ``reorder_jobs`` comes to them
+-- purpose: change a queue's ageing interval, and write an audit entry; existing jobs keep their order until
+--          reorder_jobs runs
 -- params:  queue, actor, source text; reason text (or null); ageing_seconds int
--- returns: true; no row when it is so already, or the queue does not exist
+-- returns: true; no row if the value is unchanged or the queue doesn't exist
 -- moves:
 -- locks:   the queue's row
 -- index:   queue_name_key

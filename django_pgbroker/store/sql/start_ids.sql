@@ -1,6 +1,6 @@
 -- purpose: move the job and run group IDs up to a database's range, unless they are already in a range
 -- params:  start bigint, below bigint
--- returns: nothing of interest
+-- returns: nothing
 -- moves:
 -- locks:   none
 -- index:   the catalogue's own

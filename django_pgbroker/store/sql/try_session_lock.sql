@@ -1,4 +1,4 @@
--- purpose: Try to take an advisory lock until the session ends. Never use this behind a transaction pooler.
+-- purpose: try to take an advisory lock until the session ends. Never use this behind a transaction pooler.
 -- params:  key bigint
 -- returns: whether the lock was free
 -- moves:

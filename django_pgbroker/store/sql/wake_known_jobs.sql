@@ -1,8 +1,8 @@
--- purpose: bring back jobs that were parked for an unknown type, once a live worker knows it
+-- purpose: unpark jobs that were parked for an unknown type, once a live worker knows it
 -- params:  batch bigint
 -- returns: queue name, count
 -- moves:   parked -> pending
--- locks:   job rows, skipping locked ones
+-- locks:   job rows, skipping locked rows
 -- index:   job_parked
 with known as materialized (
     select distinct -unnest(job_type_ids) as key

@@ -1,4 +1,4 @@
-"""Look over blocked jobs and groups for what a lost write or older code has left behind. For the blocked sweeper."""
+"""Find and repair blocked jobs and run groups that older code or a lost write left waiting."""
 
 from typing import NamedTuple
 
@@ -7,9 +7,12 @@ from django_pgbroker.store.gateway import Gateway
 
 
 class Looked(NamedTuple):
-    """What one window came to: ``reached`` is its last id, 0 when it was the last one.
+    """The result of checking one window of blocked jobs.
 
-    ``mended``: jobs whose count of unmet edges was wrong. ``noted``: endings that nobody was telling of.
+    Args:
+        reached: The window's last ID, or 0 if it was the last window.
+        recounted: The number of jobs whose count of unmet dependencies was wrong.
+        added_updates: The number of dependency updates that were missing.
     """
 
     reached: int
@@ -19,17 +22,9 @@ class Looked(NamedTuple):
 
 
 def look_over_blocked_jobs(gateway: Gateway, after: int, batch: int) -> Looked:
-    """Recount the next blocked jobs, and note endings of what they wait for that nobody tells of.
+    """Recount the unmet dependencies of the next ``batch`` blocked jobs, and add missing dependency updates.
 
-    Locks are not waited for: a job that others hold is looked over the next time round.
-
-    Args:
-        gateway: a connection of the broker's own, in a transaction.
-        after: look behind this id.
-        batch: the most jobs.
-
-    Raises:
-        psycopg.Error: as the server answered; nothing has changed.
+    Call this in a transaction. Locked jobs are skipped until the next pass.
     """
     rows = gateway.fetch("find_blocked_window", {"after": after, "batch": batch})
     if not rows:
@@ -48,7 +43,7 @@ def look_over_blocked_jobs(gateway: Gateway, after: int, batch: int) -> Looked:
 
 
 def _recount(gateway: Gateway, ids: list[int]) -> list[str | None]:
-    """Held first and counted afterwards: what satisfies an edge meanwhile lowers the count when we have written it."""
+    """Lock before counting, so that a concurrent satisfied edge decrements the count after it is written."""
     held = [row[0] for row in gateway.fetch("lock_blocked_jobs", {"ids": array_of_integers(ids)})]
     if not held:
         return []
@@ -56,11 +51,7 @@ def _recount(gateway: Gateway, ids: list[int]) -> list[str | None]:
 
 
 def find_stalled_groups(gateway: Gateway, after: int, batch: int) -> tuple[list[int], int]:
-    """Groups among the next ``batch`` that could be decided and are not, and the last id; 0 when that was the last one.
-
-    Raises:
-        psycopg.Error: as the server answered.
-    """
+    """Return the groups among the next ``batch`` that should have finished, and the last ID, or 0 at the end."""
     rows = gateway.fetch("find_stalled_groups", {"after": after, "batch": batch})
     reached = int(rows[-1][0]) if len(rows) >= batch else 0
     return [int(group_id) for group_id, is_stalled in rows if is_stalled], reached

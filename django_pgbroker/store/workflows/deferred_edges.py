@@ -1,4 +1,4 @@
-"""Turn references to what was enqueued later into edges. Called by a duty, which waits for nobody."""
+"""Resolve deferred dependencies, without waiting for locks."""
 
 from collections.abc import Collection
 from typing import NamedTuple
@@ -9,14 +9,12 @@ from django_pgbroker.store.gateway import Gateway
 
 
 class ResolvableEdge(NamedTuple):
-    """A deferred reference whose target exists by now.
+    """A deferred dependency whose target now exists.
 
     Args:
-        id: of the edge.
-        job_id: of the job that waits.
-        tenant: whose it is.
-        group_id: the run group of that job; ``None`` where it has none or is not live.
-        target: what the reference names.
+        id: The edge's ID.
+        job_id: The dependent job.
+        group_id: That job's run group, if it has one.
     """
 
     id: int
@@ -27,18 +25,14 @@ class ResolvableEdge(NamedTuple):
 
 
 class ResolvableEdges(NamedTuple):
-    """What was found, and the last edge that was looked at; ``None`` when there was none."""
+    """The resolvable edges, and the ID of the last edge that was checked, or ``None`` if there was none."""
 
     edges: list[ResolvableEdge]
     last: int | None
 
 
 def find_resolvable_edges(gateway: Gateway, after: int, batch: int) -> ResolvableEdges:
-    """Look at the next ``batch`` deferred references behind the edge ``after``.
-
-    Raises:
-        psycopg.Error: as the server answered.
-    """
+    """Check the next ``batch`` deferred edges after the ID ``after``."""
     *rows, (last, *_) = gateway.fetch("find_resolvable_edges", {"after": after, "batch": batch})
     edges = [
         ResolvableEdge(
@@ -54,39 +48,24 @@ def find_resolvable_edges(gateway: Gateway, after: int, batch: int) -> Resolvabl
 
 
 def try_dependencies_of_tenant(gateway: Gateway, tenant: str) -> bool:
-    """Whether no other transaction of the tenant can close a cycle until the end of this one.
-
-    Raises:
-        psycopg.Error: as the server answered.
-    """
+    """Try to take the lock of ``lock_dependencies_of_tenant()`` without waiting. Return whether it was free."""
     return bool(gateway.fetch_one("try_dependencies_of_tenant", {"tenant": tenant})[0])
 
 
 def hold_parents(gateway: Gateway, job_ids: Collection[int], group_ids: Collection[int]) -> frozenset[Target]:
-    """Hold live jobs and groups so that they do not end meanwhile; those that are busy are left out.
-
-    Raises:
-        psycopg.Error: as the server answered.
-    """
+    """Lock live jobs and groups so that they can't finish, and return them. Locked rows are skipped."""
     params = {"job_ids": array_of_integers(job_ids), "group_ids": array_of_integers(group_ids)}
     return frozenset(Target(TargetKind(kind), found) for kind, found in gateway.fetch("hold_parents", params))
 
 
 def resolve_edge(gateway: Gateway, edge_id: int, target: Target, *, has_ended: bool) -> bool | None:
-    """Have an edge wait for what its reference names.
+    """Point a deferred edge at its target, which the transaction must have locked.
 
-    Args:
-        gateway: in a transaction that holds the target.
-        edge_id: of the edge.
-        target: a job or a group by its id.
-        has_ended: whether the target has ended; then its dependants are told anew.
+    If ``has_ended`` is set, a dependency update is added for the target.
 
     Returns:
-        Whether the job waits for the same by another edge already, and this one is to be satisfied; ``None`` when the
-        edge is busy or gone.
-
-    Raises:
-        psycopg.Error: as the server answered.
+        Whether the job already has an edge to this target, in which case the caller must satisfy this one. ``None`` if
+        the edge is locked or gone.
     """
     rows = gateway.fetch(
         "resolve_edge",
@@ -101,9 +80,5 @@ def resolve_edge(gateway: Gateway, edge_id: int, target: Target, *, has_ended: b
 
 
 def refuse_edge(gateway: Gateway, edge_id: int, reason: str) -> bool:
-    """Have an edge past its deadline, for a reason; False when it is busy or gone.
-
-    Raises:
-        psycopg.Error: as the server answered.
-    """
+    """Expire an edge's deadline, with a reason. Return ``False`` if the edge is locked or gone."""
     return bool(gateway.fetch("refuse_edge", {"id": edge_id, "reason": reason}))

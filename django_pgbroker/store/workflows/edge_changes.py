@@ -1,4 +1,4 @@
-"""Carry out what was decided about edges: mark them, unblock, cancel or revive their jobs. Never waits for a lock."""
+"""Apply changes to edges, and unblock, cancel or restore their dependent jobs. Nothing here waits for a lock."""
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
@@ -13,10 +13,12 @@ from django_pgbroker.store.workflows.revive import recount_unmet
 
 
 class Changed(NamedTuple):
-    """What was done: ``busy`` are ids of edges that others hold, or whose jobs they hold.
+    """The result of applying changes.
 
-    ``job_ids``: of jobs that were cancelled or revived, whose own dependants are to be told. ``holds``: the changes
-    that leave their jobs waiting for a person.
+    Args:
+        busy: The IDs of the edges that were skipped because they or their jobs are locked.
+        job_ids: The jobs that were cancelled or restored, whose own dependents must be updated next.
+        holds: The changes that leave a job waiting for an operator.
     """
 
     edges: int = 0
@@ -28,14 +30,9 @@ class Changed(NamedTuple):
 
 
 def apply_changes(gateway: Gateway | CallerGateway, changes: Sequence[Change]) -> Changed:
-    """Carry out the changes whose edges and jobs are free, in the caller's transaction.
+    """Apply the changes whose edge and job aren't locked. Call this in a transaction, with one change per edge.
 
-    Args:
-        gateway: in a transaction.
-        changes: one an edge. A job that one edge cancels and another releases is cancelled.
-
-    Raises:
-        psycopg.Error, django.db.DatabaseError: as the server answered; nothing has changed.
+    A job that one edge cancels and another releases is cancelled.
     """
     if not changes:
         return Changed()
@@ -43,7 +40,7 @@ def apply_changes(gateway: Gateway | CallerGateway, changes: Sequence[Change]) -
     if not free:
         return Changed(busy=busy)
     cancelled = {change.edge.child_id for change in free if change.cancels}
-    # the edges of a job that ends stay as they are, for the case that it comes back
+    # A cancelled job's other edges stay as they are, in case the job is restored.
     marked = [change for change in free if change.cancels or change.edge.child_id not in cancelled]
     _mark(gateway, marked)
     woken = _lower(gateway, [change for change in marked if change.lowers])
@@ -60,9 +57,9 @@ def apply_changes(gateway: Gateway | CallerGateway, changes: Sequence[Change]) -
 
 
 def _hold(gateway: Gateway | CallerGateway, changes: Sequence[Change]) -> tuple[list[Change], frozenset[int]]:
-    """The changes whose jobs and edges are ours now, and the edges of those that others hold. Jobs first, then edges.
+    """Lock the jobs, then the edges. Return the changes that can be applied and the IDs of the busy edges.
 
-    What is neither has changed meanwhile: nothing is to be done about it.
+    A change that is in neither is obsolete, because its job has changed state.
     """
     blocked = sorted({change.edge.child_id for change in changes if not change.revives})
     gone = sorted({change.edge.child_id for change in changes if change.revives})
@@ -85,7 +82,7 @@ def _hold(gateway: Gateway | CallerGateway, changes: Sequence[Change]) -> tuple[
 
 
 def _split(gateway: Gateway | CallerGateway, ids: Collection[int], lock: str, find: str) -> tuple[set[int], set[int]]:
-    """Which of these jobs are ours now, and which others hold."""
+    """Return the IDs of the jobs that are now locked, and of those that another transaction has locked."""
     if not ids:
         return set(), set()
     ours = {int(job_id) for (job_id,) in gateway.fetch(lock, {"ids": array_of_integers(ids)})}
@@ -95,9 +92,9 @@ def _split(gateway: Gateway | CallerGateway, ids: Collection[int], lock: str, fi
 
 
 def find_unready(gateway: Gateway | CallerGateway, ids: Iterable[int]) -> set[int]:
-    """Which of these jobs cannot come back just now: what they wait for is being acknowledged or decided.
+    """Return the jobs that can't be restored yet, because a parent is being acknowledged or finished.
 
-    The others have what they wait for held, so that nothing ends unseen between here and their return.
+    The parents of the other jobs are locked, so that none can finish unnoticed before its dependent is restored.
     """
     rows = gateway.fetch("find_open_parents", {"ids": array_of_integers(sorted(ids))})
     jobs = {row[1] for row in rows if row[1] is not None}
@@ -156,7 +153,7 @@ def _cancel(gateway: Gateway | CallerGateway, changes: Iterable[Change]) -> froz
 
 
 def _revive(gateway: Gateway | CallerGateway, ids: Collection[int]) -> tuple[set[int], frozenset[int], frozenset[str]]:
-    """Bring cancelled jobs back; whatever else they wait for and has failed is told of anew."""
+    """Restore cancelled jobs, and add dependency updates for their other finished parents."""
     if not ids:
         return set(), frozenset(), frozenset()
     chosen = array_of_integers(sorted(ids))

@@ -1,7 +1,4 @@
-"""Add what was appended for run groups to their counters, and decide the groups. For workers and duties.
-
-Nothing here waits: a group whose row somebody holds is *busy*, and folded at the next try.
-"""
+"""Aggregate the deltas of run groups and update their states."""
 
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
@@ -12,20 +9,23 @@ from django_pgbroker.domain.workflows.group_rules import GroupCounts, GroupVerdi
 from django_pgbroker.store.arrays import array_of_booleans, array_of_integers, array_of_numbers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway, Params
 
-#: Deltas that one statement adds up.
+#: The number of deltas that one statement aggregates.
 DELTA_BATCH = 5_000
 
-#: Of a group whose culprit is not known any more, so many members are looked at for another one.
+#: The number of members to search for a root cause if the recorded one is no longer valid.
 _MEMBERS_READ = 1_000
 
 _NO_CAUSE: tuple[int | None, str | None] = (None, None)
 
 
 class Folded(NamedTuple):
-    """What a fold did, with ids of groups.
+    """The result of aggregating deltas. Each set contains run group IDs.
 
-    ``busy``: others hold them. ``unfinished``: they have more deltas than a batch. ``decided``: they stand otherwise
-    than before, and those who wait for them are to be told. ``parents`` of those are to be folded next.
+    Args:
+        busy: Groups that were skipped because they are locked.
+        unfinished: Groups that have more deltas than one batch.
+        decided: Groups whose status changed, so that their dependents must be updated.
+        parents: The parent groups of those, which must be aggregated next.
     """
 
     deltas: int = 0
@@ -36,24 +36,15 @@ class Folded(NamedTuple):
 
 
 def find_uncounted_groups(gateway: Gateway, batch: int, after: int = 0) -> list[int]:
-    """Ids of up to ``batch`` groups behind ``after`` that have deltas.
-
-    Raises:
-        psycopg.Error: as the server answered.
-    """
+    """Return the IDs of up to ``batch`` groups after the ID ``after`` that have deltas."""
     return [int(row[0]) for row in gateway.fetch("find_uncounted_groups", {"after": after, "batch": batch})]
 
 
 def fold_groups(gateway: Gateway | CallerGateway, ids: Iterable[int], batch: int = DELTA_BATCH) -> Folded:
-    """Fold the deltas of some groups and of the groups that these are members of, in the caller's transaction.
+    """Aggregate the deltas of groups and their ancestors, and update their states. Call this in a transaction.
 
-    Args:
-        gateway: in a transaction.
-        ids: of groups; those that are gone are no more folded.
-        batch: the most deltas of one statement. A group is decided only when none of its deltas is left.
-
-    Raises:
-        psycopg.Error, django.db.DatabaseError: as the server answered; nothing has changed.
+    Locked and deleted groups are skipped. ``batch`` limits the deltas per statement, and a group's state only changes
+    once it has no deltas left.
     """
     total = Folded()
     left = frozenset(ids)
@@ -65,7 +56,7 @@ def fold_groups(gateway: Gateway | CallerGateway, ids: Iterable[int], batch: int
             total.unfinished | folded.unfinished,
             total.decided | folded.decided,
         )
-        # one that was folded beside its member has a delta more now; groups are nested in no circle
+        # A parent has a new delta now, even if it was just aggregated. Nesting has no cycles, so the loop ends.
         left = folded.parents
     return total
 
@@ -125,7 +116,7 @@ def _decide(gateway: Gateway | CallerGateway, decided: dict[GroupCounts, GroupVe
 def _find_causes(
     gateway: Gateway | CallerGateway, failed: Sequence[GroupCounts]
 ) -> dict[int, tuple[int | None, str | None]]:
-    """Of each group the job whose failure began it, and the reason in words."""
+    """Return the root cause job and the failure reason of each group."""
     causes: dict[int, tuple[int | None, str | None]] = {group.id: (None, describe_failure(group)) for group in failed}
     lost = [group for group in failed if group.lost]
     if lost:

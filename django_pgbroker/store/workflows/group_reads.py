@@ -1,4 +1,4 @@
-"""Read run groups, their members and the edges between jobs. For ``operations``."""
+"""Read run groups, their members and the edges between jobs."""
 
 import json
 from collections.abc import Iterable
@@ -14,7 +14,7 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 
 class FoundGroup(NamedTuple):
-    """One run group, as far as a verb must know it."""
+    """The fields of a run group that actions need."""
 
     id: int
     name: str
@@ -24,7 +24,7 @@ class FoundGroup(NamedTuple):
 
 
 class FailedMembers(NamedTuple):
-    """Finished members that can be redriven, among those looked at."""
+    """The members that can be redriven among those scanned, and the last ID scanned."""
 
     reached: int | None
     ids: list[int]
@@ -33,11 +33,7 @@ class FailedMembers(NamedTuple):
 def find_run_groups(
     gateway: CallerGateway, *, group_id: int | None = None, name: str | None = None, tenant: str | None = None
 ) -> list[FoundGroup]:
-    """The groups of this id or this name; several where tenants use one name.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the groups with this ID or name. There can be several if tenants use the same name."""
     rows = gateway.fetch_guarded("find_run_groups", {"id": group_id, "name": name, "tenant": tenant})
     return [
         FoundGroup(number, called, whose, GroupState(state), sealed) for number, called, whose, state, sealed in rows
@@ -45,31 +41,19 @@ def find_run_groups(
 
 
 def count_group_members(gateway: CallerGateway, ids: Iterable[int], most: int) -> dict[int, GroupCounts]:
-    """The counters of these groups, with up to ``most`` changes of each that are not folded into its row yet.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the counters of these groups, including up to ``limit`` pending deltas of each."""
     rows = gateway.fetch("count_group_members", {"ids": array_of_integers(ids), "most": most})
     return {int(number): GroupCounts._make(counts) for number, *counts in rows}
 
 
 def count_open_members(gateway: CallerGateway, group_id: int, most: int) -> dict[JobState, int]:
-    """How many jobs of a group wait and run, by state, among up to ``most`` of them.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Count a group's unfinished jobs by state, among up to ``limit`` of them."""
     rows = gateway.fetch("count_open_members", {"group_id": group_id, "most": most})
     return {JobState(state): int(count) for state, count in rows}
 
 
 def find_first_members(gateway: CallerGateway, group_id: int, most: int) -> list[int]:
-    """The jobs of a group with the lowest ids, live and finished.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the IDs of a group's first live and finished jobs."""
     return [int(job_id) for (job_id,) in gateway.fetch("find_first_members", {"group_id": group_id, "most": most})]
 
 
@@ -82,20 +66,12 @@ def sample_members(gateway: CallerGateway, group_ids: Iterable[int], per_end: in
 
 
 def find_nested_groups(gateway: CallerGateway | Gateway, group_id: int, most: int) -> list[int]:
-    """A group and up to ``most`` within it, however deep, by ascending id.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the IDs of a group and its nested groups at any depth, up to ``limit``, in ascending order."""
     return [int(each) for (each,) in gateway.fetch("find_nested_groups", {"group_id": group_id, "most": most})]
 
 
 def find_live_members(gateway: CallerGateway, group_id: int, *, after: int, batch: int) -> list[int]:
-    """The next jobs of a group that wait or run.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the IDs of a group's next unfinished jobs."""
     params = {"group_id": group_id, "after": after, "batch": batch}
     return [int(job_id) for (job_id,) in gateway.fetch("find_live_members", params)]
 
@@ -103,11 +79,7 @@ def find_live_members(gateway: CallerGateway, group_id: int, *, after: int, batc
 def find_failed_members(
     gateway: CallerGateway, group_id: int, *, after: int, rows: int, finished_before: datetime | None = None
 ) -> FailedMembers:
-    """The dead, cancelled and expired ones among the next ``rows`` finished jobs of a group.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the dead, cancelled and expired jobs among the next ``rows`` finished members of a group."""
     params = {"group_id": group_id, "after": after, "rows": rows, "finished_before": finished_before}
     [(reached, ids)] = gateway.fetch("find_failed_members", params)
     return FailedMembers(reached, list(ids))
@@ -116,37 +88,25 @@ def find_failed_members(
 def read_edges(
     gateway: CallerGateway, ids: Iterable[int], group_ids: Iterable[int], most: int, total: int | None = None
 ) -> list[Edge]:
-    """What these jobs wait for, and what waits for them and for these groups: up to ``most`` edges of each.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the edges from and to these jobs, and to these groups. Each has up to ``limit`` per direction."""
     params = {"ids": array_of_integers(ids), "group_ids": array_of_integers(group_ids), "most": most, "total": total}
     found = []
     for row in gateway.fetch("read_edges", params):
         edge = Edge(*row)
         callback = None if edge.callback is None else Callback(edge.callback)
-        # Django reads jsonb as text
+        # Django's connections return jsonb as text.
         wanted = json.loads(edge.wanted) if isinstance(edge.wanted, str) else edge.wanted
         found.append(edge._replace(callback=callback, on_failure=OnFailure(edge.on_failure), wanted=wanted))
     return found
 
 
 def describe_jobs(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, JobLabel]:
-    """How these jobs stand and what they are called; one that exists nowhere is missing.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the states and names of jobs by ID. Jobs that don't exist are left out."""
     rows = gateway.fetch("describe_jobs", {"ids": array_of_integers(sorted(set(ids)))})
     return {number: JobLabel(number, JobState(state), *rest) for number, state, *rest in rows}
 
 
 def name_groups(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, GroupLabel]:
-    """What these groups are called, how they stand and within which others they are.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the names, states and parent groups of run groups by ID."""
     rows = gateway.fetch("name_groups", {"ids": array_of_integers(sorted(set(ids)))})
     return {number: GroupLabel(number, name, GroupState(state), parent) for number, name, state, parent in rows}

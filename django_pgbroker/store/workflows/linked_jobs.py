@@ -1,4 +1,4 @@
-"""Store jobs that wait for others, and read what they wait for. Called by the enqueue pipeline and maintenance."""
+"""Find and lock the parents of new jobs, detect cycles and store dependencies."""
 
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
@@ -15,12 +15,12 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway
 #: Beyond this, one lock covers all tenants. It is high because two transactions that both exceed it can deadlock.
 _MAX_TENANT_LOCKS = 500
 
-#: How ``find_parents`` numbers a signal; jobs and run groups are ``TargetKind.JOB`` and ``GROUP``.
+#: The kind that ``find_parents`` returns for a signal. Jobs and run groups are ``TargetKind.JOB`` and ``GROUP``.
 _SIGNAL = TargetKind.SIGNAL
 
 
 class HeldGroup(NamedTuple):
-    """The run group that a job will be a member of: it cannot be sealed before the caller's transaction ends."""
+    """The run group of a new job. It can't be sealed before the caller's transaction ends."""
 
     id: int
     name: str
@@ -28,15 +28,13 @@ class HeldGroup(NamedTuple):
 
 
 class FoundParent(NamedTuple):
-    """How a job or a run group stands that is to be waited for.
+    """A job or run group that a job will depend on.
 
     Args:
         kind: ``TargetKind.JOB`` or ``GROUP``.
-        id: of it.
-        state: a ``JobState`` or a ``GroupState``.
-        tenant: whose it is.
-        name: its job type, or the name of the group.
-        run_group_id: of a job, where it has one; of a group, its own.
+        state: A ``JobState`` or a ``GroupState``.
+        name: The job type or the group's name.
+        run_group_id: A job's run group, if it has one, or a group's own ID.
     """
 
     kind: TargetKind
@@ -48,34 +46,29 @@ class FoundParent(NamedTuple):
 
     @property
     def is_completed(self) -> bool:
-        """Whether an edge on it is satisfied from the start."""
+        """Whether a dependency on this parent is already satisfied."""
         return self.state == (JobState.COMPLETED if self.kind is TargetKind.JOB else GroupState.COMPLETED)
 
     @property
     def has_failed(self) -> bool:
-        """Whether it has ended, and not well."""
         if self.kind is TargetKind.GROUP:
             return self.state == GroupState.FAILED
         return JobState(self.state).is_finished and not self.is_completed
 
     @property
     def has_ended(self) -> bool:
-        """Whether it is completed or has failed."""
         return self.is_completed or self.has_failed
 
     @property
     def shown(self) -> str:
-        """What it is called in messages."""
+        """The parent's name in messages."""
         return f"run group {self.name!r}" if self.kind is TargetKind.GROUP else f"job {self.id} ({self.name})"
 
 
 class StoredEdge(NamedTuple):
-    """One edge as it is stored; of the targets exactly one is given.
+    """An edge to insert. Exactly one of ``job_id``, ``group_id``, ``signal`` and ``wanted`` is set.
 
-    Args:
-        job_id, group_id, signal, wanted: what it waits for; ``wanted`` is a reference that is resolved later.
-        is_satisfied: whether that has happened already.
-        on_failure, deadline, callback: as in ``Edge``.
+    ``wanted`` is a deferred reference, which is resolved later.
     """
 
     job_id: int | None = None
@@ -91,16 +84,9 @@ class StoredEdge(NamedTuple):
 def find_named_parents(
     gateway: CallerGateway, tenant: str, group_id: int | None, targets: Sequence[Target]
 ) -> dict[Target, Target]:
-    """What names stand for: each target that exists, as a job or a group by its id.
+    """Map targets given by member name, key or group name to targets with an ID. Missing ones are left out.
 
-    Args:
-        gateway: the caller's.
-        tenant: whose names.
-        group_id: of the new job, for members that are named without their group.
-        targets: members, keys and groups by name.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
+    ``group_id`` is the new job's run group, which is used for a member that is named without its group.
     """
     params = {
         "tenant": tenant,
@@ -118,18 +104,9 @@ def find_named_parents(
 def lock_parents(
     gateway: CallerGateway, job_ids: Iterable[int], group_ids: Iterable[int], group_id: int | None
 ) -> HeldGroup | None:
-    """Hold what a job will wait for and be a member of; read it by ``find_parents`` afterwards.
+    """Lock a new job's parents and its run group ``group_id``. Read the parents with ``find_parents()`` afterwards.
 
-    Args:
-        gateway: in a transaction.
-        job_ids, group_ids: what it waits for.
-        group_id: what it will be a member of.
-
-    Returns:
-        The group of the new member; ``None`` where none was asked for, or where it takes none.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
+    Call this in a transaction. Return the run group, or ``None`` if there is none or it accepts no new members.
     """
     [[found, name, tenant]] = gateway.fetch(
         "lock_parents",
@@ -149,11 +126,7 @@ def find_parents(
     tenant: str = "",
     signals: Sequence[str] = (),
 ) -> tuple[dict[Target, FoundParent], frozenset[str]]:
-    """How jobs and groups stand, and which signals were sent; what does not exist is left out.
-
-    Raises:
-        django.db.DatabaseError, psycopg.Error: as the server answered.
-    """
+    """Return the parent jobs and groups that exist, and the names of the signals that were sent."""
     rows = gateway.fetch(
         "find_parents",
         {
@@ -169,11 +142,7 @@ def find_parents(
 
 
 def lock_dependencies_of_tenant(gateway: CallerGateway, tenant: str) -> None:
-    """Let no other transaction of the tenant close a cycle meanwhile.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Keep other transactions of the tenant from creating a dependency cycle until this one ends."""
     gateway.fetch("lock_dependencies_of_tenant", {"tenant": tenant, "most": _MAX_TENANT_LOCKS})
 
 
@@ -184,10 +153,9 @@ def find_cycle(
     job_id: int | None = None,
     group_id: int | None = None,
 ) -> tuple[Target, bool] | None:
-    """A target that waits for the job or its group already, and whether it is the job itself or a group that it is in.
+    """Return a target that already depends on the job or its group, or ``None``.
 
-    Raises:
-        django.db.DatabaseError, psycopg.Error: as the server answered.
+    The second item is whether the target is the job itself or a group that contains it.
     """
     rows = gateway.fetch(
         "find_cycle",
@@ -210,13 +178,14 @@ def link_jobs(
 ) -> None:
     """Store the dependencies, names and run group memberships of new jobs.
 
+    Call this in the transaction that inserted the jobs and locked their parents.
+
     Args:
-        gateway: in the transaction that inserted the jobs and locked their parents.
-        jobs: the ID, the job and its edges.
-        failed: parents that have finished without satisfying an edge. A maintenance task applies their outcome.
+        jobs: The ID, the job and its edges.
+        failed: Parents that have finished without satisfying an edge. A maintenance task applies their outcome.
 
     Raises:
-        django.db.IntegrityError: a name or key is taken; the constraint says which.
+        django.db.IntegrityError: A name or key is taken. The constraint shows which.
     """
     edges, names, member_of = [], [], []
     for job_id, job, own_edges in jobs:

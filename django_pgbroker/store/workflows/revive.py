@@ -1,6 +1,6 @@
-"""Bring back jobs that wait for others: what they wait for is held, and asked whether it can still complete.
+"""Lock and check the parents of jobs that are being redriven, in the action's transaction.
 
-Called by the verbs, in their transactions. What was cancelled because of a redriven job comes back by ``store.settle``.
+The jobs that were cancelled because of a redriven job are restored separately, by ``update_dependents()``.
 """
 
 from collections.abc import Collection, Iterable
@@ -13,7 +13,7 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 
 class Obstacle(NamedTuple):
-    """Why a job would wait in vain: ``parent_id`` is the job that has failed, unless it is another thing."""
+    """Why a redriven job would stay blocked forever. ``parent_id`` is ``None`` if the cause is a run group."""
 
     job_id: int
     parent_id: int | None
@@ -21,16 +21,10 @@ class Obstacle(NamedTuple):
 
 
 def hold_open_parents(gateway: CallerGateway, ids: Collection[int]) -> list[Obstacle]:
-    """Hold what these jobs wait for still, so that none of it ends unseen, and say what has failed of it.
+    """Lock the unsatisfied parents of finished jobs, so that none finishes unnoticed, and return the failed ones.
 
-    Two steps: what ends while the first one waits for it is seen by the second.
-
-    Args:
-        gateway: the caller's, in a transaction.
-        ids: of finished jobs, whose rows the caller holds.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
+    Call this in a transaction that has locked the jobs. The parents are read again after locking, to see any that
+    finished during the wait.
     """
     params = {"ids": array_of_integers(sorted(ids))}
     rows = gateway.fetch("find_open_parents", params)
@@ -72,12 +66,9 @@ def _find_obstacle(  # noqa: PLR0917
 
 
 def find_retries(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, int]:
-    """Which job to retry to have each of these failed ones back: itself, else its culprit. Holds nothing.
+    """Map each failed job to the job that must be retried to restore it: itself, or else its root cause.
 
-    One is missing where both retries would be refused.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
+    A job is left out if both retries would be refused. This takes no locks.
     """
     culprits = _find_failed(gateway, ids)
     failed = culprits.keys() | _find_failed(gateway, culprits.values()).keys()
@@ -88,18 +79,13 @@ def find_retries(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, int]:
 
 
 def _find_failed(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, int]:
-    """Those that have ended and are not completed, each with the job whose failure began it."""
+    """Map the jobs that finished without completing to their root cause, or to themselves."""
     rows = gateway.fetch("find_endings", {"ids": array_of_integers(sorted(set(ids)))})
     return {job_id: culprit_id or job_id for job_id, state, culprit_id, _ in rows if (state or 0) > JobState.COMPLETED}
 
 
 def find_hopeless(ids: Iterable[int], obstacles: Collection[Obstacle]) -> dict[int, str]:
-    """Which of these jobs cannot come back, and why; one whose failed parent comes back with it can.
-
-    Args:
-        ids: of the jobs that would come back together.
-        obstacles: all that stands against any of them.
-    """
+    """Map each job that can't be redriven to the reason. A failed parent is fine if it is redriven too."""
     returning, hopeless = set(ids), dict[int, str]()
     while True:
         found = {
@@ -114,21 +100,15 @@ def find_hopeless(ids: Iterable[int], obstacles: Collection[Obstacle]) -> dict[i
 
 
 def note_endings_again(gateway: CallerGateway, ids: Iterable[int]) -> None:
-    """Have blocked jobs told anew of whatever they wait for and has ended.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Add a dependency update for each finished parent of these blocked jobs, even if one exists."""
     gateway.fetch("note_missed_endings", {"ids": array_of_integers(sorted(ids)), "again": True})
 
 
 def recount_unmet(gateway: Gateway | CallerGateway, ids: Iterable[int]) -> list[str]:
-    """Count the open edges of jobs that have just come back; answers the queues that have new pending jobs.
+    """Recount the unmet dependencies of redriven jobs. Return the queues that have new pending jobs.
 
-    A statement of its own: the redrive may have waited for who satisfied one of them, and counted before.
-
-    Raises:
-        psycopg.Error, django.db.DatabaseError: as the server answered.
+    This is a separate statement because the redrive may have counted an edge and then waited for the transaction that
+    satisfied it.
     """
     rows = gateway.fetch("recount_blocked_jobs", {"ids": array_of_integers(sorted(ids))})
     return [str(queue) for _, queue in rows if queue is not None]

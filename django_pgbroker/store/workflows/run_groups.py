@@ -1,4 +1,4 @@
-"""Create, find and seal run groups. Called by ``operations.run_groups`` and by a duty."""
+"""Create, find and seal run groups."""
 
 from collections.abc import Iterable
 from datetime import datetime
@@ -12,17 +12,15 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway, Params
 
 
 class GroupSpec(NamedTuple):
-    """A run group that is to be.
+    """A run group to create.
 
     Args:
-        tenant, name: unique together.
-        completion: when it is completed.
-        fails_when_empty: whether it fails if it is sealed without members.
-        parent_id: the group that it is a member of.
-        created_by: who asked for it.
-        seal_by: when it is sealed or cancelled if nobody has sealed it; open means never.
-        at_deadline: which of the two.
-        is_chain: whether its members are the steps of a chain, of which the last one answers.
+        tenant, name: Unique together.
+        fails_when_empty: Whether it fails if it is sealed without members.
+        parent_id: The group that it is a member of.
+        seal_by: The deadline for sealing it, by default none.
+        at_deadline: Whether it is sealed or cancelled at that deadline.
+        is_chain: Whether its members are the steps of a chain, whose result is that of the last step.
     """
 
     tenant: str
@@ -47,7 +45,7 @@ class FoundGroup(NamedTuple):
 
 
 class OverdueGroup(NamedTuple):
-    """A run group that nobody has sealed in time; its row is held."""
+    """A locked run group that is past its deadline for sealing."""
 
     id: int
     name: str
@@ -56,11 +54,10 @@ class OverdueGroup(NamedTuple):
 
 
 def create_run_group(gateway: CallerGateway, spec: GroupSpec) -> int | None:
-    """Store a group and return its id; ``None`` when its tenant does not exist.
+    """Insert a run group. Return its ID, or ``None`` if its tenant doesn't exist.
 
     Raises:
-        django.db.IntegrityError: the tenant has a group of this name.
-        django.db.DatabaseError: as the server answered.
+        django.db.IntegrityError: The tenant already has a group with this name.
     """
     rows = gateway.fetch(
         "create_run_group",
@@ -84,12 +81,9 @@ def create_run_group(gateway: CallerGateway, spec: GroupSpec) -> int | None:
 def announce_seal(
     gateway: CallerGateway, ids: Iterable[int], *, reason: str | None = None, is_cancel: bool = False
 ) -> list[int]:
-    """Have some groups take no more members from the commit of this on; answers those that are to be sealed next.
+    """Make groups reject new members once this commits. Return the IDs to pass to ``seal_run_groups()`` next.
 
-    A duty seals or cancels them where the caller does not get that far. Arguments as for ``seal_run_groups``.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
+    If the caller never does that, maintenance seals or cancels the groups. The arguments are the same.
     """
     params: Params = {"ids": array_of_integers(ids), "reason": reason, "is_cancel": is_cancel}
     return [int(each) for (each,) in gateway.fetch("announce_seal", params)]
@@ -102,68 +96,41 @@ def seal_run_groups(
     reason: str | None = None,
     is_cancel: bool = False,
 ) -> list[int]:
-    """Take no more members into some groups; answers those that were not sealed before.
+    """Seal groups, and return the IDs of those that weren't sealed before.
 
-    Waits for the transactions that are adding members; whoever adds one later is refused.
+    This waits for transactions that are adding members. Later ones are rejected.
 
     Args:
-        gateway: in a transaction, or not.
-        ids: of the groups.
-        reason: why, where it is not its producer who seals them.
-        is_cancel: they are cut short, and shall never be completed.
-
-    Raises:
-        django.db.DatabaseError, psycopg.Error: as the server answered.
+        reason: Why the groups are sealed, unless their producer is doing it.
+        is_cancel: Whether the groups are being cancelled, so that they can never complete.
     """
     params: Params = {"ids": array_of_integers(ids), "reason": reason, "is_cancel": is_cancel}
     return [int(each) for (each,) in gateway.fetch("seal_run_groups", params)]
 
 
 def require_all_members(gateway: CallerGateway | Gateway, ids: Iterable[int]) -> list[int]:
-    """Have open groups need all of their members, before these are cancelled; answers those that needed less.
-
-    Raises:
-        django.db.DatabaseError, psycopg.Error: as the server answered.
-    """
+    """Set open groups to require all members, before those are cancelled. Return the IDs of the changed groups."""
     return sorted(int(each) for (each,) in gateway.fetch("require_all_members", {"ids": array_of_integers(ids)}))
 
 
 def find_run_group(
     gateway: CallerGateway, *, group_id: int | None = None, tenant: str | None = None, name: str | None = None
 ) -> FoundGroup | None:
-    """A group by its id, or by its name within a tenant.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return a group by its ID, or by its tenant and name."""
     rows = gateway.fetch("find_run_group", {"id": group_id, "tenant": tenant, "name": name})
     return FoundGroup(*rows[0]) if rows else None
 
 
 def hold_overdue_groups(gateway: Gateway, batch: int) -> list[OverdueGroup]:
-    """Hold up to ``batch`` groups that nobody has sealed in time; those that take a member just now are left out.
-
-    Raises:
-        psycopg.Error: as the server answered.
-    """
+    """Lock up to ``batch`` groups that weren't sealed in time, skipping those that are gaining a member."""
     rows = gateway.fetch("hold_overdue_groups", {"batch": batch})
     return [OverdueGroup(found, name, seal_by, AtDeadline(policy)) for found, name, seal_by, policy in rows]
 
 
 def cancel_waiting_members(gateway: Gateway, group_id: int, reason: str, batch: int) -> tuple[int, bool]:
-    """Cancel up to ``batch`` members that have not begun.
+    """Cancel up to ``batch`` members that aren't running. The transaction must have locked the group.
 
-    Args:
-        gateway: in a transaction that holds the group.
-        group_id: of the group.
-        reason: why.
-        batch: jobs at most.
-
-    Returns:
-        How many were cancelled, and whether there are more, or some that are busy.
-
-    Raises:
-        psycopg.Error: as the server answered.
+    Return the number cancelled, and whether waiting members remain, including locked ones.
     """
     held = [job_id for (job_id,) in gateway.fetch("hold_waiting_members", {"group_id": group_id, "batch": batch})]
     if held:

@@ -1,8 +1,4 @@
-"""Tell those who wait for jobs and groups that these have ended, or have come back. For workers, duties and verbs.
-
-Nothing here waits for a lock: what others hold stays to be told, as the notice of the ending stays. So any number of
-processes may settle at once, beside acknowledges, producers and verbs. Called in the caller's transaction.
-"""
+"""Update dependent jobs when a parent finishes or is redriven."""
 
 import json
 from collections.abc import Collection, Iterable, Sequence
@@ -27,12 +23,18 @@ from django_pgbroker.store.workflows.edge_changes import Changed, apply_changes
 
 
 class Settled(NamedTuple):
-    """What was settled.
+    """The result of processing dependency updates.
 
-    ``told``: endings of which everybody knows now. ``edges``: that have changed. ``woken_queues`` have new pending
-    jobs; members of ``group_ids`` were cancelled or came back. ``has_more``: there is more to do at once. ``reached``:
-    the last notice that was looked at. ``job_ids`` were cancelled or came back: their own dependants are next.
-    ``is_stuck``: nothing of a full batch could be settled. ``holds``: for ``report_held``.
+    Args:
+        finished: The number of dependency updates that are done.
+        edges: The number of edges that changed.
+        woken_queues: The queues that have new pending jobs.
+        group_ids: The run groups whose members were cancelled or restored.
+        has_more: Whether there is more work to do immediately.
+        reached: The ID of the last dependency update that was read.
+        job_ids: The jobs that were cancelled or restored, whose own dependents are next.
+        is_stuck: Whether a full batch made no progress.
+        holds: The changes that leave a job waiting for an operator, to be logged.
     """
 
     told: int = 0
@@ -54,15 +56,9 @@ class _Notice(NamedTuple):
 
 
 def settle_endings(gateway: Gateway, batch: int, after: int = 0) -> Settled:
-    """Settle the next endings.
+    """Process the next dependency updates after the ID ``after``. Call this in a transaction.
 
-    Args:
-        gateway: a connection of the broker's own, in a transaction.
-        batch: the most notices, and the most edges of jobs and of groups.
-        after: look at notices behind this id.
-
-    Raises:
-        psycopg.Error: as the server answered; nothing has changed.
+    ``batch`` limits the number of updates, of edges to jobs and of edges to groups.
     """
     notices = [_Notice._make(row) for row in gateway.fetch("lock_endings", {"after": after, "batch": batch})]
     return _settle(gateway, notices, batch)
@@ -71,7 +67,7 @@ def settle_endings(gateway: Gateway, batch: int, after: int = 0) -> Settled:
 def settle_endings_of(
     gateway: Gateway | CallerGateway, batch: int, job_ids: Iterable[int] = (), group_ids: Iterable[int] = ()
 ) -> Settled:
-    """Settle the endings, or the returns, of some jobs and groups; arguments and errors as for ``settle_endings``."""
+    """Process the dependency updates of these jobs and groups, like ``process_dependency_updates()``."""
     params: Params = {
         "job_ids": array_of_integers(job_ids), "group_ids": array_of_integers(group_ids), "batch": batch,
     }  # fmt: skip
@@ -86,10 +82,9 @@ def settle_through(
     job_ids: Collection[int] = (),
     group_ids: Collection[int] = (),
 ) -> Settled:
-    """Settle the endings, or the returns, of some jobs and groups and of the jobs that follow from them.
+    """Update the dependents of these jobs and groups, then their dependents, and so on. Call this in a transaction.
 
-    What is left after so many rounds, or twice ``batch`` edges, is for the duty; so is what others hold. Arguments and
-    errors are those of ``settle_endings``.
+    It stops after ``rounds`` rounds or twice ``batch`` edges. Maintenance does the rest, including any locked rows.
     """
     jobs, groups = set(job_ids), set(group_ids)
     done: list[Settled] = []
@@ -103,11 +98,7 @@ def settle_through(
 
 
 def settle_late_edges(gateway: Gateway, batch: int) -> Settled:
-    """Fail up to ``batch`` edges whose deadline has passed.
-
-    Raises:
-        psycopg.Error: as the server answered; nothing has changed.
-    """
+    """Fail up to ``batch`` edges whose deadline has passed."""
     rows = gateway.fetch("find_late_edges", {"batch": batch})
     if not rows:
         return Settled()
@@ -123,7 +114,7 @@ def settle_late_edges(gateway: Gateway, batch: int) -> Settled:
 
 
 def _close_edges_of_ended(gateway: Gateway, ids: Iterable[int]) -> int:
-    """Late edges of jobs that have ended would fill every batch. Held first, so that a job that came back is seen."""
+    """Close overdue edges of finished jobs, which would fill every batch. Lock first, to see a redriven job."""
     held = gateway.fetch("lock_edges", {"ids": array_of_integers(ids)})
     left = [edge_id for edge_id, satisfied, has_failed in held if not (satisfied or has_failed)]
     if not left:
@@ -151,7 +142,7 @@ def _settle(gateway: Gateway | CallerGateway, notices: Sequence[_Notice], batch:
         notice_id: [change for edge in found if (change := decide_edge(edge, parents[notice_id]))]
         for notice_id, found in edges.items()
     }
-    # two notices of one parent find the same edges
+    # Two updates for the same parent find the same edges.
     once = {change.edge.id: change for each in changes.values() for change in each}
     changed = apply_changes(gateway, list(once.values()))
     told, has_advanced = _settle_notices(gateway, known, told_to, changes, changed)
@@ -170,7 +161,7 @@ def _settle(gateway: Gateway | CallerGateway, notices: Sequence[_Notice], batch:
 
 
 def _look_at_parents(gateway: Gateway | CallerGateway, notices: Iterable[_Notice]) -> dict[int, Parent]:
-    """How the parents stand, by the ids of their notices; those that others are changing are left out."""
+    """Return the parents by the ID of their update. Parents that another transaction is changing are left out."""
     notices = list(notices)
     jobs = _look_at_jobs(gateway, sorted({notice.job_id for notice in notices if notice.job_id is not None}))
     groups = _look_at_groups(gateway, sorted({notice.group_id for notice in notices if notice.group_id is not None}))
@@ -183,7 +174,7 @@ def _look_at_parents(gateway: Gateway | CallerGateway, notices: Iterable[_Notice
 
 
 def _look_at_jobs(gateway: Gateway | CallerGateway, ids: Sequence[int]) -> dict[int, Parent]:
-    """Held first and read afterwards, so that a redrive cannot come in between; one that is under way is left alone."""
+    """Lock the jobs before reading them, so that no redrive can intervene. Skip any that are being redriven."""
     if not ids:
         return {}
     params = {"ids": array_of_integers(ids)}
@@ -212,7 +203,7 @@ def _look_at_groups(gateway: Gateway | CallerGateway, ids: Sequence[int]) -> dic
 def _find_edges(
     gateway: Gateway | CallerGateway, notices: Sequence[_Notice], parents: dict[int, Parent], batch: int
 ) -> tuple[dict[int, list[Edge]], dict[int, int]]:
-    """The edges of each notice that it may change, and how far those notices are that have more of them."""
+    """Return the edges that each update may change, and the position of each update that has more edges."""
     edges: dict[int, list[Edge]] = {notice.id: [] for notice in notices}
     told_to: dict[int, int] = {}
     of_jobs = [notice for notice in notices if notice.group_id is None]
@@ -251,7 +242,10 @@ def _settle_notices(
     changes: dict[int, list[Change]],
     changed: Changed,
 ) -> tuple[int, bool]:
-    """Strike those off of which everybody knows, and count them; whether any of the others is farther than before."""
+    """Delete the finished updates and save the positions of the others.
+
+    Return the number finished, and whether any of the others advanced.
+    """
     waiting = dict(told_to)
     for notice_id, some in changes.items():
         busy = [change.edge.child_id for change in some if change.edge.id in changed.busy]
@@ -271,7 +265,6 @@ def _settle_notices(
 
 
 def join(settled: Collection[Settled]) -> Settled:
-    """Several of them together."""
     return Settled(
         sum(each.told for each in settled),
         sum(each.edges for each in settled),

@@ -1,33 +1,30 @@
-"""Forget edges, names, tags, signals, run groups and occurrences with the history of their jobs."""
+"""Delete old edges, job names, tags, signals, run groups and occurrences.
+
+Each function scans ``batch`` rows after the ID ``after`` and only deletes rows that are older than ``days``.
+"""
 
 from typing import NamedTuple
 
 from django_pgbroker.store.gateway import Gateway
 
-#: Occurrences of each schedule that stay, however old: those that its page shows.
+#: The number of latest occurrences that each schedule keeps for its admin page, however old they are.
 KEPT_OCCURRENCES = 20
 
 
 class Pruned(NamedTuple):
-    """How many rows went, and the last id that was read; 0 when nothing is left behind it."""
+    """The number of rows deleted, and the last ID scanned, or 0 if no old rows are left."""
 
     rows: int
     reached: int
 
 
 def prune_edges(gateway: Gateway, after: int, days: int, batch: int) -> Pruned:
-    """Read ``batch`` edges behind an id, and forget those that are so old and whose jobs are gone from both tables.
-
-    The other functions of this module are alike.
-
-    Raises:
-        psycopg.Error: as the server answered; nothing is deleted.
-    """
+    """Delete the edges of deleted jobs."""
     return _read(gateway.fetch_one("prune_edges", {"after": after, "days": days, "batch": batch}))
 
 
 def prune_job_names(gateway: Gateway, after: int, days: int, batch: int) -> Pruned:
-    """A name is as old as its job, and may be given to another one when that is gone."""
+    """Delete the names of deleted jobs, so that they can be used again."""
     return _read(gateway.fetch_one("prune_job_names", {"after": after, "days": days, "batch": batch}))
 
 
@@ -37,17 +34,16 @@ def prune_tags(gateway: Gateway, after: int, days: int, batch: int) -> Pruned:
 
 
 def prune_signals(gateway: Gateway, after: int, days: int, batch: int) -> Pruned:
-    """A signal that was sent so long ago is kept for nobody."""
     return _read(gateway.fetch_one("prune_signals", {"after": after, "days": days, "batch": batch}))
 
 
 def prune_run_groups(gateway: Gateway, after: int, days: int, batch: int) -> Pruned:
-    """A group goes when it ended so long ago, and its members, nested groups and edges are gone."""
+    """Delete finished groups that have no members, nested groups or edges left."""
     return _read(gateway.fetch_one("prune_run_groups", {"after": after, "days": days, "batch": batch}))
 
 
 def prune_schedule_runs(gateway: Gateway, after: int, days: int, batch: int) -> Pruned:
-    """An occurrence goes when it was made so long ago and its work has ended; the last ones of a schedule stay."""
+    """Delete occurrences whose job or run group has finished, except the latest of each schedule."""
     params = {"after": after, "days": days, "kept": KEPT_OCCURRENCES, "batch": batch}
     return _read(gateway.fetch_one("prune_schedule_runs", params))
 

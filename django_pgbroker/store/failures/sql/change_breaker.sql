@@ -1,11 +1,11 @@
--- purpose: bring a breaker from one state into another, and write it down
--- params:  breaker_id bigint, from_state, to_state smallint, actor text (null: the breaker itself), reason text (or null),
---          stays boolean (an open one stays open until it is closed by hand), probe_ids bigint[]
--- returns: id; no row when it is not in that state any more
+-- purpose: change a breaker's state and record the change
+-- params:  breaker_id bigint, from_state, to_state smallint, actor text (null: automatic), reason text (or null), stays
+--          boolean (keep it open until it is closed manually), probe_ids bigint[]
+-- returns: id; no row if it is no longer in from_state
 -- moves:
 -- locks:   the breaker's row
 -- index:   breaker_pkey
--- One that closes has counted nothing yet.
+-- Closing a breaker resets its counters.
 with changed as (
     update pgbroker.breaker
     set state = %(to_state)s::smallint,

@@ -1,17 +1,20 @@
--- purpose: choose jobs that try whether what a breaker guards works again, and make them pending; it costs them nothing
--- params:  breaker_id bigint, queue_id bigint (what it guards; or null), job_type_ids bigint[] (likewise, may be empty),
---          batch bigint, head bigint (rows looked at), excluded bigint[] (ids of jobs)
+-- purpose: choose probe jobs that test whether a breaker's service has recovered, and make them pending
+-- params:  breaker_id bigint, queue_id bigint (the guarded queue, or null), job_type_ids bigint[] (the guarded types,
+--          may be empty), batch bigint, head bigint (rows scanned), excluded bigint[] (job IDs)
 -- returns: id, queue name
 -- moves:   parked -> pending
--- locks:   job rows, skipping rows that others hold
+-- locks:   job rows, skipping locked rows
 -- index:   job_parked, job_claim, job_pkey
--- Only jobs that a live worker would claim: of a type that it knows, in a queue that it serves and that is not paused, and
--- that no other open breaker guards. What another half-open one guards comes last, unless it names that very job: so those
--- that guard the same jobs agree on one. After a probe that nobody took it is the next queue's turn.
--- What waits for a guarded type is parked: the oldest are looked at, and those after some random moment, so that jobs that
--- nobody would claim do not hide the others for long. A probe that fails has spent an attempt in vain, so it gets one more;
--- those with fewest attempts come first, so that a job that fails whatever the service does is not tried again and again.
--- What a quarantine of its type has parked counts too once that is over: nothing else wakes it behind a tripped breaker.
+-- A probe must be a job that a live worker would claim: the worker knows its type and serves its queue, the queue isn't
+-- paused, and no other open breaker guards it.
+-- Jobs that another half-open breaker guards come last, unless they are its probes, so overlapping breakers agree on a
+-- job.
+-- After a probe that no worker claimed, the next queue is tried.
+-- Jobs of a guarded type are parked. The oldest are scanned, and also those after a random time, so that unclaimable
+-- jobs don't hide the others for long. This includes jobs parked by an ended quarantine of their type, which nothing
+-- else wakes while the breaker is tripped.
+-- A probe gets an extra attempt, so failing costs it nothing. Jobs with the fewest attempts come first, so that a job
+-- that always fails isn't chosen repeatedly.
 with other as materialized (
     select state, queue_id, job_type_ids, probe_ids
     from pgbroker.breaker

@@ -1,8 +1,8 @@
--- purpose: count, once each, job types whose handlers died with their process, and quarantine those that did so too often
--- params:  job_types text[], most bigint (deaths within the window), window_seconds float8
--- returns: name and count of those that are quarantined by it; name and null of those that another holds: they are not counted
+-- purpose: count one worker crash for each job type, and quarantine the types that reach the limit
+-- params:  job_types text[], most bigint (crashes within the window), window_seconds float8
+-- returns: name and count of each type that was quarantined; name and null of each locked type, which isn't counted
 -- moves:
--- locks:   the types' rows by id, skipping rows that others hold: nobody waits for an operator's open transaction
+-- locks:   the types' rows by id, skipping locked rows, so that an operator's open transaction blocks nothing
 -- index:   job_type_name_key
 with held as materialized (
     select

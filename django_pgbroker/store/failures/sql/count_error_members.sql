@@ -1,6 +1,6 @@
--- purpose: of how many tenants and job types the errors of some groups are, for a page of a list
--- params:  fingerprints bigint[], most bigint (members looked at in each group)
--- returns: fingerprint, tenants, job types; at the least, where a group has more members than are looked at
+-- purpose: count the tenants and job types that error groups affect, for a list page
+-- params:  fingerprints bigint[], most bigint (members scanned per group)
+-- returns: fingerprint, tenants, job types; these are lower bounds if a group has more members
 -- moves:
 -- locks:   none
 -- index:   error_group_member_key

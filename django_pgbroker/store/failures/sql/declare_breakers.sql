@@ -1,9 +1,9 @@
--- purpose: make or renew the breakers that the code declares; their state and what they have counted stay
+-- purpose: create or update the breakers that the code declares, keeping their state and counters
 -- params:  breakers text (a JSON array of objects: name, queue, job_types, failures, share, window_seconds,
 --          open_seconds, probes)
 -- returns: id, name, window_seconds, queue_id (or null), job_type_ids of each
 -- moves:
--- locks:   breaker rows by name, so that workers that start together wait in one order
+-- locks:   breaker rows by name, so that workers that start together don't deadlock
 -- index:   breaker_name_key
 insert into pgbroker.breaker as breaker (
     name, queue_id, job_type_ids, failure_count, failure_share, window_seconds, open_seconds, probe_count

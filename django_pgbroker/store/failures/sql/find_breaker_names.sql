@@ -1,4 +1,4 @@
--- purpose: the names of all breakers, for those who mistype one
+-- purpose: list the names of all breakers, to suggest one
 -- params:
 -- returns: name
 -- moves:

@@ -1,11 +1,12 @@
--- purpose: what jobs were parked on, in quarantine or behind a breaker, and need not wait for any more
+-- purpose: find the parking keys whose quarantine or breaker has ended
 -- params:
 -- returns: parked_on
 -- moves:
 -- locks:   none
 -- index:   job_parked
--- The keys are found one by one by the index; they are few. A type that no live worker knows is left alone: its jobs would
--- be parked again. Jobs that killed their workers wait for an operator, as nothing has quarantined their error.
+-- There are few distinct keys, so they are found with a loose index scan. A type that no live worker knows is skipped,
+-- because its jobs would be parked again. Jobs that crashed their workers wait for an operator, although their error
+-- isn't quarantined.
 with recursive key as (
     (select parked_on from pgbroker.job where state = {{ job.parked }} and parked_on < 0 order by parked_on limit 1)
     union all

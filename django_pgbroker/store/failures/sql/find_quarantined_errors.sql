@@ -1,4 +1,4 @@
--- purpose: which of these errors are quarantined, before a duty says where the jobs go that it takes back
+-- purpose: find which of these errors are quarantined, before maintenance requeues the jobs that it reclaims
 -- params:  fingerprints bigint[]
 -- returns: fingerprint
 -- moves:

@@ -1,11 +1,12 @@
--- purpose: breakers that are not closed and want a decision, held while the gatekeeper decides about them
+-- purpose: lock the open and half-open breakers that need to be evaluated
 -- params:  batch bigint
--- returns: id, name, state, queue_id (or null), job_type_ids, probe_count, probe_ids, changed_at, whether an open one is to
---          let probes through, whether its probes were chosen long ago, whether no code has declared it for hours
+-- returns: id, name, state, queue_id (or null), job_type_ids, probe_count, probe_ids, changed_at, whether its open
+--          period is over, whether its probes are overdue, whether no process has declared it for three hours
 -- moves:
--- locks:   those breaker rows, skipping rows that an operator or a worker holds
+-- locks:   the breakers' rows, skipping locked rows
 -- index:   breaker_tripped
--- Those whose time is over come first, as each becomes half-open by that; of the others everyone's turn comes by chance.
+-- Open breakers come first, because evaluating one changes its state. The rest are in random order, so that none
+-- starves.
 select
     id, name, state, queue_id, job_type_ids, probe_count, probe_ids, changed_at,
     coalesce(probes_at <= pgbroker.clock(), false),

@@ -1,4 +1,4 @@
--- purpose: the names of all job types, for those who mistype one
+-- purpose: list the names of all job types, to suggest one
 -- params:
 -- returns: name
 -- moves:

@@ -1,15 +1,16 @@
--- purpose: count errors in their groups, and keep what people want to see of the latest one
--- params:  ids bigint[] (of deltas that the caller holds), sample_seconds float8 (so old a traceback is renewed)
--- returns: how many deltas are done
+-- purpose: add error deltas to their groups, and keep a sample of the latest error
+-- params:  ids bigint[] (deltas that the caller has locked), sample_seconds float8 (the age at which a traceback is
+--          replaced)
+-- returns: the number of deltas processed
 -- moves:
--- locks:   the deltas; groups, which the caller holds where they exist, and under them their members
+-- locks:   the deltas and the existing groups, which the caller has locked; then the groups' members
 -- index:   error_delta_pkey, error_group_pkey, error_group_member_key, execution_pkey
--- Run after the locks are held: what another fold has counted meanwhile must be seen.
--- What cannot be a group (no positive fingerprint) is dropped, and so is what is taken back of a group that is not there.
--- Sums end at the largest number instead of failing, so that no delta can stop the duty.
--- Each row is found by its key, and no list is joined to another: the work grows with the deltas, and not with their square.
--- What is taken back of a row that is there may be more than what was added: only then is a number below zero proposed.
--- The test of a member's group stands in an expression, so that it is a look into a hash table whatever the estimates.
+-- Run this after taking the locks, so that its snapshot includes the work of any concurrent aggregation.
+-- A delta is dropped if its fingerprint isn't positive, or if it only subtracts from a group that doesn't exist.
+-- Sums are capped instead of overflowing, so that no delta can make the maintenance task fail.
+-- Each row is found by its key and no list is joined to another, so the work is linear in the number of deltas.
+-- A negative count is only proposed for an existing row, where the subtractions can exceed the additions.
+-- The check for a member's group is wrapped in an expression, so that it is a hash lookup whatever the estimates.
 with taken as materialized (
     delete from pgbroker.error_delta
     where id = any (%(ids)s::bigint[])

@@ -1,6 +1,6 @@
--- purpose: hold the row of a breaker while an operator decides about it
+-- purpose: lock a breaker for an operator's action
 -- params:  name text
--- returns: id, state, whether an open one stays open until it is closed by hand, job_type_ids, queue_id (or null)
+-- returns: id, state, whether it stays open until it is closed manually, job_type_ids, queue_id (or null)
 -- moves:
 -- locks:   the breaker's row
 -- index:   breaker_name_key

@@ -1,4 +1,4 @@
--- purpose: hold the row of an error group while an operator decides about its jobs
+-- purpose: lock an error group for an operator's action
 -- params:  fingerprint bigint
 -- returns: error_class, whether it is quarantined, quarantine_reason
 -- moves:

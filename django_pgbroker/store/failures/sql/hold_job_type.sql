@@ -1,4 +1,4 @@
--- purpose: hold the row of a job type while an operator decides about it
+-- purpose: lock a job type for an operator's action
 -- params:  name text
 -- returns: id, whether it is quarantined, quarantine_reason
 -- moves:

@@ -1,12 +1,12 @@
--- purpose: what has become of the probes of one half-open breaker
--- params:  ids bigint[], since timestamptz (when it became half-open), queue_id bigint (what it guards; or null),
---          is_overdue boolean (they were chosen long ago: those that nobody has taken have had their time)
--- returns: id, 'passed' | 'failed' | 'waiting' | 'gone' (it cannot tell any more, or not soon: another takes its place)
+-- purpose: read the results of a half-open breaker's probes
+-- params:  ids bigint[], since timestamptz (when it became half-open), queue_id bigint (the guarded queue, or null),
+--          is_overdue boolean (give up on probes that no worker has claimed)
+-- returns: id, 'passed' | 'failed' | 'waiting' | 'gone' (it won't give a result soon, and must be replaced)
 -- moves:
 -- locks:   none
 -- index:   job_pkey, execution_pkey
--- 'failed' before all else: a job that failed and waits to be tried again is pending like one that has not run. What was
--- claimed before the breaker was half-open was no trial, however it ended.
+-- 'failed' is checked first, because a job that waits for a retry is pending like one that hasn't run. A claim from
+-- before the breaker became half-open isn't a probe, whatever its outcome.
 select
     probe.id,
     case

@@ -1,8 +1,8 @@
--- purpose: hold the oldest errors that are not yet counted in their groups
--- params:  batch bigint, held bigint[] (fingerprints of groups that others hold: theirs wait)
+-- purpose: lock the oldest error deltas
+-- params:  batch bigint, held bigint[] (fingerprints of locked groups, whose deltas are skipped)
 -- returns: id, fingerprint
 -- moves:
--- locks:   the deltas by id, waiting for another fold that has them: an error is counted before what takes it back
+-- locks:   the deltas by id, waiting for a concurrent aggregation, so that an error is added before it is subtracted
 -- index:   error_delta_pkey
 select id, fingerprint
 from pgbroker.error_delta

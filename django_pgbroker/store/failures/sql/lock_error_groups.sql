@@ -1,8 +1,8 @@
--- purpose: hold the groups in which errors are about to be counted
+-- purpose: lock the groups that deltas are about to be added to
 -- params:  fingerprints bigint[]
--- returns: fingerprints of groups that another holds; one that is not there yet is free
+-- returns: the fingerprints of the groups that another transaction has locked; a group that doesn't exist yet is free
 -- moves:
--- locks:   groups by fingerprint, skipping rows that others hold: an operator's open transaction holds up one group alone
+-- locks:   groups by fingerprint, skipping locked rows, so that an operator's open transaction only delays one group
 -- index:   error_group_pkey
 with free as materialized (
     select fingerprint

@@ -1,6 +1,6 @@
--- purpose: have no log line alarm anybody for this error any more, and record who said so, in one statement
+-- purpose: mute an error group's alerts in the log, and write an audit entry
 -- params:  fingerprint bigint, target jsonb, actor, source text; reason text (or null)
--- returns: id of the entry; no row when it is muted with this reason already, or there is no such group
+-- returns: id of the audit entry; no row if it is already muted with this reason or doesn't exist
 -- moves:
 -- locks:   the group's row
 -- index:   error_group_pkey

@@ -1,6 +1,6 @@
--- purpose: keep what people know about this error, in place of the former note, and record who wrote it, in one statement
--- params:  fingerprint bigint, target jsonb, note text (null takes it away), actor, source text; reason text (or null)
--- returns: id of the entry; no row when this is the note already, or there is no such group
+-- purpose: replace an error group's note, and write an audit entry
+-- params:  fingerprint bigint, target jsonb, note text (null removes it), actor, source text; reason text (or null)
+-- returns: id of the audit entry; no row if the note is unchanged or the group doesn't exist
 -- moves:
 -- locks:   the group's row
 -- index:   error_group_pkey

@@ -1,11 +1,11 @@
--- purpose: add what a worker's jobs came to to the breakers that guard them, and open those whose rule holds
+-- purpose: add a worker's failure and success counts to breakers, and open those that reach their threshold
 -- params:  ids bigint[] (sorted, unique), and by the same position: failures bigint[], successes bigint[]
--- returns: id, name, whether this opened it, and why; no row for a breaker that another holds or that is gone
+-- returns: id, name, whether this opened it, the reason; no row for a breaker that is locked or deleted
 -- moves:
--- locks:   breaker rows by id, skipping rows that others hold: a worker counts on, and comes again
+-- locks:   breaker rows by id, skipping locked rows; the worker keeps those counts and retries
 -- index:   breaker_pkey
--- A sliding window of two halves: what is counted now, and the half before it. Whoever counts late counts for the half in
--- which it is told. While a breaker is open or half-open nothing is counted: the probes are judged by the gatekeeper.
+-- The sliding window has two halves, the current and the previous one. Late counts go to the half in which they arrive.
+-- Nothing is counted while a breaker is open or half-open, because maintenance evaluates its probes instead.
 with held as materialized (
     select
         *,

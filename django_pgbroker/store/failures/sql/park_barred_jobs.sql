@@ -1,12 +1,12 @@
--- purpose: move jobs that may not run now out of the head of their queue, so that claims need not wade through them
--- params:  batch bigint, head bigint (pending rows looked at per queue)
+-- purpose: park suspended jobs at the head of their queue, so that claims don't have to scan them
+-- params:  batch bigint, head bigint (pending rows scanned per queue)
 -- returns: job_type name, parked_reason, count
 -- moves:   pending -> parked
--- locks:   job rows, by id, skipping rows that a claim holds
+-- locks:   job rows, by id, skipping locked rows
 -- index:   job_claim
--- A type in quarantine, or one that a tripped breaker guards; a breaker of a queue parks nothing, as nothing of its queue is
--- claimed; nor is anything of a paused queue. parked_on holds the negated id of the type, as for unknown types. Where nothing
--- is barred no job is looked at.
+-- A job is suspended if its type is quarantined or guarded by a tripped breaker. A queue's breaker parks nothing, and
+-- neither does a paused queue, because no claim scans those. parked_on is the negated job type ID, as for unknown
+-- types. If nothing is suspended, no jobs are read.
 with quarantined as materialized (
     select id from pgbroker.job_type where quarantined_at is not null
 ),

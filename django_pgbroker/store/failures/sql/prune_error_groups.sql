@@ -1,11 +1,11 @@
--- purpose: forget errors that nobody has seen for so long, and that nobody has said anything about
+-- purpose: delete old error groups that have no dead letters, mute, quarantine or note
 -- params:  days int, batch bigint
--- returns: how many groups are gone
+-- returns: the number of groups deleted
 -- moves:
--- locks:   groups, the longest unseen first, skipping locked ones; then their members
+-- locks:   groups, least recently seen first, skipping locked rows; then their members
 -- index:   error_group_seen, job_parked, error_group_member_key
--- A group that is seen again meanwhile stays: its row is asked again under the lock. One that jobs are parked on stays, as
--- they are released by it.
+-- The conditions are checked again under the lock, so a group that was just seen is kept. So is a group that jobs are
+-- parked on, because they are released through it.
 with pruned as (
     delete from pgbroker.error_group
     where fingerprint = any (array(

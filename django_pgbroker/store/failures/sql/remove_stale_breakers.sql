@@ -1,4 +1,4 @@
--- purpose: forget closed breakers that no code has declared for a day, with their history
+-- purpose: delete closed breakers that no process has declared for a day, with their history
 -- params:
 -- returns: name
 -- moves:

@@ -2,7 +2,7 @@
 -- params:  fingerprint bigint, is_quarantined boolean, actor text, reason text (or null)
 -- returns: fingerprint
 -- moves:
--- locks:   the group's row, which the caller holds
+-- locks:   the group's row, which the caller has locked
 -- index:   error_group_pkey
 update pgbroker.error_group
 set quarantined_at = case when %(is_quarantined)s::boolean then pgbroker.clock() end,

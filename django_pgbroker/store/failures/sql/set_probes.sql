@@ -1,10 +1,11 @@
--- purpose: name the probes of a half-open breaker; those that it drops give back the attempt that they were given
+-- purpose: replace the probes of a half-open breaker, and remove the extra attempt from the jobs that are dropped
 -- params:  breaker_id bigint, probe_ids bigint[]
 -- returns: id
 -- moves:
--- locks:   the breaker's row, which the caller holds; job rows, skipping rows that others hold
+-- locks:   the breaker's row, which the caller has locked; job rows, skipping locked rows
 -- index:   breaker_pkey, job_pkey
--- A half-open breaker counts nothing: its window is the time that these probes have had. One that runs may yet fail.
+-- A half-open breaker counts nothing, so window_began_at records when its probes were chosen. A running job keeps its
+-- extra attempt, because it may still fail.
 with dropped as materialized (
     select id
     from pgbroker.job

@@ -1,8 +1,8 @@
--- purpose: quarantine a job type, or release it; then it has had no deaths yet
+-- purpose: quarantine a job type, or release it and reset its crash count
 -- params:  id bigint, is_quarantined boolean, actor text, reason text (or null)
 -- returns: id
 -- moves:
--- locks:   the type's row, which the caller holds
+-- locks:   the type's row, which the caller has locked
 -- index:   job_type_pkey
 update pgbroker.job_type
 set quarantined_at = case when %(is_quarantined)s::boolean then pgbroker.clock() end,

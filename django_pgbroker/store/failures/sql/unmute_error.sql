@@ -1,6 +1,6 @@
--- purpose: let log lines tell of this error again, and record who said so, in one statement
+-- purpose: unmute an error group, and write an audit entry
 -- params:  fingerprint bigint, target jsonb, actor, source text; reason text (or null)
--- returns: id of the entry; no row when it is not muted, or there is no such group
+-- returns: id of the audit entry; no row if it isn't muted or doesn't exist
 -- moves:
 -- locks:   the group's row
 -- index:   error_group_pkey

@@ -1,10 +1,10 @@
--- purpose: bring jobs back from quarantine, or from behind a breaker
--- params:  keys bigint[] (what they were parked on: a negated id of a job type, or a negated fingerprint), batch bigint
+-- purpose: unpark jobs after a quarantine ends or a breaker closes
+-- params:  keys bigint[] (values of parked_on: a negated job type ID or a negated fingerprint), batch bigint
 -- returns: queue name, count
 -- moves:   parked -> pending
--- locks:   job rows, skipping locked ones
+-- locks:   job rows, skipping locked rows
 -- index:   job_parked
--- What is barred all the same, or again, stays.
+-- Job types that are still suspended, or suspended again, stay parked.
 with free as materialized (
     select id
     from pgbroker.job

@@ -1,11 +1,11 @@
 -- purpose: lease the handed-over jobs that fit on all their keys, and park those that wait for a full key
 -- params:  lease_seconds float8, worker_id bigint
--- returns: a ClaimedJob a row, in no order
+-- returns: one ClaimedJob per row, unordered
 -- moves:   pending -> running | parked
 -- locks:   nothing new; the claim holds the jobs, and lock_job_keys the keys
 -- index:   job_pkey, limit_key_pkey
--- A job is parked only on a key that this transaction holds, so whoever frees the key next will see it. Any other job stays
--- pending. That includes a job behind its queue's own limit, which holds up nothing that could run.
+-- A job is parked only on a key that this transaction has locked, so the next transaction to free the key will see it.
+-- Any other job stays pending. That includes a job behind its queue's own limit, which delays nothing that could run.
 -- The keys that are passed on to wake_parked_jobs need a timer, or have room that a job could not use.
 with held as materialized (
     select usage.*, first.claim_order as first_parked_order, first.id as first_parked_id

@@ -3,9 +3,9 @@
 --          worker_id bigint, registration text, versions bigint[], most_suspicion bigint,
 --          suspect_room bigint[] (as in claim_jobs),
 --          after_tenant bigint (the tenant served last), phase float8 (from 0 up to 1), default_weight bigint
--- returns: a ClaimedJob a row, in no order
+-- returns: one ClaimedJob per row, unordered
 -- moves:   pending -> running
--- locks:   job rows, skipping rows that others hold; nothing is waited for
+-- locks:   job rows, skipping locked rows; never waits
 -- index:   job_fair
 -- One index probe finds each of the next tenants that have work, whatever their backlog. Their weights are laid end to end
 -- and cut at equal distances, starting at the phase, so that each gets its exact share over several polls, even of one job.

@@ -2,7 +2,7 @@
 -- params:  keys text[]
 -- returns: nothing
 -- moves:
--- locks:   the keys' rows, which the caller holds
+-- locks:   the keys' rows, which the caller has locked
 -- index:   job_key_pkey, job_pkey
 delete from pgbroker.job_key
 where id = any (%(keys)s::uuid[]) and not {{ is_key_held }}

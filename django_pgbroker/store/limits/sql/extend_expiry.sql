@@ -3,7 +3,7 @@
 --          now, or null for never)
 -- returns: nothing
 -- moves:
--- locks:   the jobs' rows, which the caller holds
+-- locks:   the jobs' rows, which the caller has locked
 -- index:   job_pkey
 update pgbroker.job as job
 set (expires_at, deadline_at) = (

@@ -1,5 +1,5 @@
 -- purpose: list the names that a limit can be set on, to suggest one
--- params:  most int (of each sort)
+-- params:  most int (of each kind)
 -- returns: name
 -- moves:
 -- locks:   none

@@ -1,4 +1,4 @@
--- purpose: read what live or archived jobs were enqueued with
+-- purpose: read the values that live or archived jobs were enqueued with
 -- params:  ids bigint[]
 -- returns: id, job_type (name), version, arguments and headers as text, run_group_id
 -- moves:

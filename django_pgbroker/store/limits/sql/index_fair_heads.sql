@@ -1,8 +1,8 @@
 -- purpose: index the jobs at the head of each fair queue that were enqueued while it was becoming fair
--- params:  batch bigint (pending jobs looked at per queue)
+-- params:  batch bigint (pending jobs scanned per queue)
 -- returns: queue name, count
 -- moves:
--- locks:   job rows, skipping rows that others hold
+-- locks:   job rows, skipping locked rows
 -- index:   job_claim
 with missed as materialized (
     select head.id

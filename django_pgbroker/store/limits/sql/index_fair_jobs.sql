@@ -2,7 +2,7 @@
 -- params:  queue_ids bigint[], after bigint, batch bigint
 -- returns: the last id of the range; null at the end
 -- moves:
--- locks:   job rows, skipping rows that others hold
+-- locks:   job rows, skipping locked rows
 -- index:   job_pkey
 with seen as materialized (
     select id from pgbroker.job where id > %(after)s::bigint order by id limit %(batch)s::bigint

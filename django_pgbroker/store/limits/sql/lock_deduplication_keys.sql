@@ -2,7 +2,7 @@
 -- params:  keys text[] (unique)
 -- returns: nothing; the row count is the number of keys created
 -- moves:
--- locks:   the keys' rows in ID order; a transaction that has locked or created one is waited for
+-- locks:   the keys' rows in ID order; waits for a transaction that has locked or created one
 -- index:   job_key_pkey
 insert into pgbroker.job_key (id, held_until)
 select id, pgbroker.clock()

@@ -1,8 +1,8 @@
--- purpose: look at the next keys whose period is over, and lock those that are free
+-- purpose: scan the next keys whose period is over, and lock those that are free
 -- params:  after timestamptz, after_key text (the last key of the previous batch), batch bigint
 -- returns: the locked keys, and held_until and the ID of the batch's last key (null: the batch was not full)
 -- moves:
--- locks:   the free keys' rows, skipping rows that others hold
+-- locks:   the free keys' rows, skipping locked rows
 -- index:   job_key_expiry, job_key_pkey, job_pkey
 with due as materialized (
     select id, held_until

@@ -1,6 +1,6 @@
 -- purpose: lock the keys that may have room again, for wake_parked_jobs
 -- params:  key_ids bigint[], queue_ids bigint[] (also lock the keys whose next token is due for a job of these queues)
--- returns: nothing of interest
+-- returns: nothing
 -- moves:
 -- locks:   rows of limit_key by id, waited for, so this must come before any claim of the transaction
 -- index:   limit_key_pkey, limit_key_due

@@ -1,8 +1,8 @@
 -- purpose: lock the keys of the jobs that a claim has handed over, and create the missing ones
 -- params:
--- returns: how many keys another transaction holds
+-- returns: how many keys another transaction has locked
 -- moves:
--- locks:   rows of limit_key, skipping rows that others hold; up to 16 advisory locks, never waited for
+-- locks:   rows of limit_key, skipping locked rows; up to 16 advisory locks, never waited for
 -- index:   limit_key_pkey
 -- An insert would wait for a concurrent insert of the same key, so it needs one of the advisory locks. Usage is read by the
 -- next statement, because this one's snapshot is older than its locks.

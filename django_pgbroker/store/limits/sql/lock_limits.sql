@@ -1,6 +1,6 @@
 -- purpose: let one transaction at a time change the definitions of limits
 -- params:
--- returns: nothing of interest
+-- returns: nothing
 -- moves:
 -- locks:   one advisory lock, until the end of the transaction; claims never take it
 -- index:

@@ -2,7 +2,7 @@
 -- params:  ids bigint[], replaced bigint[] (those of ids that may get new arguments)
 -- returns: id
 -- moves:
--- locks:   the jobs' rows in ID order, waiting for a claim or an action that has them
+-- locks:   the jobs' rows in ID order, waiting for claims and other actions
 -- index:   job_pkey
 select id
 from pgbroker.job

@@ -1,6 +1,6 @@
 -- purpose: plan the rest of a transaction on Django's connection without table scans and without JIT compilation
 -- params:
--- returns: nothing of interest
+-- returns: nothing
 -- moves:
 -- locks:   none
 -- index:

@@ -2,7 +2,7 @@
 -- params:  batch bigint
 -- returns: nothing
 -- moves:
--- locks:   the deleted rows, which nobody else locks
+-- locks:   the deleted rows, which nothing else locks
 -- index:   enqueue_count_tenant, enqueue_count_pkey
 delete from pgbroker.enqueue_count
 where id = any (array(

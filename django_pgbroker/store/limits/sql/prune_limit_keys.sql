@@ -1,10 +1,10 @@
 -- purpose: delete the keys in one range of IDs that hold nothing and have not been used for a while
 -- params:  after bigint, batch bigint, idle_seconds float8
--- returns: how many were deleted, and the last key looked at (null if there are no more)
+-- returns: how many were deleted, and the last key scanned (null if there are no more)
 -- moves:
--- locks:   rows of limit_key, skipping rows that others hold
+-- locks:   rows of limit_key, skipping locked rows
 -- index:   limit_key_pkey
--- Whoever changes a key after this statement's snapshot also sets used_at, which is checked under the lock.
+-- A transaction that changes a key after this statement's snapshot also sets used_at, which is checked under the lock.
 with seen as materialized (
     select id from pgbroker.limit_key where id > %(after)s::bigint order by id limit %(batch)s::bigint
 ),

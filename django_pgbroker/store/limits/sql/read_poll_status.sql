@@ -1,4 +1,4 @@
--- purpose: tell a worker how to poll a queue next, after a claim in the same transaction
+-- purpose: read the data that a worker needs to plan its next poll of a queue, after a claim in the same transaction
 -- params:  queue_id bigint
 -- returns: whether the queue is fair, how many jobs the claim handed over, the seconds until a token is due for one of the
 --          queue's jobs (or null), and an array from admit_jobs: how many jobs were parked, how many need a free slot,

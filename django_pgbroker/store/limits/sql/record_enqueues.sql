@@ -2,7 +2,7 @@
 -- params:  name text, jobs int, period float8
 -- returns: nothing
 -- moves:
--- locks:   none but the new row
+-- locks:   only the new row
 -- index:   tenant_name_key
 insert into pgbroker.enqueue_count (tenant_id, expires_at, jobs)
 select id, pgbroker.clock() + make_interval(secs => %(period)s::float8), %(jobs)s::int

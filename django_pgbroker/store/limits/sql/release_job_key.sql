@@ -1,4 +1,4 @@
--- purpose: take a key away from a job, if the job still has it
+-- purpose: remove a key from a job, if the job still has it
 -- params:  key text, job_id bigint
 -- returns: nothing
 -- moves:

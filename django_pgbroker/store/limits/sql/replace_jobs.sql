@@ -3,7 +3,7 @@
 --          (JSON), headers text[] (JSON or null), waits float8[] and max_waits float8[] (null unless debounced)
 -- returns: nothing
 -- moves:   pending | parked -> scheduled
--- locks:   the jobs' rows, which the caller holds, and their payloads
+-- locks:   the jobs' rows, which the caller has locked, and their payloads
 -- index:   job_pkey, job_payload_pkey
 -- A pending job becomes scheduled, and is promoted when it is due. So does a job that is parked on a key, which may have changed.
 -- A job that is due and stays due keeps its place. max_wait only limits the wait of the debounce, and no longer delay.

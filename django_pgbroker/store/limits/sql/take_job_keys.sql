@@ -2,7 +2,7 @@
 -- params:  by position: keys text[], job_ids bigint[], tenants text[], periods float8[], requests text[] (or null)
 -- returns: nothing
 -- moves:
--- locks:   the keys' rows, which the caller holds
+-- locks:   the keys' rows, which the caller has locked
 -- index:   job_key_pkey, tenant_name_key
 -- The rows exist. ON CONFLICT reaches each one through the index, where a join could scan the table.
 insert into pgbroker.job_key (id, job_id, tenant_id, held_until, request)

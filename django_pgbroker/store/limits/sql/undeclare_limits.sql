@@ -2,9 +2,9 @@
 -- params:  limits jsonb (all that it declares), owner text, job_types text[] (all that it knows)
 -- returns: nothing
 -- moves:   parked -> pending
--- locks:   the rows that change, skipping jobs that others hold
+-- locks:   the rows that change, skipping locked jobs
 -- index:
--- A process only speaks for the job types that it knows. An operator's limit on a whole job type, queue or tenant stays.
+-- A process only changes the job types that it knows. An operator's limit on a whole job type, queue or tenant stays.
 with given as materialized (
     {{ given_limits }}
 ),

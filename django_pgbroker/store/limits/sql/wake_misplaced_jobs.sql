@@ -2,7 +2,7 @@
 -- params:  key_ids bigint[], unused_ids bigint[], batch bigint
 -- returns: queue name, count
 -- moves:   parked -> pending
--- locks:   job rows, skipping rows that others hold
+-- locks:   job rows, skipping locked rows
 -- index:   job_parked
 -- A key's room stays unused when no worker is free for the jobs that were woken, for example because their queue has none.
 -- Waking more takes those jobs out of the way of the others. A claim parks the jobs that still have to wait again.

@@ -3,7 +3,7 @@
 -- returns: the name of each queue whose workers should poll, how many of its jobs were woken, and their IDs if the only
 --          reason to poll is that they are next in their sequences
 -- moves:   parked -> pending
--- locks:   job rows, skipping rows that others hold; the transaction holds the keys
+-- locks:   job rows, skipping locked rows; the transaction holds the keys
 -- index:   limit_key_pkey, job_parked
 -- A woken job holds nothing. If another job takes the room first, it is parked again and keeps its place.
 -- Usage is read only for keys that have parked jobs or a timer, or that are empty, as the key of a queue's limit is.

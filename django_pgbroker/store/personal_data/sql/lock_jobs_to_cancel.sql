@@ -2,7 +2,7 @@
 -- params:  ids bigint[]
 -- returns: id, state, queue, tenant, job_type (names), priority
 -- moves:
--- locks:   job rows, skipping rows that others hold. The lock on a running job doesn't conflict with its open step.
+-- locks:   job rows, skipping locked rows. The lock on a running job doesn't conflict with its open step.
 -- index:   job_pkey
 with held as materialized (
     select {{ matched_columns }} from pgbroker.job where id = any (%(ids)s::bigint[]) order by id for no key update skip locked

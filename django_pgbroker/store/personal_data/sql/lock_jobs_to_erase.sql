@@ -2,7 +2,7 @@
 -- params:  ids bigint[]
 -- returns: id, state, queue, tenant, job_type (names), priority
 -- moves:
--- locks:   archived rows, skipping rows that others hold
+-- locks:   archived rows, skipping locked rows
 -- index:   archived_job_pkey
 select {{ matched_columns }}
 from pgbroker.archived_job

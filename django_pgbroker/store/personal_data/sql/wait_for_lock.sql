@@ -1,6 +1,6 @@
 -- purpose: take an advisory lock until the transaction ends
 -- params:  key bigint, is_shared boolean
--- returns: nothing of interest
+-- returns: nothing
 -- moves:
 -- locks:   the advisory lock
 -- index:

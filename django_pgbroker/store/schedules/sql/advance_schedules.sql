@@ -1,9 +1,9 @@
--- purpose: set schedules, whose occurrences this transaction has made, to their next one
--- params:  by position: ids bigint[], counts_from timestamptz[], next_run_at timestamptz[] (null: there is none any more),
---          last_run_at timestamptz[] (null: none was made), made int[], missed int[], skipped int[], conflicts int[]
+-- purpose: advance schedules to their next occurrence, after this transaction has created the due ones
+-- params:  by position: ids bigint[], counts_from timestamptz[], next_run_at timestamptz[] (null: there are no more),
+--          last_run_at timestamptz[] (null: none was created), made int[], missed int[], skipped int[], conflicts int[]
 -- returns: nothing
 -- moves:
--- locks:   the schedules, which this transaction holds already
+-- locks:   the schedules, which the caller has locked
 -- index:   schedule_pkey
 update pgbroker.schedule
 set counts_from = item.counts_from,

@@ -1,8 +1,8 @@
--- purpose: give a schedule another definition, and the instant that comes next by it
+-- purpose: replace a schedule's definition and its next run time
 -- params:  id bigint; definition jsonb; counts_from, next_run_at timestamptz
 -- returns: nothing
 -- moves:
--- locks:   the schedule, which this transaction holds already
+-- locks:   the schedule, which the caller has locked
 -- index:   schedule_pkey
 update pgbroker.schedule
 set definition = %(definition)s::jsonb,

@@ -1,8 +1,8 @@
--- purpose: count occurrences of a schedule that were made beside its timetable
+-- purpose: count occurrences that were created manually or by a backfill
 -- params:  id bigint, made int
 -- returns: nothing
 -- moves:
--- locks:   the schedule, which this transaction holds already
+-- locks:   the schedule, which the caller has locked
 -- index:   schedule_pkey
 update pgbroker.schedule
 set made_count = made_count + %(made)s::int

@@ -3,7 +3,7 @@
 --          next_run_at timestamptz
 -- returns: id, tenant_id; no row when the tenant does not exist
 -- moves:
--- locks:   the new row; a name that another transaction is about to give is waited for
+-- locks:   the new row; waits for a transaction that is inserting the same name
 -- index:   tenant_name_key
 insert into pgbroker.schedule (
     tenant_id, name, definition, is_enabled, disabled_at, disabled_by, owner, created_by, counts_from, next_run_at, wake_at

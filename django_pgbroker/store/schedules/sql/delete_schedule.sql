@@ -1,8 +1,8 @@
--- purpose: forget a schedule; the rows of its occurrences are left to a duty
+-- purpose: delete a schedule; maintenance deletes its occurrences later
 -- params:  id bigint
 -- returns: nothing
 -- moves:
--- locks:   the schedule, which this transaction holds already
+-- locks:   the schedule, which the caller has locked
 -- index:   schedule_pkey
 delete from pgbroker.schedule
 where id = %(id)s::bigint;

@@ -1,8 +1,8 @@
--- purpose: have a schedule rest
+-- purpose: disable a schedule
 -- params:  id bigint; disabled_by, reason text (or null)
 -- returns: nothing
 -- moves:
--- locks:   the schedule, which this transaction holds already
+-- locks:   the schedule, which the caller has locked
 -- index:   schedule_pkey
 update pgbroker.schedule
 set is_enabled = false,

@@ -1,8 +1,8 @@
--- purpose: have a schedule run again, from the given instant on
+-- purpose: enable a schedule, counting occurrences from the given time
 -- params:  id bigint; counts_from, next_run_at timestamptz
 -- returns: nothing
 -- moves:
--- locks:   the schedule, which this transaction holds already
+-- locks:   the schedule, which the caller has locked
 -- index:   schedule_pkey
 update pgbroker.schedule
 set is_enabled = true,

@@ -1,9 +1,9 @@
--- purpose: note that occurrences of schedules could not be made, and look at them again later: after 5 s, doubled with each
---          failure, 300 s at most
+-- purpose: record that schedules couldn't create an occurrence, and retry after 5 s, doubling with each failure up to
+--          300 s
 -- params:  by position: ids bigint[], reasons text[]
--- returns: id, failures; no row for one that is not due any more, or that another transaction holds
+-- returns: id, failures; no row for a schedule that is locked or no longer due
 -- moves:
--- locks:   the schedules, for no key update, skipping what others hold
+-- locks:   the schedules, for no key update, skipping locked rows
 -- index:   schedule_pkey, schedule_due
 with held as materialized (
     select schedule.id, item.reason

@@ -1,10 +1,10 @@
--- purpose: hold the schedules that are due, and say how they stand: those whose occurrence is a plain job, and those with
---          ties (a run group, an edge on the occurrence before), of each kind the longest waiting first
+-- purpose: lock and read the due schedules of two kinds, longest overdue first: those that enqueue a plain job, and
+--          those that create a run group or depend on their previous occurrence (is_tied)
 -- params:  batch int (of each kind)
--- returns: is_tied, id, tenant, name, definition as text, counts_from, now, asks_for_live_run (whether it matters that
---          one of an earlier occurrence has not ended; asked by another statement, once the lock is held)
+-- returns: is_tied, id, tenant, name, definition as text, counts_from, now, asks_for_live_run (whether the caller must
+--          check for an unfinished occurrence, with another statement after the lock)
 -- moves:
--- locks:   the schedules, for no key update, skipping what others hold
+-- locks:   the schedules, for no key update, skipping locked rows
 -- index:   schedule_due
 select kind.is_tied, due.*
 from (values (false), (true)) as kind (is_tied)

@@ -1,4 +1,4 @@
--- purpose: the latest occurrence of each of some schedules
+-- purpose: find the latest occurrence of each schedule
 -- params:  ids bigint[]
 -- returns: id of the occurrence; no row for a schedule without one
 -- moves:

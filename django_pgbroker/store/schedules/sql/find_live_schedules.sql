@@ -1,10 +1,11 @@
--- purpose: which schedules have a job or run group of an earlier occurrence that has not ended; backfills aside
+-- purpose: find the schedules that have an unfinished job or run group from an earlier occurrence, ignoring backfills
 -- params:  ids bigint[]
 -- returns: id
 -- moves:
--- locks:   none; the schedules are held by this transaction
+-- locks:   none; the caller has locked the schedules
 -- index:   schedule_run_made, job_pkey, run_group_pkey
--- The latest 20 up to now; and 20 that were made while the clock was ahead, whose instants are later than all that follow.
+-- This checks the latest 20 occurrences up to now, and 20 with future times, which were created while the clock was
+-- ahead.
 select asked.id
 from unnest(%(ids)s::bigint[]) as asked (id)
 where exists (

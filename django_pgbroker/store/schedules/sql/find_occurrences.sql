@@ -1,4 +1,4 @@
--- purpose: say which instants of a schedule have been made already
+-- purpose: find which of these times already have a created occurrence
 -- params:  schedule_id bigint, instants timestamptz[] (unique)
 -- returns: scheduled_for
 -- moves:

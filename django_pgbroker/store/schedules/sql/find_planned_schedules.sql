@@ -1,4 +1,4 @@
--- purpose: read the schedules whose next instant depends on the rules of a zone, by id
+-- purpose: read the next schedules, by ID, whose run times depend on time zone rules
 -- params:  after bigint (the last id that was read), batch int
 -- returns: id, definition as text, counts_from, next_run_at
 -- moves:

@@ -1,5 +1,5 @@
 -- purpose: find schedules by id or by name
--- params:  id bigint, name text (one of both null), tenant text (or null)
+-- params:  id bigint, name text (one of the two is null), tenant text (or null)
 -- returns: id, tenant_id, tenant, name, definition as text, is_enabled, owner, removed_at, counts_from, next_run_at, now
 -- moves:
 -- locks:   none

@@ -1,5 +1,5 @@
--- purpose: ask whether a schedule is due; what an idle scheduler costs
--- params:  since timestamptz (look only at those to be woken after it; null: at all)
+-- purpose: check whether a schedule is due; this is the only query of an idle scheduler
+-- params:  since timestamptz (only check schedules that wake after it; null: all)
 -- returns: is_due, now
 -- moves:
 -- locks:   none

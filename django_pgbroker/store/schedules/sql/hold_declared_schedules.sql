@@ -1,8 +1,8 @@
--- purpose: hold the schedules that a code base owns, and those that are called as it wants to call its own
+-- purpose: lock the schedules that a code base owns, and those with a name that it declares
 -- params:  owner text; by position: tenants text[], names text[]
 -- returns: id, tenant_id, tenant, name, definition as text, is_enabled, owner, removed_at, counts_from, next_run_at, now
 -- moves:
--- locks:   the schedules, for no key update; waits for whoever holds them
+-- locks:   the schedules, for no key update, waiting for locked rows
 -- index:   schedule_pkey
 select
     schedule.id, schedule.tenant_id, tenant.name, schedule.name, schedule.definition::text, schedule.is_enabled,

@@ -1,8 +1,8 @@
--- purpose: hold those of some schedules that are still due; as find_due_schedules, which looks for them
+-- purpose: like find_due_schedules, for the given schedules
 -- params:  ids bigint[]
 -- returns: id, tenant, name, definition as text, counts_from, now, asks_for_live_run
 -- moves:
--- locks:   the schedules, for no key update, skipping what others hold
+-- locks:   the schedules, for no key update, skipping locked rows
 -- index:   schedule_pkey
 select due.*
 from unnest(%(ids)s::bigint[]) as item (id)
@@ -17,7 +17,7 @@ cross join lateral (
         schedule.definition ->> 'overlap' = 'skip' as asks_for_live_run
     from pgbroker.schedule
     where schedule.id = item.id
-        -- a case: the index of what is due has no part in this
+        -- The CASE keeps the planner from using the partial index schedule_due.
         and case when schedule.is_enabled and schedule.removed_at is null then schedule.wake_at <= pgbroker.clock() end
     for no key update of schedule skip locked
 ) as due;

@@ -1,9 +1,9 @@
--- purpose: as hold_declared_schedules, without waiting: hold those that nobody else holds, and name the others
+-- purpose: like lock_declared_schedules, but report locked schedules instead of waiting for them
 -- params:  owner text; by position: tenants text[], names text[]
--- returns: id, tenant_id, tenant, name, definition as text, is_enabled, owner, removed_at, counts_from, next_run_at, now;
---          from the definition on nulls where another transaction holds it
+-- returns: id, tenant_id, tenant, name, definition as text, is_enabled, owner, removed_at, counts_from, next_run_at,
+--          now; the columns from definition on are null if another transaction has locked the schedule
 -- moves:
--- locks:   the schedules, for no key update, skipping what others hold
+-- locks:   the schedules, for no key update, skipping locked rows
 -- index:   schedule_pkey
 select schedule.id, schedule.tenant_id, tenant.name, schedule.name, free.*
 from pgbroker.schedule

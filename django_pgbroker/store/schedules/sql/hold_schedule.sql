@@ -1,8 +1,8 @@
--- purpose: hold one schedule for a change, and read it as it is then
+-- purpose: lock and read one schedule
 -- params:  id bigint
 -- returns: id, tenant_id, tenant, name, definition as text, is_enabled, owner, removed_at, counts_from, next_run_at, now
 -- moves:
--- locks:   the schedule, for no key update; waits for whoever holds it
+-- locks:   the schedule, for no key update, waiting if it is locked
 -- index:   schedule_pkey
 select
     schedule.id, schedule.tenant_id, tenant.name, schedule.name, schedule.definition::text, schedule.is_enabled,

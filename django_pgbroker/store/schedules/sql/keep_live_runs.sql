@@ -1,12 +1,12 @@
--- purpose: the jobs and run groups of earlier occurrences of a schedule that have not ended, the last made first: the
---          latest 20 and the oldest 20 of them; those found are marked, so that they are found however many come after them
+-- purpose: find the jobs and run groups of a schedule's unfinished occurrences, newest first: the latest 20 and the
+--          oldest 20. They are marked as live, so that they are found again however many occurrences follow.
 -- params:  schedule_id bigint
 -- returns: job_id, run_group_id; one of them is null
 -- moves:
--- locks:   the occurrences whose mark changes; the schedule is held by this transaction
+-- locks:   the occurrences whose mark changes; the caller has locked the schedule
 -- index:   schedule_run_made, schedule_run_live, schedule_run_pkey, job_pkey, run_group_pkey
--- Looked at are the latest 20 up to now; 20 that were made while the clock was ahead, whose instants are later than all
--- that follow; and those that are marked.
+-- This checks the latest 20 occurrences up to now, 20 with future times, which were created while the clock was ahead,
+-- and all marked ones.
 with candidate as materialized (
     (
         select id, job_id, run_group_id, is_live

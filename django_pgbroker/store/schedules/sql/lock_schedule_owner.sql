@@ -1,6 +1,6 @@
 -- purpose: let one transaction at a time sync the schedules of a code base
 -- params:  owner text
--- returns: nothing of interest
+-- returns: nothing
 -- moves:
 -- locks:   an advisory lock of the owner, until the end of the transaction
 -- index:

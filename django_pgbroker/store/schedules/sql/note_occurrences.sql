@@ -1,10 +1,10 @@
--- purpose: note occurrences without a job of their own: missed, skipped, or about to get a run group or a job with ties;
---          a backfill also takes up those that were noted as missed or skipped, and what is told of them stays
+-- purpose: store occurrences without a job: missed, skipped, or about to be linked to a job or run group. A backfill
+--          also takes over missed and skipped occurrences, keeping their details.
 -- params:  by position: schedule_ids bigint[], scheduled_for timestamptz[], states smallint[], causes smallint[],
 --          details text[] (JSON, or null)
--- returns: schedule_id, scheduled_for; no row for an occurrence that is there already
+-- returns: schedule_id, scheduled_for; no row for an occurrence that already exists
 -- moves:
--- locks:   the new rows; an occurrence that another transaction is about to store is waited for
+-- locks:   the new rows; waits for a transaction that is inserting the same occurrence
 -- index:   schedule_run_occurrence_key
 insert into pgbroker.schedule_run as run (schedule_id, scheduled_for, state, cause, details)
 select schedule_id, scheduled_for, state, cause, details::jsonb

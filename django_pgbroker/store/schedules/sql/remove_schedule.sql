@@ -1,8 +1,8 @@
--- purpose: have a schedule rest that its code base does not declare any more
+-- purpose: mark a schedule as removed, because its code base no longer declares it
 -- params:  id bigint
 -- returns: nothing
 -- moves:
--- locks:   the schedule, which this transaction holds already
+-- locks:   the schedule, which the caller has locked
 -- index:   schedule_pkey
 update pgbroker.schedule
 set removed_at = pgbroker.clock(), updated_at = pgbroker.clock()

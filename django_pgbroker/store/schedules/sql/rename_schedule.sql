@@ -2,7 +2,7 @@
 -- params:  id bigint, name text
 -- returns: nothing
 -- moves:
--- locks:   the schedule, which this transaction holds already
+-- locks:   the schedule, which the caller has locked
 -- index:   schedule_pkey
 update pgbroker.schedule
 set name = %(name)s::text, updated_at = pgbroker.clock()

@@ -1,8 +1,8 @@
--- purpose: set schedules to the instants that the rules of their zones say now; one that has gone on or was edited meanwhile
---          is left alone
+-- purpose: store next run times that were recalculated with the current time zone rules, except for schedules that have
+--          advanced or were edited since they were read
 -- params:  by position: ids bigint[], counts_from timestamptz[], former timestamptz[] (the next_run_at that was read),
 --          next_run_at timestamptz[]
--- returns: name, former next_run_at, next_run_at; one row for each that was set
+-- returns: name, former next_run_at, next_run_at of each updated schedule
 -- moves:
 -- locks:   the schedules
 -- index:   schedule_pkey

@@ -1,8 +1,8 @@
--- purpose: take a schedule up again that its code base declares again, from the given instant on
+-- purpose: restore a removed schedule that is declared again, counting occurrences from the given time
 -- params:  id bigint; definition jsonb; counts_from, next_run_at timestamptz
 -- returns: nothing
 -- moves:
--- locks:   the schedule, which this transaction holds already
+-- locks:   the schedule, which the caller has locked
 -- index:   schedule_pkey
 update pgbroker.schedule
 set removed_at = null,

@@ -1,11 +1,10 @@
--- purpose: have schedules count from now that count from a time to come, or failed in it: the clock of the database was
---          ahead, and is no more
+-- purpose: reset the schedules whose counts_from or failed_at is in the future, after the database's clock went back
 -- params:
--- returns: name, the time that it counted from; one row for each that was set
+-- returns: name and previous counts_from of each updated schedule
 -- moves:
--- locks:   the schedules, skipping what others hold
+-- locks:   the schedules, skipping locked rows
 -- index:
--- It reads every schedule once, when a scheduler begins or has seen the clock go back.
+-- This reads every schedule, but only runs when a scheduler starts or sees the clock go back.
 with ahead as materialized (
     select id, counts_from
     from pgbroker.schedule

@@ -1,9 +1,9 @@
--- purpose: record the job or run group of occurrences, in the transaction that noted them
+-- purpose: record the job or run group of occurrences, in the transaction that stored them
 -- params:  by position: schedule_ids bigint[], scheduled_for timestamptz[], job_ids bigint[], group_ids bigint[] (one of
 --          the last two is null; if both are, the occurrence is skipped)
 -- returns: nothing
 -- moves:
--- locks:   the occurrences, which this transaction already holds
+-- locks:   the occurrences, which the caller has locked
 -- index:   schedule_run_occurrence_key
 -- The rows exist. ON CONFLICT reaches each one through the index, where a join could scan the table.
 insert into pgbroker.schedule_run (schedule_id, scheduled_for, state, cause, job_id, run_group_id)

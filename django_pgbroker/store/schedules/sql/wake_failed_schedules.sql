@@ -2,7 +2,7 @@
 -- params:  ids bigint[]
 -- returns: nothing
 -- moves:
--- locks:   the schedules, for no key update, skipping what others hold
+-- locks:   the schedules, for no key update, skipping locked rows
 -- index:   schedule_pkey
 update pgbroker.schedule
 set wake_at = pgbroker.clock()

@@ -1,4 +1,4 @@
--- purpose: store a signal, once: the first one counts
+-- purpose: store a signal, unless it was already sent
 -- params:  tenant, name text; payload jsonb; sent_by text (or null)
 -- returns: id of the tenant, whether the signal is new; no row when the tenant does not exist
 -- moves:

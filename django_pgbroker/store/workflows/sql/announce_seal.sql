@@ -1,11 +1,12 @@
--- purpose: have run groups take no more members from now on, before whoever seals them waits for those that are being added:
---          a seal that only waited would be passed by ever new ones
--- params:  ids bigint[]; reason text (null: as it is); is_cancel boolean
--- returns: id; no row for one that is sealed or cancelled already
+-- purpose: make run groups reject new members before the seal waits for those being added; otherwise a stream of new
+--          members could starve the seal
+-- params:  ids bigint[]; reason text (null: keep the current one); is_cancel boolean
+-- returns: id; no row for a group that is already sealed or cancelled
 -- moves:
--- locks:   the groups' rows by id, waiting for a fold or a seal, and for nobody who adds
+-- locks:   the groups' rows by id, waiting for an aggregation or a seal, but not for transactions that add members
 -- index:   run_group_pkey
--- Should the seal not come, the duty seals or cancels at once. A cancel holds from here on, whoever seals first.
+-- If the seal never follows, maintenance seals or cancels the groups at once. A cancellation stays in effect from here
+-- on, whichever transaction seals first.
 update pgbroker.run_group
 set seal_by = pgbroker.clock(),
     at_deadline = case when %(is_cancel)s::boolean then {{ at_deadline.cancel }} else {{ at_deadline.seal }} end,

@@ -1,8 +1,9 @@
--- purpose: archive blocked jobs as cancelled because of what they waited for; whoever waits for them is told in turn
+-- purpose: archive blocked jobs as cancelled because a dependency failed, and add dependency updates for their own
+--          dependents
 -- params:  ids bigint[] (sorted, unique), and by the same position: culprits bigint[], reasons text[]
 -- returns: id, run_group_id
 -- moves:   blocked -> cancelled
--- locks:   job rows, which the caller holds
+-- locks:   job rows, which the caller has locked
 -- index:   job_pkey
 with target as materialized (
     select

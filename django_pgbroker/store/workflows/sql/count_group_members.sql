@@ -1,11 +1,11 @@
--- purpose: count the members of run groups: what is folded into their rows and what is not yet, in one snapshot
--- params:  ids bigint[], most bigint (deltas looked at of each group)
--- returns: id, members, completed, failed, cancelled, expired, culprit_id (or null), whether all deltas were looked at
+-- purpose: read the counters of run groups together with their pending deltas, in one snapshot
+-- params:  ids bigint[], most bigint (deltas scanned per group)
+-- returns: id, members, completed, failed, cancelled, expired, culprit_id (or null), whether all deltas were scanned
 -- moves:
 -- locks:   none
 -- index:   run_group_pkey, run_group_delta_group
--- An array and two columns to order by: for "run_group_id = x order by id" the planner walks the primary key, where it
--- takes the group for a large part of the table.
+-- The array and the two sort columns select the index. For "run_group_id = x order by id", the planner scans the
+-- primary key if it expects the group to be a large part of the table.
 select
     run_group.id,
     member_count + coalesce(delta.members, 0)::bigint,

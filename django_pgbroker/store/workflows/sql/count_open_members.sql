@@ -1,11 +1,10 @@
--- purpose: count the jobs of a run group that wait or run, by state, among a bounded number of them
--- params:  group_id bigint, most bigint (jobs looked at)
+-- purpose: count a run group's unfinished jobs by state, among a bounded number of them
+-- params:  group_id bigint, most bigint (jobs scanned)
 -- returns: state, count
 -- moves:
 -- locks:   none
 -- index:   job_group
--- An array and two columns to order by: for "run_group_id = x order by id" the planner walks the primary key, where it
--- takes the group for a large part of the table.
+-- The array and the two sort columns keep the planner off the primary key, as in count_group_members.
 select state, count(*)
 from (
     select state

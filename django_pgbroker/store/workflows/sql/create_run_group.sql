@@ -1,10 +1,10 @@
--- purpose: store a run group, as a member of another one where that is given
+-- purpose: insert a run group, optionally as a member of another
 -- params:  tenant, name text; completion_policy smallint, threshold float8; fails_when_empty boolean; parent_id bigint (or null);
 --          created_by text; seal_by_seconds float8, seal_by_at timestamptz (both null: never); at_deadline smallint;
 --          is_chain boolean
 -- returns: id; no row when the tenant does not exist
 -- moves:
--- locks:   the new row; a name that another transaction is about to give is waited for
+-- locks:   the new row; waits for a transaction that is inserting the same name
 -- index:   tenant_name_key
 with stored as (
     insert into pgbroker.run_group (

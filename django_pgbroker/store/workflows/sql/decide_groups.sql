@@ -1,9 +1,9 @@
--- purpose: write where groups stand by their counters; their parents count them, and those who wait for them are told
+-- purpose: store the new states of run groups, and add deltas for their parent groups and updates for their dependents
 -- params:  ids bigint[] (sorted, unique), and by the same position: states smallint[], ended boolean[],
 --          culprits bigint[], reasons text[]
 -- returns: nothing
 -- moves:
--- locks:   group rows, which the caller holds
+-- locks:   group rows, which the caller has locked
 -- index:   run_group_pkey
 with former as materialized (
     select id, parent_id, state, culprit_id,
@@ -40,7 +40,7 @@ set state = (%(states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])],
     end,
     culprit_id = (%(culprits)s::bigint[])[width_bucket(id, %(ids)s::bigint[])],
     reason = case
-        -- who cancelled it says more than its counters; who sealed it is kept until it fails
+        -- A cancellation's reason is always kept. A seal's reason is kept until the group fails.
         when completion_policy = {{ policy.never }} then reason
         else coalesce((%(reasons)s::text[])[width_bucket(id, %(ids)s::bigint[])], case when state <> {{ group.failed }} then reason end)
     end

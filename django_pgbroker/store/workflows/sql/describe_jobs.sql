@@ -1,7 +1,7 @@
--- purpose: how jobs stand and what they are called, live or finished
+-- purpose: read the states and names of live or finished jobs
 -- params:  ids bigint[]
--- returns: id, state, job_type (its name), name (within its group, or null), key (or null), run_group_id (or null); no
---          row for a job that exists nowhere
+-- returns: id, state, job_type (name), name (within its group, or null), key (or null), run_group_id (or null); no row
+--          for a job that doesn't exist
 -- moves:
 -- locks:   none
 -- index:   job_pkey, archived_job_pkey, job_name_job

@@ -1,11 +1,11 @@
--- purpose: the signals that jobs wait for, with how many do and until when, looking at a bounded number of names
--- params:  after_tenant_id bigint, after_name text (the last names looked at; 0 and '' at first); names int;
---          most int (edges of one name that are counted)
+-- purpose: list a bounded number of signals that jobs are waiting for, with their job counts and earliest deadlines
+-- params:  after_tenant_id bigint, after_name text (where the previous page ended; 0 and '' at first); names int; most
+--          int (edges counted per name)
 -- returns: tenant_id, tenant (its name), name, edges (up to most), nearest deadline among those
 -- moves:
 -- locks:   none
 -- index:   job_dependency_signal
--- One step over the index a name, however many jobs wait for it.
+-- A loose index scan: one step per name, however many jobs wait for it.
 with recursive waited as (
     (
         select tenant_id, signal, 1 as number

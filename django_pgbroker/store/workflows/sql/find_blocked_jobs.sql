@@ -1,4 +1,4 @@
--- purpose: tell blocked jobs that others hold from those that wait no longer
+-- purpose: find which of these jobs are still blocked, after lock_blocked_jobs skipped them
 -- params:  ids bigint[]
 -- returns: id
 -- moves:

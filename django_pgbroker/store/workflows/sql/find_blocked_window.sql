@@ -1,5 +1,5 @@
--- purpose: read the next blocked jobs, and whether each says how many of its edges are unmet
--- params:  after bigint (look behind this id), batch bigint
+-- purpose: read the next blocked jobs, and whether each one's count of unmet edges is correct
+-- params:  after bigint (the ID to start after), batch bigint
 -- returns: id, is_right
 -- moves:
 -- locks:

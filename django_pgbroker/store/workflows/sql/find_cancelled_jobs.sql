@@ -1,4 +1,4 @@
--- purpose: tell cancelled jobs that others hold from those that have come back or are gone
+-- purpose: find which of these jobs are still cancelled, after lock_cancelled_jobs skipped them
 -- params:  ids bigint[]
 -- returns: id
 -- moves:

@@ -1,12 +1,13 @@
--- purpose: find for each of some groups the job whose failure it shows: the one that was noted, else that of a nested group, else
---          a member that did not complete
--- params:  group_ids bigint[], and by the same position: job_ids bigint[] (noted ones, or null); most bigint (members that
---          are read for one that is no dead letter)
--- returns: group id, id, state, job_type (name), culprit_id; no row where there is none
+-- purpose: find the root cause of each failed group: the recorded job, else that of a nested group, else a member that
+--          did not complete
+-- params:  group_ids bigint[], and by the same position: job_ids bigint[] (the recorded jobs, or null); most bigint
+--          (members scanned if there is no dead letter)
+-- returns: group id, id, state, job_type (name), culprit_id; no row if there is no such job
 -- moves:
 -- locks:
 -- index:   archived_job_pkey
--- The others go by run_group_parent and archived_job_group, and are asked only where the one before found none.
+-- The fallbacks use the indexes run_group_parent and archived_job_group. Each only runs if the previous one found
+-- nothing.
 select run_group.id, found.id, found.state, found.job_type, found.culprit_id
 from unnest(%(group_ids)s::bigint[], %(job_ids)s::bigint[]) as run_group (id, noted)
 cross join lateral (

@@ -1,11 +1,12 @@
--- purpose: find what a job is to wait for although it waits, through whatever, for this job or its run group already
+-- purpose: find a target that already depends, directly or indirectly, on this job or its run group
 -- params:  job_id bigint (null: the job is new), group_id bigint (its run group, or null); target_job_ids bigint[],
 --          target_group_ids bigint[]
--- returns: job_id or run_group_id of one such target, whether it is the job itself, its group or a group around that; or no row
+-- returns: job_id or run_group_id of one such target, whether it is the job itself or a group that contains it; or no
+--          row
 -- moves:
--- locks:   none; the caller holds the lock of the tenant
+-- locks:   none; the caller has the tenant's lock
 -- index:   job_dependency_parent, job_dependency_group, job_pkey, archived_job_pkey, run_group_pkey
--- A job in the archive whose edge is open may come back, and its group with it.
+-- An archived job with an unsatisfied edge counts too, because it can be restored, and its group with it.
 with recursive own as (
     select %(job_id)s::bigint as job_id, null::bigint as run_group_id
     where %(job_id)s::bigint is not null
@@ -23,7 +24,7 @@ with recursive own as (
     ) as around
     where around.parent_id is not null
 ),
--- backwards: who waits for what is in the list
+-- Follow the edges backward, from parents to their dependents.
 waiting as (
     select job_id, run_group_id, true as is_own
     from own

@@ -1,13 +1,14 @@
--- purpose: find who is to be told that jobs have ended or come back, in the order of the dependants
--- params:  notices bigint[], and by the same position: parents bigint[], told_to bigint[], opens boolean[] (edges that
---          wait), fails boolean[] (edges that have failed); batch bigint
+-- purpose: find the edges to update after jobs finish or are redriven, ordered by dependent job
+-- params:  notices bigint[] (dependency updates), and by the same position: parents bigint[], told_to bigint[] (the
+--          last dependent that was updated), opens boolean[] (include waiting edges), fails boolean[] (include failed
+--          edges); batch bigint
 -- returns: notice, id, child, callback, on_failure, satisfied, has_failed, is_late, reason
 -- moves:
 -- locks:
 -- index:   job_dependency_parent
--- An array and two columns to order by: otherwise the planner walks another index that has the order, where it takes the
--- table for empty.
--- An edge that failed and is satisfied was met after its job had been cancelled: that job comes back.
+-- The array and the two sort columns select the index. The planner would otherwise use another one if the table seems
+-- empty.
+-- An edge that is both failed and satisfied was met after its job was cancelled, so that job is restored.
 select notice.id, edge.*
 from unnest(
     %(notices)s::bigint[], %(parents)s::bigint[], %(told_to)s::bigint[], %(opens)s::boolean[], %(fails)s::boolean[]

@@ -1,10 +1,10 @@
--- purpose: say how some jobs stand, live or finished, for those who wait for them
+-- purpose: read the states of live or finished parent jobs
 -- params:  ids bigint[]
--- returns: id, state (null: it exists nowhere), culprit_id (of a finished one), job_type (name)
+-- returns: id, state (null: it doesn't exist), culprit_id (of a finished job), job_type (name)
 -- moves:
 -- locks:
 -- index:   job_pkey, archived_job_pkey
--- One statement: a job that moves from one table to the other is seen in exactly one of them.
+-- One statement, so that a job that moves between the tables is seen in exactly one of them.
 select
     parent.id,
     coalesce(done.state, live.state),

@@ -1,4 +1,4 @@
--- purpose: tell groups that are held by others from those that are gone
+-- purpose: find which of these groups exist, to distinguish locked groups from deleted ones
 -- params:  ids bigint[]
 -- returns: id
 -- moves:

@@ -1,11 +1,10 @@
--- purpose: the dead, cancelled and expired jobs among the next finished ones of a run group
--- params:  group_id bigint, after bigint (an id), rows bigint (looked at), finished_before timestamptz (or null)
--- returns: the last id looked at (null where none is left), the ids found, ascending
+-- purpose: find the dead, cancelled and expired jobs among the next finished members of a run group
+-- params:  group_id bigint, after bigint (an id), rows bigint (scanned), finished_before timestamptz (or null)
+-- returns: the last ID scanned (null: no rows are left), the IDs found in ascending order
 -- moves:
 -- locks:   none
 -- index:   archived_job_group
--- An array and two columns to order by: for "run_group_id = x order by id" the planner walks the primary key, where it
--- takes the group for a large part of the table.
+-- The array and the two sort columns keep the planner off the primary key, as in count_group_members.
 select
     max(id),
     coalesce(

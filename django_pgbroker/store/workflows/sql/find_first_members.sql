@@ -1,11 +1,10 @@
--- purpose: the members of a run group that come first, live and finished, for a drawing
+-- purpose: find the first live and finished members of a run group, for a graph
 -- params:  group_id bigint, most bigint
 -- returns: id, ascending
 -- moves:
 -- locks:   none
 -- index:   job_group, archived_job_group
--- An array and two columns to order by: for "run_group_id = x order by id" the planner walks the primary key, where it
--- takes the group for a large part of the table.
+-- The array and the two sort columns keep the planner off the primary key, as in count_group_members.
 select id
 from (
     (

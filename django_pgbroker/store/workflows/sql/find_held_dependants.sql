@@ -1,11 +1,11 @@
--- purpose: find the first jobs that a failed dependency holds until somebody decides
+-- purpose: find the first jobs that a failed dependency holds until an operator acts
 -- params:  batch bigint
--- returns: job_id, reason, is_live (false: it was held, and has ended since)
+-- returns: job_id, reason, is_live (false: it has finished since it was held)
 -- moves:
 -- locks:   none
 -- index:   job_blocked, job_dependency_held
--- Edges outlive their jobs. So it leaps from the next blocked job to the next held edge and back: a run of jobs that only
--- wait, or of edges whose jobs were cancelled, is one step.
+-- Edges outlive their jobs, so this alternates between the next blocked job and the next held edge. A run of jobs that
+-- are only waiting, or of edges whose jobs were cancelled, costs one step.
 with recursive step (job_id, reason) as (
     select 0::bigint, null::text
     union all

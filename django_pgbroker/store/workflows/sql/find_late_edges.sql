@@ -4,8 +4,9 @@
 -- moves:
 -- locks:
 -- index:   job_dependency_deadline
--- Those whose parent's ending is still being told are left to that: it may have been completed in time.
--- Those whose signal was sent in time are left to the signal sweeper.
+-- An edge whose parent has a pending dependency update is left to that update, because the parent may have completed in
+-- time.
+-- An edge whose signal was sent in time is left to the signal sweeper.
 select id, job_id, on_failure, reason, signal, wanted::text, depends_on_job_id, depends_on_group_id
 from pgbroker.job_dependency as edge
 where deadline_at is not null

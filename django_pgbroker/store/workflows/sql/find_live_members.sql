@@ -1,11 +1,10 @@
--- purpose: the next jobs of a run group that wait or run
+-- purpose: list the next unfinished jobs of a run group
 -- params:  group_id bigint, after bigint (an id), batch bigint
 -- returns: id, ascending
 -- moves:
 -- locks:   none
 -- index:   job_group
--- An array and two columns to order by: for "run_group_id = x order by id" the planner walks the primary key, where it
--- takes the group for a large part of the table.
+-- The array and the two sort columns keep the planner off the primary key, as in count_group_members.
 select id
 from pgbroker.job
 where run_group_id is not null

@@ -1,10 +1,11 @@
--- purpose: find edges that still wait for a signal although it was sent, looking at some of the names that are waited for
--- params:  after_tenant_id bigint, after_name text (the last names looked at; 0 and '' at first); names int; batch int
--- returns: tenant_id and name that were looked at, and the id of an edge to be satisfied, or null
+-- purpose: find edges that still wait for a sent signal, among a bounded number of awaited signal names
+-- params:  after_tenant_id bigint, after_name text (where the previous scan ended; 0 and '' at first); names int; batch
+--          int
+-- returns: tenant_id and name of each signal checked, and the ID of an edge to satisfy (or null)
 -- moves:
 -- locks:
 -- index:   job_dependency_signal, signal_name_key
--- One step over the index a name, however many jobs wait for it.
+-- A loose index scan: one step per name, however many jobs wait for it.
 with recursive waited as (
     (
         select tenant_id, signal, 1 as number

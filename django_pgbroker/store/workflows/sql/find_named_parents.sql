@@ -1,7 +1,7 @@
--- purpose: find what a job's references name
--- params:  tenant text; kinds smallint[] (2 a member of a run group, 3 a key, 4 a run group), names text[], groups text[]
---          (of a member: its group by name, or null for the given one), by position; group_id bigint (or null)
--- returns: position from 1, kind, id of a job or a group; no row for what does not exist
+-- purpose: resolve dependencies given by name to job and run group IDs
+-- params:  tenant text; kinds smallint[] (2 a member of a run group, 3 a key, 4 a run group), names text[], groups
+--          text[] (a member's group name, or null for group_id), by position; group_id bigint (or null)
+-- returns: position from 1, kind, ID of a job or a group; no row for a target that doesn't exist
 -- moves:
 -- locks:
 -- index:   job_name_member, job_name_key, run_group_name_key

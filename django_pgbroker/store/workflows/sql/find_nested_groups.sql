@@ -1,11 +1,10 @@
--- purpose: find a run group and all groups within it, however deep
+-- purpose: find a run group and its nested groups at any depth
 -- params:  group_id bigint, most bigint
 -- returns: id, ascending
 -- moves:
 -- locks:   none
 -- index:   run_group_parent
--- An array and two columns to order by: for "parent_id = x order by id" the planner walks the primary key, where it
--- takes the group for a large part of the table.
+-- The array and the two sort columns keep the planner off the primary key, as in count_group_members.
 with recursive nested as (
     select %(group_id)s::bigint as id
     union

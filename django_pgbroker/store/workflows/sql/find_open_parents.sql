@@ -1,7 +1,7 @@
--- purpose: find what some jobs wait for still, and how it stands
+-- purpose: read the unsatisfied parents of jobs, and their states
 -- params:  ids bigint[]
 -- returns: job_id, parent_job_id, parent_group_id, callback, parent_state, parent_type (name), group_name, group_state
---          (state null: it exists nowhere)
+--          (a state is null if the parent doesn't exist)
 -- moves:
 -- locks:
 -- index:   job_dependency_child

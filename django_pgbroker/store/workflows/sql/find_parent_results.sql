@@ -1,15 +1,15 @@
--- purpose: what the completed parents of a job answered, or the members of a run group, and the groups within them
--- params:  id bigint (of the job, or null), group_id bigint (or null), most bigint (one more than may be read)
--- returns: id of the parent, its name (in its group, or its key; null without), result (json text, null without), reason,
---          gone (null, or "job" or "run group", whose id it is: it completed, and its result went with the history);
---          in the order of the edges, and of each group as its members and the groups within it were made
+-- purpose: read the results of a job's completed parents or of a run group's members, including nested groups
+-- params:  id bigint (of the job, or null), group_id bigint (or null), most bigint (one more than the caller accepts)
+-- returns: parent ID, name (in its group, else its key, or null), result (JSON text, or null), reason, gone (null, or
+--          "job" or "run group" if that parent completed but retention deleted its result); in the order of the edges,
+--          and within a group in creation order
 -- moves:
 -- locks:   none
 -- index:   job_dependency_child, archived_job_pkey, archived_job_group, run_group_pkey, run_group_parent, job_name_job
--- An array and two columns to order by: for "run_group_id = x order by id" the planner walks the primary key, where it
--- takes the group for a large part of the table.
--- Jobs and groups are numbered apart, so that a place in a group is when it was made; then jobs before groups, by id.
--- Of a chain only its last member answers, and only when the chain is completed.
+-- The arrays and the two sort columns keep the planner off the primary key, as in count_group_members.
+-- Jobs and groups have separate ID sequences, so members are ordered by creation time, then jobs before groups, then by
+-- ID.
+-- A chain's result is that of its last member, and only once the chain has completed.
 with recursive edge as materialized (
     select id, depends_on_job_id, depends_on_group_id, satisfied and failed_at is null and reason is null as is_met
     from pgbroker.job_dependency
@@ -56,7 +56,7 @@ nested (edge_id, id, is_chain, state, completed_count, place, level) as (
                   limit 1
               ) as last
           )
-          -- the last step may be a job
+          -- The last step may be a job.
           and not exists (
               select
               from (
@@ -71,7 +71,7 @@ nested (edge_id, id, is_chain, state, completed_count, place, level) as (
           )
       )
 ),
--- in this order none is left out: what is cut off is more than may be read
+-- This limit loses no results: it only cuts off rows when there are more than the caller accepts.
 few as materialized (
     select edge_id, id, is_chain, state, completed_count, place
     from nested
@@ -116,7 +116,7 @@ parent as materialized (
     ) as member
     where few.is_chain
       and few.state = {{ group.completed }}
-      -- the last step may be a group
+      -- The last step may be a group.
       and not exists (
           select
           from (
@@ -131,7 +131,7 @@ parent as materialized (
       )
     limit %(most)s::bigint
 ),
--- retention drops what is old, whoever still waits to read it
+-- Retention deletes old results even if a job hasn't read them yet.
 gone as (
     select edge.id as edge_id, array[]::bigint[] as place, edge.depends_on_job_id as id, 'job' as what
     from edge
@@ -148,7 +148,7 @@ gone as (
     select few.edge_id, few.place, few.id, 'run group'
     from few
     where case
-        -- of a chain the last step alone answers, and it ended last
+        -- Only a chain's last step has the result, and it finished last.
         when few.is_chain then few.state = {{ group.completed }} and few.completed_count > 0 and not exists (
             select
             from pgbroker.archived_job

@@ -1,7 +1,7 @@
--- purpose: say how what a job is to wait for stands: a second statement, after lock_parents
--- params:  job_ids bigint[], group_ids bigint[], signals text[]; tenant text (whose signals)
--- returns: kind (0 job, 1 run group, 5 signal), id (of a signal its position from 1), state, tenant, name (of a job its type),
---          run_group_id; no row for what does not exist, or a signal that was not sent
+-- purpose: read the states of a new job's parents, after lock_parents
+-- params:  job_ids bigint[], group_ids bigint[], signals text[]; tenant text (for the signals)
+-- returns: kind (0 job, 1 run group, 5 signal), id (for a signal, its position from 1), state, tenant, name (for a job,
+--          its type), run_group_id; no row for a parent that doesn't exist or a signal that wasn't sent
 -- moves:
 -- locks:
 -- index:   job_pkey, archived_job_pkey, run_group_pkey, signal_name_key

@@ -1,7 +1,7 @@
--- purpose: find deferred references whose job or run group exists by now, among the next ones by id
+-- purpose: find the deferred edges whose job or run group now exists, among the next ones by ID
 -- params:  after bigint (an edge; 0 at first); batch int
--- returns: id and job_id of the edge, tenant, run_group_id of its job (or null), job_id or run_group_id that it
---          names; and a last row with the id of the last edge looked at, or null when there was none, and nulls
+-- returns: id and job_id of the edge, tenant, run_group_id of its job (or null), job_id or run_group_id of its target;
+--          then one row with only the last edge ID scanned (or null)
 -- moves:
 -- locks:
 -- index:   job_dependency_wanted, job_name_member, job_name_key, run_group_name_key

@@ -1,6 +1,6 @@
 -- purpose: find a run group by its id, or by its name within its tenant
 -- params:  id bigint, tenant text, name text (either the first, or the other two)
--- returns: id, name, tenant, when it was sealed, when it was to be sealed
+-- returns: id, name, tenant, sealed_at, seal_by
 -- moves:
 -- locks:
 -- index:   run_group_pkey, run_group_name_key

@@ -1,5 +1,5 @@
 -- purpose: find a run group by its id or by its name
--- params:  id bigint (or null), name text (or null), tenant text (whose; null: any)
+-- params:  id bigint (or null), name text (or null), tenant text (null: any)
 -- returns: id, name, tenant (its name), state, whether it is sealed
 -- moves:
 -- locks:   none
@@ -17,7 +17,7 @@ where id = any ((
             select id
             from pgbroker.run_group
             where run_group.tenant_id = tenant.id and run_group.name = %(name)s::text
-            -- or it becomes a join, which may go through the index of names for each tenant
+            -- Without this, the subquery becomes a join, which may scan the index of names for each tenant.
             offset 0
         ) as run_group
     )

@@ -1,10 +1,10 @@
--- purpose: find sealed groups whose counters say that they could be decided, and that nobody decides
--- params:  after bigint (look behind this id), batch bigint (groups that are read)
+-- purpose: find sealed groups that haven't finished although all their members have
+-- params:  after bigint (the ID to start after), batch bigint (groups that are read)
 -- returns: id, is_stalled
 -- moves:
 -- locks:
 -- index:   run_group_pkey
--- One that has deltas is decided by whoever folds them.
+-- A group that has deltas isn't stalled, because aggregating them updates its state.
 select
     id,
     sealed_at is not null

@@ -1,10 +1,10 @@
--- purpose: find groups that have something to be added to their counters
--- params:  after bigint (look behind this id), batch bigint
+-- purpose: find the run groups that have deltas
+-- params:  after bigint (the ID to start after), batch bigint
 -- returns: id
 -- moves:
 -- locks:
 -- index:   run_group_delta_group
--- One step of the index for each group, however many deltas it has.
+-- A loose index scan: one step per group, however many deltas it has.
 with recursive found as (
     (
         select run_group_id

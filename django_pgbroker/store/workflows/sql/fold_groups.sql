@@ -1,11 +1,11 @@
--- purpose: add what was appended for some groups to their counters
--- params:  ids bigint[], batch bigint (the most deltas of each group, and of all)
+-- purpose: add the deltas of run groups to their counters
+-- params:  ids bigint[], batch bigint (the maximum number of deltas, per group and in total)
 -- returns: id, name, state, completion_policy, threshold, is_sealed, fails_when_empty, has_ended, parent_id, culprit_id,
 --          member_count, completed_count, failed_count, cancelled_count, expired_count, deltas
 -- moves:
--- locks:   group rows, which the caller holds; their deltas
+-- locks:   group rows, which the caller has locked; their deltas
 -- index:   run_group_pkey, run_group_delta_group
--- An array and two columns to order by, as in count_group_members.
+-- The array and the two sort columns keep the planner off the primary key, as in count_group_members.
 with chosen as materialized (
     select delta.id
     from unnest(%(ids)s::bigint[]) as held (id)
@@ -36,7 +36,7 @@ counted as (
         failed_count = failed_count + share.failed,
         cancelled_count = cancelled_count + share.cancelled,
         expired_count = expired_count + share.expired,
-        -- none is left where those that did not complete came back
+        -- The root cause is cleared once all unsuccessful members have been redriven.
         culprit_id = case
             when failed_count + cancelled_count + expired_count + share.failed + share.cancelled + share.expired > 0
                 then coalesce(run_group.culprit_id, share.culprit_id)

@@ -1,4 +1,4 @@
--- purpose: say whether a run group has members that have not begun
+-- purpose: check whether a run group has unfinished members that aren't running
 -- params:  group_id bigint
 -- returns: true or false
 -- moves:

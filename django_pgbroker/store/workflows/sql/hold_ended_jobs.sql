@@ -1,8 +1,8 @@
--- purpose: keep finished parents finished while their dependants are told: a redrive waits so long
+-- purpose: keep finished jobs from being redriven while their dependents are updated
 -- params:  ids bigint[]
 -- returns: id
 -- moves:
--- locks:   archived rows by id, shared, skipping those that a redrive has
+-- locks:   archived rows by id, shared, skipping those that are being redriven
 -- index:   archived_job_pkey
 select id
 from pgbroker.archived_job

@@ -1,8 +1,8 @@
--- purpose: as hold_parent_jobs, for a settler, which waits for nobody
+-- purpose: like lock_parent_jobs, without waiting
 -- params:  ids bigint[]
 -- returns: id
 -- moves:
--- locks:   job rows by id, shared, skipping those that others have
+-- locks:   job rows by id, shared, skipping locked rows
 -- index:   job_pkey
 select id
 from pgbroker.job

@@ -1,8 +1,8 @@
--- purpose: hold run groups that nobody has sealed in time
+-- purpose: lock the run groups that weren't sealed in time
 -- params:  batch int
 -- returns: id, name, seal_by, at_deadline
 -- moves:
--- locks:   rows of the groups, skipping those that take a member or are sealed just now
+-- locks:   the groups' rows, skipping those that are gaining a member or being sealed
 -- index:   run_group_unsealed
 select id, name, seal_by, at_deadline
 from pgbroker.run_group

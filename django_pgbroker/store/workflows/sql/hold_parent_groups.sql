@@ -1,8 +1,8 @@
--- purpose: keep groups from being decided while jobs that wait for them come back
+-- purpose: keep the states of run groups from changing while their dependents are redriven
 -- params:  ids bigint[]
 -- returns: id
 -- moves:
--- locks:   group rows by id, shared, waiting for a fold that has them
+-- locks:   group rows by id, shared, waiting for an aggregation
 -- index:   run_group_pkey
 select id
 from pgbroker.run_group

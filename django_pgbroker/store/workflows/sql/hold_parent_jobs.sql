@@ -1,8 +1,8 @@
--- purpose: keep live jobs from ending while others that wait for them come back
+-- purpose: keep live jobs from finishing, for example while their dependents are redriven
 -- params:  ids bigint[]
 -- returns: id
 -- moves:
--- locks:   job rows by id, shared, waiting for an acknowledge that has them
+-- locks:   job rows by id, shared, waiting for an acknowledgement
 -- index:   job_pkey
 select id
 from pgbroker.job

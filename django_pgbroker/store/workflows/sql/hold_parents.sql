@@ -1,8 +1,9 @@
--- purpose: as lock_parents, for a duty, which waits for nobody
+-- purpose: like lock_parents, without waiting
 -- params:  job_ids bigint[], group_ids bigint[]
--- returns: kind (0 job, 1 run group) and id of what is held; a live job without a row here is busy
+-- returns: kind (0 job, 1 run group) and id of each locked parent; a live job without a row is locked by another
+--          transaction
 -- moves:
--- locks:   live rows of the jobs by id (key share), rows of the groups by id (share), skipping those that others hold
+-- locks:   live rows of the jobs by id (key share), rows of the groups by id (share), skipping locked rows
 -- index:   job_pkey, run_group_pkey
 with held_job as materialized (
     select id

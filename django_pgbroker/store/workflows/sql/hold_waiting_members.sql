@@ -1,10 +1,10 @@
--- purpose: hold members of a run group that have not begun, to cancel them
+-- purpose: lock the waiting members of a run group, to cancel them
 -- params:  group_id bigint; batch int
 -- returns: id
 -- moves:
--- locks:   job rows by id, skipping those that others hold
+-- locks:   job rows by id, skipping locked rows
 -- index:   job_group
--- An array and two columns to order by: otherwise the planner may walk the primary key.
+-- The array and the two sort columns keep the planner off the primary key, as in count_group_members.
 select id
 from pgbroker.job
 where run_group_id = any (array[%(group_id)s::bigint])

@@ -3,7 +3,7 @@
 --          new member); failed_job_ids bigint[], failed_group_ids bigint[] (parents whose outcome is still to be applied)
 -- returns: nothing
 -- moves:
--- locks:   the new rows; names are taken in sorted order, and one that another transaction is about to take is waited for
+-- locks:   the new rows; names are taken in sorted order, waiting for a transaction that is taking the same name
 -- index:   tenant_name_key
 with edge as (
     insert into pgbroker.job_dependency (

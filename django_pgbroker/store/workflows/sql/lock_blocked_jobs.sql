@@ -1,8 +1,8 @@
--- purpose: hold blocked jobs whose edges are to be settled
+-- purpose: lock blocked jobs before their edges are updated
 -- params:  ids bigint[]
 -- returns: id
 -- moves:
--- locks:   job rows by id, skipping those that a producer of edges, a verb or a release has
+-- locks:   job rows by id, skipping those locked by a new dependency, an action or a release
 -- index:   job_pkey
 select id
 from pgbroker.job

@@ -1,8 +1,8 @@
--- purpose: hold jobs that were cancelled because of what they waited for, to bring them back
+-- purpose: lock jobs that were cancelled by a failed dependency, to restore them
 -- params:  ids bigint[]
 -- returns: id
 -- moves:
--- locks:   archived rows by id, skipping those that a verb or a settler has
+-- locks:   archived rows by id, skipping those locked by an action or another dependency update
 -- index:   archived_job_pkey
 select id
 from pgbroker.archived_job

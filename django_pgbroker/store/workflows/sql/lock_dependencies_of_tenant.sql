@@ -1,6 +1,6 @@
 -- purpose: let one transaction of a tenant at a time add dependencies that could close a cycle
 -- params:  tenant text; most int (tenant locks that a transaction may hold)
--- returns: nothing of interest
+-- returns: nothing
 -- moves:
 -- locks:   advisory locks of the transaction, waited for: the tenant's and a share of the lock of all tenants, or, beyond
 --          the limit, the lock of all tenants exclusively

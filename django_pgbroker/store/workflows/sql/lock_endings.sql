@@ -1,8 +1,8 @@
--- purpose: take up what ended and has dependants to be told, oldest first
--- params:  after bigint (look behind this id), batch bigint
+-- purpose: lock the next dependency updates, oldest first
+-- params:  after bigint (the ID to start after), batch bigint
 -- returns: id, job_id, run_group_id, told_to
 -- moves:
--- locks:   the notices by id, skipping those that another settler has
+-- locks:   the updates by id, skipping locked rows
 -- index:   parent_ending_pkey
 select id, job_id, run_group_id, told_to
 from pgbroker.parent_ending

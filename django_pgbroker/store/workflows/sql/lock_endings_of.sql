@@ -1,8 +1,8 @@
--- purpose: take up the endings of some jobs and groups
+-- purpose: lock the dependency updates of the given jobs and run groups
 -- params:  job_ids bigint[], group_ids bigint[], batch bigint
 -- returns: id, job_id, run_group_id, told_to
 -- moves:
--- locks:   the notices by id, skipping those that another settler has
+-- locks:   the updates by id, skipping locked rows
 -- index:   parent_ending_job, parent_ending_group
 select id, job_id, run_group_id, told_to
 from pgbroker.parent_ending

@@ -1,8 +1,8 @@
--- purpose: hold the groups whose deltas are to be folded
+-- purpose: lock run groups before their deltas are aggregated
 -- params:  ids bigint[]
 -- returns: id
 -- moves:
--- locks:   group rows by id, skipping those that another fold, a seal or a producer of edges has
+-- locks:   group rows by id, skipping those locked by another aggregation, a seal or a new dependency
 -- index:   run_group_pkey
 select id
 from pgbroker.run_group

@@ -1,9 +1,10 @@
--- purpose: hold what a new job will wait for, and its run group, until the caller's transaction ends; what they are is read by
---          a second statement, whose snapshot is from after the wait
--- params:  job_ids bigint[], group_ids bigint[] (to be waited for); group_id bigint (to be a member of, or null)
--- returns: id, name and tenant of the group that takes new members; nulls where it is sealed, overdue or does not exist
+-- purpose: lock a new job's parents and its run group until the transaction ends; find_parents then reads them, with a
+--          snapshot from after the wait
+-- params:  job_ids bigint[], group_ids bigint[] (the parents); group_id bigint (the job's run group, or null)
+-- returns: id, name and tenant of the job's run group; nulls if it is sealed, overdue or doesn't exist
 -- moves:
--- locks:   live rows of the jobs by id (key share), rows of the groups by id (share), the group's row (key share): waited for
+-- locks:   live rows of the jobs by id (key share), rows of the groups by id (share), the group's row (key share);
+--          waits for locked rows
 -- index:   job_pkey, run_group_pkey
 with held_job as materialized (
     select id

@@ -2,7 +2,8 @@
 -- params:  tenant text; names text[]; is_sending boolean; most int (signal locks that a transaction may hold)
 -- returns: one row for each lock that is held now
 -- moves:
--- locks:   advisory locks of the transaction in the order of their keys, exclusive to send and shared to wait: waited for
+-- locks:   advisory locks of the transaction in the order of their keys, exclusive to send and shared to wait; waits
+--          for locked rows
 -- index:
 with wanted as materialized (
     select distinct hashtextextended(concat_ws(' ', 'pgbroker.signal', %(tenant)s::text, given.name), 0) as key

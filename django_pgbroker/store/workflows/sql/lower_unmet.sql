@@ -1,8 +1,8 @@
--- purpose: unblock jobs by the number of their edges that were settled in their favour
+-- purpose: subtract satisfied edges from the unmet counts of jobs, and unblock those that reach zero
 -- params:  ids bigint[] (sorted, unique), and by the same position: counts int[]
 -- returns: the names of the queues that have new pending jobs
 -- moves:   blocked -> pending | scheduled
--- locks:   job rows, which the caller holds
+-- locks:   job rows, which the caller has locked
 -- index:   job_pkey
 with moved as (
     update pgbroker.job

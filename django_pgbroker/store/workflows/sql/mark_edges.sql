@@ -1,8 +1,8 @@
--- purpose: say of edges whether they are satisfied, and whether what they waited for ended otherwise
+-- purpose: set whether edges are satisfied and whether they have failed
 -- params:  ids bigint[] (sorted, unique), and by the same position: satisfied boolean[], failed boolean[], reasons text[]
 -- returns: nothing
 -- moves:
--- locks:   the edges, which the caller holds
+-- locks:   the edges, which the caller has locked
 -- index:   job_dependency_pkey
 update pgbroker.job_dependency
 set satisfied = (%(satisfied)s::boolean[])[width_bucket(id, %(ids)s::bigint[])],

@@ -1,4 +1,4 @@
--- purpose: the names and states of run groups, and which groups they are within
+-- purpose: read the names, states and parent groups of run groups
 -- params:  ids bigint[]
 -- returns: id, name, state, parent_id
 -- moves:

@@ -1,10 +1,10 @@
--- purpose: have those told of an ending who wait for something that has ended, or is nowhere, and that nobody tells of
--- params:  ids bigint[] (of blocked jobs), again boolean (though somebody is telling of it already)
--- returns: the number of notices written
+-- purpose: add dependency updates for the finished or missing parents of blocked jobs
+-- params:  ids bigint[] (blocked jobs), again boolean (add one even if the parent already has one)
+-- returns: the number of updates added
 -- moves:
 -- locks:
 -- index:   job_dependency_child
--- 'offset 0' keeps the planner from reading a whole table once for all of them.
+-- "offset 0" makes the planner look up each row instead of scanning a whole table.
 with edge as materialized (
     select distinct depends_on_job_id, depends_on_group_id, callback
     from pgbroker.job_dependency

@@ -1,6 +1,6 @@
--- purpose: forget edges of jobs whose history is gone
--- params:  after bigint (look behind this id), days int, batch bigint (edges that are read)
--- returns: the last id that was read (null: none is left that is old enough), the number of those deleted
+-- purpose: delete the edges of deleted jobs
+-- params:  after bigint (the ID to start after), days int, batch bigint (edges that are read)
+-- returns: the last ID read (null: no old rows are left), the number deleted
 -- moves:
 -- locks:   the edges
 -- index:   job_dependency_pkey

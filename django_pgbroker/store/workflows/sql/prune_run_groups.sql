@@ -1,8 +1,8 @@
--- purpose: forget groups that ended long ago, and of which nothing is left: no member, no nested group, no edge
--- params:  after bigint (look behind this id), days int, batch bigint (groups that are read)
--- returns: the last id that was read (null: none is left that is old enough), the number of those deleted
+-- purpose: delete old finished groups that have no members, nested groups or edges left
+-- params:  after bigint (the ID to start after), days int, batch bigint (groups that are read)
+-- returns: the last ID read (null: no old rows are left), the number deleted
 -- moves:
--- locks:   the groups that go, skipping those that somebody has
+-- locks:   the deleted groups, skipping locked rows
 -- index:   run_group_pkey
 with seen as materialized (
     select id, created_at, coalesce(ended_at, 'infinity') as ended_at

@@ -1,10 +1,10 @@
--- purpose: forget occurrences that were made long ago, but for the last of each schedule and those that still run
--- params:  after bigint (look behind this id), days int, kept int, batch bigint (rows that are read)
--- returns: the last id that was read (null: none is left that is old enough), the number of those deleted
+-- purpose: delete old occurrences, except unfinished ones and the latest of each schedule
+-- params:  after bigint (the ID to start after), days int, kept int, batch bigint (rows that are read)
+-- returns: the last ID read (null: no old rows are left), the number deleted
 -- moves:
 -- locks:   the occurrences
 -- index:   schedule_run_pkey, schedule_run_occurrence_key
--- Of a schedule that was deleted none is kept.
+-- A deleted schedule doesn't keep its latest occurrences.
 with seen as materialized (
     select
         id, schedule_id, scheduled_for, job_id, run_group_id,

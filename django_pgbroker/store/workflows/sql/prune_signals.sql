@@ -1,6 +1,6 @@
--- purpose: forget signals that were sent long ago
--- params:  after bigint (look behind this id), days int, batch bigint (signals that are read)
--- returns: the last id that was read (null: none is left that is old enough), the number of those deleted
+-- purpose: delete old signals
+-- params:  after bigint (the ID to start after), days int, batch bigint (signals that are read)
+-- returns: the last ID read (null: no old rows are left), the number deleted
 -- moves:
 -- locks:   the signals
 -- index:   signal_pkey

@@ -1,4 +1,4 @@
--- purpose: read what jobs wait for and what waits for them or for groups, a bounded number of edges of each
+-- purpose: read a bounded number of edges from and to jobs, and to run groups
 -- params:  ids bigint[] (jobs), group_ids bigint[], most bigint (edges of each job or group, in each direction),
 --          total bigint (edges of all of them, in each direction; null for no limit)
 -- returns: id, job_id, depends_on_job_id, depends_on_group_id, signal, wanted, is_deferred, callback, satisfied,
@@ -6,8 +6,8 @@
 -- moves:
 -- locks:   none
 -- index:   job_dependency_child, job_dependency_parent, job_dependency_group, signal_name_key
--- Arrays, and all columns of the index to order by: otherwise the planner walks another index, or the table, for one job
--- may have most of the edges there are.
+-- The arrays and the sort columns select the indexes. One job can have most of the edges, so the planner would
+-- otherwise scan another index or the table.
 select
     id, job_id, depends_on_job_id, depends_on_group_id, signal, wanted, is_deferred, callback, satisfied, on_failure,
     failed_at, reason, deadline_at, (

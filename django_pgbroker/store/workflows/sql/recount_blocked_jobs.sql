@@ -1,8 +1,8 @@
--- purpose: count the unmet edges of blocked jobs anew; those that have none are blocked no longer
+-- purpose: recount the unmet edges of blocked jobs, and unblock those that have none
 -- params:  ids bigint[]
--- returns: id, queue (name; null where it has no new pending job)
+-- returns: id, queue (name; null unless the job became pending)
 -- moves:   blocked -> pending | scheduled
--- locks:   the jobs' rows, which the caller holds: whoever satisfies an edge of theirs lowers the count after us
+-- locks:   the jobs' rows, which the caller has locked, so a concurrent satisfied edge decrements the count afterwards
 -- index:   job_pkey, job_dependency_child
 with counted as (
     update pgbroker.job

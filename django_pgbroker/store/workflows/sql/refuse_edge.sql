@@ -1,8 +1,9 @@
--- purpose: end the time of a deferred reference that can never be met; whoever settles edges past their deadline does the rest
+-- purpose: expire the deadline of a deferred edge that can never be met; maintenance then fails it like any overdue
+--          edge
 -- params:  id bigint (of the edge), reason text
--- returns: id; no row when the edge is busy or gone
+-- returns: id; no row if the edge is locked or gone
 -- moves:
--- locks:   the edge, skipped where somebody else holds it
+-- locks:   the edge, skipped if it is locked
 -- index:   job_dependency_pkey
 with edge as materialized (
     select id

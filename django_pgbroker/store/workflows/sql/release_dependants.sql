@@ -1,11 +1,11 @@
--- purpose: unblock the jobs whose last unmet parent is among the given ones; a statement of its own, for a snapshot that sees
---          every edge committed before the parents were locked
--- params:  ids bigint[] (jobs archived as completed a moment ago), most bigint (edges: a turn is short)
--- returns: the names of the queues that have new pending jobs; and the ids of jobs whose endings are noted
+-- purpose: unblock the jobs whose last unmet parent is among the given ones. This is a separate statement so that its
+--          snapshot includes every edge committed before the parents were locked.
+-- params:  ids bigint[] (jobs that have just completed), most bigint (edges, to keep the poll cycle short)
+-- returns: the names of the queues that have new pending jobs, and the IDs of the parents that got a dependency update
 -- moves:   blocked -> pending | scheduled
--- locks:   blocked jobs by id, then edges, skipping those that others hold: a caller's transaction never stops a turn
+-- locks:   blocked jobs by id, then edges, skipping locked rows, so that a caller's transaction never blocks a worker
 -- index:   job_dependency_parent, job_pkey
--- Where an edge or its job is held, or there may be more edges, the endings are noted, and a duty tells the others.
+-- If an edge or its job is locked, or there may be more edges, a dependency update is added for maintenance to finish.
 with edge as materialized (
     select id, job_id, depends_on_job_id
     from pgbroker.job_dependency

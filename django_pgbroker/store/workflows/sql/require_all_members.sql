@@ -1,8 +1,8 @@
--- purpose: have open run groups that are being cancelled need all of their members, so that the cancel completes none
+-- purpose: make open run groups require all their members, so that cancelling those can't complete a group
 -- params:  ids bigint[]
--- returns: id; no row for one that needs as much already, or is decided
+-- returns: id; no row for a group that already requires all, is cancelled or has finished
 -- moves:
--- locks:   the groups' rows by id, waiting for a fold or a seal, and for nobody who adds
+-- locks:   the groups' rows by id, waiting for an aggregation or a seal, but not for transactions that add members
 -- index:   run_group_pkey
 update pgbroker.run_group
 set completion_policy = {{ policy.all }}, threshold = null

@@ -1,8 +1,9 @@
--- purpose: have a deferred reference wait for the job or the run group that it names, which exists by now
--- params:  id bigint (of the edge); job_id, run_group_id bigint (one of them); has_ended boolean (then a duty tells its dependants)
--- returns: whether the job waits for the same by another edge, which stands for both; no row when the edge is busy or gone
+-- purpose: point a deferred edge at its job or run group, which now exists
+-- params:  id bigint (of the edge); job_id, run_group_id bigint (one of them); has_ended boolean (add a dependency
+--          update)
+-- returns: whether the job already has another edge to that target; no row if the edge is locked or gone
 -- moves:
--- locks:   the edge, skipped where somebody else holds it
+-- locks:   the edge, skipped if it is locked
 -- index:   job_dependency_parent, job_dependency_group
 with edge as materialized (
     select id, job_id

@@ -1,8 +1,8 @@
--- purpose: satisfy edges whose time has come, and unblock the jobs that wait for nothing else
+-- purpose: satisfy edges, and unblock the jobs that have no other unmet dependencies
 -- params:  ids bigint[] (of edges)
 -- returns: how many edges were satisfied, and the names of the queues that have new pending jobs
 -- moves:   blocked -> pending | scheduled
--- locks:   edges by id, then job rows by id, skipping those that others hold: what is skipped is found again
+-- locks:   edges by id, then job rows by id, skipping locked rows, which maintenance finds later
 -- index:   job_dependency_pkey, job_pkey
 with edge as materialized (
     select id, job_id
@@ -18,7 +18,7 @@ child as materialized (
     order by id
     for no key update skip locked
 ),
--- a job that is live, but whose row somebody else holds
+-- The edges of live jobs that another transaction has locked.
 busy as materialized (
     select edge.id
     from edge

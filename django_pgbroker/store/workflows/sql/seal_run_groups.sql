@@ -1,10 +1,10 @@
--- purpose: close run groups for new members, and have them judged by what they hold
+-- purpose: close run groups to new members, so that they can finish
 -- params:  ids bigint[]; reason text (for those that have none); is_cancel boolean
--- returns: id; no row for one that is sealed already
+-- returns: id; no row for a group that is already sealed
 -- moves:
 -- locks:   the groups' rows by id, waiting for transactions that add members
 -- index:   run_group_pkey
--- The empty delta has whoever folds look at the group: nothing else may come to it.
+-- The empty delta makes the next aggregation evaluate the group, which may never get another delta.
 with target as materialized (
     select id
     from pgbroker.run_group

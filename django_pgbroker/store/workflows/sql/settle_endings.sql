@@ -1,8 +1,8 @@
--- purpose: strike off the endings whose dependants have all been told, and remember how far the others are
+-- purpose: delete the finished dependency updates, and save the positions of the others
 -- params:  done bigint[], ids bigint[] (sorted, unique), and by the same position: told_to bigint[]
 -- returns: nothing
 -- moves:
--- locks:   the notices, which the caller holds
+-- locks:   the updates, which the caller has locked
 -- index:   parent_ending_pkey
 with struck as (
     delete from pgbroker.parent_ending

@@ -1,4 +1,4 @@
--- purpose: as lock_dependencies_of_tenant, for a duty, which waits for nobody
+-- purpose: like lock_dependencies_of_tenant, without waiting
 -- params:  tenant text
 -- returns: whether the lock was free
 -- moves:
