@@ -27,7 +27,7 @@ class Retention(MaintenanceTask):
         """Drop a few old partitions, and delete up to ``batch`` old rows from each default partition.
 
         Raises:
-            psycopg.Error: A partition couldn't be dropped. Raised after the remaining work is done.
+            psycopg.Error: A partition couldn't be dropped. Raised after pruning the default partitions.
         """
         policy = get_settings().retention_policy
         days = policy.partition_days
