@@ -1,6 +1,6 @@
 -- purpose: replace a waiting job's arguments
 -- params:  id bigint, arguments jsonb, version int
--- returns: the old arguments as JSON text; no row if the job is running or gone
+-- returns: the old arguments as JSON text; no row if the job is gone
 -- moves:   parked -> pending
 -- locks:   the payload's row; the caller has locked the job's
 -- index:   job_payload_pkey, job_pkey
