@@ -1,4 +1,4 @@
-"""Screens with actions: buttons on the pages of objects, actions on selections, and actions for all that match."""
+"""``ActionAdmin``, which adds actions for one object, for selected rows and for all rows that match the filters."""
 
 from collections.abc import Callable
 from typing import Any, ClassVar, override
@@ -42,16 +42,16 @@ from django_pgbroker.presenters.text import count_words
 
 
 class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
-    """An admin page whose rows change only through actions. Decorate subclasses with ``with_actions``."""
+    """A ``ModelAdmin`` whose rows change only through actions. Decorate subclasses with ``with_actions``."""
 
     #: The actions for selected rows and for all rows that match the filters.
     bulk_actions: ClassVar[tuple[Action, ...]] = ()
 
-    #: Of the rows, for the filters of a list; empty where no act is for all that match.
+    #: The job states that the list contains. Empty if it has no actions on all matching rows.
     states: ClassVar[frozenset[JobState]] = frozenset()
     #: The untranslated noun that selected rows are counted by; see ``count_words``.
     kind = "job"
-    #: Whether all rows may be meant without any filter.
+    #: Whether an action on all matching rows is allowed without a filter.
     is_whole_list_offered = False
     change_list_template = ReadOnlyScreen.change_list_template
     change_form_template = ReadOnlyScreen.change_form_template
@@ -59,69 +59,65 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
     @property
     @override
     def media(self) -> Media:
-        """Without the scripts and styles of the buttons' package: these buttons need none."""
+        """Leave out the scripts and styles of django-admin-extra-buttons, which our buttons don't need."""
         return ReadOnlyScreen.media.fget(self)  # type: ignore[attr-defined,no-any-return]
 
     @override
     def check(self, **kwargs: Any) -> list[CheckMessage]:
-        """Django's own checks: those of the buttons' package would ask the database for permissions."""
+        """Run only Django's checks. Those of django-admin-extra-buttons query the database for permissions."""
         return ModelAdmin.check(self, **kwargs)
 
     @override
     def get_changeform_buttons(self, context: Any) -> list[Any]:
-        """What cannot be taken back stands last."""
+        """Put destructive actions last."""
         return sorted(super().get_changeform_buttons(context), key=_is_destructive)
 
     @override
     def get_changelist_buttons(self, context: Any) -> list[Any]:
-        """What cannot be taken back stands last."""
+        """Put destructive actions last."""
         return sorted(super().get_changelist_buttons(context), key=_is_destructive)
 
     def target_of(self, row: Any) -> Any:
-        """What the operations call this row."""
+        """Return the value that identifies this row to an action's function."""
         return row.pk
 
     def phrase_of(self, row: Any) -> str:
-        """This row in words."""
+        """Return the row's description for headings and messages."""
         return _("%(type)s %(name)s") % {"type": self.opts.verbose_name, "name": row}
 
     def short_phrase_of(self, row: Any) -> str:
-        """This row in few words, for the button."""
+        """Return the row's description for a button."""
         return self.phrase_of(row)
 
     def remark_on(self, action: Action, row: Any) -> str:
-        """What else is to be known before this is done to this row."""
+        """Return an extra note for the confirmation page."""
         return ""
 
     def place_of(self, row: Any) -> dict[str, str]:
-        """Queue and tenant of this row, for the permission."""
+        """Return the row's queue and tenant, for the permission check."""
         return {}
 
     def is_permitted(self, request: HttpRequest, action: Action, row: Any = None) -> bool:
-        """Whether the user may see this screen and do this, in general or to one row."""
+        """Return whether the user may view this page and perform the action, in general or on one row."""
         place = {} if row is None else self.place_of(row)
         return self.has_view_permission(request, row) and may(request.user, action, **place)
 
     def require(self, request: HttpRequest, action: Action, row: Any = None) -> None:
-        """Go on only if the user may.
-
-        Raises:
-            PermissionDenied: the user may not.
-        """
+        """Raise ``PermissionDenied`` unless the user may perform the action."""
         if not self.is_permitted(request, action, row):
             raise PermissionDenied
 
     def listed_states(self, request: HttpRequest) -> frozenset[JobState]:
-        """The states of the rows that the filters of the list leave."""
+        """Return the job states that the list's filters select."""
         chosen = request.GET.get("state", "")
         return frozenset(state for state in self.states if chosen in {"", str(state.value)})
 
     def is_filtered(self, request: HttpRequest) -> bool:
-        """Whether all that match are something that may be meant: a filter is in use, or none is needed."""
+        """Return whether a filter is active or none is required, so that actions on all matching rows are allowed."""
         return self.is_whole_list_offered or any(request.GET.get(name) for name in self.filter_names())
 
     def why_not_all(self, request: HttpRequest) -> str:
-        """Why all that match cannot be meant by this address; empty when they can."""
+        """Return why this request can't act on all matching rows, or an empty string if it can."""
         if request.GET.get("q"):
             return _("Actions on all matching jobs use filters, not a search. Nothing was changed.")
         known = {*self.filter_names(), "q", BEFORE, AFTER, ERROR_FLAG}
@@ -138,11 +134,11 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
         return ""
 
     def is_offered_for_one(self, request: HttpRequest, action: Action, row: Any) -> bool:
-        """Whether the page of this row has the button."""
+        """Return whether the row's detail page shows the action's button."""
         return row is not None and _applies_to(action, row) and self.is_permitted(request, action, row)
 
     def is_offered_for_all(self, request: HttpRequest, action: Action) -> bool:
-        """Whether the list has the button for all that match."""
+        """Return whether the list shows the action's button for all matching rows."""
         return (
             not self.why_not_all(request)
             and bool(self.listed_states(request) & action.filter_states)
@@ -150,12 +146,12 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
         )
 
     def filter_names(self) -> list[str]:
-        """The parameters of the filters."""
+        """Return the query parameters of the list's filters."""
         return [str(getattr(each, "parameter_name", "")) for each in self.list_filter]
 
     @override
     def get_actions(self, request: HttpRequest, action_location: Any = None) -> dict[str, Any]:
-        """The actions that the user may do; none of the site's own, which could not bear these tables."""
+        """Return the permitted actions. Site-wide actions such as ``delete_selected`` are unsafe for these tables."""
         location = () if action_location is None else (action_location,)
         permitted = {action.slug for action in self.bulk_actions if self.is_permitted(request, action)}
         found = super().get_actions(request, *location)
@@ -163,25 +159,22 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
 
     @override
     def changelist_view(self, request: HttpRequest, extra_context: dict[str, Any] | None = None) -> HttpResponse:
-        """The list, knowing whether it has a menu for all that match."""
         offered = any(self.is_offered_for_all(request, action) for action in self.bulk_actions)
         return super().changelist_view(request, {"offers_for_all": offered, **(extra_context or {})})
 
     @override
     def response_action(self, request: HttpRequest, *args: Any, **options: Any) -> HttpResponse | None:
-        """Refuse keys that are none before Django asks the database for them."""
+        """Reject invalid primary keys before Django queries for them."""
         if not all(is_key(each) for each in request.POST.getlist(ACTION_CHECKBOX_NAME)):
             return None
         return super().response_action(request, *args, **options)
 
     def list_url(self, filters: QueryDict | None = None) -> str:
-        """The list, on this site."""
         name = f"admin:{self.opts.app_label}_{self.opts.model_name}_changelist"
         url = reverse(name, current_app=self.admin_site.name)
         return f"{url}?{filters.urlencode()}" if filters else url
 
     def page_url(self, pk: object) -> str:
-        """The page of one row, on this site."""
         name = f"admin:{self.opts.app_label}_{self.opts.model_name}_change"
         return reverse(name, args=(pk,), current_app=self.admin_site.name)
 
@@ -190,7 +183,7 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
         return None if self.get_object(request, str(pk)) is None else self.page_url(pk)
 
     def act_on_one(self, request: HttpRequest, action: Action, pk: int) -> HttpResponse:
-        """The button on the page of a row; a row that is gone leads to that page, which says so."""
+        """Handle a button on a detail page. If the row is gone, redirect to that page, which reports it."""
         self.require(request, action)
         row = self.get_object(request, str(pk))
         if row is None:
@@ -213,10 +206,10 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
         return response
 
     def act_on_selection(self, request: HttpRequest, action: Action) -> HttpResponse | None:
-        """The action on the rows with a tick; never on more, whatever is posted."""
+        """Handle an action on the selected rows. At most one page of rows is affected, whatever is posted."""
         ids = sorted({int(each) for each in request.POST.getlist(ACTION_CHECKBOX_NAME) if is_key(each)})
         ids = ids[: self.list_per_page]
-        # keys of other tables are none of this list, and its permission to view is none for theirs
+        # Keep only this list's rows, because its view permission doesn't cover IDs from other tables.
         rows = list(self.get_queryset(request).filter(pk__in=ids).defer(*self.list_defer).order_by("pk"))
         gone = len(ids) - len(rows)
         if gone and (CONFIRMED in request.POST or not rows):
@@ -231,7 +224,7 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
         return choose_jobs(rows, gone, self.kind, back_url, slug)
 
     def act_on_matching(self, request: HttpRequest, action: Action) -> HttpResponse:
-        """The button above the list, for all that its filters leave."""
+        """Handle a button above the list, which acts on all rows that match the filters."""
         self.require(request, action)
         if why_not := self.why_not_all(request):
             self.message_user(request, why_not, messages.ERROR)

@@ -26,7 +26,7 @@ from django_pgbroker.models.left import Left
 @with_argument_pages
 @with_actions("job")
 class ArchivedJobAdmin(BaseJobScreen):
-    """Finished jobs, the latest enqueued first."""
+    """Finished jobs, most recently enqueued first."""
 
     kind = "archived job"
     states = FINISHED_STATES
@@ -42,7 +42,7 @@ class ArchivedJobAdmin(BaseJobScreen):
         return rows
 
     def index_serves(self, chosen: Mapping[str, str]) -> bool:
-        """Dead letters have a partition of their own, and groups an index; the other states and the names have none."""
+        """Dead letters have their own partition and run groups have an index. Other filters have neither."""
         return chosen == {"state": str(JobState.DEAD.value)} or chosen.keys() == {"run_group"}
 
     @admin.display(description=gettext_lazy("finished"))

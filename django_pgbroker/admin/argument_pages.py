@@ -37,12 +37,12 @@ from django_pgbroker.runtime.payloads import has_secrets, load_arguments, load_f
 
 TEMPLATE = "django_pgbroker/admin/arguments.html"
 
-#: What an edit sends back of the arguments that it began with.
+#: The hidden field with a hash of the stored value, which detects concurrent edits.
 STORED = "stored"
 
 
 class JobTypeForm(forms.Form):
-    """The first question of an enqueue."""
+    """The first step of enqueueing a job."""
 
     job_type = forms.ChoiceField(label=gettext_lazy("Job type"))
 
@@ -54,7 +54,7 @@ class JobTypeForm(forms.Form):
 
 
 def with_argument_pages[S: type[ActingScreen]](screen: S) -> S:
-    """Give a screen of jobs the buttons to clone and to edit one."""
+    """Add the "Edit arguments" and "Clone" buttons to a job admin."""
     for action, answer in ((EDIT_JOB, _edit), (CLONE_JOB, _clone)):
         name, handler = make_button(action, answer, is_offered=_is_offered(action), is_for_one=True)
         setattr(screen, name, handler)
@@ -62,7 +62,7 @@ def with_argument_pages[S: type[ActingScreen]](screen: S) -> S:
 
 
 def with_enqueue[S: type[ActingScreen]](screen: S) -> S:
-    """Give a screen the button to enqueue a job."""
+    """Add the "Enqueue a job" button to an admin."""
     name, handler = make_button(
         ENQUEUE_JOB,
         _enqueue,
@@ -83,7 +83,7 @@ def _enqueue(screen: ActingScreen, request: HttpRequest) -> HttpResponse:
     chosen = JobTypeForm(request.POST or None)
     if "job_type" not in request.POST or not chosen.is_valid():
         form = chosen if "job_type" in request.POST else JobTypeForm()
-        # this button confirms nothing: what is enqueued is said on the next page
+        # This button only leads to the form for the arguments, so it must not count as a confirmation.
         context = {"form": form, "submit": _("Continue"), "back_url": screen.list_url(), "confirmed": ""}
         return draw_page(screen, request, _("Enqueue a job"), context)
     return _enqueue_type(screen, request, registry.get(chosen.cleaned_data["job_type"]))
@@ -194,7 +194,7 @@ def _answer_about_one(  # noqa: PLR0917
 
 
 def _attempt[T](form: ArgumentsForm, carry_out: Callable[[dict[str, Any]], T]) -> T | None:
-    """Do it with what the form says; ``None`` when the form has to be shown again, with its errors."""
+    """Call ``perform`` with the form's arguments. Return ``None`` if the form must be shown again with errors."""
     try:
         if form.is_valid():
             return carry_out(form.arguments())
@@ -226,7 +226,7 @@ def _reason(form: ArgumentsForm) -> str | None:
 
 
 def mark_of(arguments: dict[str, Any]) -> str:
-    """Differs when the arguments do. It is keyed, so that a redacted value cannot be guessed from it."""
+    """Return a hash of the arguments. It is keyed, so that a redacted value cannot be guessed from it."""
     return salted_hmac("django_pgbroker.mark_of", json.dumps(arguments, sort_keys=True), algorithm="sha256").hexdigest()
 
 

@@ -1,4 +1,4 @@
-"""A form for the arguments and options of a job, from the fields of its job type. Used to enqueue, clone and edit."""
+"""The forms for enqueueing, cloning and editing a job, with one field for each of the handler's parameters."""
 
 import re
 from collections.abc import Mapping
@@ -29,11 +29,7 @@ from django_pgbroker.operations.enqueue_form import (
 
 
 class ArgumentsForm(ReasonForm):
-    """The arguments of one job, and why.
-
-    Args:
-        fields_of_type: from ``list_fields``.
-    """
+    """A job's arguments and a reason. ``argument_fields`` comes from ``list_fields()``."""
 
     def __init__(self, *args: Any, fields_of_type: tuple[ArgumentField, ...], **options: Any) -> None:
         self.fields_of_type = fields_of_type
@@ -42,7 +38,7 @@ class ArgumentsForm(ReasonForm):
         self.fields = {**own, **self.fields}
 
     def groups(self) -> list[tuple[str, list[forms.BoundField]]]:
-        """Its fields under two headings."""
+        """Return the fields under the headings "Arguments" and "Options"."""
         own = [_key_of(each.name) for each in self.fields_of_type]
         groups = [
             (_("Arguments"), [self[name] for name in own]),
@@ -51,20 +47,16 @@ class ArgumentsForm(ReasonForm):
         return [(title, fields) for title, fields in groups if fields]
 
     def arguments(self) -> dict[str, Any]:
-        """What was given, by name.
-
-        Raises:
-            InvalidArguments: a text is not what its field takes.
-        """
+        """Return the entered arguments by name, or raise ``InvalidArguments``."""
         return read_arguments(self.fields_of_type, {each.name: self._text_of(each) for each in self.fields_of_type})
 
     def values(self) -> dict[str, Any]:
-        """The options that were given."""
+        """Return the options that were entered."""
         given = {name: value for name, value in super().values().items() if "." not in name}
         return {name: value for name, value in given.items() if value not in {None, ""}}
 
     def blame(self, error: PgbrokerError) -> None:
-        """Show an error of the operation at the field that it is about."""
+        """Attach an error from the operation to the field that it is about."""
         if isinstance(error, InvalidArguments):
             named, words = _key_of(error.argument), error.reason
         elif isinstance(error, InvalidPayload):
@@ -78,7 +70,7 @@ class ArgumentsForm(ReasonForm):
         self.add_error(named or None, words)
 
     def ask_for_secrets_again(self) -> None:
-        """Sensitive fields come back empty. Submitting them like that would silently drop the new value."""
+        """Add an error to each filled-in sensitive field. It is redisplayed empty, so its value would be lost."""
         for key in (_key_of(each.name) for each in self.fields_of_type if each.is_sensitive):
             if self.data.get(key) and key not in self.errors:
                 self.add_error(key, _("Enter this value again."))
@@ -89,7 +81,7 @@ class ArgumentsForm(ReasonForm):
 
 
 class PlacedForm(ArgumentsForm):
-    """With the queue and the priority of a new job."""
+    """Adds the queue and the priority of a new job."""
 
     #: The empty choice of the queue field, and the help text of the priority field.
     default_queue = gettext_lazy("Job type default")
@@ -99,15 +91,13 @@ class PlacedForm(ArgumentsForm):
     priority = PriorityField(required=False, label=gettext_lazy("Priority"))
 
     def fill(self, subject: Any) -> None:
-        """Offer the queues there are, and those that the settings declare."""
+        """Offer the existing queues and those that the settings declare."""
         declared = get_settings().queues or {}
         offer_names(self, "queue", sorted({*list_queues(), *declared}), empty=str(self.default_queue))
         self.fields["priority"].help_text = self.priority_help
 
 
 class EnqueueForm(PlacedForm):
-    """With what a new job may be told."""
-
     delay = forms.FloatField(
         required=False,
         min_value=0,
@@ -118,21 +108,18 @@ class EnqueueForm(PlacedForm):
     tenant = forms.ChoiceField(required=False, label=gettext_lazy("Tenant"))
 
     def fill(self, subject: Any) -> None:
-        """Offer the tenants there are, too."""
         super().fill(subject)
         names = Tenant.objects.order_by("name").values_list("name", flat=True)[:MAX_LIST_LENGTH]
         offer_names(self, "tenant", list(names), empty=_("Default tenant"))
 
 
 class CloneForm(PlacedForm):
-    """With what the copy of a job may be told."""
-
     default_queue = gettext_lazy("Same as the original job")
     priority_help = gettext_lazy("From -100 to 100, or a named level. Leave blank to use the original job's priority.")
 
 
 def _key_of(argument: str) -> str:
-    """What the field of an argument is called; options have no point in their name."""
+    """Return the field name for an argument. The dot distinguishes it from the options."""
     return f"argument.{argument.replace(' ', '-')}"
 
 
@@ -176,5 +163,5 @@ def _make_widget(field: ArgumentField) -> forms.Widget:
 
 
 def _first_name(path: str) -> str:
-    """The argument at the head of a path such as ``arguments.items[3].price``."""
+    """Return the argument name in a path such as ``arguments.items[3].price``."""
     return path.removeprefix("arguments").removeprefix(".").partition(".")[0].partition("[")[0]

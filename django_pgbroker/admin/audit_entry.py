@@ -20,13 +20,13 @@ from django_pgbroker.operations.audit_log import AuditQuery, read_audit, read_ch
 from django_pgbroker.presenters.text import job_label, pretty_json, run_group_label, source_label
 from django_pgbroker.presenters.values import Section
 
-#: A search by a job finds the newest actions on it, up to so many.
+#: The maximum number of entries that a search by job ID finds, newest first.
 _FOUND_ACTS = 1_000
 
-#: So many of the jobs of an entry are named on the list.
+#: The number of job IDs that the list shows for an entry.
 _NAMED_JOBS = 3
 
-#: What an entry may be about, besides jobs and run groups. A name beside it says more than a number.
+#: The kinds of target other than jobs and run groups. A target's name is preferred to its ID.
 _KINDS = {
     "limit": gettext_lazy("limit %(name)s"),
     "queue": gettext_lazy("queue %(name)s"),
@@ -51,7 +51,7 @@ class AuditChangeList(KeysetChangeList):
 
 
 class AuditEntryAdmin(ReadOnlyScreen):
-    """Acts, the latest first."""
+    """The audit log, newest first."""
 
     list_display = ("action", "done_to", "count", "actor", "occurred", "reason", "source_name")
     list_filter = (ActFilter, ActorFilter, SourceFilter)
@@ -61,14 +61,13 @@ class AuditEntryAdmin(ReadOnlyScreen):
     search_help_text = gettext_lazy("Search by job ID.")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
-        """With the tenant joined."""
         return super().get_queryset(request).select_related("tenant")
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
         return AuditChangeList
 
     def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
-        """The actions on the job with this number, by the index of targets."""
+        """Find the entries for a job ID, using the index on targets."""
         term = search_term.strip().removeprefix("#")
         if not term:
             return queryset, False
@@ -125,7 +124,7 @@ def _add_error_names(viewer: Viewer, entries: Iterable[Any]) -> None:
 
 
 def describe_target(target: Any) -> str:
-    """The target of an entry in words: ``job 7``, ``queue mail``, ``jobs 1, 2, 3 …``."""
+    """Describe an entry's target: ``job 7``, ``queue mail``, ``jobs 1, 2, 3 …``."""
     if not isinstance(target, dict):
         return NOTHING
     for kind, label in _KINDS.items():

@@ -1,4 +1,4 @@
-"""What an action is to be done to, in words for the confirmation page: one row, a selection, or what filters leave."""
+"""The target of an action (one row, selected rows or a filter) and its description on the confirmation page."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -18,7 +18,7 @@ from django_pgbroker.operations.clock import read_clock
 from django_pgbroker.operations.job_changes import MAX_AT_ONCE, MAX_COUNTED_ROWS, Matches
 from django_pgbroker.presenters.text import count_words, format_count
 
-#: More rows are not named one by one.
+#: The maximum number of rows that are listed by name.
 _NAMED_ROWS = 10
 
 #: The list parameters that ``read_filter()`` applies. An action on all matching jobs must refuse any other filter.
@@ -27,19 +27,19 @@ BULK_FILTERS = frozenset({"state", "queue", "job_type", "tenant", "since", "fing
 
 @dataclass(frozen=True)
 class Choice:
-    """What was chosen.
+    """The objects that an action applies to.
 
     Args:
-        target: what the operation takes: an id, ids, a filter, the name of a queue.
-        phrase: what it is in words, as in ``3 jobs in queue mail``.
-        back_url: where to go afterwards.
-        subject: the queue or worker, where it is one.
-        rows: the chosen ones in words, as far as they are named.
-        short: the same without where, as in ``3 jobs``, where the button can say it; or empty.
-        remark: what else is to be known about the choice.
-        hidden: what the confirmation must send again.
-        is_many: whether it may be more than one.
-        initial: initial values for the form.
+        target: The argument for the action's function: an ID, a list of IDs, a filter or a name.
+        phrase: A description, such as ``3 jobs in queue mail``.
+        back_url: The page to return to afterwards.
+        subject: The model instance, if there is only one.
+        rows: The names of the first selected rows.
+        short: A short description for the button, such as ``3 jobs``, if there is one.
+        remark: An extra note for the confirmation page.
+        hidden: The hidden fields that the confirmation must post again.
+        is_many: Whether there may be more than one object.
+        initial: Initial values for the form.
     """
 
     target: Any
@@ -55,14 +55,14 @@ class Choice:
 
 
 def choose_jobs(jobs: Sequence[Any], gone: int, name: str, back_url: str, action: str) -> Choice:
-    """A selection of jobs on a list.
+    """Return the selection for jobs that were checked in a list.
 
     Args:
-        jobs: those of the selected ones that the list has, with queue and job type; no others are meant.
-        gone: how many it does not have any more.
-        name: the untranslated noun for one, as in ``dead letter``.
-        back_url: the list.
-        action: what the list must be sent again.
+        jobs: The selected jobs that are still in the list, with their queue and job type.
+        gone: The number of selected jobs that are no longer in the list.
+        name: The untranslated singular noun, such as ``dead letter``.
+        back_url: The list's URL.
+        action: The name of the admin action, which the confirmation posts again.
     """
     queues = {job.queue.name for job in jobs}
     named = [
@@ -86,7 +86,7 @@ def choose_jobs(jobs: Sequence[Any], gone: int, name: str, back_url: str, action
 
 
 def choose_named(rows: Sequence[Any], gone: int, name: str, back_url: str, action: str) -> Choice:
-    """A selection of rows with names of their own; arguments as for ``choose_jobs``."""
+    """Like ``select_jobs()``, for rows that have a name."""
     named = [row.name for row in rows[:_NAMED_ROWS]]
     if len(rows) > _NAMED_ROWS:
         named.append(describe_more(len(rows) - _NAMED_ROWS))
@@ -104,12 +104,12 @@ def choose_named(rows: Sequence[Any], gone: int, name: str, back_url: str, actio
 
 
 def describe_more(count: int) -> str:
-    """The end of a list that was cut short."""
+    """Return the last item of a truncated list."""
     return ngettext("and %(count)s more", "and %(count)s more", count) % {"count": format_count(count)}
 
 
 def describe_gone(count: int) -> str:
-    """What to say of selected rows that the list does not have."""
+    """Return the message for selected rows that are no longer in the list."""
     return ngettext(
         "%(count)s selected item is no longer in this list and is not affected.",
         "%(count)s selected items are no longer in this list and are not affected.",
@@ -118,15 +118,11 @@ def describe_gone(count: int) -> str:
 
 
 def read_filter(states: frozenset[JobState], filters: dict[str, str]) -> JobFilter:
-    """The filters of a list as those of an action.
-
-    Args:
-        states: of the jobs that are meant.
-        filters: the parameters of the list; names are looked up.
+    """Convert a list's query parameters to a ``JobFilter`` for ``states``, looking up names by ID.
 
     Raises:
-        InvalidOption: a number that no queue or job type has.
-        InvalidName: a name that jobs of today cannot have.
+        InvalidOption: An ID or the period is unknown.
+        InvalidName: A stored name is no longer valid.
     """
     since = _find_start(filters.get("since", ANY_TIME))
     is_finished = all(state.is_finished for state in states)
@@ -142,12 +138,9 @@ def read_filter(states: frozenset[JobState], filters: dict[str, str]) -> JobFilt
 
 
 def describe_filter(chosen: JobFilter, matches: Matches, name: str) -> str:
-    """All that match in words: ``3 dead letters in queue mail``, ``more than 2,000 jobs``.
+    """Describe the matching jobs: ``3 dead letters in queue mail``, ``more than 2,000 jobs``.
 
-    Args:
-        chosen: the filter.
-        matches: how many, as far as they were counted.
-        name: the untranslated noun for one.
+    ``name`` is the untranslated singular noun.
     """
     if matches.is_exact:
         jobs = count_words(matches.count, name)
@@ -157,7 +150,7 @@ def describe_filter(chosen: JobFilter, matches: Matches, name: str) -> str:
     elif not matches.count:
         jobs = _("all matching jobs")
     else:
-        # the count ended at a bound of the rows it looks at
+        # The count stopped at the limit on scanned rows.
         jobs = _("at least %(jobs)s") % {"jobs": count_words(matches.count, name)}
     if chosen.job_type:
         jobs = _("%(jobs)s of type %(job_type)s") % {"jobs": jobs, "job_type": chosen.job_type}
@@ -172,7 +165,7 @@ def describe_filter(chosen: JobFilter, matches: Matches, name: str) -> str:
 
 
 def remark_on_matches(matches: Matches) -> str:
-    """What else is to be said of all that match; empty when they were counted to the end."""
+    """Return a note for the confirmation page if the count of matches is not exact."""
     if matches.is_exact:
         return ""
     if matches.count:

@@ -20,10 +20,10 @@ from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.verb_report import RefusalKind
 from django_pgbroker.operations.action_results import apply_to_each, load_function
 
-#: What a confirmation sends beside its form.
+#: The POST parameter that marks a confirmed form.
 CONFIRMED = "confirmed"
 
-#: A button that would say more says the action alone.
+#: A longer button label is replaced by the action's name.
 _MAX_BUTTON_LENGTH = 32
 
 TEMPLATE = "django_pgbroker/admin/confirmation.html"

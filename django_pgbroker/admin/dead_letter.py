@@ -12,7 +12,7 @@ from django_pgbroker.domain.states import JobState
 
 
 class DeadLetterAdmin(ArchivedJobAdmin):
-    """Jobs whose attempts are spent, or whose error may not be retried."""
+    """Archived jobs that exhausted their attempts or may not be retried. They have their own partition."""
 
     kind = "dead letter"
     states = frozenset({JobState.DEAD})
@@ -23,5 +23,5 @@ class DeadLetterAdmin(ArchivedJobAdmin):
     empty_note = _("There are no dead letters.")
 
     def index_serves(self, chosen: Mapping[str, str]) -> bool:
-        """Errors and groups have an index; names have none."""
+        """Fingerprints and run groups have an index. Other filters don't."""
         return chosen.keys() - {"state"} in (set(), {"fingerprint"}, {"run_group"})

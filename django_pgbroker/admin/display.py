@@ -1,4 +1,4 @@
-"""How stored values look on a screen. Every stored value is escaped, and none ever becomes a link target."""
+"""Format values as HTML for the admin. Every stored value is escaped, and none is ever used as a link target."""
 
 import re
 from datetime import UTC, datetime
@@ -20,28 +20,28 @@ from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.presenters.text import format_count
 from django_pgbroker.tenancy import is_limited
 
-#: What stands where there is no value.
+#: The placeholder for an empty value.
 NOTHING = "\N{EN DASH}"
 
 
 def is_key(text: str) -> bool:
-    """Whether a text from an address or a form is a number that a row can have."""
+    """Return whether text from a URL or a form is a possible ID."""
     return text.isascii() and text.isdigit() and len(text) < 19
 
 
 def badge(label: str, tone: str = "") -> SafeString:
-    """A state, outcome or presence as a coloured word.
+    """Return a coloured badge for a state, outcome or status.
 
     Args:
-        label: the ``label`` of one of the project's enums, which the stylesheet knows; never a stored text.
-        tone: the label whose colour it has, where that is another one.
+        label: The ``label`` of one of our enums, which the stylesheet knows. Never pass stored text.
+        tone: Another label whose colour to use.
     """
     look = (tone or label).replace("_", "-")
     return format_html('<span class="pgb-badge pgb-{}">{}</span>', look, state_label(label))
 
 
 def breakable(name: str) -> SafeString:
-    """A name that breaks behind dots and underscores where it does not fit, before it breaks inside a word."""
+    """Let a long name wrap after dots and underscores instead of inside a word."""
     pieces = re.split(r"(?<=[._])(?=[^._])", name)
     return format_html_join(SafeString("<wbr>"), "{}", ((piece,) for piece in pieces))
 
@@ -52,12 +52,7 @@ def job_type(row: Any) -> SafeString:
 
 
 def moment(when: datetime | None, read_at: datetime) -> SafeString | str:
-    """A point in time as its distance from ``read_at``, with the exact time as a tooltip.
-
-    Args:
-        when: the time to show.
-        read_at: the database's clock when the row was read.
-    """
+    """Format a time relative to ``read_at``, the database's clock, with the exact time as a tooltip."""
     if when is None:
         return NOTHING
     seconds = (read_at - when).total_seconds()
@@ -67,14 +62,14 @@ def moment(when: datetime | None, read_at: datetime) -> SafeString | str:
 
 
 def exact_moment(when: datetime | None, read_at: datetime) -> SafeString | str:
-    """A point in time for a detail page: exact, with its distance from ``read_at``."""
+    """Format a time in UTC for a detail page, followed by the relative time."""
     if when is None:
         return NOTHING
     return format_html('{} UTC <span class="pgb-quiet">{}</span>', _write_exact(when), moment(when, read_at))
 
 
 def wall_time(when: datetime) -> str:
-    """Return a time by the clock of its own zone, with seconds only if it has any."""
+    """Format a time in its own zone, with seconds only if it has any."""
     return f"{when:%Y-%m-%d %H:%M}" if when.second == when.microsecond == 0 else f"{when:%Y-%m-%d %H:%M:%S}"
 
 
@@ -126,17 +121,16 @@ def shorten_error(error_class: str | None, message: str | None, length: int = 12
 
 
 def duration_between(start: datetime | None, end: datetime | None) -> str:
-    """The time from ``start`` to ``end`` in words."""
     return NOTHING if start is None or end is None else describe_seconds((end - start).total_seconds())
 
 
 def link(site: AdminSite, model: type[Model], object_id: object, text: object) -> SafeString | str:
-    """A link to the detail page of one object on ``site``; plain text where that screen is not registered."""
+    """Return a link to an object's detail page, or plain text if ``site`` doesn't have that page."""
     return _link(site, model, "change", text, object_id)
 
 
 def list_link(site: AdminSite, model: type[Model], text: object, **filters: object) -> SafeString | str:
-    """A link to a list on ``site``, filtered; plain text where that screen is not registered."""
+    """Return a link to a filtered list, or plain text if ``site`` doesn't have that page."""
     return _link(site, model, "changelist", text, **filters)
 
 

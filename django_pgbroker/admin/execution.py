@@ -1,4 +1,4 @@
-"""The screen of executions: the ended claims of all jobs."""
+"""The admin pages of executions, which are the finished attempts of all jobs."""
 
 from datetime import timedelta
 from typing import Any
@@ -31,15 +31,14 @@ from django_pgbroker.presenters.values import Section, job_link, named_link
 
 
 class ExecutionChangeList(KeysetChangeList):
-    """Rows are addressed by job and token: the token alone has no index."""
+    """Links to rows by job ID and fencing token, because the token alone has no index."""
 
     def url_for_result(self, result: Any) -> str:
-        """The detail page of one execution."""
         return f"{result.job_id}-{result.lease_token}/change/"
 
 
 class ExecutionAdmin(ReadOnlyScreen):
-    """Ended claims, those of the latest jobs first."""
+    """Executions, newest job first."""
 
     key = ("job_id", "lease_token")
     search_column = "job_id"
@@ -50,17 +49,15 @@ class ExecutionAdmin(ReadOnlyScreen):
     empty_note = gettext_lazy("There are no executions.")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
-        """With names joined, and the start of the error for the list."""
         rows = super().get_queryset(request).select_related("queue", "job_type").prefetch_related("worker")
         with_start: Rows = rows.annotate(error_start=Left("error_message", 200))
         return with_start
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        """Page by job and token."""
         return ExecutionChangeList
 
     def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> Any:
-        """One execution by ``<job>-<token>``; ``None`` when there is none, or the address is no such pair."""
+        """Return the execution for ``<job>-<token>``, or ``None``."""
         job_id, _dash, token = object_id.partition("-")
         if not (is_key(job_id) and is_key(token)):
             return None

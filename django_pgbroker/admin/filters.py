@@ -1,4 +1,4 @@
-"""The filters beside the lists: by state or outcome, by queue, by job type. Their choices never count anything."""
+"""List filters that several admin pages share. None of them counts rows to build its choices."""
 
 from typing import Any
 
@@ -18,10 +18,10 @@ from django_pgbroker.models.querysets import in_group
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.presenters.text import Text, source_label
 
-#: A longer list of names helps nobody; ids beyond it still work in a link.
+#: The maximum number of choices. Other IDs still work in a link.
 _MAX_LIST_LENGTH = 300
 
-#: Who acted is gathered from so many entries of the audit log.
+#: The actor filter takes its choices from this many recent audit entries.
 _LATEST_ACTS = 1_000
 
 
@@ -44,7 +44,7 @@ class ConditionFilter(SimpleListFilter):
 
 
 class IdFilter(ConditionFilter):
-    """Compares one small-integer or link column with the chosen number."""
+    """Filters an integer or foreign key column by the selected number."""
 
     column: str
 
@@ -55,13 +55,10 @@ class IdFilter(ConditionFilter):
 
 
 class OutcomeFilter(IdFilter):
-    """By the outcome of an execution."""
-
     title = gettext_lazy("outcome")
     parameter_name = column = "outcome"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """The outcomes that leave an execution."""
         recorded = [outcome for outcome in Outcome if outcome is not Outcome.RELEASED]
         return [("failures", _("any failure")), *((str(each.value), state_label(each.label)) for each in recorded)]
 
@@ -72,12 +69,11 @@ class OutcomeFilter(IdFilter):
 
 
 class NameFilter(IdFilter):
-    """By a name that stands in a small table of its own."""
+    """Offers the rows of a small table by name."""
 
     names: type[Model]
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """The names in alphabetical order."""
         rows = self.names._default_manager.order_by("name").values_list("pk", "name")[:_MAX_LIST_LENGTH]
         names = {str(pk): name for pk, name in rows}
         if chosen := self.value():
@@ -86,8 +82,6 @@ class NameFilter(IdFilter):
 
 
 class QueueFilter(NameFilter):
-    """By queue."""
-
     title = gettext_lazy("queue")
     parameter_name = "queue"
     column = "queue_id"
@@ -95,8 +89,6 @@ class QueueFilter(NameFilter):
 
 
 class JobTypeFilter(NameFilter):
-    """By job type."""
-
     title = gettext_lazy("job type")
     parameter_name = "job_type"
     column = "job_type_id"
@@ -119,15 +111,12 @@ class LinkedFilter(IdFilter):
 
 
 class RunGroupFilter(LinkedFilter):
-    """By run group."""
-
     title = gettext_lazy("run group")
     parameter_name = "run_group"
     column = "run_group_id"
     names = RunGroup
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
-        """The members of the chosen group."""
         chosen = self.value()
         if chosen is None:
             return queryset
@@ -137,44 +126,39 @@ class RunGroupFilter(LinkedFilter):
 
 
 class StoppedFilter(SimpleListFilter):
-    """Workers that run, or those that have stopped or died."""
+    """Separates running workers from stopped and lost ones."""
 
     title = gettext_lazy("status")
     parameter_name = "stopped"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """Two choices."""
         return [("0", _("running")), ("1", _("stopped or lost"))]
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
-        """The workers of the chosen kind."""
         return queryset if self.value() is None else queryset.filter(stopped_at__isnull=self.value() != "1")
 
 
 class SwitchFilter(SimpleListFilter):
-    """Those for which something holds, or those for which it does not."""
+    """Selects the rows that match ``condition``, or those that don't. ``labels`` names the two choices."""
 
     condition: Q
     words: tuple[Text, Text]
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """Two choices."""
         return [("1", str(self.words[0])), ("0", str(self.words[1]))]
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
-        """The rows of the chosen kind."""
         if self.value() is None:
             return queryset
         return queryset.filter(self.condition if self.value() == "1" else ~self.condition)
 
 
 class WordFilter(SimpleListFilter):
-    """Compares one column of text with the chosen word; any word works in a link."""
+    """Filters a text column by exact value. Values that are not offered still work in a link."""
 
     column: str
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
-        """The rows with the chosen word; all rows when nothing is chosen."""
         chosen = self.value()
         if chosen is None:
             return queryset
@@ -184,34 +168,26 @@ class WordFilter(SimpleListFilter):
 
 
 class ActFilter(WordFilter):
-    """By action."""
-
     title = gettext_lazy("action")
     parameter_name = column = "action"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """The actions there are."""
         return [(name, name) for name in (*(action.name for action in ACTIONS), *COMPLIANCE_ACTIONS)]
 
 
 class ActorFilter(WordFilter):
-    """By who did it."""
-
     title = gettext_lazy("actor")
     parameter_name = column = "actor"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """Who did one of the latest actions: to find all actors would read the whole log."""
+        """Offer only recent actors, because finding all of them would read the whole log."""
         latest = AuditEntry.objects.order_by("-pk").values_list("actor", flat=True)[:_LATEST_ACTS]
         return [(actor, actor) for actor in sorted(set(latest))]
 
 
 class SourceFilter(WordFilter):
-    """By where the wish came from."""
-
     title = gettext_lazy("source")
     parameter_name = column = "source"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """The sources there are."""
         return [(source, source_label(source)) for source in ("ui", "command", "code", "duty")]

@@ -126,7 +126,7 @@ class BaseJobScreen(JobPage):
 @with_argument_pages
 @with_actions("job")
 class JobAdmin(BaseJobScreen):
-    """Jobs that wait or run, the latest first."""
+    """Waiting and running jobs, newest first."""
 
     states = LIVE_STATES
 
@@ -155,7 +155,7 @@ class JobAdmin(BaseJobScreen):
         form_url: str = "",
         extra_context: dict[str, Any] | None = None,
     ) -> HttpResponse:
-        """The job's page; a job that has finished meanwhile leads to its page in the archive."""
+        """Redirect to the archive if the job has finished."""
         job_id = unquote(object_id)
         if self.has_view_permission(request) and is_key(job_id) and self._has_moved(job_id):
             name = f"admin:{ArchivedJob._meta.app_label}_{ArchivedJob._meta.model_name}_change"

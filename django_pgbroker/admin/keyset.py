@@ -16,7 +16,7 @@ type Key = tuple[int, ...]
 
 BEFORE, AFTER = "before", "after"
 
-#: A filter that no index serves looks at this many rows a page, so that a rare value cannot read the whole table.
+#: A filter without an index scans at most this many rows per page, so a rare value can't read the whole table.
 WINDOW_ROWS = 20_000
 
 #: "Search further back" checks this many times more rows than a normal page.
@@ -25,31 +25,28 @@ FURTHER = "further"
 
 
 class KeysetScreen(Protocol):
-    """What the list asks of its screen."""
+    """The attributes that ``KeysetChangeList`` needs on its ``ModelAdmin``."""
 
     key: Sequence[str]
     list_defer: Sequence[str]
     filter_order: Mapping[str, str]
 
     def serves_search(self, term: str) -> bool:
-        """Whether this search needs no window."""
+        """Return whether an index serves this search, so that it needs no window."""
 
     def index_serves(self, chosen: Mapping[str, str]) -> bool:
-        """Whether these filters need no window."""
+        """Return whether an index serves these filters, so that they need no window."""
 
 
 class Window(NamedTuple):
-    """The rows that one page looks at: up to the leading key ``edge``; ``goes_on`` when there are rows behind it."""
+    """The rows that one page scans, up to the leading key ``edge``. ``has_more`` is set if there are rows beyond it."""
 
     edge: int | None
     goes_on: bool
 
 
 class KeysetChangeList(ChangeList):
-    """The newest rows first; ``?before=KEY`` and ``?after=KEY`` lead to older and newer ones.
-
-    The screen gives the columns of the key in ``key`` and says by ``index_serves`` which filters need no window.
-    """
+    """Lists the newest rows first. ``?before=KEY`` and ``?after=KEY`` select older and newer pages."""
 
     newer_query: str | None = None
     older_query: str | None = None
@@ -81,22 +78,21 @@ class KeysetChangeList(ChangeList):
 
     @property
     def screen(self) -> KeysetScreen:
-        """The screen this list belongs to."""
         return cast("KeysetScreen", self.model_admin)
 
     def get_ordering(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> list[Any]:
-        """That of an index and nothing else: another order would have to sort the table."""
+        """Order only by an index, because any other order would sort the table."""
         leading = [column for name, column in self.screen.filter_order.items() if request.GET.get(name)]
-        # what the index that serves a filter has before the key is the same in all rows
+        # The filtered columns are the same in all rows, but including them makes the order match the index.
         self.order = [*leading, *self.screen.key]
         return [f"-{name}" for name in self.order]
 
     def get_ordering_field_columns(self) -> dict[int, Literal["asc", "desc"]]:
-        """No column is drawn as sortable."""
+        """Show no column as sortable."""
         return {}
 
     def get_results(self, request: HttpRequest) -> None:
-        """Read one page, and find out whether there are rows on either side."""
+        """Read one page without counting the table."""
         rows = self.read_page()
         self.newest_query = self.get_query_string() if self.before or self.newer_query else None
         self.result_list = rows
@@ -148,7 +144,7 @@ class KeysetChangeList(ChangeList):
         return shown
 
     def _find_window(self, reached: Q, direction: str) -> Window:
-        """Bound what a filter without an index may read, from the position on."""
+        """Limit the rows that a filter without an index may scan, starting from the page's position."""
         chosen = self.chosen
         if self.query:
             self.is_windowed = not self.screen.serves_search(self.query)
@@ -161,7 +157,7 @@ class KeysetChangeList(ChangeList):
         looked_at = everything.filter(reached).values(self._lead)[: self.window_rows]
         edge = looked_at.aggregate(edge=outermost)["edge"]
         behind = Q(**{f"{self._lead}__{direction}": edge})
-        # in order, and so by the index: exists() would drop the order and go through the table
+        # Slice in index order. exists() would drop the order and scan the table.
         return Window(edge, goes_on=edge is not None and bool(everything.filter(behind).values(self._lead)[:1]))
 
     @property
@@ -169,7 +165,7 @@ class KeysetChangeList(ChangeList):
         return str(self.screen.key[0])
 
     def _beyond(self, key: Key, direction: str) -> Q:
-        """Rows on one side of ``key``; the leading column alone bounds the index scan."""
+        """Return the condition for rows on one side of ``key``. The leading column alone bounds the index scan."""
         names = self.screen.key
         if len(names) == 1:
             return Q(**{f"{names[0]}__{direction}": key[0]})

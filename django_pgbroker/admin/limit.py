@@ -105,7 +105,7 @@ class LimitAdmin(ActingScreen):
         return super().act_on_one(request, action, pk)
 
     def add_limit(self, request: HttpRequest) -> HttpResponse:
-        """Handle the button above the list."""
+        """Handle the "Add a limit" button."""
         self.require(request, SET_LIMIT)
         phrase = _("limit %(name)s") % {"name": request.POST.get("name", "").strip()}
         return confirm_or_carry_out(self, request, _ADD_LIMIT, Choice(None, phrase, self.list_url(), short=phrase))

@@ -59,7 +59,7 @@ def _split(section: Section) -> tuple[Section, str]:
 
 
 def _name(section: Section) -> str:
-    """Not the position, because a running job gains and loses sections."""
+    """Identify a section by its title. Its position changes, because a running job gains and loses sections."""
     return slugify(section.title, allow_unicode=True)
 
 

@@ -47,7 +47,7 @@ class _ResultHTML(ResultText):
 
 
 def show_result(screen: "ModelAdmin[Any]", request: HttpRequest, action: Action, target: str, result: object) -> None:
-    """Add messages for the return value of an action's function. ``target`` names the object in words."""
+    """Add messages for the return value of an action's function. ``target`` describes the object."""
     record_result(request, result)
     for text, is_warning in _ResultHTML(screen.admin_site, action, target).describe(result):
         screen.message_user(request, text, messages.WARNING if is_warning else messages.SUCCESS)

@@ -28,14 +28,14 @@ type View = Callable[..., HttpResponseBase]
 
 
 class PostButton(StandardButton):
-    """Draws itself as a small form."""
+    """A button that renders as a small POST form."""
 
     default_template = "django_pgbroker/admin/post_button.html"
 
     @property
     @override
     def html_attrs(self) -> dict[str, str]:
-        """Made anew each time: the base class would add to one dict for as long as the process lives."""
+        """Return a new dict. The base class would keep adding to a shared one."""
         return {"type": "submit", "class": f"pgb-button {self.handler.config['tone']}".rstrip()}
 
     @property
@@ -44,23 +44,23 @@ class PostButton(StandardButton):
 
     @property
     def is_apart(self) -> bool:
-        """Whether it stands away from the buttons that take nothing away."""
+        """Whether the button is destructive, and so is set apart from the others."""
         return bool(self.handler.config["tone"])
 
     @property
     def is_for_all(self) -> bool:
-        """Whether it is for all rows that the filters of a list leave."""
+        """Whether the button acts on all rows that match the list's filters."""
         return bool(self.handler.config["is_for_all"])
 
     @override
     def can_render(self) -> bool:
-        """Whether the user may do this, and the state allows it."""
+        """Return whether the user has permission and the object's state allows the action."""
         return bool(self.handler.config["is_offered"](self.handler.model_admin, self.request, self.original))
 
     @property
     @override
     def url(self) -> str:
-        """Where it posts to: with the object's key, or with the filters of the list."""
+        """The URL to post to, with the object's primary key or the list's filters."""
         name = f"admin:{self.handler.url_name}"
         site = self.handler.model_admin.admin_site.name
         if self.change_form and self.original:
@@ -72,17 +72,17 @@ class PostButton(StandardButton):
 
 
 class PostHandler(ButtonHandler):
-    """The address behind a button."""
+    """The view behind a ``PostButton``."""
 
     button_class = PostButton
 
     @override
     def __call__(self, model_admin: Any, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
-        """Staff of this site, then POST with its token, then the view, which asks for the permission."""
+        """Require a staff user, POST and a CSRF token. The wrapped view checks the action's permission."""
 
         site = model_admin.admin_site
         if not site.has_permission(request):
-            # who logs in then comes back to the page with the button: the address itself takes no GET
+            # After login, return to the page with the button, because this URL rejects GET.
             page = urljoin(request.get_full_path(), f"..?{request.GET.urlencode()}".rstrip("?"))
             return redirect_to_login(page, reverse("admin:login", current_app=site.name))
         answer: HttpResponseBase = site.admin_view(partial(self._answer, model_admin))(request, *args, **kwargs)
@@ -119,18 +119,16 @@ def make_button(
     label: Text | None = None,
     is_for_all: bool = False,
 ) -> tuple[str, PostHandler]:
-    """A button and its address: ``<id>/<action>/`` for one object, ``<action>/`` for a list.
+    """Return an attribute name and a handler to set on the ``ModelAdmin`` class.
+
+    The URL is ``<id>/<action>/`` for one object, and ``<action>/`` for a list.
 
     Args:
-        action: what it does; the address is called after it.
-        answer: called with the screen, the request and, for one object, its key.
-        is_offered: whether to draw it, of the screen, the request and the object (``None`` on a list).
-        is_for_one: whether it stands on the page of an object.
-        label: in place of the action's.
-        is_for_all: whether it is for all rows that the filters of a list leave.
-
-    Returns:
-        The name of the attribute of the screen under which it must stand, and the handler.
+        handle: The view. It receives the admin, the request and, for one object, its primary key.
+        is_offered: Returns whether to show the button, given the admin, the request and the object or ``None``.
+        is_for_one: Whether the button is on a detail page.
+        label: Replaces the action's label.
+        is_for_all: Whether the button acts on all rows that match the list's filters.
     """
     word = action.slug
     name = f"{word}_one" if is_for_one else f"{word}_matching"

@@ -1,4 +1,4 @@
-"""The screen of queues: sampled depth, oldest wait, who paused what."""
+"""The admin pages of queues, with their depth, oldest pending job and pause status."""
 
 from typing import Any
 
@@ -39,14 +39,13 @@ def _cells(queue: Any) -> QueueCells:
 
 
 class QueueChangeList(KeysetChangeList):
-    """All queues on one page, the longest wait first."""
+    """Lists all queues on one page, longest wait first."""
 
     def get_ordering(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> list[Any]:
-        """Waiting queues first, by their oldest job; then by name."""
         return [F("oldest_pending_at").asc(nulls_last=True), "name"]
 
     def get_results(self, request: HttpRequest) -> None:
-        """Read them all: queues are declared by people, so they are few."""
+        """Read all rows. There are few, because queues are created by developers."""
         self.queryset = self.queryset.order_by(*self.get_ordering(request, self.queryset))
         super().get_results(request)
         self.older_query = self.newer_query = self.newest_query = None
@@ -57,7 +56,7 @@ class QueueChangeList(KeysetChangeList):
 
 @with_actions("queue")
 class QueueAdmin(ActingScreen):
-    """Queues with their sampled figures."""
+    """Queues with their sampled counts."""
 
     list_display = (
         "name", "status", "oldest_wait", "pending", "running", "scheduled", "parked", "blocked", "workers", "paused",
@@ -70,15 +69,13 @@ class QueueAdmin(ActingScreen):
     )
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        """All on one page."""
         return QueueChangeList
 
     def target_of(self, row: Queue) -> str:
-        """Operations call a queue by its name."""
         return row.name
 
     def remark_on(self, action: Action, row: Any) -> str:
-        """How many a purge would take, as far as that was sampled."""
+        """Report how many jobs a purge would cancel, according to the last sample."""
         if action is not PURGE_QUEUE:
             return ""
         if row.sampled_at is None:
@@ -132,7 +129,7 @@ class QueueAdmin(ActingScreen):
 
     @admin.display(description=gettext_lazy("sampled"))
     def sampled(self, queue: Any) -> SafeString | str:
-        """How old the figures are, with a warning when no duty seems to write them."""
+        """Show the age of the counts, with a warning if no maintenance task seems to update them."""
         if queue.sampled_at is None:
             return format_html('<span class="pgb-warning">{}</span>', _("never"))
         words = moment(queue.sampled_at, queue.read_at)

@@ -1,4 +1,4 @@
-"""The figures of a queue as HTML, shared by the dashboard and the queue pages."""
+"""Format a queue's status and counts as HTML, for the dashboard and the queue pages."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -41,17 +41,17 @@ else:
 
 
 class ReadOnlyScreen(_ModelAdmin):
-    """A list and a detail page that change nothing, for staff with the view permission of the model."""
+    """A list and a detail page for staff with the model's view permission. Rows change only through operations."""
 
-    #: Columns of the key that the list is paged by, newest first; an index must lead with them.
+    #: The columns that the list is paginated by, in descending order. An index must start with them.
     key: Sequence[str] = ("id",)
-    #: The column that the search box compares with a number; empty: no search box.
+    #: The column that the search box compares with a number.
     search_column = "id"
-    #: Filter to the column that the index serving it has before the key.
+    #: Maps a filter's parameter to the column that precedes ``key`` in the filter's index.
     filter_order: ClassVar[Mapping[str, str]] = {}
     #: Columns that the list does not read.
     list_defer: Sequence[str] = ()
-    #: One sentence above the list, and the one in place of an empty list.
+    #: The sentence above the list, and the sentence for an empty list.
     note: Text = ""
     empty_note: Text = _("There is nothing to show.")
 
@@ -62,7 +62,7 @@ class ReadOnlyScreen(_ModelAdmin):
     list_per_page = 100
     show_full_result_count = False
     show_facets = ShowFacets.NEVER
-    search_fields: ClassVar[tuple[str, ...]] = ("id",)  # draws the box; get_search_results does the search
+    search_fields: ClassVar[tuple[str, ...]] = ("id",)  # Shows the box. See get_search_results().
     search_help_text = _("Search by job ID.")
     change_list_template = "django_pgbroker/admin/list.html"
     change_form_template = "django_pgbroker/admin/detail.html"
@@ -75,7 +75,7 @@ class ReadOnlyScreen(_ModelAdmin):
     @property
     @override
     def urls(self) -> list[Any]:
-        """Not ``get_urls()``, because django-admin-extra-buttons 2.2.0 skips the versions in other base classes."""
+        """Wrap the views here, because django-admin-extra-buttons 2.2.0 skips ``get_urls()`` in other base classes."""
         extend_site(self.admin_site)
         urls = super().urls
         for url in urls:
@@ -95,7 +95,7 @@ class ReadOnlyScreen(_ModelAdmin):
         return super().changelist_view(request, context)
 
     def serves_search(self, term: str) -> bool:
-        """Whether an index finds what the search box was given; else a page looks at a bounded number of rows."""
+        """Return whether an index serves this search. If not, each page scans a limited number of rows."""
         return True
 
     @override
@@ -103,44 +103,36 @@ class ReadOnlyScreen(_ModelAdmin):
         return super().has_view_permission(request, obj) and can_access(request, self.model)
 
     def has_add_permission(self, request: HttpRequest, obj: Model | None = None) -> bool:
-        """Nobody adds rows by hand: that is what ``enqueue`` is for."""
         return False
 
     def has_change_permission(self, request: HttpRequest, obj: Model | None = None) -> bool:
-        """Nobody edits rows: states, tokens and attempts move by the broker's statements alone."""
         return False
 
     def has_delete_permission(self, request: HttpRequest, obj: Model | None = None) -> bool:
-        """Nobody deletes rows: retention does."""
         return False
 
     def get_fields(self, request: HttpRequest, obj: Model | None = None) -> tuple[()]:
-        """No form fields: the detail page is made of sections."""
+        """Return no form fields, because the detail page consists of sections."""
         return ()
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        """Page by key."""
         return KeysetChangeList
 
     def get_queryset(self, request: HttpRequest) -> Rows:
-        """All rows, each with the database's clock as ``read_at``: ages never mix two clocks."""
+        """Annotate the database's clock as ``read_at``, so that ages never mix two clocks."""
         rows: Rows = super().get_queryset(request).annotate(read_at=Clock())
         return rows
 
     def lookup_allowed(self, lookup: str, value: Any, request: HttpRequest | None = None) -> bool:
-        """Only the filters on the screen: any other column would read the whole table."""
+        """Allow only the list's own filters. Any other lookup could scan the whole table."""
         return lookup in {getattr(spec, "parameter_name", None) for spec in self.list_filter}
 
     def index_serves(self, chosen: Mapping[str, str]) -> bool:
-        """Whether these filters find their rows by an index, so that a page needs no bound on the rows it looks at.
-
-        Args:
-            chosen: parameter to chosen value of the filters in use.
-        """
+        """Return whether an index serves these filter values. If not, each page scans a limited number of rows."""
         return False
 
     def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
-        """The rows with exactly this number. Django's ``=id`` would compare text and read the whole table."""
+        """Find rows by exact ID. Django's ``=id`` would compare text and scan the whole table."""
         term = search_term.strip().removeprefix("#")
         if not term:
             return queryset, False
@@ -150,7 +142,7 @@ class ReadOnlyScreen(_ModelAdmin):
         return queryset.filter(**{self.search_column: int(term)}), False
 
     def heading_of(self, obj: Any) -> str:
-        """The heading of the page of ``obj``."""
+        """Return the heading of the detail page."""
         return capfirst(str(obj))
 
     def html(self, row: Any, value: Any) -> str:
@@ -158,7 +150,7 @@ class ReadOnlyScreen(_ModelAdmin):
         return HtmlRenderer(self.admin_site, row.read_at).value(value)
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
-        """The detail page of ``obj``."""
+        """Return the content of the detail page."""
         raise NotImplementedError
 
     @override
@@ -171,7 +163,7 @@ class ReadOnlyScreen(_ModelAdmin):
         form_url: str = "",
         obj: Any = None,
     ) -> HttpResponse:
-        """Hand the sections to the template; permissions have been checked by then."""
+        """Pass the sections to the template. Django has already checked the view permission."""
         if obj is not None:
             renderer, sections = HtmlRenderer(self.admin_site, obj.read_at, request), self.sections(request, obj)
             if DOWNLOAD in request.GET:

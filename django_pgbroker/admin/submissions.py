@@ -35,7 +35,7 @@ def token_input(request: HttpRequest | None = None) -> str:
 def submit_once[R](
     admin: "ModelAdmin[Any]", request: HttpRequest, view: Callable[[], R], back_url: str
 ) -> R | HttpResponseRedirect:
-    """Call ``view``, unless this user has already posted the same token and values with success."""
+    """Call ``view``, unless this user has already posted the same token and values successfully."""
     limited_view = limiting_lock_waits()(view)
     if not request.POST.get(TOKEN):
         return limited_view()

@@ -15,7 +15,7 @@ from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.operations.staff_tenants import require_row_security, scope_of_user
 from django_pgbroker.tenancy import NO_TENANT, Scope, Scoped
 
-#: All other pages show figures or settings that the tenants share.
+#: All other pages show counts or settings that the tenants share.
 _TENANT_MODELS = (
     models.ArchivedJob,
     models.AuditEntry,

@@ -9,15 +9,13 @@ from django_pgbroker.admin.keyset import KeysetChangeList
 
 
 class WholeChangeList(KeysetChangeList):
-    """All rows on one page, in the ``whole_order`` of the screen."""
+    """Lists all rows of a small table on one page, in the admin's ``unpaginated_order``."""
 
     def get_ordering(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> list[Any]:
-        """As the screen says."""
         order: list[Any] = list(self.model_admin.whole_order)  # type: ignore[attr-defined]
         return order
 
     def get_results(self, request: HttpRequest) -> None:
-        """Read them all: they are declared by people, so they are few."""
         self.queryset = self.queryset.order_by(*self.get_ordering(request, self.queryset))
         super().get_results(request)
         self.older_query = self.newer_query = self.newest_query = None

@@ -1,4 +1,4 @@
-"""The screen of workers: who is alive, what each may run, what it runs now."""
+"""The admin pages of workers, with their status, queues and current jobs."""
 
 from collections import defaultdict
 from datetime import datetime
@@ -103,7 +103,7 @@ class WorkerAdmin(RestrictedColumns, ActingScreen):
         return WorkerChangeList
 
     def index_serves(self, chosen: Any) -> bool:
-        """The table is small."""
+        """Never limit the scan, because the table is small."""
         return True
 
     def heading_of(self, obj: Worker) -> str:
@@ -225,7 +225,7 @@ def _job_table(jobs: Rows, duration_heading: str, now: datetime) -> Table:
 
 
 def _time_since(start: datetime, now: datetime) -> str:
-    """The clock was read with the worker, so a job may have started since."""
+    """Format the time since ``start``. ``now`` was read with the worker, so a job may have started after it."""
     return duration_between(min(start, now), now)
 
 

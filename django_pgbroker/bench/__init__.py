@@ -1,1 +1,1 @@
-"""Measure the broker against its own floor, in a database of its own. For pgbroker_bench; may use the store."""
+"""The benchmarks of ``pgbroker_bench``. They run in a temporary database, and may use the store directly."""

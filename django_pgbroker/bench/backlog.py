@@ -1,4 +1,4 @@
-"""What a claim costs before a large backlog, beside a small one in the same table."""
+"""Compare the time of a claim from a large backlog with that from a small one in the same table."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -17,7 +17,7 @@ from django_pgbroker.store.identifiers import find_job_type_ids, find_queue_ids
 
 BATCH = 100
 
-#: The first claims of a connection plan their statement and read what is not in memory yet.
+#: The first claims are not timed, because they plan the statement and fill the cache.
 _WARM_UP = 10
 
 _PROGRESS_CLAIMS = 100
@@ -25,7 +25,7 @@ _PROGRESS_CLAIMS = 100
 
 @dataclass(frozen=True, kw_only=True)
 class BacklogReport(Report):
-    """Milliseconds of a claim of 100 jobs; ``ratio`` is the large backlog's p99 over the small one's."""
+    """Milliseconds per claim of 100 jobs. ``ratio`` is the large backlog's p99 divided by the small one's."""
 
     pending: int
     small_pending: int
@@ -38,7 +38,6 @@ class BacklogReport(Report):
     ratio: float
 
     def summary(self) -> str:
-        """The figures in one line for people."""
         return (
             f"claiming {self.batch} of {self.pending:,} jobs: p50 {self.p50_ms:.2f} ms, p99 {self.p99_ms:.2f} ms; "
             f"of {self.small_pending:,} jobs: p50 {self.small_p50_ms:.2f} ms, p99 {self.small_p99_ms:.2f} ms; "
@@ -49,20 +48,12 @@ class BacklogReport(Report):
 def measure_backlog(
     alias: str, *, pending: int, small_pending: int, claims: int, tell: Callable[[str], None] = lambda _: None
 ) -> BacklogReport:
-    """Claim 100 jobs from a large queue and from a small one, in turns, each with the statement of the workers.
+    """Claim 100 jobs alternately from a large and a small queue, ``claims`` times each, with the workers' statement.
 
-    Only the claim is timed. After it the jobs are acknowledged as completed, and as many are added, so that a queue is
-    as long before every claim.
-
-    Args:
-        alias: its server is used, in a database of its own.
-        pending: jobs of the large queue.
-        small_pending: jobs of the small one.
-        claims: timed claims of each, after ten that are not.
-        tell: given a line of progress now and then.
+    Only the claim is timed. The jobs are then completed and replaced, so that each queue keeps its length.
 
     Raises:
-        BenchError: a claim found fewer jobs than it asked for.
+        BenchError: A claim returned too few jobs.
     """
     timed: dict[str, list[float]] = {QUEUE: [], SMALL_QUEUE: []}
     with scratch_database(alias) as gateway:
@@ -94,7 +85,7 @@ def measure_backlog(
 
 
 def _time_claim(gateway: Gateway, queue: str) -> float:
-    """The seconds of one claim, as its caller waits for it; what follows keeps the queue as it was."""
+    """Return the seconds that one claim takes on the client, and restore the queue's length."""
     queue_id = find_queue_ids(gateway, [queue])[queue]
     job_type_ids = find_job_type_ids(gateway, [JOB_TYPE]).values()
     with gateway.transaction():

@@ -1,4 +1,4 @@
-"""Whether full speed can be kept: sizes of the live tables and prices of claims while jobs come and go for long."""
+"""Measure table growth and claim times during a long run at full speed."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -16,7 +16,7 @@ from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.identifiers import find_job_type_ids, find_queue_ids
 
-#: The backlog is filled up to the higher one when it falls below the lower one, so many jobs at a time.
+#: When the backlog falls below the minimum, it is refilled in batches up to the maximum.
 _FEWEST_JOBS = 20_000
 _MAX_JOBS = 60_000
 _A_TIME = 10_000
@@ -24,12 +24,12 @@ _A_TIME = 10_000
 _PROBE_SECONDS = 0.2
 _PROGRESS_SECONDS = 10.0
 
-#: Growth counts from here on, in short runs from their first quarter on.
+#: Growth is measured from this time on, or from the first quarter of a short run.
 _FIRST_SECONDS = 60.0
 
 
 class Cost(NamedTuple):
-    """What a claim cost: seconds, and when, in seconds since the worker was ready."""
+    """The duration of a claim, and its time in seconds since the worker was ready."""
 
     at: float
     seconds: float
@@ -37,12 +37,12 @@ class Cost(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class ChurnReport(Report):
-    """A long run at full speed.
+    """The results of a long run at full speed.
 
-    ``p50_ms`` and ``p99_ms`` are of the claims of the worker, on the server, after the first minute. Probes are claims
-    of one job that always begin at the head of the index, as those of a worker that has just started.
-    ``growth_ratio`` is the size of the job table with its indexes at the end over that after the first minute. The
-    figures of the old snapshot are None where there was none; ``snapshot_ratio`` is the p99 beside it over that before.
+    ``p50_ms`` and ``p99_ms`` are the worker's claim times on the server, after the first minute. A probe claims one job
+    from the head of the index, as a newly started worker would. ``growth_ratio`` is the final size of the job table and
+    its indexes divided by their size after the first minute. ``snapshot_ratio`` is the p99 while the old snapshot is
+    open divided by the p99 before it. The snapshot fields are ``None`` if there was none.
     """
 
     seconds: float
@@ -64,7 +64,6 @@ class ChurnReport(Report):
     samples: list[dict[str, float]]
 
     def summary(self) -> str:
-        """The figures in one line for people."""
         snapshot = ""
         if self.snapshot_ratio is not None:
             snapshot = f", p99 ratio with an old snapshot {self.snapshot_ratio:.2f}"
@@ -78,17 +77,13 @@ class ChurnReport(Report):
 def measure_churn(
     alias: str, *, seconds: float, old_snapshot_seconds: float = 0, tell: Callable[[str], None] = lambda _: None
 ) -> ChurnReport:
-    """Let one worker process with its duties run no-op jobs as fast as it can, and keep its queue from running empty.
+    """Run no-op jobs for ``seconds`` in one worker process with maintenance tasks, and keep its queue filled.
 
-    Args:
-        alias: its server is used, in a database of its own.
-        seconds: how long.
-        old_snapshot_seconds: for so long, in the middle, another session stays in a REPEATABLE READ transaction, and
-            nothing that is deleted meanwhile can be cleared away.
-        tell: given a line of progress every ten seconds.
+    For ``old_snapshot_seconds`` in the middle of the run, another session holds a REPEATABLE READ transaction open, so
+    that vacuum can't remove the rows that are deleted meanwhile.
 
     Raises:
-        BenchError: the worker ended, or a job failed.
+        BenchError: The worker exited, or a job failed.
     """
     with scratch_database(alias) as gateway, ExitStack() as stack:
         add_jobs(gateway, _MAX_JOBS)
@@ -134,7 +129,7 @@ def measure_churn(
 
 @dataclass
 class _Churn:
-    """One run: fills the queue, probes it, and collects what the worker tells."""
+    """One run, which fills and probes the queue and collects the worker's claim times."""
 
     alias: str
     gateway: Gateway
@@ -155,11 +150,11 @@ class _Churn:
 
     @property
     def seconds(self) -> float:
-        """Since the worker was ready."""
+        """The time since the worker was ready."""
         return time.monotonic() - self._began
 
     def run_until(self, seconds: float) -> None:
-        """Go on until so many seconds since the beginning."""
+        """Continue until ``seconds`` after the start."""
         while self.seconds < seconds:
             next_at = min(self.seconds + _PROBE_SECONDS, seconds)
             self.member.check()
@@ -180,7 +175,7 @@ class _Churn:
             self._is_filling = waiting + 2 * _A_TIME <= _MAX_JOBS
 
     def _probe(self) -> None:
-        """Claim one job from the head, and give it back."""
+        """Claim one job from the head of the queue, and roll back."""
         connection = self.gateway.connection
         with connection.transaction(force_rollback=True):
             claimed = claim_jobs(

@@ -1,4 +1,4 @@
-"""Start worker processes on the scratch database, see that they are ready, and end them. Used by the measurements."""
+"""Start, monitor and stop the worker processes of a benchmark."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -16,14 +16,14 @@ from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.store.gateway import Gateway
 
-#: What a process needs to start, and what each further one adds where processors are few.
+#: The time allowed for start-up, plus an allowance per process for machines with few CPUs.
 _READY_SECONDS = 60.0
 _READY_SECONDS_EACH = 3.0
 
 _STOP_SECONDS = 10.0
 _PROGRESS_SECONDS = 5.0
 
-#: When nothing is completed for so long, nothing will be.
+#: Give up if no job completes for this long.
 _STALL_SECONDS = 60.0
 
 _SESSIONS = """
@@ -47,23 +47,18 @@ select current_setting('max_connections')::int - (select count(*) from pg_stat_a
 
 @dataclass(frozen=True)
 class Member:
-    """One worker process and the pipe it tells through."""
+    """A worker process and the pipe that it reports through."""
 
     process: BaseProcess
     pipe: Connection
 
     @property
     def process_id(self) -> int:
-        """Of the running process."""
         assert self.process.pid is not None
         return self.process.pid
 
     def check(self) -> None:
-        """See that it lives.
-
-        Raises:
-            BenchError: it does not.
-        """
+        """Raise ``BenchError`` if the process has exited."""
         if not self.process.is_alive():
             raise BenchError(
                 f"A worker process exited unexpectedly with status {self.process.exitcode}. See its output above."
@@ -72,15 +67,10 @@ class Member:
 
 @contextmanager
 def start_crew(gateway: Gateway, assignment: Assignment, processes: int = 1) -> Iterator[list[Member]]:
-    """Worker processes that are connected and idle or at work; stopped at the end of the block, killed if they linger.
-
-    Args:
-        gateway: of the scratch database.
-        assignment: the same for all.
-        processes: how many.
+    """Start worker processes and wait until they are connected. Stop them afterwards, and kill any that don't exit.
 
     Raises:
-        BenchError: the server has too few connections, or a process does not come up.
+        BenchError: The server has too few free connections, or a process doesn't start.
     """
     _require_room(gateway, assignment, processes)
     members: list[Member] = []
@@ -103,17 +93,14 @@ def wait_until_completed(
     *,
     failures: int = 0,
 ) -> None:
-    """Return when so many jobs are completed.
+    """Wait until ``jobs`` jobs have completed. The database's counters must have been empty at the start.
 
     Args:
-        gateway: of the scratch database, whose counters were empty before.
-        jobs: how many.
-        members: who works.
-        tell: given the number of completed jobs every five seconds.
-        failures: how many executions are meant to fail before.
+        log: Receives the number of completed jobs every five seconds.
+        failures: The number of executions that are expected to fail.
 
     Raises:
-        BenchError: a worker process ended, another execution failed, or nothing was completed for a minute.
+        BenchError: A worker exited, too many executions failed, or no job completed for a minute.
     """
     done, moved_at, told_at = 0, time.monotonic(), time.monotonic()
     while (now_done := count_completed(gateway, failures)) < jobs:
@@ -131,10 +118,10 @@ def wait_until_completed(
 
 
 def count_completed(gateway: Gateway, failures: int = 0) -> int:
-    """How many jobs are completed, by the counters: they are few, and written with each acknowledge.
+    """Count the completed jobs in the statistics table, which is small and is updated by each acknowledgement.
 
     Raises:
-        BenchError: more than ``failures`` executions ended in another way.
+        BenchError: More than ``failures`` executions had another outcome.
     """
     [(completed, others)] = gateway.connection.execute(_COUNTS, {"completed": int(Outcome.COMPLETED)}).fetchall()
     if others > failures:
@@ -152,7 +139,7 @@ def _start(assignment: Assignment) -> Member:
 
 
 def _require_room(gateway: Gateway, assignment: Assignment, processes: int) -> None:
-    """Turns, heartbeat and listener, the duties, and Django's own connections of the slots."""
+    """Check that the server has connections for polling, heartbeats, listening, maintenance and ORM handlers."""
     each = 2 + assignment.listens + assignment.has_duties
     each += assignment.concurrency if assignment.handler in ("orm", "atomic") else 0
     [(room,)] = gateway.connection.execute(_ROOM, prepare=False).fetchall()
@@ -178,7 +165,7 @@ def _wait_until_ready(gateway: Gateway, assignment: Assignment, members: list[Me
 
 
 def _are_ready(gateway: Gateway, assignment: Assignment, members: list[Member]) -> bool:
-    """A listener looks for work once it listens: whatever becomes visible after its connection is found at once."""
+    """Return whether all workers are connected. A listener polls when it connects, so no later job is missed."""
     process_ids = [member.process_id for member in members]
     [(workers,)] = gateway.connection.execute(_WORKERS, [process_ids]).fetchall()
     roles = [f"pgbroker {role} %" for role in ("heartbeat", *(["listener"] if assignment.listens else []))]
@@ -191,7 +178,7 @@ def _stop(members: list[Member]) -> None:
         member.process.terminate()
     deadline = time.monotonic() + _STOP_SECONDS
     for member in members:
-        # a worker that has something to tell must not wait for us
+        # Keep reading, so that the worker can't block on a full pipe.
         while member.process.is_alive() and time.monotonic() < deadline:
             empty_pipe(member.pipe)
             member.process.join(0.02)
@@ -202,7 +189,7 @@ def _stop(members: list[Member]) -> None:
 
 
 def empty_pipe(pipe: Connection) -> list[Any]:
-    """What a process has told since the last look."""
+    """Return everything that a process has sent since the last call."""
     told = []
     try:
         while pipe.poll():

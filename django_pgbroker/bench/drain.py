@@ -19,7 +19,7 @@ from django_pgbroker.store.gateway import Gateway
 
 _ACTOR = "pgbroker_bench"
 
-#: Handlers whose floor is the same worker with a handler that does nothing in a thread.
+#: The handlers whose baseline is the same worker with a no-op handler in threads.
 _BESIDE_THREADS = (
     *("async", "process", "middleware", "failing", "tripped"),
     *("keyed", "fair", "fair-single", "unused-limits"),
@@ -28,15 +28,15 @@ _BESIDE_THREADS = (
 #: The number of keys of ``keyed``, and of tenants of ``fair``.
 _SPREAD = 1_000
 
-#: What the measured jobs can do, and where.
+#: The variants of the measured job.
 HANDLERS = ("noop", "orm", "atomic", *_BESIDE_THREADS)
 
 
 @dataclass(frozen=True, kw_only=True)
 class DrainReport(Report):
-    """Rates in jobs per second, medians over interleaved pairs, and what lies behind them.
+    """Rates in jobs per second, as medians of interleaved pairs.
 
-    ``rss_mb`` is the memory of the worker process after the last run, None on systems without /proc.
+    ``rss_mb`` is the worker's memory after the last run, or ``None`` on systems without /proc.
     """
 
     jobs: int
@@ -50,7 +50,6 @@ class DrainReport(Report):
     runs: list[dict[str, float]]
 
     def summary(self) -> str:
-        """The figures in one line for people."""
         memory = "" if self.rss_mb is None else f", {self.rss_mb:,.0f} MB RSS"
         return (
             f"{self.jobs_per_second:,.0f} jobs/s, baseline {self.floor_jobs_per_second:,.0f} jobs/s, "
@@ -62,25 +61,18 @@ class DrainReport(Report):
 def measure_drain(
     alias: str, *, jobs: int, concurrency: int, runs: int, handler: str, tell: Callable[[str], None] = lambda _: None
 ) -> DrainReport:
-    """Drain ``jobs`` jobs by a worker process and by a floor, in turns.
+    """Drain ``jobs`` jobs alternately with a worker process and a baseline, ``runs`` times each.
 
-    For ``noop`` the floor claims and acknowledges 200 jobs at a time over one connection, with the same history kept
-    and nothing in between: no threads, no handlers, no leases to renew. Both pay for the same rows. For ``orm`` and
-    ``atomic`` it is the handler in a pool of as many threads, without any queue, for ``atomic`` in a transaction. For
-    ``async``, ``process``, ``middleware``, ``failing`` (one job in ten fails once) and ``tripped`` (as many jobs of
-    another type wait behind an open breaker) it is the same worker with the same jobs in its threads, and nothing else.
-    The same goes for the handlers with limits and fair queues.
+    The baseline depends on ``handler``:
 
-    Args:
-        alias: its server is used, in a database of its own.
-        jobs: of one run.
-        concurrency: slots of the worker.
-        runs: pairs; the medians count.
-        handler: one of ``HANDLERS``.
-        tell: given a line of progress now and then.
+    - ``noop``: a loop that claims and acknowledges 200 jobs at a time on one connection. It writes the same rows as the
+      worker, but has no threads, handlers or lease renewals.
+    - ``orm`` and ``atomic``: the handler in a thread pool of the same size, without a queue.
+    - All others: the same worker with no-op jobs in threads. In ``failing``, one job in ten fails once. In ``tripped``,
+      as many jobs of another type wait behind an open breaker.
 
     Raises:
-        BenchError: not every job was completed.
+        BenchError: Not every job completed.
     """
     pairs: list[dict[str, float]] = []
     with scratch_database(alias) as gateway:
@@ -119,21 +111,14 @@ def _measure_floor(gateway: Gateway, assignment: Assignment, jobs: int, tell: Ca
 def drain_by_crew(
     gateway: Gateway, assignment: Assignment, processes: int, jobs: int, tell: Callable[[str], None]
 ) -> dict[str, float]:
-    """Let worker processes that wait idle before a paused queue empty it.
-
-    Args:
-        gateway: of the scratch database.
-        assignment: what each process is told.
-        processes: how many.
-        jobs: made anew; nothing else is in the database.
-        tell: given a line every five seconds.
+    """Fill a paused queue with ``jobs`` jobs, start the workers, resume the queue and wait until it is empty.
 
     Returns:
-        ``jobs_per_second`` from the first claim to the last acknowledge and ``wal_bytes_per_job``; and, where there is
-        /proc, the memory of all processes: ``rss_mb`` at the end and ``rss_before_mb``.
+        ``jobs_per_second`` from the first claim to the last acknowledgement, and ``wal_bytes_per_job``. With /proc,
+        also the memory of all processes: ``rss_before_mb`` and, at the end, ``rss_mb``.
 
     Raises:
-        BenchError: not every job was completed.
+        BenchError: Not every job completed.
     """
     pause_queue(QUEUE, actor=_ACTOR, using=assignment.alias)
     reset_limits(gateway, is_fair=assignment.handler in ("fair", "fair-single"))

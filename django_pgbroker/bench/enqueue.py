@@ -1,4 +1,4 @@
-"""Measure enqueueing, next to the same SQL sent directly through a Django cursor."""
+"""Compare enqueueing with sending the same SQL directly through a Django cursor."""
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
@@ -26,7 +26,7 @@ _numbers = count()
 
 @dataclass(frozen=True, kw_only=True)
 class EnqueueReport(Report):
-    """Rates in jobs per second, medians over interleaved pairs."""
+    """Rates in jobs per second, as medians of interleaved pairs."""
 
     jobs: int
     jobs_per_second: float
@@ -35,7 +35,6 @@ class EnqueueReport(Report):
     runs: list[dict[str, float]]
 
     def summary(self) -> str:
-        """The figures in one line for people."""
         return (
             f"{self.jobs_per_second:,.0f} jobs/s, baseline {self.floor_jobs_per_second:,.0f} jobs/s, "
             f"ratio {self.ratio:.2f} (median of {counted(len(self.runs), 'run')} of {self.jobs:,} jobs)"
@@ -55,13 +54,10 @@ def measure_enqueue(
     """Enqueue jobs and send the recorded SQL as often, alternating after each commit so that noise affects both.
 
     Args:
-        alias: its server is used, in a database of its own.
-        jobs: of one run.
-        runs: pairs; the medians count.
-        batch: the number of jobs per commit.
-        many: enqueue each batch with one call to ``enqueue_many()``.
-        unique: measure unique jobs, with plain jobs as the baseline.
-        tell: given a line after each run.
+        jobs: The number of jobs per run.
+        batch: The number of jobs per commit.
+        many: Enqueue each batch with one call to ``enqueue_many()``.
+        unique: Measure unique jobs, with plain jobs as the baseline.
     """
     pairs: list[dict[str, float]] = []
     with scratch_database(alias) as gateway:
@@ -131,5 +127,5 @@ def _enqueue(alias: str, arguments: list[dict[str, str]], many: bool, job_type: 
 
 
 def _commit(alias: str, size: int, many: bool) -> AbstractContextManager[None]:
-    """One call commits by itself."""
+    """Return a transaction for a batch, unless it is a single call, which commits by itself."""
     return nullcontext() if many or size == 1 else transaction.atomic(alias)

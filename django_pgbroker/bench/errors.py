@@ -1,7 +1,7 @@
-"""What a bench refuses or gives up. Told by pgbroker_bench as one line."""
+"""The exception that ``pgbroker_bench`` reports as a one-line error."""
 
 from django_pgbroker.domain.errors import PgbrokerError
 
 
 class BenchError(PgbrokerError):
-    """The measurement cannot begin here, or what it found is worth nothing."""
+    """The benchmark can't run here, or its result is invalid."""

@@ -22,7 +22,7 @@ def drain_by_statements(gateway: Gateway, jobs: int) -> float:
     """Seed ``jobs`` no-op jobs, claim and acknowledge 200 at a time over one connection, and return jobs per second.
 
     Raises:
-        BenchError: the database is not empty of other work.
+        BenchError: Another process is using the database.
     """
     seed(gateway, jobs)
     claim = {
@@ -63,15 +63,9 @@ def drain_by_statements(gateway: Gateway, jobs: int) -> float:
 
 
 def run_in_plain_threads(alias: str, handler: Handler, jobs: int, threads: int) -> float:
-    """Call a handler ``jobs`` times from a pool of threads that share them evenly, and return calls per second.
+    """Call a handler ``jobs`` times, spread evenly over a thread pool, and return calls per second.
 
-    Each thread keeps its connection, as a slot of a worker does. The connections are opened before the clock starts.
-
-    Args:
-        alias: the scratch database, with the rows of the handler.
-        handler: to call.
-        jobs: calls in all.
-        threads: as many as a worker has slots.
+    Each thread keeps its connection, as a worker's threads do. The connections are opened before the clock starts.
     """
     shares = [jobs // threads + (number < jobs % threads) for number in range(threads)]
     with ThreadPoolExecutor(threads) as pool:
@@ -80,10 +74,10 @@ def run_in_plain_threads(alias: str, handler: Handler, jobs: int, threads: int) 
 
 
 def seconds_of_drain(gateway: Gateway, jobs: int) -> float:
-    """From the first claim to the last acknowledge, by the history that was written.
+    """Return the seconds from the first claim to the last acknowledgement, according to the stored executions.
 
     Raises:
-        BenchError: not all jobs are in it.
+        BenchError: Not every job completed.
     """
     query = """
         select extract(epoch from max(finished_at) - min(leased_at))::float8, count(*)
@@ -96,7 +90,7 @@ def seconds_of_drain(gateway: Gateway, jobs: int) -> float:
 
 
 def floor_statements() -> dict[str, str]:
-    """The SQL of ``drain_by_statements``, by the names of the statements."""
+    """Return the SQL that ``drain_by_statements()`` sends, by statement name."""
     return {name: statement(name).text for name in ("claim_jobs", "acknowledge_jobs")}
 
 

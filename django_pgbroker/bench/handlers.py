@@ -1,4 +1,4 @@
-"""The handlers that are measured. Imported before Django is set up: the model exists only once it is asked for."""
+"""The benchmarks' job handlers. This module is imported before ``django.setup()``, so its model is created lazily."""
 
 import random
 import time
@@ -13,12 +13,12 @@ from django.db import models, transaction
 
 from django_pgbroker.store.gateway import Gateway
 
-#: 150 bytes, as a job with an address and a few ids has.
+#: About 150 bytes, like a job with an address and a few IDs.
 ARGUMENTS = {"recipient": "somebody@example.org", "note": "x" * 100}
 
 ROWS = 1_000
 
-#: Of the jobs of the failing handler, one in so many.
+#: The failing handler fails one call in this many.
 FAILS_EVERY = 10
 LAST_FAILURE = 20_000
 
@@ -40,15 +40,15 @@ def work_briefly(recipient: str, note: str) -> None:
 
 
 def do_nothing(recipient: str, note: str) -> None:
-    """All that is measured is the broker."""
+    """Do nothing, so that only the queue's overhead is measured."""
 
 
 async def do_nothing_on_the_loop(recipient: str, note: str) -> None:
-    """The same as a coroutine."""
+    """Do nothing in a coroutine."""
 
 
 def make_failing_handler() -> Handler:
-    """A handler of which one call in ten fails, until so many jobs have been begun; the retries come after them."""
+    """Return a handler that fails one in ten of its first ``LAST_FAILURE`` calls. The retries run after those."""
     number = count()
 
     def fail_now_and_then(recipient: str, note: str) -> None:
@@ -60,15 +60,11 @@ def make_failing_handler() -> Handler:
 
 
 def make_orm_handler(alias: str) -> Handler:
-    """A handler that reads one row of a thousand through Django's ORM and writes it, each in a transaction of its own.
-
-    Args:
-        alias: the database with the table of ``make_rows``.
-    """
+    """Return a handler that reads and saves one of the rows from ``make_rows()`` with the ORM, in autocommit mode."""
     rows = _row_model()._base_manager.using(alias)
 
     def read_and_write(recipient: str, note: str) -> None:
-        row = rows.get(pk=random.randrange(ROWS))  # noqa: S311 - which one is no secret
+        row = rows.get(pk=random.randrange(ROWS))  # noqa: S311 - not used for security
         row.visits += 1
         row.save(using=alias, update_fields=["visits"])
 
@@ -76,11 +72,7 @@ def make_orm_handler(alias: str) -> Handler:
 
 
 def make_atomic_handler(alias: str) -> Handler:
-    """The work of the ORM handler in one transaction, where no broker opens it.
-
-    Args:
-        alias: the database with the table of ``make_rows``.
-    """
+    """Return the ORM handler in its own transaction, as the baseline for atomic jobs."""
     read_and_write = make_orm_handler(alias)
 
     def read_and_write_at_once(recipient: str, note: str) -> None:
@@ -91,7 +83,7 @@ def make_atomic_handler(alias: str) -> Handler:
 
 
 def make_clock_handler(pipe: Connection) -> Handler:
-    """A handler that tells through ``pipe`` when it began: nanoseconds of the clock that all processes share."""
+    """Return a handler that sends its start time through ``pipe``, in nanoseconds of the shared monotonic clock."""
 
     def tell_start(recipient: str, note: str) -> None:
         pipe.send(time.monotonic_ns())
@@ -110,7 +102,7 @@ def make_probe_handler(pipe: Connection) -> Handler:
 
 
 def make_rows(gateway: Gateway) -> None:
-    """Make the table of the ORM handler in the scratch database, where there is none yet."""
+    """Create and fill the ORM handler's table, unless it exists."""
     gateway.connection.execute(
         f"create table if not exists {_ROW_TABLE} (id bigint primary key, visits bigint not null, note text not null)",
         prepare=False,
@@ -126,7 +118,7 @@ def make_rows(gateway: Gateway) -> None:
 
 @cache
 def _row_model() -> Any:
-    """In a registry of its own, as the table of migrations is in Django: no app has it, no migration is made for it."""
+    """Define the model in an isolated app registry, so that it belongs to no app and gets no migration."""
 
     class Row(models.Model):
         id = models.BigIntegerField(primary_key=True)

@@ -1,4 +1,4 @@
-"""What a worker process costs that has nothing to do: memory, processor and transactions."""
+"""Measure the memory, CPU time and transactions of an idle worker process."""
 
 import time
 from collections.abc import Callable
@@ -12,14 +12,14 @@ from django_pgbroker.bench.scratch import scratch_database
 from django_pgbroker.bench.worker_process import Assignment
 from django_pgbroker.store.gateway import Gateway
 
-#: An idle session reports what it has done after ten seconds at the latest, and a worker's polls are rare by then.
+#: An idle session flushes its statistics within ten seconds, and by then the worker polls rarely.
 _SETTLE_SECONDS = 12.0
 
 _PROGRESS_SECONDS = 10.0
 
 _FLUSH = "select pg_stat_force_next_flush()"
 
-#: The statement that reads first and the one that flushes last are counted between two looks.
+#: Two of our own statements are counted between the readings: the first read and the second flush.
 _OWN_TRANSACTIONS = 2
 
 _TRANSACTIONS = "select xact_commit + xact_rollback from pg_stat_database where datname = current_database()"
@@ -27,7 +27,7 @@ _TRANSACTIONS = "select xact_commit + xact_rollback from pg_stat_database where 
 
 @dataclass(frozen=True, kw_only=True)
 class IdleReport(Report):
-    """``rss_mb`` at the end, ``cpu_percent`` of one processor, and transactions of the worker's sessions per second."""
+    """The final memory, the percentage of one CPU, and the worker's transactions per second."""
 
     seconds: float
     rss_mb: float
@@ -35,7 +35,6 @@ class IdleReport(Report):
     transactions_per_second: float
 
     def summary(self) -> str:
-        """The figures in one line for people."""
         return (
             f"{self.rss_mb:,.1f} MB RSS, {self.cpu_percent:.2f}% CPU, {self.transactions_per_second:.2f} "
             f"transactions/s (one worker with maintenance tasks, {self.seconds:g} s)"
@@ -43,18 +42,13 @@ class IdleReport(Report):
 
 
 def measure_idle(alias: str, *, seconds: float, tell: Callable[[str], None] = lambda _: None) -> IdleReport:
-    """Watch one worker process with default options and the duties, on an empty queue.
-
-    Args:
-        alias: its server is used, in a database of its own.
-        seconds: how long, after twelve in which it comes to rest.
-        tell: given a line of progress every ten seconds.
+    """Watch a worker with default options and maintenance tasks on an empty queue, after 12 seconds of warm-up.
 
     Raises:
-        BenchError: this system has no /proc, or the worker ended.
+        BenchError: The system has no /proc, or the worker exited.
     """
     with scratch_database(alias) as gateway:
-        # so that autovacuum, whose transactions count too, finds nothing to do
+        # Leave no work for autovacuum, whose transactions would be counted too.
         gateway.connection.execute("vacuum (analyze)", prepare=False)
         assignment = Assignment(alias, gateway.connection.info.dbname, has_duties=True)
         with start_crew(gateway, assignment) as [member]:

@@ -1,4 +1,4 @@
-"""Let SIGTERM end a bench as Ctrl-C does, and keep both out of where they would leave something behind."""
+"""Handle SIGTERM like Ctrl-C during a benchmark, and keep both from interrupting its cleanup."""
 
 import signal
 import threading
@@ -11,21 +11,21 @@ type _Handler = Callable[[int, FrameType | None], object] | int
 
 @contextmanager
 def sigterm_interrupts() -> Iterator[None]:
-    """Within this block SIGTERM raises KeyboardInterrupt, so that everything is put away."""
+    """Make SIGTERM raise ``KeyboardInterrupt`` in the block, so that cleanup code runs."""
     with _handled_by(signal.default_int_handler, signal.SIGTERM):
         yield
 
 
 @contextmanager
 def no_interrupts() -> Iterator[None]:
-    """Within this block neither Ctrl-C nor SIGTERM does anything: what is being put away is put away to the end."""
+    """Ignore Ctrl-C and SIGTERM in the block, so that cleanup can finish."""
     with _handled_by(signal.SIG_IGN, signal.SIGINT, signal.SIGTERM):
         yield
 
 
 @contextmanager
 def _handled_by(handler: _Handler, *numbers: signal.Signals) -> Iterator[None]:
-    """Only a main thread may say how signals are handled; in another one nothing changes."""
+    """Set signal handlers for the block. Only the main thread can, so this does nothing in other threads."""
     is_main = threading.current_thread() is threading.main_thread()
     previous = {number: signal.signal(number, handler) for number in numbers if is_main}
     try:
@@ -37,7 +37,7 @@ def _handled_by(handler: _Handler, *numbers: signal.Signals) -> Iterator[None]:
 
 @contextmanager
 def interrupts_held_back() -> Iterator[None]:
-    """Within this block this thread gets Ctrl-C later, and processes that are started in it never do."""
+    """Defer Ctrl-C in this thread until the block ends. Processes started in the block never receive it."""
     previous = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
     try:
         yield

@@ -1,4 +1,4 @@
-"""How soon an idle worker begins a job after its commit, and how much of that is the way to the claim."""
+"""Measure the time from the commit of a job until an idle worker claims it and starts it."""
 
 import random
 import time
@@ -17,14 +17,14 @@ from django_pgbroker.domain.plurals import counted
 from django_pgbroker.operations.enqueue import enqueue
 from django_pgbroker.store.gateway import Gateway
 
-#: Of the mean: the default of 70 ms is 20 to 120.
+#: Factors of the mean gap. The default of 70 ms gives 20 to 120 ms.
 _MIN_GAP = 2 / 7
 _MAX_GAP = 12 / 7
 
-#: The longest poll is 5 s by default.
+#: Well above the longest poll interval, which is 5 seconds by default.
 _PATIENCE_SECONDS = 60.0
 
-#: The first jobs find a worker whose statements are not prepared yet.
+#: The first jobs are not timed, because the worker has not prepared its statements yet.
 _WARM_UP = 5
 
 _PROGRESS_SECONDS = 5.0
@@ -40,7 +40,7 @@ where job.id = any (%s)
 class LatencyReport(Report):
     """Milliseconds from the commit of an enqueue to the start of its handler.
 
-    ``claim_p50_ms`` and ``claim_p99_ms`` are from the enqueue's statement to the claim's, by the database's clock.
+    ``claim_p50_ms`` and ``claim_p99_ms`` run from the enqueue statement to the claim, on the database's clock.
     """
 
     jobs: int
@@ -53,7 +53,6 @@ class LatencyReport(Report):
     claim_p99_ms: float
 
     def summary(self) -> str:
-        """The figures in one line for people."""
         return (
             f"commit to start: p50 {self.p50_ms:.2f} ms, p99 {self.p99_ms:.2f} ms, max {self.max_ms:.2f} ms; "
             f"enqueue to claim: p50 {self.claim_p50_ms:.2f} ms, p99 {self.claim_p99_ms:.2f} ms "
@@ -65,20 +64,16 @@ class LatencyReport(Report):
 def measure_latency(
     alias: str, *, jobs: int, gap_seconds: float, listens: bool, tell: Callable[[str], None] = lambda _: None
 ) -> LatencyReport:
-    """Enqueue one job at a time for one idle worker, and wait each time until its handler has begun.
+    """Enqueue one job at a time for an idle worker, and wait for each handler to start.
 
-    The start is told by the handler and the commit by this process, both by the monotonic clock of the machine, which
-    all its processes share.
+    The handler records its start and this process records the commit, both on the machine's monotonic clock.
 
     Args:
-        alias: its server is used, in a database of its own.
-        jobs: how many are measured, after five that are not.
-        gap_seconds: the mean pause between a start and the next enqueue; it varies at random.
-        listens: whether the worker hears of new jobs, or polls alone.
-        tell: given a line of progress every five seconds.
+        gap_seconds: The mean of the random pause between a start and the next enqueue.
+        listens: Whether the worker listens for notifications, or only polls.
 
     Raises:
-        BenchError: a job was not begun within a minute.
+        BenchError: A job didn't start within a minute.
     """
     with scratch_database(alias) as gateway:
         assignment = Assignment(alias, gateway.connection.info.dbname, "clock", listens=listens)
@@ -118,11 +113,11 @@ def _time_all(
 
 
 def _time_one(alias: str, member: Member, gap_seconds: float) -> tuple[int, float]:
-    """The id of a job, and the seconds from its commit to its start."""
-    time.sleep(gap_seconds * random.uniform(_MIN_GAP, _MAX_GAP))  # noqa: S311 - no secret
+    """Return the ID of a new job, and the seconds from its commit to its start."""
+    time.sleep(gap_seconds * random.uniform(_MIN_GAP, _MAX_GAP))  # noqa: S311 - not used for security
     committed_at: list[int] = []
     with transaction.atomic(alias):
-        # before the hook of the enqueue, which wakes the thread that announces
+        # This runs before the hook of the enqueue, which wakes the notifier thread.
         transaction.on_commit(lambda: committed_at.append(time.monotonic_ns()), using=alias)
         handle = enqueue(JOB_TYPE, ARGUMENTS, using=alias)
     if not member.pipe.poll(_PATIENCE_SECONDS):
@@ -131,7 +126,7 @@ def _time_one(alias: str, member: Member, gap_seconds: float) -> tuple[int, floa
 
 
 def _read_claims(gateway: Gateway, job_ids: list[int]) -> list[float]:
-    """The worker has ended: all it ran is acknowledged."""
+    """Return each job's seconds until its claim. The worker has exited, so all of them are acknowledged."""
     waits = [seconds for (seconds,) in gateway.connection.execute(_CLAIMED_AFTER, [job_ids]).fetchall()]
     if len(waits) != len(job_ids):
         raise BenchError(f"The result is invalid: expected {counted(len(job_ids), 'execution')}, found {len(waits):,}.")

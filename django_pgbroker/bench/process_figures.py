@@ -5,7 +5,7 @@ from pathlib import Path
 
 
 def resident_mb(process_id: int) -> float | None:
-    """The resident memory (VmRSS) of a process in units of 1,000,000 bytes; None where there is no /proc."""
+    """Return a process's resident memory (VmRSS) in units of 1,000,000 bytes, or ``None`` without /proc."""
     try:
         lines = Path(f"/proc/{process_id}/status").read_text(encoding="ascii", errors="replace").splitlines()
     except OSError:
@@ -15,11 +15,11 @@ def resident_mb(process_id: int) -> float | None:
 
 
 def processor_seconds(process_id: int) -> float | None:
-    """The seconds that a process has been on a processor, in user and system mode; None where there is no /proc."""
+    """Return a process's user and system CPU time, or ``None`` without /proc."""
     try:
         text = Path(f"/proc/{process_id}/stat").read_text(encoding="ascii", errors="replace")
     except OSError:
         return None
-    # the second field, a name in parentheses, may hold spaces
+    # The second field, a name in parentheses, may contain spaces.
     after_name = text.rpartition(")")[2].split()
     return (int(after_name[11]) + int(after_name[12])) / os.sysconf("SC_CLK_TCK")

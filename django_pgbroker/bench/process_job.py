@@ -1,4 +1,4 @@
-"""The job type that is measured in child processes, which find it by importing this module; nothing else does."""
+"""The job type of the ``process`` benchmark. Child processes register it by importing this module."""
 
 from django_pgbroker.bench.handlers import do_nothing
 from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE
@@ -7,7 +7,7 @@ from django_pgbroker.registry import JobType, registry
 
 
 def do_nothing_elsewhere(recipient: str, note: str) -> None:
-    """The same as in a thread; its module is this one."""
+    """Do nothing. The handler is defined here so that child processes import this module."""
     do_nothing(recipient, note)
 
 

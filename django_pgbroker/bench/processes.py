@@ -13,10 +13,10 @@ from django_pgbroker.domain.plurals import counted
 
 @dataclass(frozen=True, kw_only=True)
 class ProcessesReport(Report):
-    """Rates in jobs per second, medians over interleaved pairs.
+    """Rates in jobs per second, as medians of interleaved pairs.
 
-    ``jobs_per_second`` and ``wal_bytes_per_job`` are those of all processes together, ``rss_mb`` their memory after the
-    last run, None on systems without /proc.
+    ``jobs_per_second`` and ``wal_bytes_per_job`` cover all processes together. ``rss_mb`` is their memory after the
+    last run, or ``None`` on systems without /proc.
     """
 
     jobs: int
@@ -31,7 +31,6 @@ class ProcessesReport(Report):
     runs: list[dict[str, float]]
 
     def summary(self) -> str:
-        """The figures in one line for people."""
         return (
             f"{self.jobs_per_second:,.0f} jobs/s with {self.processes} processes, "
             f"{self.one_process_jobs_per_second:,.0f} jobs/s with one, ratio {self.ratio:.2f} "
@@ -50,21 +49,12 @@ def measure_processes(
     handler: str,
     tell: Callable[[str], None] = lambda _: None,
 ) -> ProcessesReport:
-    """Drain ``jobs`` jobs by one worker process and by several, in turns.
+    """Drain ``jobs`` jobs alternately with one worker process and with ``processes``, ``runs`` times each.
 
-    All of them are up and idle before the jobs can be claimed.
-
-    Args:
-        alias: its server is used, in a database of its own.
-        jobs: of one run.
-        processes: how many against one.
-        concurrency: slots of each.
-        runs: pairs; the medians count.
-        handler: ``noop`` or ``orm``.
-        tell: given a line of progress now and then.
+    All workers are connected and idle before the jobs can be claimed. ``concurrency`` is per process.
 
     Raises:
-        BenchError: not every job was completed.
+        BenchError: Not every job completed.
     """
     pairs: list[dict[str, float]] = []
     with scratch_database(alias) as gateway:

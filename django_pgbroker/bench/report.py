@@ -1,4 +1,4 @@
-"""What every measurement reports beside its figures, and how figures are made of samples."""
+"""The base class of benchmark reports, and statistics for their samples."""
 
 import math
 import os
@@ -14,43 +14,39 @@ from django_pgbroker.store.gateway import Gateway
 
 @dataclass(frozen=True, kw_only=True)
 class Report(ABC):
-    """The conditions of a measurement; its figures are the fields of the class below this one."""
+    """The environment of a benchmark. Subclasses add the results as fields."""
 
     server_version: str
     cpus: int
 
     @abstractmethod
     def summary(self) -> str:
-        """The figures in one line for people."""
+        """Return the results as one readable line."""
 
 
 def conditions(gateway: Gateway) -> dict[str, Any]:
-    """The server's version and the number of processors of this machine, as arguments of a ``Report``."""
+    """Return the server's version and this machine's CPU count, as arguments for a ``Report``."""
     [(version,)] = gateway.connection.execute("show server_version", prepare=False).fetchall()
     return {"server_version": str(version).split()[0], "cpus": os.cpu_count() or 0}
 
 
 def percentile(samples: Sequence[float], percent: float) -> float:
-    """The smallest sample that ``percent`` of all samples do not exceed.
-
-    Raises:
-        BenchError: there is no sample.
-    """
+    """Return the nearest-rank percentile, or raise ``BenchError`` if there are no samples."""
     if not samples:
         raise BenchError("Part of the benchmark produced no samples. Run it for longer.")
     return sorted(samples)[max(math.ceil(len(samples) * percent / 100) - 1, 0)]
 
 
 def milliseconds(seconds: Sequence[float], percent: float) -> float:
-    """A percentile of seconds, in milliseconds."""
+    """Return a percentile of durations in seconds, converted to milliseconds."""
     return round(percentile(seconds, percent) * 1000, 3)
 
 
 def middle(runs: Sequence[dict[str, float]], key: str) -> float:
-    """The median of one figure over all runs."""
+    """Return the median of one value over all runs."""
     return median(run[key] for run in runs)
 
 
 def rounded(run: dict[str, float]) -> dict[str, float]:
-    """The figures of one run with as many digits as mean something."""
+    """Round the values of one run to their meaningful digits."""
     return {key: round(value, 3 if key == "ratio" else 1) for key, value in run.items()}

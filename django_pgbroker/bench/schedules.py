@@ -1,4 +1,4 @@
-"""What a tick of the scheduler costs beside its own statements; next instants of many schedules; an idle tick."""
+"""Measure a scheduler tick against its bare SQL, the calculation of next run times, and an idle tick."""
 
 import json
 from collections.abc import Callable
@@ -23,7 +23,7 @@ from django_pgbroker.store.schedules.occurrences import has_due_schedules
 
 _IDLE_TICKS = 200
 
-#: Places of all kinds: none, an hour, half an hour and two hours of daylight saving.
+#: Zones with no daylight saving time, and with changes of an hour, half an hour and two hours.
 _ZONES = ("UTC", "America/New_York", "Europe/Berlin", "Australia/Lord_Howe", "Antarctica/Troll", "Asia/Kathmandu")
 
 _ADD = """
@@ -35,7 +35,7 @@ where tenant.name = 'default'
 
 _EMPTY = "truncate pgbroker.schedule_run, pgbroker.job, pgbroker.job_payload, pgbroker.job_name"
 
-#: The present five minutes are due, in each of the first so many schedules.
+#: Make the current five-minute occurrence due in the first schedules.
 _MAKE_DUE = """
 update pgbroker.schedule
 set counts_from = present.at - interval '1 microsecond', next_run_at = present.at, wake_at = pgbroker.clock()
@@ -48,9 +48,9 @@ _MAKE_IDLE = "update pgbroker.schedule set next_run_at = 'infinity', wake_at = p
 
 @dataclass(frozen=True, kw_only=True)
 class ScheduleReport(Report):
-    """Milliseconds; ``ratio`` is the time of the bare statements over that of the tick, medians of interleaved pairs.
+    """Medians of interleaved pairs. ``ratio`` is the time of the bare SQL divided by the time of the tick.
 
-    ``plan_seconds`` is the time for the next instant of each of ``planned`` schedules, in six zones.
+    ``plan_seconds`` is the time to calculate the next run of ``planned`` schedules in six time zones.
     """
 
     schedules: int
@@ -63,7 +63,6 @@ class ScheduleReport(Report):
     runs: list[dict[str, float]]
 
     def summary(self) -> str:
-        """The figures in one line for people."""
         return (
             f"tick with {counted(self.schedules, 'due schedule')} {self.tick_ms:.0f} ms, "
             f"baseline {self.floor_ms:.0f} ms, ratio {self.ratio:.2f} (median of {counted(len(self.runs), 'run')}); "
@@ -75,22 +74,19 @@ class ScheduleReport(Report):
 def measure_schedules(
     alias: str, *, schedules: int, planned: int, runs: int, tell: Callable[[str], None] = lambda _: None
 ) -> ScheduleReport:
-    """Have one tick make an occurrence of each schedule, and send the statements that it sent once more, bare.
+    """Time a tick that creates one occurrence per schedule, then replay its SQL as the baseline.
 
     Args:
-        alias: its server is used, in a database of its own.
-        schedules: that are due at once, 1,000 at most.
-        planned: schedules whose next instant is worked out, which stand in the table too while nothing is due.
-        runs: pairs; the medians count.
-        tell: given a line after each part.
+        schedules: The number that are due at once, at most 1,000.
+        planned: The number whose next run is calculated. They are also in the table during the idle ticks.
 
     Raises:
-        BenchError: a tick made more or fewer jobs than schedules were due.
+        BenchError: A tick failed or created too few jobs.
     """
     pairs: list[dict[str, float]] = []
     with scratch_database(alias) as gateway:
         _add_schedules(gateway, max(schedules, planned))
-        _tick(alias, gateway, schedules)  # plans, imports, names
+        _tick(alias, gateway, schedules)  # Warm up query plans, imports and name caches.
         for number in range(1, runs + 1):
             statements = record_statements(alias, partial(_tick, alias, gateway, schedules))
             own, bare = _tick(alias, gateway, schedules), _send_bare(alias, gateway, schedules, statements)
@@ -114,7 +110,7 @@ def measure_schedules(
 
 
 def _add_schedules(gateway: Gateway, count: int) -> None:
-    # so long a grace that a slow machine misses nothing
+    # Use a long grace period, so that a slow machine misses no occurrence.
     words = {"job": JOB_TYPE, "arguments": ARGUMENTS, "cron": "*/5 * * * *", "tz": "UTC", "grace": 86_400}
     definition = json.dumps(read_schedule(words).as_json())
     gateway.connection.execute(_ADD, {"definition": definition, "schedules": count}, prepare=False)
@@ -128,7 +124,7 @@ def _make_due(gateway: Gateway, schedules: int) -> None:
 
 
 def _tick(alias: str, gateway: Gateway, schedules: int) -> float:
-    """The seconds of one tick."""
+    """Return the seconds that one tick takes."""
     _make_due(gateway, schedules)
     began = perf_counter()
     tick = make_due_occurrences(alias, MAX_TOGETHER)
@@ -142,7 +138,7 @@ def _tick(alias: str, gateway: Gateway, schedules: int) -> float:
 
 
 def _send_bare(alias: str, gateway: Gateway, schedules: int, statements: list[str]) -> float:
-    """The seconds of a tick's statements alone."""
+    """Return the seconds that a tick's recorded statements take."""
     _make_due(gateway, schedules)
     began = perf_counter()
     with transaction.atomic(alias), connections[alias].cursor() as cursor:
@@ -154,7 +150,7 @@ def _send_bare(alias: str, gateway: Gateway, schedules: int, statements: list[st
 
 
 def _plan(planned: int, now: datetime) -> float:
-    """The seconds for the next instants of so many schedules, no two of which are alike if that can be helped."""
+    """Return the seconds to calculate the next run of ``planned`` schedules, which differ as far as possible."""
     recurrences = [
         read_schedule(
             {"job": JOB_TYPE, "cron": f"{number % 60} {number // 60 % 24} * * *", "tz": _ZONES[number % len(_ZONES)]}

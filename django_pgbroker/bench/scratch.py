@@ -1,4 +1,4 @@
-"""A migrated database that exists only while a bench runs, on the server of the project."""
+"""Create, fill and drop the temporary database that a benchmark uses on the project's server."""
 
 import json
 import os
@@ -28,7 +28,7 @@ SMALL_QUEUE = "bench_small"
 JOB_TYPE = "pgbroker_bench.job"
 HELD_TYPE = "pgbroker_bench.held"
 
-#: Jobs of one insert: a statement of a second, between two lines of progress.
+#: The number of jobs per insert, which takes about a second.
 CHUNK = 100_000
 
 _CLOSE_SECONDS = 5.0
@@ -54,7 +54,7 @@ select id, tenant_id, case when (select is_fair from pgbroker.queue where id = %
 from given
 """
 
-#: An open breaker, jobs that it has set aside, and some that have come since.
+#: Add an open breaker, with 500 pending jobs and the rest already parked.
 _HOLD = """
 with held as (
     insert into pgbroker.breaker (
@@ -81,7 +81,7 @@ _EMPTY = (
     "vacuum (analyze) pgbroker.job, pgbroker.job_payload",
 )
 
-#: Those of the project, which migrate brings in: nothing of theirs may be due here.
+#: migrate syncs the project's schedules, and none of them may become due here.
 _FORGET_SCHEDULES = "truncate pgbroker.schedule, pgbroker.schedule_run restart identity"
 
 _FORGET_LIMITS = "truncate pgbroker.job_limit, pgbroker.limit_job_type, pgbroker.limit_key"
@@ -96,12 +96,9 @@ where datname = current_database() and pid <> pg_backend_pid() and backend_type 
 
 
 def settings_for_bench(**changes: Any) -> override_settings:
-    """The project's settings, without its queues and tenants, and with notifications.
+    """Return the project's settings without its queues and tenants, with notifications on and ``changes`` applied.
 
-    ``DEBUG`` is off: Django would keep the text of every statement.
-
-    Args:
-        changes: further keys of ``settings.PGBROKER``.
+    ``DEBUG`` is off, because Django would keep the text of every statement.
     """
     ignored = ("QUEUES", "ROUTES", "TENANTS", "TENANCY", "STAFF_TENANTS")
     given = {key: value for key, value in getattr(settings, "PGBROKER", {}).items() if key not in ignored}
@@ -110,11 +107,10 @@ def settings_for_bench(**changes: Any) -> override_settings:
 
 @contextmanager
 def scratch_database(alias: str) -> Iterator[Gateway]:
-    """Point ``alias`` at a new, migrated database, give a connection to it, and drop it in the end.
+    """Point ``alias`` at a new, migrated database, yield a connection to it, and drop it afterwards.
 
     Raises:
-        BenchError: the role may not create databases.
-        django.db.Error: the server is away.
+        BenchError: The role may not create databases.
     """
     refuse_windows()
     if not registry.knows(JOB_TYPE):
@@ -151,7 +147,7 @@ def _create(wrapper: BaseDatabaseWrapper) -> None:
     try:
         wrapper.creation.create_test_db(verbosity=0, autoclobber=True, serialize=False)
     except SystemExit:
-        # Django's way out of a failed CREATE DATABASE, for test runners
+        # Django's test runner code exits if CREATE DATABASE fails.
         raise BenchError(
             "Could not create the temporary database (see the error above). The database role needs CREATEDB."
         ) from None
@@ -166,7 +162,7 @@ def _drop(wrapper: BaseDatabaseWrapper, scratch_name: str, name: str) -> None:
 
 
 def empty_tables(gateway: Gateway) -> None:
-    """Forget all jobs and all history, and let nothing of it wait for the disk where the role may say so."""
+    """Delete all jobs and history. If the role may, run a checkpoint so that no writes are left pending."""
     for command in _EMPTY:
         gateway.connection.execute(command, prepare=False)
     if gateway.connection.execute(_MAY_CHECKPOINT, prepare=False).fetchall() == [(True,)]:
@@ -198,16 +194,9 @@ def add_jobs(
     tenants: Sequence[str] = (DEFAULT_TENANT,),
     keys: int = 1,
 ) -> None:
-    """Make pending jobs, in chunks.
+    """Insert pending jobs in chunks, and log progress after each million.
 
-    Args:
-        gateway: of the scratch database.
-        jobs: how many.
-        queue: where.
-        tell: given a line after each million.
-        job_type: the name of their job type.
-        tenants: the jobs belong to these tenants in rotation.
-        keys: the jobs have this many different recipients, in rotation.
+    The jobs rotate through ``tenants``, and through ``keys`` different recipients.
     """
     params = {
         "arguments": json.dumps([make_arguments(key) for key in range(keys)]),
@@ -224,21 +213,21 @@ def add_jobs(
 
 
 def hold_back(gateway: Gateway) -> None:
-    """Beside the jobs that are there, as many of another type, which an open breaker holds back."""
+    """For each existing job, add a job of another type that is suspended by an open breaker."""
     named = "insert into pgbroker.job_type (name) values (%s) on conflict do nothing"
     gateway.connection.execute(named, [HELD_TYPE], prepare=False)
     gateway.connection.execute(_HOLD, {"held_type": HELD_TYPE}, prepare=False)
 
 
 def seed(gateway: Gateway, jobs: int, tell: Callable[[str], None] = lambda _: None, **spread: Any) -> None:
-    """Empty the tables and make pending jobs. ``spread`` is passed to ``add_jobs``."""
+    """Empty the tables and insert pending jobs. ``spread`` is passed to ``add_jobs()``."""
     empty_tables(gateway)
     add_jobs(gateway, jobs, tell=tell, **spread)
     gateway.connection.execute("analyze pgbroker.job, pgbroker.job_payload", prepare=False)
 
 
 def open_bench_gateway(alias: str) -> Gateway:
-    """A connection as a worker has it, with time for long statements and for pauses within a transaction."""
+    """Open a connection like a worker's, but without statement, lock or idle timeouts."""
     return open_gateway(
         alias, "bench", statement_timeout="0", lock_timeout="0", idle_in_transaction_session_timeout="0"
     )

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE, add_jobs
 from django_pgbroker.store.gateway import Gateway
 
-#: Jobs of one chain.
+#: The number of jobs in a chain.
 LENGTH = 10
 
 _FORGET = (
@@ -61,7 +61,7 @@ _SUMMARY = (
     """,
 )
 
-#: All that is there waits for a job that never ends.
+#: Make every existing job wait for a job that never finishes.
 _BLOCK = (
     "update pgbroker.job set state = 3, unmet = 1",
     """
@@ -72,12 +72,12 @@ _BLOCK = (
 
 
 def forget_workflows(gateway: Gateway) -> None:
-    """Empty the tables of edges and groups."""
+    """Empty the tables of dependencies and run groups."""
     _run(gateway, _FORGET)
 
 
 def make_chains(gateway: Gateway, _jobs: int) -> None:
-    """Tie the pending jobs to chains of ten."""
+    """Link the pending jobs into chains of ten."""
     tie, block = _CHAIN
     _run(gateway, (tie,), {"length": LENGTH})
     _run(gateway, (block,))
@@ -89,18 +89,18 @@ def make_group(gateway: Gateway, _jobs: int) -> None:
 
 
 def make_fan_in(gateway: Gateway, _jobs: int) -> None:
-    """Put them into one group for which one more job waits."""
+    """Put the pending jobs into one run group, and add a job that waits for it."""
     _run(gateway, _GROUP)
     _run(gateway, _SUMMARY, {"queue": QUEUE, "job_type": JOB_TYPE})
 
 
 def make_blocked(gateway: Gateway, jobs: int) -> None:
-    """Have what is there wait, and add as many jobs that do not as there should be."""
+    """Block the existing jobs, and add ``jobs`` pending ones."""
     _run(gateway, _BLOCK)
     add_jobs(gateway, jobs)
 
 
-#: By name, what makes each; given the jobs of one run, all of them pending.
+#: The function that builds each workflow from the pending jobs of one run.
 SHAPES: dict[str, Callable[[Gateway, int], None]] = {
     "chains": make_chains,
     "group": make_group,
@@ -110,7 +110,7 @@ SHAPES: dict[str, Callable[[Gateway, int], None]] = {
 
 
 def make_shape(gateway: Gateway, shape: str, jobs: int) -> None:
-    """Turn seeded jobs into one of ``SHAPES``."""
+    """Turn seeded jobs into one of ``SHAPES`` with SQL. Enqueueing a workflow would take longer than draining it."""
     SHAPES[shape](gateway, jobs)
     gateway.connection.execute(_ANALYZE, prepare=False)
 

@@ -14,16 +14,16 @@ _DEAD = "select coalesce(sum(n_dead_tup), 0)::bigint from pg_stat_all_tables whe
 
 
 def read_sizes(gateway: Gateway) -> dict[str, int]:
-    """Bytes of ``job``, ``job_payload`` and each of their indexes, by name."""
+    """Return the sizes in bytes of ``job``, ``job_payload`` and each of their indexes, by name."""
     return {name: int(size) for name, size in gateway.connection.execute(_SIZES, prepare=False).fetchall()}
 
 
 def read_dead_rows(gateway: Gateway) -> int:
-    """Dead rows of ``job``, as the server's statistics say."""
+    """Return the number of dead rows in ``job``, according to the server's statistics."""
     [(dead,)] = gateway.connection.execute(_DEAD, prepare=False).fetchall()
     return int(dead)
 
 
 def size_of_job(sizes: dict[str, int]) -> int:
-    """Bytes of ``job`` with its indexes."""
+    """Return the size in bytes of ``job`` and its indexes."""
     return sum(size for name, size in sizes.items() if not name.startswith("job_payload"))

@@ -1,4 +1,4 @@
-"""A worker in a fresh interpreter, as a bench starts it. Imported there before Django is set up: no models here."""
+"""The entry point of a benchmark's worker process. It is imported before ``django.setup()``, so it uses no models."""
 
 import os
 import threading
@@ -33,10 +33,10 @@ from django_pgbroker.worker.options import QueueShare, WorkerOptions
 from django_pgbroker.worker.session import Session
 from django_pgbroker.worker.worker import Worker
 
-#: Registers the job type of the child processes when it is imported, here and there.
+#: Importing this module registers the job type, both here and in child processes.
 PROCESS_JOB = "django_pgbroker.bench.process_job"
 
-#: All that come with the broker.
+#: The built-in middleware that the ``middleware`` benchmark enables.
 READY_MIDDLEWARE = [
     "django_pgbroker.middleware.LoggingMiddleware",
     "django_pgbroker.middleware.ConnectionHygieneMiddleware",
@@ -60,18 +60,16 @@ _HELD_OPTIONS: dict[str, dict[str, Any]] = {
 
 @dataclass(frozen=True)
 class Assignment:
-    """What a worker process is told.
+    """The configuration of a benchmark's worker process.
 
     Args:
-        alias: of the database.
-        database: the name behind the alias.
-        handler: one of ``drain.HANDLERS`` or ``isolation.BACKLOGS``, or ``clock``, which tells the bench when it began.
-        concurrency: slots.
-        listens: whether it hears of new jobs, or polls alone.
-        has_duties: whether it does the maintenance duties too.
-        tells_claims: whether it tells the bench how many seconds each claim took on the server.
-        role: if set, it runs with this database role and with ``TENANCY`` on.
-        metrics_port: if set, it serves ``/metrics`` on this loopback port.
+        database: The database name to use for ``alias``.
+        handler: One of ``drain.HANDLERS`` or ``isolation.BACKLOGS``, or ``clock``, which reports its start time.
+        listens: Whether the worker listens for notifications, or only polls.
+        runs_maintenance: Whether it also runs the maintenance tasks.
+        reports_claims: Whether it reports how many seconds each claim took on the server.
+        role: If set, it runs with this database role and with ``TENANCY`` on.
+        metrics_port: If set, it serves ``/metrics`` on this loopback port.
     """
 
     alias: str
@@ -86,12 +84,7 @@ class Assignment:
 
 
 def run_worker(assignment: Assignment, pipe: connection.Connection) -> None:
-    """Work until SIGTERM, or until the bench has died.
-
-    Args:
-        assignment: how.
-        pipe: to the bench.
-    """
+    """Run a worker until it receives SIGTERM or the parent process exits. ``pipe`` leads to the parent."""
     threading.Thread(target=_die_with_parent, daemon=True).start()
     django.setup()
     connections[assignment.alias].settings_dict["NAME"] = assignment.database
@@ -107,12 +100,7 @@ def run_worker(assignment: Assignment, pipe: connection.Connection) -> None:
 
 
 class TellingWorker(Worker):
-    """A worker that tells the price of its claims.
-
-    Args:
-        options: how it runs.
-        tell: given the seconds of each claim that found jobs, by the server's clock.
-    """
+    """A worker that passes the server's duration of each successful claim to a callback, in seconds."""
 
     def __init__(self, options: WorkerOptions, tell: Callable[[float], None]) -> None:
         super().__init__(options)
@@ -126,7 +114,7 @@ class TellingWorker(Worker):
 
 
 def _run(worker: Worker, assignment: Assignment) -> None:
-    """As ``pgbroker_worker`` does."""
+    """Run the worker as ``pgbroker_worker`` does."""
     ended = threading.Event()
     duties = [duty for duty in DUTIES if duty is not Reindexer]  # Results must not depend on the hour.
     runner = MaintenanceRunner(assignment.alias, duties, ended, label=worker.options.name)

@@ -17,7 +17,7 @@ from django_pgbroker.store.gateway import Gateway
 
 _ACTOR = "pgbroker_bench"
 
-#: From the last acknowledge of a member to the claim of what waits for the group.
+#: The time from the last member's acknowledgement to the claim of the job that waits for the group.
 _FIRE = """
 select extract(epoch from (select leased_at from pgbroker.execution where job_id = edge.job_id) - (
     select max(finished_at) from pgbroker.archived_job where run_group_id = edge.depends_on_group_id
@@ -29,10 +29,10 @@ where depends_on_group_id is not null
 
 @dataclass(frozen=True, kw_only=True)
 class WorkflowReport(Report):
-    """Jobs per second with and without a workflow, medians over interleaved pairs.
+    """Jobs per second with and without a workflow, as medians of interleaved pairs.
 
-    ``fire_ms`` is from the last acknowledge of a group's member to the claim of the job that waits for the group, the
-    median; None for shapes without one.
+    ``fire_ms`` is the median time from the last member's acknowledgement to the claim of the job that waits for the
+    group. It is ``None`` for shapes without such a job.
     """
 
     shape: str
@@ -46,7 +46,6 @@ class WorkflowReport(Report):
     runs: list[dict[str, float]]
 
     def summary(self) -> str:
-        """The figures in one line for people."""
         fire = "" if self.fire_ms is None else f", dependent job claimed after {self.fire_ms:.1f} ms"
         return (
             f"{self.shape}: {self.jobs_per_second:,.0f} jobs/s, baseline {self.plain_jobs_per_second:,.0f} jobs/s, "
@@ -65,22 +64,13 @@ def measure_workflow(
     runs: int,
     tell: Callable[[str], None] = lambda _: None,
 ) -> WorkflowReport:
-    """Drain ``jobs`` no-op jobs, once plain and once in a workflow, in turns.
+    """Drain ``jobs`` no-op jobs alternately without and with a workflow, ``runs`` times each.
 
-    ``chains`` ties them to chains of ten, ``group`` puts them into one run group, ``fan-in`` has one more job wait for
-    that group, and ``blocked`` lets as many jobs again wait for something that never ends.
-
-    Args:
-        alias: its server is used, in a database of its own.
-        shape: one of ``shapes.SHAPES``.
-        jobs: of one run.
-        concurrency: slots of a worker.
-        processes: workers.
-        runs: pairs; the medians count.
-        tell: given a line of progress now and then.
+    ``chains`` links them into chains of ten, ``group`` puts them into one run group, ``fan-in`` adds a job that waits
+    for that group, and ``blocked`` adds as many jobs that stay blocked.
 
     Raises:
-        BenchError: not every job was completed.
+        BenchError: Not every job completed.
     """
     pairs: list[dict[str, float]] = []
     with scratch_database(alias) as gateway:

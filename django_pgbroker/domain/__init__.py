@@ -1,1 +1,1 @@
-"""The rules of the broker in pure Python: states, records, verdicts, payloads, back-off. No database, no Django."""
+"""Business rules and value types in pure Python. Nothing here uses the database or imports Django."""

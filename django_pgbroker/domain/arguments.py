@@ -1,4 +1,4 @@
-"""Fit the arguments of a job to its handler's signature, so that a wrong call fails where it is made."""
+"""Check a job's arguments against its handler's signature, so that an invalid call fails when it is enqueued."""
 
 import inspect
 import types
@@ -16,7 +16,7 @@ from django_pgbroker.domain.wrappers import find_parameters, inspect_signature
 
 CONTEXT_ARGUMENT = "ctx"
 
-#: The reason where a required argument was not given.
+#: The error message for a missing argument.
 MISSING = "This argument is required."
 
 _RESERVED = RESERVED_KEYS | {CONTEXT_ARGUMENT}
@@ -26,13 +26,13 @@ _JSON_KINDS = (str, int, float, bool, list, dict, type(None))
 
 @dataclass(frozen=True, repr=False)
 class Encrypted:
-    """An argument that is already encrypted. It is stored again as it is, which needs no key."""
+    """An argument that is already encrypted. It is stored unchanged, so no key is needed."""
 
     token: str
 
 
 class Parameter(NamedTuple):
-    """One argument of a handler."""
+    """A parameter of a handler."""
 
     name: str
     is_required: bool
@@ -42,14 +42,14 @@ class Parameter(NamedTuple):
 
 @dataclass(frozen=True)
 class HandlerSignature:
-    """What a handler takes, read once so that each call is checked quickly.
+    """A handler's signature, inspected once so that each call can be checked quickly.
 
     Args:
-        parameters: the arguments that have a name, but for the context.
-        positional: the names of those that may be given by position.
-        is_open: whether it takes arguments of any other name.
-        takes_context: whether the worker gives it the job's context.
-        other_annotations: those of ``**kwargs`` and the return value.
+        parameters: The named parameters, except ``ctx``.
+        positional: The names of the parameters that can be passed by position.
+        accepts_kwargs: Whether the handler has ``**kwargs``.
+        takes_context: Whether the handler has a ``ctx`` parameter.
+        other_annotations: The annotations of ``**kwargs`` and the return value.
     """
 
     parameters: tuple[Parameter, ...]
@@ -60,11 +60,10 @@ class HandlerSignature:
 
     @property
     def names(self) -> list[str]:
-        """The names of its parameters."""
         return [parameter.name for parameter in self.parameters]
 
     def find_misfit(self, arguments: Mapping[str, object]) -> str | None:
-        """Describe an argument that is required but missing, or that the handler doesn't take."""
+        """Describe a missing or unexpected argument. Return ``None`` if there is none."""
         known = 0
         for name, is_required, _, _ in self.parameters:
             if name in arguments:
@@ -76,15 +75,15 @@ class HandlerSignature:
         return f"The handler has no parameter {show_value(min(arguments.keys() - self.names))}."
 
 
-#: Of what takes whatever is given by name.
+#: The signature of a handler that accepts any keyword arguments.
 ANY_ARGUMENTS = HandlerSignature(parameters=(), positional=(), is_open=True, takes_context=False)
 
 
 def read_signature(handler: Callable[..., Any]) -> HandlerSignature:
-    """The handler's signature, with its annotations evaluated where that is possible.
+    """Return a handler's signature, with its annotations evaluated where possible.
 
     Raises:
-        ConfigurationError: Python cannot tell the signature, or a parameter cannot be given by name as the worker does.
+        ConfigurationError: The signature can't be inspected, or a parameter can't be passed by keyword.
     """
     try:
         parameters, returned = find_parameters(handler), inspect_signature(handler).return_annotation
@@ -120,16 +119,10 @@ def read_signature(handler: Callable[..., Any]) -> HandlerSignature:
 def bind_arguments(
     job_type: str, signature: HandlerSignature, args: Sequence[object], kwargs: Mapping[str, object]
 ) -> dict[str, object]:
-    """The arguments by name, as they are stored. Defaults of the handler are left to the handler.
-
-    Args:
-        job_type: for the message.
-        signature: of the handler, from ``read_signature``.
-        args: positional arguments.
-        kwargs: arguments by name.
+    """Return the arguments by name, for storage. The handler's defaults are not filled in.
 
     Raises:
-        InvalidArguments: one is missing, unknown, given twice, reserved, or of another JSON kind than annotated.
+        InvalidArguments: An argument is missing, unknown, repeated, reserved or of the wrong JSON type.
     """
     positional = signature.positional
     if len(args) > len(positional):
@@ -184,7 +177,7 @@ def _check_argument(job_type: str, parameter: Parameter, value: object) -> None:
 
 
 def _fits(value: object, annotation: object) -> bool:
-    """Whether a value may be given for an annotation; what is no JSON kind is not judged here."""
+    """Return whether a value matches an annotation. Only JSON types are checked here."""
     origin = get_origin(annotation)
     if origin in (Union, types.UnionType):
         return any(_fits(value, part) for part in get_args(annotation))

@@ -1,4 +1,4 @@
-"""What to write instead of Celery's options, for error messages."""
+"""Error message hints that give the equivalents of Celery's options."""
 
 import re
 from fractions import Fraction

@@ -73,7 +73,7 @@ _TLS_CHOICES: dict[str, dict[str, Any]] = {
 
 @dataclass(frozen=True, repr=False)
 class Destination:
-    """One entry of the setting. See docs/how-to/outbox.md."""
+    """An entry of ``PGBROKER["OUTBOX"]``. See docs/how-to/outbox.md."""
 
     name: str
     kind: str
@@ -229,7 +229,7 @@ def _check_values(destination: Destination) -> None:
 
 
 def _check_server(server: Destination) -> None:
-    """Refuse the parts of a URL that the client would ignore or fail on."""
+    """Reject the parts of a URL that the client would ignore or fail on."""
     path = server.address.path.removeprefix("/")
     if server.kind == "redis" and not re.fullmatch(r"/?\d*", path):
         raise ConfigurationError("The path of 'url' must be the number of a Redis database.")

@@ -1,4 +1,4 @@
-"""What a handler raises to decide the fate of its own job."""
+"""Exceptions that a handler raises to retry, snooze, cancel or discard its own job."""
 
 from datetime import UTC, datetime, timedelta
 from typing import TypeGuard

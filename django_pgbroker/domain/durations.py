@@ -4,10 +4,9 @@ _UNITS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
 
 def describe_seconds(seconds: float) -> str:
-    """A duration in at most two units: ``340 ms``, ``12 s``, ``3 min 20 s``, ``5 d 4 h``.
+    """Format a duration in at most two units: ``340 ms``, ``12 s``, ``3 min 20 s``, ``5 d 4 h``.
 
-    Args:
-        seconds: the duration; a negative one (two clocks, a row from the future) counts as zero.
+    A negative duration, which clock skew can cause, counts as zero.
     """
     seconds = max(seconds, 0.0)
     if seconds < 1:
@@ -26,14 +25,14 @@ def describe_seconds(seconds: float) -> str:
 
 
 def describe_age(seconds: float) -> str:
-    """A moment in the past, roughly, in one unit: ``just now``, ``95 s ago``, ``78 min ago``, ``9 d ago``."""
+    """Format a past time in one unit: ``just now``, ``95 s ago``, ``78 min ago``, ``9 d ago``."""
     if seconds < 1:
         return "just now"
     return f"{_roughly(seconds)} ago"
 
 
 def describe_wait(seconds: float) -> str:
-    """A moment to come, roughly, in one unit: ``in 95 s``, ``in 9 d``."""
+    """Format a future time in one unit: ``in 95 s``, ``in 9 d``."""
     return f"in {_roughly(seconds)}"
 
 

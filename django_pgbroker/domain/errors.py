@@ -1,4 +1,4 @@
-"""Every error of the broker that is not a database's. Each class has a stable ``code`` that callers may rely on."""
+"""Exceptions and warnings, except database errors. Each exception has a stable ``code`` that callers can rely on."""
 
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.text import abridge, bounded_repr
@@ -14,7 +14,7 @@ def shorten_message(message: str) -> str:
 
 
 def show_value(value: object, limit: int = 100) -> str:
-    """A value as an error message shows it: never longer than ``limit``, whatever its ``repr`` does."""
+    """Format a value for an error message, in at most ``limit`` characters, even if its ``repr()`` raises."""
     try:
         shown = bounded_repr(value)
     except Exception:
@@ -79,7 +79,7 @@ class DeliveryFailed(PgbrokerError):
 
     def __init__(self, message: str, headers: dict[str, str] | None = None) -> None:
         super().__init__(message)
-        #: The worker reads ``Retry-After`` from these.
+        #: The response headers. The worker reads ``Retry-After`` from them.
         self.headers = headers
 
 
@@ -292,7 +292,7 @@ class VerbRefused(PgbrokerError):
     code = "verb_refused"
 
 
-# The class keeps its first name, because error fingerprints include it.
+# The class keeps its original name, because error fingerprints include it.
 ActionRefused = VerbRefused
 """The action is not possible in the current state of the job, run group or schedule. Tracebacks say `VerbRefused`."""
 

@@ -1,4 +1,4 @@
-"""Where handlers run: in threads, on an event loop, in child processes. For ``@job``, the settings and the worker."""
+"""Choose whether a handler runs in a thread, on an event loop or in a child process."""
 
 from enum import StrEnum
 
@@ -6,7 +6,7 @@ from django_pgbroker.domain.errors import InvalidOption, show_value
 
 
 class ExecutorKind(StrEnum):
-    """One way to run handlers; a worker has a pool of each kind that its job types need."""
+    """A way to run handlers. A worker has a pool for each kind that its job types need."""
 
     THREAD = "thread"
     ASYNC = "async"
@@ -14,11 +14,7 @@ class ExecutorKind(StrEnum):
 
 
 def read_executor(value: object) -> ExecutorKind | None:
-    """The kind of this name; ``None`` stays open.
-
-    Raises:
-        InvalidOption: there is none of this name.
-    """
+    """Validate an ``executor`` option. ``None`` means that it is not set."""
     try:
         return None if value is None else ExecutorKind(value)  # type: ignore[arg-type]
     except ValueError:
@@ -27,12 +23,9 @@ def read_executor(value: object) -> ExecutorKind | None:
 
 
 def choose_executor(own: ExecutorKind | None, of_queue: ExecutorKind | None, *, is_async: bool) -> ExecutorKind:
-    """Where the jobs of one type in one queue run.
+    """Return the executor for a job type in a queue. The job type's option overrides the queue's.
 
-    Args:
-        own: what the job type says.
-        of_queue: what the queue's settings say.
-        is_async: whether the handler is a coroutine function; only such a handler can run on the event loop.
+    A queue's ``async`` executor applies only to coroutine functions.
     """
     if own is not None:
         return own

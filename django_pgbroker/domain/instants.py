@@ -1,4 +1,4 @@
-"""Times as whole numbers, for positions in lists that are ordered by time."""
+"""Convert datetimes to and from integers, for the pagination cursors of lists that are ordered by time."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -7,10 +7,10 @@ _LATEST = (datetime.max.replace(tzinfo=UTC) - _EPOCH) // timedelta(microseconds=
 
 
 def to_microseconds(when: datetime) -> int:
-    """Microseconds from 1970 to an aware time."""
+    """Return the microseconds since 1970 of an aware datetime."""
     return (when - _EPOCH) // timedelta(microseconds=1)
 
 
 def from_microseconds(number: int) -> datetime:
-    """The time that ``to_microseconds`` wrote, or the nearest one that exists."""
+    """Reverse ``to_microseconds()``. A number that is out of range gives the nearest valid time."""
     return _EPOCH + timedelta(microseconds=min(max(number, 0), _LATEST))

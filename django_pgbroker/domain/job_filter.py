@@ -1,4 +1,4 @@
-"""Which jobs a bulk verb is for. Made by callers, commands and screens; travels as JSON to the broker's own jobs."""
+"""``JobFilter``, which selects the jobs of a bulk action. Background actions store it as JSON."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields
@@ -62,15 +62,8 @@ class JobFilter:
 
     def __post_init__(self) -> None:
         make_fields_plain(self)
-        """Check all values.
-
-        Raises:
-            InvalidOption: a state that does not exist, a naive time, a text that cannot be shown, no possible job, a
-                fingerprint that is none or is asked for of other jobs than dead letters.
-            InvalidName: a name that no queue, job type or tenant can have.
-        """
         object.__setattr__(self, "states", _read_states(self.states))
-        self.chosen_states  # noqa: B018 - raises for a word that is no state
+        self.chosen_states  # noqa: B018 - raises for an unknown state
         for name, check in (
             ("queue", check_queue_name),
             ("job_type", check_job_type_name),
@@ -140,11 +133,7 @@ def _read_states(given: object) -> tuple[str, ...]:
 
 
 def read_state(word: str) -> JobState:
-    """The state of this word.
-
-    Raises:
-        InvalidOption: there is none.
-    """
+    """Return the job state with this name, or raise ``InvalidOption``."""
     labels = {state.label: state for state in JobState}
     if word not in labels:
         raise InvalidOption(f"Unknown job state {word!r}. {suggest(str(word), labels)}")

@@ -12,10 +12,10 @@ class JobSpec(NamedTuple):
     """The stored options of a job, with all defaults applied. The SQL type ``pgbroker.job_spec`` has the same names.
 
     Args:
-        available: the earliest start; by default now.
-        expires: the latest start; by default never.
-        deadline: the latest finish; by default never.
-        run_group_id, unmet: its run group and the number of dependencies that block it, set when it is admitted.
+        available: The earliest start. Defaults to now.
+        expires: The latest start, if any.
+        deadline: The latest finish, if any.
+        run_group_id, unmet: The job's run group and its number of unmet dependencies. Both are set on insert.
     """
 
     queue: str
@@ -35,17 +35,17 @@ class JobSpec(NamedTuple):
 
 
 class NewJob(NamedTuple):
-    """One item of the enqueue pipeline.
+    """An item in the enqueue pipeline.
 
     Args:
-        arguments, headers: as JSON text.
-        using: the database alias that its options ask for.
-        links: its dependencies, run group and names.
-        follows: if set, it also depends on the previous job in the list, with this policy.
-        item: its position in ``enqueue_many()``, for errors.
-        keys: its idempotency key, then its unique or debounce key. The first key that is held decides.
-        ignores_quotas: whether it is stored even if its queue is full or its tenant is over a quota.
-        is_audited: whether the audit log records the caller, even if the job is a duplicate.
+        arguments, headers: JSON text.
+        using: The database alias that the job's options request.
+        links: The job's dependencies, run group and names.
+        follows: If set, the job also depends on the previous job in the list, with this policy.
+        item: The job's position in ``enqueue_many()``, for error messages.
+        keys: The idempotency key, then the unique or debounce key. The first key that is already held decides.
+        ignores_quotas: Whether the job is stored even if its queue is full or its tenant is over a quota.
+        is_audited: Whether the audit log records the caller, even if the job is a duplicate.
     """
 
     spec: JobSpec

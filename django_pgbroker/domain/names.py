@@ -1,4 +1,4 @@
-"""Which names queues, job types and tenants may have. Used wherever a name enters the broker."""
+"""Validate the names of queues, job types and tenants, and define the built-in names."""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -10,16 +10,16 @@ from django_pgbroker.domain.plain import plain
 
 DEFAULT_TENANT = "default"
 
-#: The job type that carries out verbs on very many jobs. Its arguments name an actor, who is trusted.
+#: The job type that runs bulk actions in the background. The actor in its arguments is trusted.
 BULK_JOB_TYPE = "pgbroker.change_jobs"
 
-#: The job type that carries out verbs on run groups with very many members.
+#: The job type that runs actions on very large run groups.
 GROUP_JOB_TYPE = "pgbroker.change_run_group"
 
 REORDER_JOB_TYPE = "pgbroker.reorder_queue"
 RELEASE_JOB_TYPE = "pgbroker.release_error"
 
-#: Job types of the broker itself: nobody writes the arguments of their jobs, copies them or brings them back.
+#: Internal job types. Their jobs can't be edited, cloned or redriven.
 OWN_JOB_TYPES = frozenset({BULK_JOB_TYPE, GROUP_JOB_TYPE, REORDER_JOB_TYPE, RELEASE_JOB_TYPE})
 
 #: The queue of outbox messages and forwarding jobs. Every database has its own.
@@ -38,11 +38,7 @@ _MAX_COMPARED_LENGTH = 500
 
 
 def check_job_type_name(name: object) -> str:
-    """Return ``name`` if a job type may have it: 1 to 200 of the characters A-Z a-z 0-9 ``_ . : -``.
-
-    Raises:
-        InvalidName: it may not.
-    """
+    """Return a valid job type name, or raise ``InvalidName``."""
     name = plain(name)
     if type(name) is str and _JOB_TYPE.fullmatch(name):
         return name
@@ -53,13 +49,7 @@ def check_job_type_name(name: object) -> str:
 
 
 def check_queue_name(name: object) -> str:
-    """Return ``name`` if a queue may have it: 1 to 100 of the characters A-Z a-z 0-9 ``_ . -``.
-
-    A colon is left out because ``--queues name:weight`` uses it.
-
-    Raises:
-        InvalidName: it may not.
-    """
+    """Return a valid queue name, or raise ``InvalidName``. Colons are reserved for ``--queues name:weight``."""
     name = plain(name)
     if type(name) is str and _QUEUE.fullmatch(name):
         return name
@@ -70,11 +60,7 @@ def check_queue_name(name: object) -> str:
 
 
 def check_tenant_name(name: object) -> str:
-    """Return ``name`` if a tenant may have it: 1 to 100 printable characters, no space at either end.
-
-    Raises:
-        InvalidName: it may not.
-    """
+    """Return a valid tenant name, or raise ``InvalidName``."""
     name = plain(name)
     if type(name) is str and 0 < len(name) <= _TENANT_LENGTH and name.isprintable() and name == name.strip():
         return name
@@ -101,7 +87,7 @@ def find_route(name: str, routes: Mapping[str, str]) -> str | None:
 
 
 def suggest(name: str, known: Iterable[str]) -> str:
-    """A sentence with the known names that resemble ``name``, or with all of them when there are few; may be empty."""
+    """Return a sentence that suggests similar names, or lists all names if there are few. It may be empty."""
     name = name[:_MAX_COMPARED_LENGTH]
     names = sorted(known)
     folded = {other.casefold(): other for other in names}

@@ -20,10 +20,10 @@ MAX_DELAY = timedelta(days=36_525)
 MAX_TEXT_LENGTH = 200
 MAX_TAGS = 100
 
-#: Of a job, a worker, or anything else that the database numbers.
+#: The largest ID that the database can assign to a job, a worker or any other row.
 MAX_ID = 2**63 - 1
 
-#: What an option is called elsewhere.
+#: The names that other libraries use for our options, for error messages.
 _OTHER_WORDS = {
     "alias": "using",
     "backoff": "retry",
@@ -70,7 +70,7 @@ class EnqueueOptions(TypedDict, total=False):
 _OptionFields: Any = make_dataclass(
     "_OptionFields",
     [(name, annotation, None) for name, annotation in EnqueueOptions.__annotations__.items()],
-    namespace={"__post_init__": lambda self: None},  # Otherwise, __init__() wouldn't call that of the subclass.
+    namespace={"__post_init__": lambda self: None},  # Without it, __init__() would skip the subclass's.
     frozen=True,
 )
 
@@ -109,12 +109,7 @@ def describe_unknown_job_option(name: str, place: str) -> str:
 
 
 def describe_unknown(name: str, known: Iterable[str]) -> str:
-    """What to say of a keyword that is no option, with the one that was probably meant.
-
-    Args:
-        name: the keyword.
-        known: the options there are.
-    """
+    """Return the error message for an unknown option, with a suggestion from ``known``."""
     options = sorted(known)
     meant = _OTHER_WORDS.get(name)
     if meant in options:
@@ -127,7 +122,7 @@ def describe_unknown(name: str, known: Iterable[str]) -> str:
 
 
 class Instant(NamedTuple):
-    """A checked time: seconds from the database's clock, or an aware time. Both ``None`` means not given."""
+    """A validated time: either seconds from now on the database's clock, or an aware datetime. Both may be ``None``."""
 
     seconds: float | None = None
     at: datetime | None = None
@@ -137,15 +132,7 @@ NOT_GIVEN = Instant()
 
 
 def read_duration(name: str, value: Any) -> float:
-    """A span as seconds.
-
-    Args:
-        name: of the option, for the message.
-        value: a timedelta, or a number of seconds.
-
-    Raises:
-        InvalidOption: it is neither, negative, not finite, or more than 100 years.
-    """
+    """Return a timedelta or a number as seconds, from 0 to 100 years."""
     seconds = value.total_seconds() if isinstance(value, timedelta) else value
     if isinstance(seconds, bool) or not isinstance(seconds, int | float):
         raise InvalidOption(f"{name} must be a timedelta or a number of seconds, got {show_value(value)}.")
@@ -155,11 +142,7 @@ def read_duration(name: str, value: Any) -> float:
 
 
 def read_time(name: str, value: Any) -> datetime:
-    """An aware time, at most 100 years ahead.
-
-    Raises:
-        InvalidOption: it is naive, no datetime, or too far away.
-    """
+    """Return an aware datetime in UTC. It must be at most 100 years in the future."""
     if not isinstance(value, datetime):
         raise InvalidOption(f"{name} must be an aware datetime, got {show_value(value)}.")
     if value.utcoffset() is None:
@@ -178,11 +161,7 @@ def read_time(name: str, value: Any) -> datetime:
 
 
 def read_moment(name: str, value: Any) -> Instant:
-    """A span from now or an aware time; ``None`` stays open.
-
-    Raises:
-        InvalidOption: as ``read_duration`` and ``read_time``.
-    """
+    """Validate a duration from now, an aware datetime or ``None``."""
     if value is None:
         return NOT_GIVEN
     if isinstance(value, datetime):
@@ -191,11 +170,7 @@ def read_moment(name: str, value: Any) -> Instant:
 
 
 def read_seconds(name: str, value: Any, low: int, high: int) -> int:
-    """A span in whole seconds, as a timedelta or a number.
-
-    Raises:
-        InvalidOption: as ``read_whole``.
-    """
+    """Return a timedelta or a number as whole seconds, from ``low`` to ``high``."""
     if type(value) is int and low <= value <= high:
         return value
     number = value.total_seconds() if isinstance(value, timedelta) else value
@@ -207,11 +182,7 @@ def read_seconds(name: str, value: Any, low: int, high: int) -> int:
 
 
 def read_whole(name: str, value: Any, low: int, high: int) -> int:
-    """A whole number within bounds.
-
-    Raises:
-        InvalidOption: it is no whole number, or out of bounds.
-    """
+    """Return an integer from ``low`` to ``high``."""
     if type(value) is int and low <= value <= high:
         return value
     if not _is_whole(value) or not low <= value <= high:
@@ -224,11 +195,7 @@ def _is_whole(number: object) -> bool:
 
 
 def read_text(name: str, value: Any) -> str | None:
-    """A short text of printable characters, or ``None``.
-
-    Raises:
-        InvalidOption: it is no text, too long, or has characters that cannot be shown.
-    """
+    """Return a string of 1 to 200 printable characters, or ``None``."""
     if value is None:
         return None
     if not isinstance(value, str) or not 0 < len(value) <= MAX_TEXT_LENGTH or not value.isprintable():
@@ -239,11 +206,7 @@ def read_text(name: str, value: Any) -> str | None:
 
 
 def read_required_text(name: str, value: Any) -> str:
-    """A short text of printable characters.
-
-    Raises:
-        InvalidOption: as ``read_text``, and for ``None``.
-    """
+    """Like ``read_text()``, but reject ``None``."""
     text = read_text(name, value)
     if text is None:
         raise InvalidOption(f"{name} must be a string of 1 to {MAX_TEXT_LENGTH} printable characters, got None.")
@@ -251,7 +214,7 @@ def read_required_text(name: str, value: Any) -> str:
 
 
 def _check_after(name: str, limit: Any, begin: Any) -> None:
-    # a span and a time can only be compared by the database's clock; such a job simply expires
+    # Comparing a duration with a datetime needs the database's clock. If such a limit is too early, the job expires.
     if limit is None or begin is None or isinstance(limit, datetime) is not isinstance(begin, datetime):
         return
     read_moment(name, limit)
@@ -267,7 +230,7 @@ def _check_after(name: str, limit: Any, begin: Any) -> None:
 
 
 def read_number(meant: int | str) -> int | None:
-    """The id that a number, or a text such as ``7`` or ``#7``, stands for; ``None`` where nothing can have it."""
+    """Return the ID for an integer or for text such as ``7`` or ``#7``, or ``None`` if it can't be an ID."""
     if isinstance(meant, int):
         return plain(meant) if 0 < meant <= MAX_ID else None
     text = meant.removeprefix("#").lstrip("0")
@@ -284,16 +247,12 @@ def read_handle_id(kind: str, value: Any) -> int:
 
 
 def write_fingerprint(fingerprint: int) -> str:
-    """A fingerprint as people see it: 16 hexadecimal digits."""
+    """Format a fingerprint as 16 hexadecimal digits."""
     return f"{fingerprint:016x}"
 
 
 def read_fingerprint(value: object) -> int:
-    """A fingerprint from what people write: 16 hexadecimal digits, or the number itself.
-
-    Raises:
-        InvalidOption: nothing has such a fingerprint.
-    """
+    """Return a fingerprint that is given as 16 hexadecimal digits or as an integer."""
     value = plain(value)
     number = value if isinstance(value, int) and not isinstance(value, bool) else 0
     if isinstance(value, str) and len(value) == 16 and set(value) <= set("0123456789abcdefABCDEF"):

@@ -1,14 +1,14 @@
-"""The headers that are the broker's own: kept with a job, refused to middleware, never shown to handlers."""
+"""Internal job headers. They are stored with the job, but middleware can't set them and handlers don't see them."""
 
 from typing import Any
 
-#: The retry policy that was given with one job.
+#: The retry policy that the job was enqueued with.
 RETRY_HEADER = "pgbroker.retry"
 
-#: The occurrence of a schedule that the job was made for.
+#: The schedule occurrence that created the job.
 SCHEDULE_HEADER = "pgbroker.schedule"
 
-#: The job's sequence key. ``store/fragments/insert_jobs.sql`` reads it.
+#: The job's sequence key. The SQL fragment ``insert_jobs`` reads it.
 SEQUENCE_HEADER = "pgbroker.sequence"
 
 #: How a task of Django's Tasks framework was enqueued.
@@ -17,7 +17,7 @@ TASK_HEADER = "pgbroker.task"
 #: The options of the job that a forwarding job creates.
 FORWARD_HEADER = "pgbroker.forward"
 
-#: The upcast arguments that limits read, under the job's version. ``store/fragments/limit_arguments.sql`` reads it.
+#: The upcast arguments for limits, keyed by the job's version. The SQL fragment ``limit_arguments`` reads it.
 UPCAST_HEADER = "pgbroker.upcast"
 
 #: The tenants that were active when a background action was requested. Without it, the job sees only its own tenant.
@@ -27,5 +27,5 @@ OWN_HEADERS = frozenset({FORWARD_HEADER, RETRY_HEADER, SCHEDULE_HEADER, SEQUENCE
 
 
 def hide_own(headers: dict[str, Any]) -> dict[str, Any]:
-    """The headers that are the project's own."""
+    """Return the headers without the internal ones."""
     return {name: value for name, value in headers.items() if name not in OWN_HEADERS}

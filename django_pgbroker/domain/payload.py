@@ -1,4 +1,4 @@
-"""Strict JSON: what goes in comes out unchanged, or is refused with its path.
+"""Strict JSON encoding: a value either survives the round trip unchanged, or is rejected with its path.
 
 ``domain/typed`` extends this for arguments and results. The rules are in docs/reference/payload.md.
 """
@@ -18,10 +18,10 @@ from django_pgbroker.domain.redaction import redact
 from django_pgbroker.domain.text import abridge, bounded_repr
 
 DEFAULT_LIMIT_BYTES = 65_536
-#: The limit for arguments that go to a storage.
+#: The limit for arguments that are offloaded to a file storage.
 MAX_PAYLOAD_BYTES = 100 * 1024 * 1024
 DEEPEST_LEVEL = 100
-#: About 4,200 digits; Python itself refuses to read back more than 4,300.
+#: About 4,200 digits. Python refuses to parse more than 4,300.
 MAX_INTEGER_BITS = 14_000
 
 TYPES_KEY = "pgbroker.types"
@@ -54,44 +54,26 @@ _HINTS = {
 
 
 class JsonList(list[Any]):
-    """A list that has more to it and arrives as a plain one; any other subclass of list is refused."""
+    """Base class for list subclasses that may be stored as a plain list. Other subclasses are rejected."""
 
 
 def encode_arguments(arguments: Mapping[str, object], limit: int = DEFAULT_LIMIT_BYTES) -> str:
-    """The arguments of a job as JSON text.
-
-    Args:
-        arguments: the handler's arguments by name.
-        limit: the most bytes that the text may have in UTF-8.
+    """Return a job's arguments as JSON text.
 
     Raises:
-        InvalidPayload: a value is no strict JSON; its path begins with ``arguments``.
-        PayloadTooLarge: the text is longer than ``limit``.
+        InvalidPayload: A value is not strict JSON. The path starts with ``arguments``.
+        PayloadTooLarge: The text exceeds ``limit`` bytes in UTF-8.
     """
     return _encode_within(arguments if type(arguments) is dict else dict(arguments), "arguments", limit)
 
 
 def encode_memory(value: object, path: str, limit: int = DEFAULT_LIMIT_BYTES) -> str:
-    """What a job remembers over its attempts as JSON text, by the same rules.
-
-    Args:
-        value: the result of a step, or a cursor.
-        path: what it is, as the errors call it.
-        limit: the most bytes that the text may have in UTF-8.
-
-    Raises:
-        InvalidPayload: a value is no strict JSON.
-        PayloadTooLarge: the text is longer than ``limit`` bytes.
-    """
+    """Like ``encode_arguments()``, for a step's result or a cursor. ``path`` names the value in errors."""
     return _encode_within(value, path, limit)
 
 
 def read_json(text: str, **options: Any) -> Any:
-    """Parse JSON that a person entered, like ``json.loads()``.
-
-    Raises:
-        ValueError: the text is invalid or nested too deeply for the parser.
-    """
+    """Parse JSON that a user entered, like ``json.loads()``, but raise ``ValueError`` if it is nested too deeply."""
     try:
         return json.loads(text, **options)
     except RecursionError:
@@ -99,11 +81,9 @@ def read_json(text: str, **options: Any) -> Any:
 
 
 def sanitise_text(text: str, limit: int) -> str:
-    """Text that PostgreSQL can store: NUL and lone surrogates as visible escapes, cut to ``limit`` with a mark.
+    """Return redacted text that PostgreSQL can store, with NUL and lone surrogates escaped.
 
-    Args:
-        text: anything, such as the message of an exception.
-        limit: the most characters of the answer; room for the mark (50 characters) is assumed.
+    Text that exceeds ``limit`` characters is truncated and marked. ``limit`` must leave 50 characters for the mark.
     """
     text = redact(text)
     clean = text[: limit + 1].replace("\x00", r"\x00").encode("utf-8", "backslashreplace").decode("utf-8")
@@ -114,7 +94,7 @@ def sanitise_text(text: str, limit: int) -> str:
 
 
 def _encode_within(value: object, root: str, limit: int) -> str:
-    """Both passes stop at the limit, so the work depends on the limit and not on the value."""
+    """Encode a value. Both passes stop at the limit, so a huge value takes no longer than one of the maximum size."""
     if (text := encode_plain(value, limit)) is not None:
         return text
     encoder = Encoder(root, limit)
@@ -271,7 +251,7 @@ def _is_string(kind: type) -> bool:
 
 
 def _encode_text(value: str, path: str, limit: int) -> str:
-    """A string is cut to ``limit`` characters. With its quotes it still exceeds the limit, so it is never stored."""
+    """Encode at most ``limit`` characters. A truncated string exceeds the limit with its quotes, so is never stored."""
     text = str.__getitem__(value, slice(limit))
     if "\x00" in text:
         raise InvalidPayload(path, "PostgreSQL cannot store the NUL character. Remove it or encode the string.")
@@ -294,7 +274,7 @@ def _encode_float(value: float, path: str) -> str:
     text = repr(value)
     if "e" not in text:
         return text
-    # jsonb keeps decimals, not exponents: 1e+22 would come back as an int
+    # jsonb doesn't keep exponents, so 1e+22 would be read back as an int.
     plain = format(Decimal(text), "f")
     return plain if "." in plain else plain + ".0"
 
@@ -323,7 +303,7 @@ def _explain(value: object) -> str:
 def _show(key: object) -> str:
     try:
         return bounded_repr(key)[:80].encode("ascii", "backslashreplace").decode()
-    except ValueError:  # a number of more digits than Python writes
+    except ValueError:  # The integer has more digits than Python will format.
         return f"a {type(key).__name__}"
 
 

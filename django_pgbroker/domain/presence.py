@@ -1,15 +1,13 @@
-"""Whether a worker is alive, judged by its heartbeat. Used by the overview and the screens."""
+"""Derive a worker's status from its heartbeat, and format its queues."""
 
 from collections.abc import Mapping
 from enum import StrEnum
 
-#: A worker that missed this many heartbeats is taken for dead. Its jobs come back by their own leases, never by this.
+#: A worker is considered lost after missing this many heartbeats. Only lease expiry, not this, reclaims its jobs.
 LOST_AFTER_HEARTBEATS = 5
 
 
 class Presence(StrEnum):
-    """What is known about a worker process."""
-
     ALIVE = "alive"
     DRAINING = "draining"
     LOST = "lost"
@@ -24,14 +22,14 @@ def judge_presence(
     is_draining: bool,
     stop_reason: str | None = None,
 ) -> Presence:
-    """The presence of one worker.
+    """Return a worker's status.
 
     Args:
-        heartbeat_age_seconds: how long ago it last reported, by the database's clock.
-        heartbeat_seconds: how often it promised to report.
-        has_stopped: it, or the presence duty, has recorded its end.
-        is_draining: it finishes what runs, or was asked to drain or to stop.
-        stop_reason: the recorded reason of its end; the presence duty writes ``lost``.
+        heartbeat_age_seconds: The time since its last heartbeat, on the database's clock.
+        heartbeat_seconds: Its heartbeat interval.
+        has_stopped: Whether the worker or a maintenance task has recorded that it stopped.
+        is_draining: Whether it is draining, or was asked to drain or stop.
+        stop_reason: The recorded reason. The maintenance task writes ``lost``.
     """
     if has_stopped:
         return Presence.LOST if stop_reason == Presence.LOST else Presence.STOPPED
@@ -41,11 +39,7 @@ def judge_presence(
 
 
 def describe_queues(queues: object) -> str:
-    """The queues that a worker serves, as it was told on its command line: ``critical:5, default``.
-
-    Args:
-        queues: name to weight, as the worker's row holds them.
-    """
+    """Format a worker's queues and their weights as on its command line: ``critical:5, default``."""
     if isinstance(queues, Mapping):
         return ", ".join(name if weight == 1 else f"{name}:{weight}" for name, weight in queues.items())
     if isinstance(queues, list | tuple):

@@ -11,15 +11,7 @@ HIGHEST_PRIORITY = 100
 
 
 def resolve_priority(priority: int | str, levels: Mapping[str, int]) -> int:
-    """The number for a priority that is given as a number or as the name of a level. Higher runs first.
-
-    Args:
-        priority: -100 to 100, or a key of ``levels``.
-        levels: the named levels of the settings.
-
-    Raises:
-        InvalidOption: no such level, no whole number, or out of bounds.
-    """
+    """Return the number for a priority from -100 to 100 or for the name of a level. Higher priorities run first."""
     priority = plain(priority)
     if isinstance(priority, str):
         if priority not in levels:

@@ -1,4 +1,4 @@
-"""How far a job is, as its handler tells it. For ``ctx.progress``, the worker and the admin."""
+"""The progress that a handler reports with ``ctx.progress()``."""
 
 import math
 from typing import NamedTuple
@@ -31,7 +31,7 @@ class Progress(NamedTuple):
 
 
 class ProgressReport(NamedTuple):
-    """The newest progress of one claim; None where the job only has to be marked as one that leaves rows behind."""
+    """The latest progress of a claimed job. ``None`` only marks the job as having rows to clean up."""
 
     job_id: int
     lease_token: int
@@ -39,15 +39,9 @@ class ProgressReport(NamedTuple):
 
 
 def make_progress(done: object, total: object = None, stage: object = None) -> Progress:
-    """What a handler tells, checked so that it can be stored.
+    """Validate the arguments of ``ctx.progress()``, or raise ``InvalidOption``.
 
-    Args:
-        done: a finite number, 0 or more.
-        total: None, or a finite number above 0; ``done`` may exceed it.
-        stage: None or a text; what PostgreSQL cannot store is escaped, what is too long is cut.
-
-    Raises:
-        InvalidOption: a value is none of these; the message names it.
+    ``done`` may exceed ``total``. ``stage`` is escaped and truncated so that PostgreSQL can store it.
     """
     if stage is not None and not isinstance(stage, str):
         raise InvalidOption(f"progress(): stage must be a string or None, got {show_value(stage)}.")

@@ -33,13 +33,13 @@ def read_queue_databases(value: Any) -> Mapping[str, str]:
 
 
 def id_range_of(alias: str) -> range:
-    """Return the job and run group IDs of a database other than ``PGBROKER["DATABASE"]``."""
+    """Return the range of job and run group IDs of a database other than ``PGBROKER["DATABASE"]``."""
     start = (crc32(alias.encode()) % _RANGES + 1) * IDS_PER_DATABASE
     return range(start, start + IDS_PER_DATABASE)
 
 
 def check_database_aliases(aliases: Sequence[str]) -> None:
-    """Refuse aliases that can't be part of a job type's name, or that would share their IDs."""
+    """Reject aliases that can't be part of a job type's name, or that would share an ID range."""
     owners: dict[range, str] = {}
     for alias in aliases:
         try:

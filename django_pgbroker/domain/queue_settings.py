@@ -13,13 +13,13 @@ from django_pgbroker.domain.names import check_queue_name
 from django_pgbroker.domain.options import MAX_ID
 from django_pgbroker.domain.plain import plain
 
-#: 200 steps of priority times this is 6.3 years: ``claim_order`` stays a date that PostgreSQL and Python can hold.
+#: Over 200 priority levels this is 6.3 years, so ``claim_order`` stays a valid date in PostgreSQL and Python.
 MAX_AGEING_SECONDS = 1_000_000
 
 
 @dataclass(frozen=True)
 class QueueSettings:
-    """What the settings say of one declared queue."""
+    """The options of one queue in ``PGBROKER["QUEUES"]``."""
 
     ageing_seconds: int
     executor: ExecutorKind | None = None
@@ -32,19 +32,13 @@ class QueueSettings:
     latency_objective_seconds: float | None = None
 
 
-#: What ``QUEUES`` may say of a queue.
 _QUEUE_OPTIONS = tuple(each.name for each in fields(QueueSettings))
 
 
 def read_queues(value: Any, ageing: int) -> Mapping[str, QueueSettings] | None:
-    """What ``PGBROKER["QUEUES"]`` says of each queue; None where it declares none.
+    """Validate ``PGBROKER["QUEUES"]``, which is a list of names, a dict that maps names to options, or ``None``.
 
-    Args:
-        value: a list of names, a dict of name to options, or None.
-        ageing: seconds, for queues that name none.
-
-    Raises:
-        ConfigurationError: a name or an option is impossible.
+    ``ageing`` is the default for ``ageing_seconds``.
     """
     if value is None:
         return None

@@ -1,4 +1,4 @@
-"""The values that travel between the floors: claims down to the slots, verdicts up to the database."""
+"""The records that the store, the worker and maintenance tasks exchange, such as claimed jobs and their results."""
 
 from typing import NamedTuple
 
@@ -7,11 +7,11 @@ from django_pgbroker.domain.states import JobState, Outcome
 
 
 class ClaimedJob(NamedTuple):
-    """A job that this process holds a lease on. The fields are the columns of ``claim_jobs.sql``, in their order.
+    """A job that this process holds a lease on. The fields are the columns of ``claim_jobs``, in order.
 
-    Times are epoch seconds of the database's clock; ``arguments`` and ``headers`` are JSON as text. ``has_begun`` is
-    false for a claim that waits in the process; ``left_behind`` counts jobs that are claimed only into a free slot.
-    ``key_suffix`` is None for a job with the idempotency key of 0.1.0.
+    Times are epoch seconds on the database's clock. ``arguments`` and ``headers`` are JSON text. ``has_begun`` is false
+    for a prefetched job. ``left_behind`` counts the jobs that can only be claimed into a free slot. ``key_suffix`` is
+    ``None`` for a job with the idempotency key of 0.1.0.
     """
 
     id: int
@@ -38,19 +38,19 @@ class ClaimedJob(NamedTuple):
     left_behind: int
     key_suffix: int | None = None
     tenant_name: str = DEFAULT_TENANT
-    #: The number of worker crashes that the job was running in since it last ran to its end.
+    #: The number of worker crashes that the job was involved in since its handler last finished.
     suspicion: int = 0
     #: The keys of concurrency limits and of the sequence that the job holds while it runs.
     key_ids: list[int] | None = None
 
 
 class PollStatus(NamedTuple):
-    """What a poll found out about its queue, apart from the jobs that it claimed.
+    """Information that a poll returns about its queue, besides the claimed jobs.
 
     Args:
-        limited: the jobs found that are subject to a limit or a sequence.
-        token_seconds: the time until a rate limit lets another job of the queue start.
-        parked, without_slot, busy_keys: why jobs were not admitted.
+        limited: The number of jobs found that are subject to a limit or a sequence.
+        token_seconds: The time until a rate limit lets another job of the queue start.
+        parked, without_slot, busy_keys: Counts of the reasons why jobs were not admitted.
     """
 
     is_fair: bool
@@ -64,7 +64,7 @@ class PollStatus(NamedTuple):
 
 
 class ErrorRecord(NamedTuple):
-    """What is kept of an exception, or of a failure without one; every text can be stored by PostgreSQL."""
+    """The stored details of a failure, with or without an exception. All text is safe to store in PostgreSQL."""
 
     error_class: str
     message: str
@@ -73,10 +73,10 @@ class ErrorRecord(NamedTuple):
 
 
 class AttemptResult(NamedTuple):
-    """What one claim of a job comes to: the outcome of this execution and the next state of the job.
+    """The outcome of an attempt and the job's next state.
 
-    ``result`` is JSON as text. ``delay_seconds`` counts from the acknowledge, for next states that wait. One of a
-    transactional job ``is_recorded`` when it reaches the worker: there is nothing left to acknowledge.
+    ``result`` is JSON text. ``delay_seconds`` counts from the acknowledgement. ``is_recorded`` is true if an atomic job
+    has already stored the result in its own transaction, so there is nothing to acknowledge.
     """
 
     job_id: int
@@ -92,14 +92,17 @@ class AttemptResult(NamedTuple):
 
 
 class AckReport(NamedTuple):
-    """The exceptions of an acknowledge: ``busy`` ids are tried again, ``stale`` ids are no longer ours."""
+    """The IDs that were not acknowledged: ``busy`` jobs are tried again, and ``stale`` jobs have lost their lease."""
 
     busy: frozenset[int]
     stale: frozenset[int]
 
 
 class RenewalReport(NamedTuple):
-    """The exceptions of a renewal: ``busy`` ids come next time, ``stale`` are lost, ``cancelled`` must end."""
+    """The IDs that need attention after a lease renewal.
+
+    ``busy`` jobs are renewed next time, ``stale`` jobs have lost their lease, and ``cancelled`` jobs must stop.
+    """
 
     busy: frozenset[int]
     stale: frozenset[int]
@@ -107,7 +110,7 @@ class RenewalReport(NamedTuple):
 
 
 class ExpiredLease(NamedTuple):
-    """A running job whose lease is over, as ``find_lapsed_jobs.sql`` saw it."""
+    """A running job whose lease has expired."""
 
     id: int
     lease_token: int
@@ -136,7 +139,7 @@ class ExpiredLease(NamedTuple):
 
 
 class OverdueJob(NamedTuple):
-    """A running job that its worker should have stopped, as ``find_overdue_jobs.sql`` saw it."""
+    """A running job that its worker should have stopped, from ``find_overdue_jobs``."""
 
     id: int
     lease_token: int
@@ -152,7 +155,7 @@ class OverdueJob(NamedTuple):
 
 
 class ReclaimedJob(NamedTuple):
-    """A job that was taken back from a dead or stalled worker, and where it went."""
+    """A job that was reclaimed from a dead or stalled worker, and its new state."""
 
     id: int
     worker_id: int | None
@@ -166,10 +169,13 @@ class ReclaimedJob(NamedTuple):
 
 
 class Promotion(NamedTuple):
-    """How many scheduled jobs became pending, the seconds until the next one is due (None: none waits), and how far.
+    """The result of moving due jobs from scheduled to pending.
 
-    ``promoted_to`` is the latest time of those that moved, in epoch seconds; None when none did. ``put_off`` counts due
-    retries that the budget left scheduled.
+    Args:
+        moved: The number of jobs promoted.
+        next_due_seconds: The time until the next job is due, or ``None`` if no job is scheduled.
+        promoted_to: The latest due time of the promoted jobs in epoch seconds, or ``None`` if there were none.
+        postponed: The number of due retries that stay scheduled because of the retry budget.
     """
 
     moved: int
@@ -179,10 +185,13 @@ class Promotion(NamedTuple):
 
 
 class Gates(NamedTuple):
-    """What the database keeps from running, or from being told, at this moment.
+    """The current effects of circuit breakers, quarantines and muted errors.
 
-    ``barred_types`` are ids of job types in quarantine or behind a tripped breaker, ``barred_queues`` ids of queues
-    behind one, ``probes`` ids of the jobs that may run all the same; ``quarantined`` and ``muted`` are fingerprints.
+    Args:
+        suspended_types: The IDs of job types that are quarantined or have a tripped breaker.
+        suspended_queues: The IDs of queues that have a tripped breaker.
+        probes: The IDs of the jobs that may run anyway.
+        quarantined, muted: Error fingerprints.
     """
 
     barred_types: frozenset[int] = frozenset()
@@ -193,10 +202,12 @@ class Gates(NamedTuple):
 
 
 class Orders(NamedTuple):
-    """What operators ask of a worker, brought back by its heartbeat, and the database's time in epoch seconds.
+    """The commands and state that a worker receives with each heartbeat.
 
-    ``concurrency`` is how many handlers are to run at once (None: as at its start), ``paused_queues`` are to be left,
-    ``gates`` what is barred.
+    Args:
+        epoch_seconds: The database's time.
+        concurrency: The number of handlers to run at once, or ``None`` for the number that the worker started with.
+        paused_queues: The queues that this worker must not claim from.
     """
 
     drain: bool

@@ -24,7 +24,7 @@ _NAME_CHECKS = {"queue": check_queue_name, "job_type": check_job_type_name, "ten
 
 @dataclass(frozen=True)
 class Rule:
-    """``names`` maps ``queue``, ``job_type`` and ``tenant`` to the matching names. A missing key matches every job."""
+    """A retention rule. ``names`` maps ``queue``, ``job_type`` and ``tenant`` to names. A missing key matches all."""
 
     days: int | None
     states: frozenset[JobState]
@@ -89,7 +89,7 @@ class RetentionPolicy:
         return bool(self.list_row_periods(dead=False) or self.list_row_periods(dead=True))
 
     def as_json(self) -> str:
-        """Return the row periods for ``fragments/retention_actions.sql``. Equal policies give equal text."""
+        """Return the row periods for the SQL fragment ``retention_actions``. Equal policies give equal text."""
         rules = [{"days": rule.days, "states": rule.states, **rule.names} for rule in self.row_rules]
         policy = {"rules": rules, "result_days": self.result_days, "error_days": self.error_days}
         return json.dumps(policy, default=sorted, sort_keys=True)

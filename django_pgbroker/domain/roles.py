@@ -4,16 +4,16 @@ from enum import IntEnum
 
 
 class Role(IntEnum):
-    """A group of people; ``pgbroker_roles`` makes a Django group of each."""
+    """A default set of permissions, which includes those of the lower roles. ``pgbroker_roles`` creates its group."""
 
-    #: Sees every screen, changes nothing.
+    #: Can view every admin page.
     VIEWER = 1
-    #: On call: cancels, retries, pauses.
+    #: Can also cancel, retry and pause.
     OPERATOR = 2
-    #: Redrives and purges, edits what jobs carry, enqueues by hand.
+    #: Can also redrive, purge, edit arguments and enqueue manually.
     ADMIN = 3
 
     @property
     def group_name(self) -> str:
-        """The name of its Django group."""
+        """The name of the role's Django group."""
         return f"pgbroker {self.name.lower()}"

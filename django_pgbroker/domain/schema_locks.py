@@ -26,11 +26,11 @@ begin
 end
 $$"""
 
-#: One migrator at a time and database. Taken before the lock timeout, which would count for it too.
+#: Allows one migration at a time per database. Take it before setting the lock timeout, which would apply to it.
 MIGRATE_LOCK = int.from_bytes(b"pgbroker")
 
-#: One process at a time and database builds partitions or drops them.
+#: Allows one process at a time per database to create or drop partitions.
 PARTITION_LOCK = int.from_bytes(b"pgb:part")
 
-#: One process at a time and database rebuilds indexes.
+#: Allows one process at a time per database to rebuild indexes.
 REINDEX_LOCK = int.from_bytes(b"pgb:ridx")

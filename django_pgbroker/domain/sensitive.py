@@ -17,7 +17,7 @@ from django_pgbroker.domain.redaction import REDACTED
 from django_pgbroker.domain.typed.decoding import split_types
 from django_pgbroker.domain.typed.records import dump_record, is_pydantic, is_record
 
-#: Starts the reason of a job that a worker could not decrypt. ``acknowledge_jobs.sql`` doesn't count it as a snooze.
+#: Starts the reason of a job that a worker could not decrypt. ``acknowledge_jobs`` doesn't count it as a snooze.
 WAITING_FOR_KEY = "waiting for an encryption key: "
 
 _TOKEN = re.compile(r"gAAAA[A-Za-z0-9_=-]{95,}")
@@ -124,7 +124,7 @@ def read_sensitive(given: object, signature: HandlerSignature) -> frozenset[str]
 
 
 def looks_like_credential(name: str, kind: object) -> bool:
-    """``kind`` is the argument's type. A flag such as ``reset_password`` is not a credential."""
+    """Return whether an argument's name suggests a credential. A ``bool`` such as ``reset_password`` never does."""
     return kind is not bool and _CREDENTIAL.search(name) is not None
 
 

@@ -4,7 +4,7 @@ _UNITS = ("B", "kB", "MB", "GB", "TB")
 
 
 def describe_bytes(size: int) -> str:
-    """A size in one unit of 1024 of the one before: ``512 B``, ``8.0 kB``, ``123 MB``."""
+    """Format a size in binary units: ``512 B``, ``8.0 kB``, ``123 MB``."""
     amount = float(size)
     for unit in _UNITS:
         if amount < 1000 or unit == _UNITS[-1]:

@@ -1,4 +1,4 @@
-"""States of a job, outcomes of an execution, and every legal move between states. The one place that knows them."""
+"""Job states, execution outcomes and the legal transitions between states."""
 
 from enum import IntEnum
 
@@ -44,7 +44,7 @@ class JobState(IntEnum):
 
 
 class Outcome(IntEnum):
-    """How one claim of a job ended. RELEASED (handed back unstarted) leaves no execution."""
+    """The outcome of an execution. ``RELEASED`` means that the job never started, and records no execution."""
 
     RELEASED = 0
     COMPLETED = 1
@@ -57,7 +57,6 @@ class Outcome(IntEnum):
 
     @property
     def label(self) -> str:
-        """The outcome as a word, the same in commands, admin and docs."""
         return self.name.lower()
 
     def __str__(self) -> str:
@@ -69,10 +68,10 @@ FAILURES = (Outcome.FAILED, Outcome.TIMED_OUT, Outcome.LOST)
 
 
 class ParkedReason(IntEnum):
-    """What a parked job waits for. ``job.parked_on`` names it.
+    """The reason a job is parked. ``job.parked_on`` identifies the cause.
 
-    A key for limits and sequences, which is positive; else the negated id of the job type, or, for an error that is
-    quarantined or a job that killed its workers, the negated fingerprint.
+    For limits and sequences, ``parked_on`` is the positive ID of the key. For a quarantined error or a job that crashed
+    its workers, it is the negated fingerprint. Otherwise it is the negated ID of the job type.
     """
 
     LIMIT = 1
@@ -84,23 +83,22 @@ class ParkedReason(IntEnum):
 
     @property
     def label(self) -> str:
-        """The reason as words, the same in commands, admin and docs."""
         return self.name.lower().replace("_", " ")
 
 
 LIVE_STATES = frozenset(state for state in JobState if not state.is_finished)
 FINISHED_STATES = frozenset(state for state in JobState if state.is_finished)
 
-#: Outcomes that give the attempt back: the handler never decided anything about the work.
+#: Outcomes that don't count as an attempt.
 UNCOUNTED_OUTCOMES = frozenset({Outcome.RELEASED, Outcome.SNOOZED, Outcome.INTERRUPTED})
 
-#: Starts the reason for postponing a job whose arguments don't fit the worker. ``acknowledge_jobs.sql`` reads it.
+#: Starts the reason for postponing a job whose arguments don't fit the worker. ``acknowledge_jobs`` reads it.
 WAITING_FOR_DEPLOY = "waiting for a deploy: "
 
 _ENDS_UNRUN = frozenset({JobState.CANCELLED, JobState.EXPIRED})
 _RETURNS = frozenset({JobState.PENDING, JobState.SCHEDULED, JobState.BLOCKED})
 
-#: Every legal move. A state that is not a key here is final.
+#: Every legal transition. A state that is not a key here is final.
 TRANSITIONS: dict[JobState, frozenset[JobState]] = {
     JobState.PENDING: frozenset({JobState.RUNNING, JobState.SCHEDULED, JobState.PARKED}) | _ENDS_UNRUN,
     JobState.SCHEDULED: frozenset({JobState.PENDING}) | _ENDS_UNRUN,
@@ -116,8 +114,8 @@ TRANSITIONS: dict[JobState, frozenset[JobState]] = {
             JobState.DEAD,
         }
     ),
-    # a redrive keeps the identity of the job, and revives what was cancelled because of it; a discard ends its stay
-    # among the dead letters
+    # A redrive keeps the job's ID and restores the dependents that were cancelled because of it. Discarding a dead
+    # letter cancels it.
     JobState.DEAD: frozenset({JobState.CANCELLED}) | _RETURNS,
     JobState.CANCELLED: _RETURNS,
     JobState.EXPIRED: _RETURNS,
@@ -125,5 +123,5 @@ TRANSITIONS: dict[JobState, frozenset[JobState]] = {
 
 
 def is_legal(origin: JobState, target: JobState) -> bool:
-    """Whether a job may move from ``origin`` to ``target``."""
+    """Return whether a job may move from ``origin`` to ``target``."""
     return target in TRANSITIONS.get(origin, frozenset())

@@ -1,4 +1,4 @@
-"""Why a running handler is asked to end, and the exception that ends it. For the workers and for handlers."""
+"""The reasons to stop a running handler, and the exception that stops it."""
 
 from enum import Enum
 from typing import NamedTuple
@@ -21,7 +21,7 @@ class StopKind(Enum):
 
 
 class Stop(NamedTuple):
-    """That a handler should end, and why."""
+    """A request for a handler to stop."""
 
     kind: StopKind
     reason: str

@@ -1,9 +1,9 @@
-"""What came of a verb: how many jobs it changed, and which it could not and why. Returned by every verb on jobs."""
+"""The result of an action on jobs: how many were changed, and why the others were not."""
 
 from dataclasses import dataclass
 from enum import Enum
 
-#: So many ids and refusals are named; all are counted.
+#: A report lists at most this many IDs and refusals. Its counts include all of them.
 MAX_NAMED = 1_000
 
 

@@ -26,18 +26,17 @@ from django_pgbroker.domain.typed.encoding import encode_result
 MESSAGE_LIMIT = 2_000
 REASON_LIMIT = 500
 
-#: In place of a traceback that cannot be written.
+#: Replaces a traceback that can't be formatted.
 _NO_TRACEBACK = "<the traceback of this error raised"
 
-#: The reason of a loss that cost no attempt: the job only waited in the worker that died.
+#: The reason for a lost job that was only prefetched. It doesn't count as an attempt.
 LOST_WAITING = "worker lost before the job started"
 
-#: The reasons of a loss that cost no attempt, because something else may have caused it.
+#: The reasons for a lost job that doesn't count as an attempt, because something else may have caused the loss.
 LOST_WITH_OTHERS = "worker lost while it held several jobs"
 LOST_IN_OUTAGE = "worker lost during a database outage"
 
-#: Classes of failures that left no exception: of a job whose worker, or child process, died under it, and of one that
-#: did not end in time.
+#: The error classes for failures without an exception: a worker or child process died, or the job timed out.
 WORKER_LOST = "django_pgbroker.WorkerLost"
 TIMED_OUT = "django_pgbroker.TimedOut"
 
@@ -45,16 +44,13 @@ TIMED_OUT = "django_pgbroker.TimedOut"
 def judge_result(
     claim: ClaimedJob, value: object, run_microseconds: int, limit: int, classes: KnownClasses | None = None
 ) -> AttemptResult:
-    """The verdict of a handler that returned.
+    """Return the result for a handler that returned ``value``.
 
-    A result that cannot be stored does not undo the work: the job is completed without it, and the reason says so.
+    If the value can't be stored, the job still completes, and its reason explains why the value is missing.
 
     Args:
-        claim: the job that ran.
-        value: what the handler returned; None stores nothing.
-        run_microseconds: how long it ran.
-        limit: the most bytes of JSON that a result may take.
-        classes: those that a result may contain.
+        limit: The maximum size of the value in bytes of JSON.
+        classes: The classes that the value may contain.
     """
     result = reason = None
     if value is not None:
@@ -77,16 +73,12 @@ def judge_error(
     rules: Sequence[ErrorRules] = (),
     most_snoozes: int | None = None,
 ) -> AttemptResult:
-    """The verdict of a handler that raised.
+    """Return the result for a handler that raised. A ``Directive`` is followed, and any other exception is a failure.
 
     Args:
-        claim: the job that ran.
-        error: what it raised; a Directive is obeyed, everything else is a failure.
-        run_microseconds: how long it ran.
-        retry_policy: the delays of this job.
-        choose: draws the jitter, between 0 and 1.
-        rules: which errors are retried, the stronger place first.
-        most_snoozes: how often the job may be put off; once more, and it is a dead letter.
+        draw: Returns a random number from 0 to 1, for jitter.
+        rules: The rules for which errors are retried, in order of precedence.
+        max_snoozes: A job that snoozes more often than this becomes a dead letter.
     """
     base = AttemptResult(claim.id, claim.lease_token, Outcome.FAILED, JobState.DEAD, run_microseconds=run_microseconds)
     reason = _reason_of(error) if isinstance(error, Directive) else ""
@@ -117,7 +109,7 @@ def _snooze(result: AttemptResult, times: int, seconds: float, most: int | None)
 
 
 def _meant_error(error: BaseException) -> BaseException:
-    """What a policy is asked about: a Retry that was raised from an error stands for it."""
+    """Return the exception to pass to the retry policy. For ``raise Retry() from error``, that is the cause."""
     return error.__cause__ if isinstance(error, Retry) and error.__cause__ is not None else error
 
 
@@ -144,17 +136,14 @@ def judge_stop(
     most_interruptions: int | None = None,
     choose: Callable[[], float] = random.random,
 ) -> AttemptResult:
-    """The verdict of a handler that ended, or was given up, because it was asked to.
+    """Return the result for a handler that stopped, or was abandoned, after a stop request.
 
     Args:
-        claim: the job that ran.
-        stop: why it had to end; a lost lease makes an interruption, which the fence refuses.
-        run_microseconds: how long it ran.
-        retry_policy: the delays of this job type, for a time-out.
-        job_type: its name, for a time-out without an error.
-        error: what it raised, if that is worth keeping.
-        most_interruptions: as for ``interrupt``.
-        choose: draws the jitter, between 0 and 1.
+        stop: A lost lease gives an interruption, which the fencing token then rejects.
+        retry_policy: Gives the delay after a timeout.
+        job_type: The name to group by, for a timeout without an exception.
+        error: The exception that the handler raised, if it should be recorded.
+        max_interruptions: A job that is interrupted more often than this becomes a dead letter.
     """
     if stop.kind in (StopKind.DRAINING, StopKind.LOST):
         return interrupt(claim, stop.reason, most_interruptions)._replace(run_microseconds=run_microseconds)
@@ -174,15 +163,14 @@ def judge_stop(
 
 
 def judge_loss(job: ExpiredLease, delay_seconds: float, quarantine_after: int | None = None) -> AttemptResult:
-    """The verdict of a claim whose lease lapsed: its worker died or stalled.
+    """Return the result for a job whose lease expired because its worker died or stalled.
 
-    An attempt is counted only if the job had begun and was alone in its worker. Otherwise it is pending again, and from
-    now on it is only claimed into a free slot, so that a job that kills its worker cannot hide among those that wait.
+    An attempt is counted only if the job had started and was alone in its worker. Otherwise the job becomes pending,
+    and from now on is only claimed into a free slot, so that a job that crashes workers can be identified.
 
     Args:
-        job: that was lost.
-        delay_seconds: until its next attempt.
-        quarantine_after: so many deaths have it wait in quarantine instead; ``None`` never.
+        delay_seconds: The delay before the next attempt.
+        quarantine_after: The number of crashes after which the job is quarantined, or ``None`` for never.
     """
     lost = AttemptResult(job.id, job.lease_token, Outcome.LOST, JobState.PENDING, reason="worker lost")
     if not job.has_begun:
@@ -198,7 +186,7 @@ def judge_loss(job: ExpiredLease, delay_seconds: float, quarantine_after: int | 
 def judge_overdue(
     job: OverdueJob, retry_policy: RetryPolicy, choose: Callable[[], float] = random.random
 ) -> AttemptResult:
-    """The verdict of a running job whose worker keeps its lease and does not stop it."""
+    """Return the result for a job that is past its timeout while its worker keeps renewing the lease."""
     reason = "timeout exceeded and the worker did not stop the job"
     timed_out = AttemptResult(
         job.id, job.lease_token, Outcome.TIMED_OUT, JobState.DEAD,
@@ -219,16 +207,11 @@ def judge_child_death(
     job_type: str = "",
     quarantine_after: int | None = None,
 ) -> AttemptResult:
-    """The verdict of a job whose child process died under it: the attempt is spent, as with a worker that dies.
+    """Return the result for a job whose child process died. It counts as an attempt, like a worker crash.
 
     Args:
-        claim: the job that ran.
-        cause: how the child ended, as ``on signal 9 (SIGKILL)``.
-        run_microseconds: how long it ran.
-        retry_policy: the delays of this job type.
-        choose: draws the jitter, between 0 and 1.
-        job_type: its name.
-        quarantine_after: as for ``judge_loss``.
+        cause: How the child exited, such as ``on signal 9 (SIGKILL)``.
+        quarantine_after: The number of crashes after which the job is quarantined, or ``None`` for never.
     """
     reason = sanitise_text(f"child process exited {cause}", REASON_LIMIT)
     lost = AttemptResult(
@@ -243,17 +226,14 @@ def judge_child_death(
 
 
 def release(claim: ClaimedJob) -> AttemptResult:
-    """The verdict of a claim that never began: back to the queue as if it had not been claimed."""
+    """Return the result for a job that never started. It returns to its queue as if it had not been claimed."""
     return AttemptResult(claim.id, claim.lease_token, Outcome.RELEASED, JobState.PENDING)
 
 
 def interrupt(claim: ClaimedJob, reason: str, most: int | None = None) -> AttemptResult:
-    """The verdict of a running job whose worker must go: pending again, no attempt counted.
+    """Return the result for a running job whose worker must exit. It becomes pending, and no attempt is counted.
 
-    Args:
-        claim: the job that runs.
-        reason: kept in the history.
-        most: how often the job may be interrupted; once more, and it is a dead letter.
+    A job that is interrupted more than ``limit`` times becomes a dead letter.
     """
     interrupted = AttemptResult(claim.id, claim.lease_token, Outcome.INTERRUPTED, JobState.PENDING, reason=reason)
     if most is None or claim.interruptions < most:
@@ -265,7 +245,7 @@ def interrupt(claim: ClaimedJob, reason: str, most: int | None = None) -> Attemp
 
 
 def record_error(error: BaseException) -> ErrorRecord:
-    """What is kept of an exception, whatever its text, class or traceback does."""
+    """Return the details to store for an exception, even if formatting it raises."""
     return ErrorRecord(
         error_class=sanitise_text(name_class(type(error)), 200),
         message=sanitise_text(_text_of(error), MESSAGE_LIMIT),
@@ -275,19 +255,13 @@ def record_error(error: BaseException) -> ErrorRecord:
 
 
 def record_absence(error_class: str, job_type: str, message: str) -> ErrorRecord:
-    """What is kept of a failure that left no exception: it is grouped by its class and the job type.
-
-    Args:
-        error_class: ``WORKER_LOST`` or ``TIMED_OUT``.
-        job_type: name of the type.
-        message: what is known.
-    """
+    """Return the details to store for ``WORKER_LOST`` or ``TIMED_OUT``. They are grouped by class and job type."""
     text = sanitise_text(message, MESSAGE_LIMIT)
     return ErrorRecord(error_class, text, None, fingerprint_absence(error_class, job_type))
 
 
 def _quarantine(lost: AttemptResult, deaths: int, most: int | None) -> AttemptResult | None:
-    """Where a job has killed so many workers, the verdict that has it wait until somebody has looked."""
+    """Return a result that parks the job if it has crashed ``limit`` workers, and otherwise ``None``."""
     if most is None or deaths < most:
         return None
     reason = sanitise_text(f"{lost.reason}; quarantined after {counted(deaths, 'crash', 'crashes')}", REASON_LIMIT)
@@ -298,12 +272,12 @@ def _wait(result: AttemptResult, seconds: float) -> AttemptResult:
     return result._replace(next_state=JobState.SCHEDULED if seconds > 0 else JobState.PENDING, delay_seconds=seconds)
 
 
-#: A year: no back-off is longer, and no date overflows.
+#: One year. No backoff is longer, and adding it to a date can't overflow.
 _MAX_WAIT_SECONDS = 366 * 86_400.0
 
 
 def _as_seconds(value: object) -> float:
-    """A delay that the database can add to a date, whatever a handler gave."""
+    """Convert any value from a handler to a delay that the database can add to a date."""
     try:
         seconds = float(value.total_seconds() if isinstance(value, timedelta) else value)  # type: ignore[arg-type]
     except OverflowError:
@@ -314,7 +288,7 @@ def _as_seconds(value: object) -> float:
 
 
 def _reason_of(directive: Directive) -> str:
-    """What a handler gave as the reason, often the exception that it caught."""
+    """Return a directive's reason as text. Handlers often pass the exception that they caught."""
     reason = getattr(directive, "reason", None)
     return "" if reason is None else sanitise_text(_text_of(reason), REASON_LIMIT)
 
@@ -334,5 +308,5 @@ def _traceback_of(error: BaseException) -> str:
 
 
 def is_readable(record: ErrorRecord | None) -> bool:
-    """Whether an error could be written with its traceback, so that others can try as well."""
+    """Return whether the error's traceback was formatted successfully, so that other code can safely format it too."""
     return record is not None and record.traceback is not None and not record.traceback.startswith(_NO_TRACEBACK)

@@ -20,7 +20,7 @@ from django_pgbroker.presenters.text import format_count
 
 
 class Series(NamedTuple):
-    """One colour of a chart. ``total`` is its figure for the whole range, linked to the jobs."""
+    """One colour of a chart. ``total`` is its value for the whole range, linked to the jobs."""
 
     name: str
     values: Sequence[float | None]
@@ -36,7 +36,7 @@ class Chart(NamedTuple):
 
 
 def build_charts(viewer: Viewer, activity: Activity, filters: Mapping[str, Any]) -> list[Chart]:
-    """``filters`` are the query parameters that select the charts' range and queue in a list."""
+    """Return the four charts. ``filters`` are the query parameters that select their range and queue in a list."""
     times, ticks = _label_times(activity)
 
     def count(outcome: Outcome) -> Series:

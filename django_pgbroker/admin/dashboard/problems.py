@@ -23,7 +23,7 @@ from django_pgbroker.operations.overview import list_unknown_types
 from django_pgbroker.operations.queue_status import SAMPLE_LIFETIME, QueueStatus
 from django_pgbroker.operations.schedules.schedule_overview import condition_of
 
-#: The most problems of one kind. A link leads to the rest.
+#: The maximum number of problems of one kind. A link leads to the rest.
 SHOWN = 5
 
 #: An error is new for this long after it first occurs.

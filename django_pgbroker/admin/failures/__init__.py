@@ -1,1 +1,1 @@
-"""Screens of error groups, breakers and job types."""
+"""The admin pages of error groups, circuit breakers and job types."""

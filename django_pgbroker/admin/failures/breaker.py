@@ -1,4 +1,4 @@
-"""The screen of circuit breakers: what is held back, since when and why, what was counted, what happened before."""
+"""The admin pages of circuit breakers, with their state, counts, settings and history."""
 
 from typing import Any, ClassVar
 
@@ -26,7 +26,7 @@ from django_pgbroker.presenters.values import Badge, Joined, Section, Table, nam
 
 @with_actions("breaker")
 class BreakerAdmin(ActingScreen):
-    """Breakers, those that hold something back first."""
+    """Circuit breakers, tripped ones first."""
 
     whole_order: ClassVar[tuple[Any, ...]] = ("-state", "name")
 
@@ -41,15 +41,12 @@ class BreakerAdmin(ActingScreen):
     )
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        """All on one page."""
         return WholeChangeList
 
     def get_queryset(self, request: HttpRequest) -> Rows:
-        """With the queue joined."""
         return super().get_queryset(request).select_related("queue")
 
     def target_of(self, row: Breaker) -> str:
-        """Operations call a breaker by its name."""
         return row.name
 
     def phrase_of(self, row: Breaker) -> str:
@@ -74,7 +71,7 @@ class BreakerAdmin(ActingScreen):
 
     @admin.display(description=gettext_lazy("failures"))
     def counted(self, breaker: Breaker) -> str:
-        """Failures of all calls that are counted now."""
+        """Show the failures among the attempts in the current window."""
         failures, successes = count_lately(breaker)
         return _("%(count)s of %(total)s") % {
             "count": format_count(failures),
@@ -87,7 +84,7 @@ class BreakerAdmin(ActingScreen):
 
     @admin.display(description=gettext_lazy("next probe"))
     def trial(self, breaker: Any) -> SafeString | str:
-        """When jobs are let through, or which."""
+        """Show when probing starts, or link to the current probe jobs."""
         if breaker.state == BreakerState.CLOSED:
             return NOTHING
         if breaker.state == BreakerState.OPEN:

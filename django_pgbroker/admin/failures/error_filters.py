@@ -18,13 +18,11 @@ from django_pgbroker.models import ErrorGroup, ErrorGroupMember
 from django_pgbroker.models.left import Left
 from django_pgbroker.models.querysets import ArchivedJobQuerySet
 
-#: So many errors with dead letters are offered beside the list of these; others work in a link.
+#: The number of error groups that the dead letter filter offers. Others still work in a link.
 _OFFERED = 20
 
 
 class DeadFilter(SwitchFilter):
-    """By whether there are dead letters."""
-
     title = gettext_lazy("dead letters")
     parameter_name = "dead"
     condition = Q(dead_count__gt=0)
@@ -32,8 +30,6 @@ class DeadFilter(SwitchFilter):
 
 
 class MutedFilter(SwitchFilter):
-    """By whether it alarms nobody."""
-
     title = gettext_lazy("mute status")
     parameter_name = "muted"
     condition = Q(muted_at__isnull=False)
@@ -41,8 +37,6 @@ class MutedFilter(SwitchFilter):
 
 
 class QuarantinedFilter(SwitchFilter):
-    """By whether its jobs are kept apart."""
-
     title = gettext_lazy("quarantine status")
     parameter_name = "quarantined"
     condition = Q(quarantined_at__isnull=False)
@@ -50,39 +44,38 @@ class QuarantinedFilter(SwitchFilter):
 
 
 class _MemberFilter(SimpleListFilter):
-    """By what some member of the group has; mixed in before a filter by name."""
+    """Filters error groups by a column of their members. Mix it in before a ``NameFilter``."""
 
     column: str
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
-        """The groups with such a member."""
         chosen = self.value()
         if chosen is None:
             return queryset
         if not is_key(chosen):
             raise IncorrectLookupParameters(f"Invalid {self.parameter_name} ID: {chosen!r}.")
         members = ErrorGroupMember.objects.filter(fingerprint=OuterRef("fingerprint"), **{self.column: int(chosen)})
-        # EXISTS would become a join, which reads the members of all groups; a value is looked up for each row
+        # Use a scalar subquery for each row. EXISTS would become a join that reads the members of all groups.
         found: QuerySet[Any, Any] = queryset.alias(member=Subquery(members.values("pk")[:1]))
         return found.filter(member__isnull=False)
 
 
 class MemberQueueFilter(_MemberFilter, QueueFilter):
-    """By the queue of a job that failed by it."""
+    """Filters error groups by the queue of a failed job."""
 
 
 class MemberJobTypeFilter(_MemberFilter, JobTypeFilter):
-    """By the type of a job that failed by it."""
+    """Filters error groups by the type of a failed job."""
 
 
 class FingerprintFilter(SimpleListFilter):
-    """Dead letters by the error that they died of."""
+    """Filters dead letters by error group."""
 
     title = gettext_lazy("error group")
     parameter_name = "fingerprint"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """The latest errors with dead letters, and the chosen one."""
+        """Offer the latest error groups that have dead letters, and the selected one."""
         chosen, offered = request.GET.get(self.parameter_name, ""), {}
         if Viewer(model_admin.admin_site, request).can_view(ErrorGroup):
             groups = with_job_types(ErrorGroup.objects.only("error_class").annotate(start=Left("message", 41)))
@@ -96,7 +89,6 @@ class FingerprintFilter(SimpleListFilter):
         return list(offered.items())
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
-        """The dead letters of the chosen error."""
         chosen = self.value()
         if chosen is None:
             return queryset

@@ -46,7 +46,7 @@ _SEARCHED_GROUPS = 10_000
 
 
 class ErrorGroupChangeList(KeysetChangeList):
-    """Paged by the time at which groups were seen last; a position has it in microseconds."""
+    """Paginates by the time that a group was last seen. A position stores it in microseconds."""
 
     def get_results(self, request: HttpRequest) -> None:
         if self.query:
@@ -68,14 +68,14 @@ class ErrorGroupChangeList(KeysetChangeList):
 
 
 def _in_microseconds(key: tuple[Any, ...]) -> Key:
-    """The edge of a window is a time still."""
+    """Convert a key that comes from a window's edge, which is still a datetime."""
     lead, *rest = key
     return (to_microseconds(lead) if isinstance(lead, datetime) else lead, *rest)
 
 
 @with_actions("error")
 class ErrorGroupAdmin(ActingScreen):
-    """Errors, the latest seen first."""
+    """Error groups, most recently seen first."""
 
     key = ("last_seen_at", "fingerprint")
     search_column = "fingerprint"
@@ -88,15 +88,13 @@ class ErrorGroupAdmin(ActingScreen):
     empty_note = gettext_lazy("There are no error groups.")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
-        """With the start of the message for the list."""
         return with_job_types(super().get_queryset(request).annotate(error_start=Left("message", 200)))
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        """Page by time and fingerprint."""
         return ErrorGroupChangeList
 
     def index_serves(self, chosen: Mapping[str, str]) -> bool:
-        """Those with dead letters have an index of their own."""
+        """Only the groups with dead letters have an index."""
         return chosen == {DeadFilter.parameter_name: "1"}
 
     def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
@@ -117,7 +115,7 @@ class ErrorGroupAdmin(ActingScreen):
         return _("this error group")
 
     def remark_on(self, action: Action, row: ErrorGroup) -> str:
-        """How many dead letters there are."""
+        """Report how many dead letters the action applies to."""
         if action.subject != "job":
             return ""
         return ngettext(

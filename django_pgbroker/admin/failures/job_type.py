@@ -1,4 +1,4 @@
-"""The screen of job types: which are in quarantine, by whom and why, and which breakers guard them."""
+"""The admin pages of job types, with their quarantine status and circuit breakers."""
 
 from typing import Any, ClassVar
 
@@ -24,7 +24,7 @@ from django_pgbroker.registry import registry
 
 @with_actions("job_type")
 class JobTypeAdmin(ActingScreen):
-    """Job types, those in quarantine first."""
+    """Job types, quarantined ones first."""
 
     whole_order: ClassVar[tuple[Any, ...]] = (F("quarantined_at").desc(nulls_last=True), "name")
 
@@ -35,11 +35,9 @@ class JobTypeAdmin(ActingScreen):
     empty_note = gettext_lazy("There are no job types. They appear when a worker starts or a job is enqueued.")
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        """All on one page."""
         return WholeChangeList
 
     def target_of(self, row: JobType) -> str:
-        """Operations call a job type by its name."""
         return row.name
 
     def short_phrase_of(self, row: JobType) -> str:

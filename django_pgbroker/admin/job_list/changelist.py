@@ -193,7 +193,7 @@ class JobChangeList(KeysetChangeList):
 
     @property
     def _signer(self) -> Signer:
-        """A cursor only fits the scans of the filters that it was created with."""
+        """The cursor's signer. Its salt binds a cursor to the filters and search that it was created with."""
         return Signer(salt=f"{__name__}{sorted(self.chosen.items())}{self.query}")
 
     def _read_cursor(self) -> Cursor:
@@ -282,7 +282,7 @@ class JobChangeList(KeysetChangeList):
             total = counts.of(tab.states) if counts and not is_narrowed else Count()
             yield tab._replace(url=admin.list_url() + query.rstrip("?"), total=total, is_current=is_current)
 
-    # The template uses the rest.
+    # The remaining methods are for the template.
 
     @property
     def default_period(self) -> str:
@@ -322,7 +322,7 @@ class JobChangeList(KeysetChangeList):
         return has_unsuccessful and {"retry", "redrive"} <= actions
 
     def coverage(self) -> Iterator[dict[str, Any]]:
-        """How far each unfinished scan got. Only a scan in ID order has a meaningful time."""
+        """Yield how far each unfinished scan got. Only a scan in ID order has a meaningful time."""
         labels = {"live": _("Live"), "finished": _("Finished"), "tag": _("Tagged")}
         for name, result in self.batch.unfinished.items():
             yield {

@@ -20,7 +20,7 @@ TAB_PARAMETERS = ("state", "prefetched", "fingerprint")
 
 class Count(NamedTuple):
     text: str = ""
-    #: What the text means, unless it is exact.
+    #: An explanation of an inexact count.
     explanation: str = ""
 
 
@@ -54,7 +54,7 @@ class TabCounts:
     def __init__(self, batch: Batch, estimates: Mapping[int, int]) -> None:
         self._found = Counter(batch.jobs.values())
         self._incomplete = batch.incomplete
-        # The sample doesn't tell prefetched jobs from running ones.
+        # The sample doesn't distinguish prefetched jobs from running ones.
         self._estimates = {state: estimates.get(state, 0) for state in batch.incomplete - CLAIMED}
 
     def of(self, states: frozenset[int]) -> Count:

@@ -1,1 +1,1 @@
-"""Screens of schedules and their occurrences."""
+"""The admin pages of schedules and their occurrences."""

@@ -1,4 +1,4 @@
-"""The screen of schedules: what runs when, how it stands, what comes next, and buttons for all that can be done."""
+"""The list and detail pages of schedules, with their status, timing and last run."""
 
 from datetime import UTC
 from typing import Any, ClassVar
@@ -41,10 +41,9 @@ from django_pgbroker.presenters.values import Section
 
 
 class ScheduleChangeList(KeysetChangeList):
-    """With what the definitions say, and what became of the latest occurrences."""
+    """Loads the definitions and latest occurrences for the whole page at once."""
 
     def get_results(self, request: HttpRequest) -> None:
-        """Read the page, then the occurrences of all of it at once."""
         super().get_results(request)
         for overview in overview_schedules(self.result_list, self.queryset.db):
             overview.schedule.overview = overview
@@ -56,13 +55,13 @@ class ScheduleChangeList(KeysetChangeList):
 @with_schedule_pages
 @with_actions("schedule")
 class ScheduleAdmin(RestrictedColumns, ActingScreen):
-    """Schedules, the newest first."""
+    """Schedules, newest first."""
 
     kind = "schedule"
     search_fields: ClassVar[tuple[str, ...]] = ("name",)
     search_help_text = gettext_lazy("Search by the start of a name, or by ID (#12).")
     list_display = ("title", "state", "last", "next_due", "due")
-    # the link is on the name alone
+    # The title column links only the name.
     list_display_links = None
     column_models = {"last": ScheduleRun}
     list_filter = (ScheduleStateFilter, OwnerFilter, TenantFilter, ScheduledTypeFilter)
@@ -70,22 +69,20 @@ class ScheduleAdmin(RestrictedColumns, ActingScreen):
     empty_note = gettext_lazy("There are no schedules. Create one here, or declare one with @job(schedule=…).")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
-        """With the tenant, read apart as screen.py says."""
         return super().get_queryset(request).prefetch_related("tenant")
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        """With what came of them."""
         return ScheduleChangeList
 
     def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
-        """Those whose name begins so, or the one with this number."""
+        """Search by the start of a name, or by ``#ID``."""
         term = search_term.strip().replace("\x00", "")
         if term.startswith("#") and is_key(term[1:]):
             return queryset.filter(pk=int(term[1:])), False
         return (queryset.filter(name__startswith=term) if term else queryset), False
 
     def serves_search(self, term: str) -> bool:
-        """A number is found by an index; the beginning of a name among a bounded number of schedules."""
+        """Only a search by ID uses an index."""
         return term.strip().startswith("#")
 
     def choose_rows(self, rows: list[Any], gone: int, back_url: str, slug: str) -> Choice:
@@ -144,12 +141,12 @@ class ScheduleAdmin(RestrictedColumns, ActingScreen):
         if last is None:
             return NOTHING
         late = last.latency.total_seconds() if last.cause is Cause.DUE else 0
-        words = _("%(duration)s late") % {"duration": describe_seconds(late)} if late >= 1 else ""
+        delay_text = _("%(duration)s late") % {"duration": describe_seconds(late)} if late >= 1 else ""
         return format_html(
             '{} {}<span class="pgb-under">{}</span><span class="pgb-under">{}</span>',
             badge(*schedule_badge(last.outcome)),
             schedule.last_created,
-            moment(last.run.scheduled_for, schedule.read_at), words,
+            moment(last.run.scheduled_for, schedule.read_at), delay_text,
         )  # fmt: skip
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:

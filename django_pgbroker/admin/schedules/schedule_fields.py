@@ -17,7 +17,7 @@ from django_pgbroker.domain.schedules.misfire import MAX_GRACE, MAX_WINDOW, MIN_
 from django_pgbroker.domain.schedules.recurrence import MAX_INTERVAL, MAX_JITTER, MAX_LISTED, MIN_INTERVAL
 from django_pgbroker.presenters.text import Text
 
-#: The id of the list of places that the field of the zone suggests from.
+#: The ID of the ``<datalist>`` of time zones.
 ZONES_ID = "pgb-zones"
 
 _SECOND = timedelta(seconds=1)
@@ -26,15 +26,13 @@ _MAX_JOB = timedelta(seconds=MAX_JOB_SECONDS)
 
 @dataclass(frozen=True)
 class Group:
-    """Fields under one heading.
+    """A fieldset of the form.
 
     Args:
-        title: the heading.
-        fields: of the form.
-        hint: one sentence below the heading.
-        may_fold: whether somebody may shut it.
-        is_folded: whether it is shut until somebody opens it; never while something in it is given or wrong.
-        has_columns: whether its fields stand side by side where there is room.
+        hint: A sentence below the heading.
+        may_fold: Whether the fieldset is collapsible.
+        is_folded: Whether it starts collapsed. It never does if a field has a value or an error.
+        has_columns: Whether its fields are placed side by side when there is room.
     """
 
     title: Text
@@ -45,7 +43,7 @@ class Group:
     has_columns: bool = False
 
 
-#: Title, names of the fields, hint, whether it may be folded, whether it has columns.
+#: For each fieldset: the title, the field names, the hint, whether it is collapsible and whether it has columns.
 GROUPS: tuple[tuple[Text, tuple[str, ...], Text, bool, bool], ...] = (
     (_("Schedule"), ("name", "tenant"), "", False, True),
     (_("Job"), ("job", "arguments"), "", False, False),
@@ -99,7 +97,7 @@ def _write_time(label: Text, hint: Text) -> forms.CharField:
 
 
 class ScheduleFields(ReasonForm):
-    """What a definition may say, as fields; named as the words of ``read_schedule``."""
+    """The fields of a schedule definition, named after the options of ``read_schedule()``."""
 
     name = forms.CharField(max_length=200, label=_("Name"), help_text=_("Must be unique within the tenant."))
     tenant = forms.ChoiceField(label=_("Tenant"))

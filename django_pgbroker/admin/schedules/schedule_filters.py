@@ -1,4 +1,4 @@
-"""The filters beside the lists of schedules and of their occurrences."""
+"""The list filters for schedules and their occurrences."""
 
 from typing import Any
 
@@ -17,22 +17,18 @@ from django_pgbroker.models import JobType, Schedule, Tenant
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.schedules.schedule_overview import narrow_to_standing
 
-#: A longer list of names helps nobody; others still work in a link.
+#: The maximum number of choices. Other names still work in a link.
 _MAX_LIST_LENGTH = 300
 
 
 class ScheduleStateFilter(SimpleListFilter):
-    """By how it stands."""
-
     title = gettext_lazy("state")
     parameter_name = "state"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """How schedules may stand."""
         return [(each.value, state_label(each.value)) for each in ScheduleStanding]
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
-        """The schedules that stand so."""
         chosen = self.value()
         if chosen is None:
             return queryset
@@ -42,23 +38,19 @@ class ScheduleStateFilter(SimpleListFilter):
 
 
 class OwnerFilter(SimpleListFilter):
-    """By who makes it: code that declares it, or people."""
+    """Separates schedules that are declared in code from those that were created manually."""
 
     title = gettext_lazy("owner")
     parameter_name = "owner"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """Two choices."""
         return [("code", _("declared in code")), ("people", _("created manually"))]
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
-        """The schedules of the chosen kind."""
         return queryset if self.value() is None else queryset.filter(Q(owner__isnull=self.value() == "people"))
 
 
 class TenantFilter(NameFilter):
-    """By tenant."""
-
     title = gettext_lazy("tenant")
     parameter_name = "tenant"
     column = "tenant_id"
@@ -66,51 +58,44 @@ class TenantFilter(NameFilter):
 
 
 class ScheduledTypeFilter(WordFilter):
-    """By the type of the jobs that it makes; schedules have its name."""
+    """Filters by the name of the job type that a schedule enqueues."""
 
     title = gettext_lazy("job type")
     parameter_name = column = "job_type"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """All types: to find those that schedules have would read all schedules."""
+        """Offer all job types, because finding the scheduled ones would read every schedule."""
         names = JobType.objects.order_by("name").values_list("name", flat=True)[:_MAX_LIST_LENGTH]
         return [(name, name) for name in names]
 
 
 class ScheduleFilter(IdFilter):
-    """By schedule. They may be many: none is offered, but pages of schedules link to it, and it can be taken off."""
+    """Filters occurrences by schedule. Schedule pages link to it, and it offers only the active choice."""
 
     title = gettext_lazy("schedule")
     parameter_name = "schedule"
     column = "schedule_id"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """The chosen one."""
         chosen = request.GET.get(self.parameter_name, "")
         if not is_key(chosen):
-            # an impossible one is refused by the query, and not passed over
+            # Keep an invalid value as a choice, so that the query rejects it instead of ignoring it.
             return [(chosen, chosen)] if chosen else []
         name = Schedule.objects.filter(pk=int(chosen)).values_list("name", flat=True).first()
         return [(chosen, name or f"#{chosen}")]
 
 
 class OccurrenceStateFilter(IdFilter):
-    """By what became of it."""
-
     title = gettext_lazy("state")
     parameter_name = column = "state"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """The states there are."""
         return [(str(state.value), state_label(state.label)) for state in OccurrenceState]
 
 
 class CauseFilter(IdFilter):
-    """By why it was made."""
-
     title = gettext_lazy("cause")
     parameter_name = column = "cause"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """The causes there are."""
         return [(str(cause.value), state_label(cause.label)) for cause in Cause]

@@ -1,4 +1,4 @@
-"""The form of a schedule: what runs, when, and by which policies. Every mistake is said at its field."""
+"""The form that creates or edits a schedule. It attaches each validation error to the field that caused it."""
 
 import json
 from collections.abc import Iterable, Mapping
@@ -42,24 +42,23 @@ from django_pgbroker.registry import registry
 from django_pgbroker.runtime.schedule_secrets import keep_definition_secrets, redact_definition
 from django_pgbroker.tenancy import active_scope
 
-#: Stands for what runs while the rest is checked.
+#: A placeholder job type, for validating the timing on its own.
 _ANY_JOB = "pgbroker_any"
 
 _TIMES = ("at", "anchor", "start", "end")
 _SPANS = ("every", "jitter", "grace", "catch_up_window", "timeout", "expires", "deadline")
 _JSON = ("arguments", "run_group")
 
-#: What errors call the parts of an expression.
+#: The names that ``InvalidSchedule`` uses for a cron expression and its fields.
 _CRON_FIELDS = ("cron", "cron, every, at", "second", "minute", "hour", "day of month", "month", "day of week")
 
 
 class ScheduleForm(ScheduleFields):
-    """The definition of a schedule.
+    """A schedule definition.
 
     Args:
-        subject: the definition to begin with, as the table keeps it; ``None`` begins with the defaults.
-        name: of a schedule that there is; what is new asks for one, and for its tenant.
-        tenant: whose it is, with ``name``.
+        subject: The stored definition to start from, or ``None`` for the defaults.
+        name, tenant: Identify an existing schedule. Without ``name``, the form asks for both.
     """
 
     def __init__(self, *args: Any, name: str = "", tenant: str = "", **options: Any) -> None:
@@ -70,7 +69,7 @@ class ScheduleForm(ScheduleFields):
                 del self.fields[new]
 
     def fill(self, subject: Any) -> None:
-        """Offer what there is, and begin with the definition."""
+        """Set the choices and the initial values."""
         self._stored = subject
         given = redact_definition(subject) if isinstance(subject, dict) else {}
         declared = get_settings().queues or {}
@@ -98,11 +97,11 @@ class ScheduleForm(ScheduleFields):
 
     @property
     def zones(self) -> list[str]:
-        """The places that the field of the zone suggests."""
+        """The suggestions for the time zone field."""
         return sorted(list_zones())
 
     def groups(self) -> list[Group]:
-        """Its fields under headings."""
+        """Return the fieldsets."""
         groups = []
         for title, names, hint, may_fold, has_columns in GROUPS:
             fields = [self[name] for name in names if name in self.fields]
@@ -112,7 +111,7 @@ class ScheduleForm(ScheduleFields):
         return groups
 
     def clean(self) -> dict[str, Any]:
-        """The definition, checked as when it is stored."""
+        """Validate the definition in the same way as when it is stored."""
         given: dict[str, Any] = super().clean() or {}
         for name in _JSON:
             self._read_field(name, _read_json)
@@ -125,24 +124,19 @@ class ScheduleForm(ScheduleFields):
         return self.cleaned_data
 
     def clean_name(self) -> str:
-        """One that can be shown.
-
-        Raises:
-            ValidationError: it cannot be.
-        """
         try:
             return read_required_text("name", self.cleaned_data["name"])
         except InvalidOption as error:
             raise forms.ValidationError(str(error)) from error
 
     def definition(self) -> dict[str, Any]:
-        """What was given, in the words of ``read_schedule``."""
+        """Return the entered values as options for ``read_schedule()``."""
         given = {name: value for name, value in self.cleaned_data.items() if name in WORDS}
         given["priority"] = _read_priority(given.get("priority") or "")
         return {name: value for name, value in given.items() if value not in (None, "")}
 
     def blame(self, error: PgbrokerError) -> None:
-        """Show an error at the field that it is about."""
+        """Attach an error to the field that it is about."""
         name, words = self._place(error)
         self.add_error(name if name in self.fields else None, words)
 
@@ -173,7 +167,7 @@ class ScheduleForm(ScheduleFields):
         return (error.field, error.reason) if error.field in self.fields else ("", str(error))
 
     def _check_when(self, *, has_zone: bool) -> None:
-        """All but what runs; where the zone is none, that is said, and the rest is checked in another one."""
+        """Validate everything but the target. Report an invalid time zone, and validate the rest in UTC."""
         if set(self.errors) & {*WHEN_WORDS} - {"tz"}:
             return
         given = {name: value for name, value in self.definition().items() if name in WHEN_WORDS}
@@ -182,7 +176,7 @@ class ScheduleForm(ScheduleFields):
         self._attempt({"job": _ANY_JOB, **given, **({} if has_zone else {"tz": UTC_NAME})})
 
     def _check_what(self) -> None:
-        """What runs, as ``enqueue`` would check it."""
+        """Validate the job or run group as ``enqueue()`` would."""
         if set(self.errors) & {*JOB_WORDS, "run_group"}:
             return
         given = {name: value for name, value in self.definition().items() if name not in WHEN_WORDS}
@@ -220,12 +214,12 @@ class ScheduleForm(ScheduleFields):
 
 
 def _find_word(reason: str) -> str:
-    """The error of a job begins with the word that is at fault, or is about its type."""
+    """Return the option that a job's error message starts with, or else ``job``."""
     return next((word for word in JOB_WORDS if reason.startswith(word)), "job")
 
 
 def _read_priority(text: str) -> int | str | None:
-    """A number where it is one, else the name of a level."""
+    """Return a number as an integer, and anything else as the name of a level."""
     is_number = len(text) < 5 and text.removeprefix("-").isdecimal()
     return int(text) if is_number else text or None
 
@@ -241,7 +235,7 @@ def _read_json(text: str) -> dict[str, Any]:
 
 
 def _write_all(definition: Mapping[str, Any]) -> dict[str, Any]:
-    """A stored definition as texts; one that cannot be read any more is shown as it is."""
+    """Convert a stored definition to initial values. A value that can no longer be read is shown as it is."""
     zone = str(definition.get("tz", ""))
     given = {word: value for word, value in definition.items() if word in WORDS and (word, value) != ("jitter", 0)}
     return {word: _write(word, value, zone) for word, value in given.items()}
@@ -261,7 +255,7 @@ def _write(word: str, value: Any, zone: str) -> Any:
 
 
 def _describe_arguments(job_type: str) -> str:
-    """Which arguments a handler takes."""
+    """Return help text that lists the handler's arguments."""
     fields = list_fields(registry.get(job_type))
     named = [each.name if each.is_required else _("%(name)s (optional)") % {"name": each.name} for each in _own(fields)]
     if named:

@@ -17,11 +17,7 @@ _SPAN = re.compile(rf"(?:{_PART.pattern}\s*)+")
 
 
 class SpanField(forms.CharField):
-    """A span of whole seconds; ``None`` where nothing is written.
-
-    Args:
-        shortest, longest: bounds.
-    """
+    """A duration such as ``1 h 30 min``, between ``shortest`` and ``longest``. Cleans to seconds or ``None``."""
 
     def __init__(self, shortest: timedelta, longest: timedelta, **options: object) -> None:
         self.shortest, self.longest = shortest, longest
@@ -29,11 +25,6 @@ class SpanField(forms.CharField):
         super().__init__(required=False, widget=widget, max_length=60, **options)  # type: ignore[arg-type]
 
     def clean(self, value: object) -> int | None:
-        """The seconds.
-
-        Raises:
-            ValidationError: it is no span, or out of its bounds.
-        """
         text = super().clean(value)
         if not text:
             return None
@@ -45,11 +36,7 @@ class SpanField(forms.CharField):
 
 
 def read_span(text: str) -> int:
-    """The seconds of a span as it is written.
-
-    Raises:
-        ValidationError: it is none.
-    """
+    """Parse a duration to seconds, or raise ``ValidationError``."""
     lowered = text.strip().lower()
     parts = _PART.findall(lowered) if _SPAN.fullmatch(lowered) else []
     if not parts or any(unit not in _MEANINGS for _number, unit in parts):
@@ -58,7 +45,7 @@ def read_span(text: str) -> int:
 
 
 def write_span(span: timedelta) -> str:
-    """A span, exactly, so that ``read_span`` reads the same: ``1 d 6 h``."""
+    """Format a duration without rounding, so that it parses to the same value: ``1 d 6 h``."""
     words, seconds = [], int(span.total_seconds())
     for unit, size in _UNITS.items():
         number, seconds = divmod(seconds, size)
@@ -68,11 +55,7 @@ def write_span(span: timedelta) -> str:
 
 
 def read_time(text: str, zone: str) -> datetime:
-    """The instant of a time as it is written: by the clock of the zone, or with an offset of its own.
-
-    Raises:
-        ValidationError: it is none, or the clock shows it never or twice.
-    """
+    """Parse a time to UTC. Without an offset it is in ``zone``, and must be neither missing nor ambiguous there."""
     try:
         found = datetime.fromisoformat(text.strip())
     except ValueError:
@@ -95,7 +78,7 @@ def read_time(text: str, zone: str) -> datetime:
 
 
 def write_time(instant: datetime, zone: str) -> str:
-    """An instant by the clock of the zone, with its offset; in UTC where there is no such zone any more."""
+    """Format a time in ``zone`` with its offset, or in UTC if that zone no longer exists."""
     try:
         local = instant.astimezone(find_zone(zone))
     except InvalidSchedule:

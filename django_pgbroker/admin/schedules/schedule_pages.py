@@ -1,4 +1,4 @@
-"""The pages that create and edit a schedule, with its next instants before anything is saved, and that backfill one."""
+"""The views that create, edit and backfill a schedule. Each can preview its result before saving."""
 
 from datetime import datetime
 from typing import Any
@@ -36,7 +36,7 @@ from django_pgbroker.operations.schedules.schedule_verbs import create_schedule,
 from django_pgbroker.presenters.schedules import preview_sections
 from django_pgbroker.presenters.text import format_count
 
-#: What the button sends that shows without saving.
+#: The POST parameter of the preview button.
 PREVIEW = "preview"
 
 FORM_TEMPLATE = "django_pgbroker/admin/schedule_form.html"
@@ -44,7 +44,7 @@ BACKFILL_TEMPLATE = "django_pgbroker/admin/backfill.html"
 
 
 class BackfillForm(ReasonForm):
-    """From when to when, by the clock of the schedule."""
+    """The time range of a backfill, in the schedule's time zone."""
 
     first = forms.CharField(
         max_length=60, label=gettext_lazy("From"), widget=forms.TextInput(attrs={"autocomplete": "off"})
@@ -54,7 +54,6 @@ class BackfillForm(ReasonForm):
     )
 
     def fill(self, subject: Any) -> None:
-        """Say whose clock it is."""
         self.zone = str(subject.time_zone or "UTC")
         self.fields["first"].help_text = _("A time in %(zone)s, such as 2026-05-05 12:00.") % {"zone": self.zone}
         self.fields["last"].help_text = _(
@@ -62,16 +61,14 @@ class BackfillForm(ReasonForm):
         )
 
     def clean_first(self) -> datetime:
-        """An instant."""
         return read_time(self.cleaned_data["first"], self.zone)
 
     def clean_last(self) -> datetime:
-        """An instant."""
         return read_time(self.cleaned_data["last"], self.zone)
 
 
 def with_schedule_pages[S: type[ActingScreen]](screen: S) -> S:
-    """Give the screen of schedules the buttons to create, to edit and to backfill."""
+    """Add the create, edit and backfill buttons to the schedule admin."""
     buttons = [
         make_button(
             CREATE_SCHEDULE,
@@ -266,5 +263,5 @@ def _draw(
 ) -> HttpResponse:
     request.current_app = screen.admin_site.name
     shared = {**screen.admin_site.each_context(request), "opts": screen.opts, "media": screen.media}
-    words = {"title": title, "confirmed": CONFIRMED, "preview": PREVIEW, "token_input": token_input(request)}
-    return TemplateResponse(request, template, {**shared, **words, **context})
+    page = {"title": title, "confirmed": CONFIRMED, "preview": PREVIEW, "token_input": token_input(request)}
+    return TemplateResponse(request, template, {**shared, **page, **context})

@@ -1,4 +1,4 @@
-"""The screen of occurrences: every due instant of a schedule, and what became of it."""
+"""The admin pages of schedule occurrences and their outcomes."""
 
 from datetime import UTC, datetime, timedelta
 from typing import Any, ClassVar
@@ -24,12 +24,12 @@ from django_pgbroker.presenters.values import Section, named_link
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _TICK = timedelta(microseconds=1)
 
-#: Behind every instant that a schedule can have.
+#: Later than any time that a schedule can have.
 _LAST_POSITION = (datetime(3000, 1, 1, tzinfo=UTC) - _EPOCH) // _TICK
 
 
 class OccurrenceChangeList(KeysetChangeList):
-    """All occurrences by their number; those of one schedule by their instants, as the index has them."""
+    """Orders occurrences by ID, or those of one schedule by time, to match the index."""
 
     def __init__(self, request: HttpRequest, *args: Any, **kwargs: Any) -> None:
         chosen = {name for name in ("schedule", "state", "cause") if request.GET.get(name)}
@@ -37,14 +37,13 @@ class OccurrenceChangeList(KeysetChangeList):
         super().__init__(request, *args, **kwargs)
 
     def get_ordering(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> list[Any]:
-        """That of the index which serves the filter."""
         if not self.is_of_one:
             return super().get_ordering(request, queryset)
         self.order = ["schedule_id", "scheduled_for"]
         return [f"-{name}" for name in self.order]
 
     def get_results(self, request: HttpRequest) -> None:
-        """Read the page, then the jobs and groups of all of it at once."""
+        """Load the jobs and run groups for the whole page at once."""
         super().get_results(request)
         for overview in overview_runs(self.result_list, self.queryset.db):
             overview.run.overview = overview
@@ -59,7 +58,7 @@ class OccurrenceChangeList(KeysetChangeList):
 
 
 class ScheduleRunAdmin(RestrictedColumns, ReadOnlyScreen):
-    """Occurrences, the newest first."""
+    """Occurrences, newest first."""
 
     search_fields: ClassVar[tuple[str, ...]] = ()
     list_display = ("due", "schedule_link", "outcome", "why", "made", "lateness", "missed")
@@ -72,15 +71,13 @@ class ScheduleRunAdmin(RestrictedColumns, ReadOnlyScreen):
     empty_note = gettext_lazy("There are no occurrences.")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
-        """With the schedule, read apart as screen.py says."""
         return super().get_queryset(request).prefetch_related("schedule")
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        """With what became of them."""
         return OccurrenceChangeList
 
     def index_serves(self, chosen: Any) -> bool:
-        """The occurrences of one schedule are found by an index."""
+        """Only the filter by schedule has an index."""
         return set(chosen) == {"schedule"}
 
     def heading_of(self, obj: Any) -> str:
@@ -95,7 +92,6 @@ class ScheduleRunAdmin(RestrictedColumns, ReadOnlyScreen):
 
     @admin.display(description=gettext_lazy("schedule"))
     def schedule_link(self, run: Any) -> SafeString | str:
-        """Whose occurrence it is; its schedule may be deleted."""
         schedule = _schedule_of(run)
         return link(self.admin_site, Schedule, schedule.pk, breakable(schedule.name)) if schedule else NOTHING
 
@@ -135,5 +131,5 @@ class ScheduleRunAdmin(RestrictedColumns, ReadOnlyScreen):
 
 
 def _schedule_of(run: Any) -> Any:
-    """Its schedule; None where that is deleted, whose occurrences are pruned later."""
+    """Return the schedule, or ``None`` if it was deleted and its occurrences have not been pruned yet."""
     return getattr(run, "schedule", None)

@@ -1,4 +1,4 @@
-"""The last weeks of a schedule as a calendar: a cell a day, coloured by the worst that happened in it."""
+"""Draw a schedule's last weeks as a calendar heatmap. Each day is coloured by its worst outcome."""
 
 from django.utils import dateformat
 from django.utils.dates import WEEKDAYS_ABBR
@@ -9,20 +9,20 @@ from django.utils.translation import gettext as _
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.schedules.schedule_history import HeatStrip, StripDay
 
-#: What a cell says without its colour, by the worst of its day.
+#: A symbol for each outcome, so that the meaning doesn't depend on colour.
 _SIGNS = {"made": "", "failed": "!", "missed": "?", "skipped": "\N{EN DASH}"}
 
-#: Shades of a day by how much of the busiest day it had.
+#: The number of shades, which show a day's count relative to the busiest day.
 _SHADES = 3
 
-#: A date is as wide as two columns, so one stands above every third.
+#: A date label is as wide as two columns, so only every third week gets one.
 _WEEKS_A_DATE = 3
 
 
 def draw_strip(strip: HeatStrip) -> SafeString:
-    """A column is a week, Monday on top; every cell says in words what its colour says."""
+    """Draw one column per week, with Monday at the top. Each cell also has a text description."""
     most = max((_count(day) for day in strip.days), default=0)
-    # the first cell says in which row it stands, and the others follow
+    # Position the first cell in its weekday's row. The others follow it.
     first = f" pgb-from-{strip.days[0].day.isoweekday()}"
     dated = [day for day in strip.days if day.day.weekday() == 0][::_WEEKS_A_DATE]
     cells = [

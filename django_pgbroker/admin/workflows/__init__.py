@@ -1,1 +1,1 @@
-"""Screens of run groups, dependencies and signals."""
+"""The admin pages of run groups and signals, and the dependency graph."""

@@ -1,4 +1,4 @@
-"""The screen of run groups: how far each is, what failed it, what waits for it."""
+"""The admin pages of run groups, with their progress, root cause and dependency graph."""
 
 import re
 from typing import Any, ClassVar
@@ -33,22 +33,18 @@ from django_pgbroker.presenters.run_groups import group_bar, group_status, run_g
 from django_pgbroker.presenters.text import format_count, run_group_label
 from django_pgbroker.presenters.values import Section, job_link
 
-#: The name of an unnamed chain or group. Eight digits tell most apart.
+#: Matches the UUID in the name of an unnamed chain or group. Its first eight digits are usually unique.
 _UUID = re.compile(r"([0-9a-f]{8})(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
 class GroupStateFilter(SimpleListFilter):
-    """By state."""
-
     title = gettext_lazy("state")
     parameter_name = "state"
 
     def lookups(self, request: HttpRequest, model_admin: "admin.ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """The states there are."""
         return [(str(state.value), state_label(state.label)) for state in GroupState]
 
     def queryset(self, request: HttpRequest, queryset: Rows) -> Rows:
-        """The groups in the chosen state."""
         chosen = self.value()
         if chosen is None:
             return queryset
@@ -56,8 +52,6 @@ class GroupStateFilter(SimpleListFilter):
 
 
 class UnsealedFilter(SwitchFilter):
-    """By whether it still takes members."""
-
     title = gettext_lazy("seal status")
     parameter_name = "unsealed"
     condition = Q(sealed_at__isnull=True)
@@ -65,7 +59,7 @@ class UnsealedFilter(SwitchFilter):
 
 
 class OverdueFilter(SwitchFilter):
-    """By whether it should have been sealed by now."""
+    """Selects the groups that are still unsealed after their deadline."""
 
     title = gettext_lazy("seal deadline")
     parameter_name = "overdue"
@@ -74,8 +68,6 @@ class OverdueFilter(SwitchFilter):
 
 
 class TopLevelFilter(SwitchFilter):
-    """By whether it is within another group."""
-
     title = gettext_lazy("nesting")
     parameter_name = "top"
     condition = Q(parent_id__isnull=True)
@@ -83,10 +75,9 @@ class TopLevelFilter(SwitchFilter):
 
 
 class RunGroupChangeList(KeysetChangeList):
-    """With the counters of the groups on the page."""
+    """Loads the member counts for the whole page at once."""
 
     def get_results(self, request: HttpRequest) -> None:
-        """Read the page, then count for all of it at once."""
         super().get_results(request)
         for overview in overview_groups(self.result_list, self.queryset.db):
             overview.group.overview = overview
@@ -94,7 +85,7 @@ class RunGroupChangeList(KeysetChangeList):
 
 @with_actions("run_group")
 class RunGroupAdmin(RestrictedColumns, ActingScreen):
-    """Run groups, the newest first."""
+    """Run groups, newest first."""
 
     search_fields: ClassVar[tuple[str, ...]] = ("name",)
     search_help_text = gettext_lazy("Search by part of a name (case-insensitive), or by ID.")
@@ -105,15 +96,13 @@ class RunGroupAdmin(RestrictedColumns, ActingScreen):
     empty_note = gettext_lazy("There are no run groups. Create one in your code with run_group().")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
-        """With tenant and outer group, read apart as screen.py says."""
         return super().get_queryset(request).prefetch_related("tenant", "parent")
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        """With counters."""
         return RunGroupChangeList
 
     def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
-        """The groups with this in their name, or the one of this name or number."""
+        """Search by part of a name. A number matches an ID or an exact name."""
         term = search_term.strip()
         if not term:
             return queryset, False
@@ -122,7 +111,7 @@ class RunGroupAdmin(RestrictedColumns, ActingScreen):
         return queryset.filter(pk__in=find_called(term)), False
 
     def serves_search(self, term: str) -> bool:
-        """A number is found by an index; a part of a name among a bounded number of groups."""
+        """Only a search for a number uses an index."""
         return is_key(term.strip().removeprefix("#"))
 
     @admin.display(description=gettext_lazy("name"))
@@ -145,7 +134,7 @@ class RunGroupAdmin(RestrictedColumns, ActingScreen):
         return {"tenant": row.tenant.name}
 
     def remark_on(self, action: Action, row: Any) -> str:
-        """How far it is."""
+        """Report the group's progress."""
         [overview] = overview_groups([row])
         return _("Members: %(summary)s. Unfinished: %(count)s.") % {
             "summary": overview.counts.sentence,

@@ -1,4 +1,4 @@
-"""The screen of signals: which were sent, when and by whom, and a button that sends one."""
+"""The admin pages of awaited and sent signals, and the button that sends one."""
 
 from typing import Any, ClassVar
 
@@ -28,7 +28,7 @@ from django_pgbroker.tenancy import current_tenant
 
 
 class SignalAdmin(ActingScreen):
-    """Signals that were sent, the latest first."""
+    """Sent signals, newest first."""
 
     search_fields: ClassVar[tuple[str, ...]] = ("name",)
     search_help_text = gettext_lazy("Search by exact signal name.")
@@ -41,18 +41,17 @@ class SignalAdmin(ActingScreen):
     empty_note = gettext_lazy("No signals have been sent.")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
-        """With the tenant joined."""
         return super().get_queryset(request).select_related("tenant")
 
     def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
-        """The signals of this name."""
+        """Search by exact name."""
         term = search_term.strip()
-        # the index of names leads with the tenant
+        # The index on names starts with the tenant.
         named = queryset.filter(name=term, tenant_id__in=Tenant.objects.values("pk")) if term else queryset
         return named, False
 
     def changelist_view(self, request: HttpRequest, extra_context: dict[str, Any] | None = None) -> HttpResponse:
-        """With the awaited ones above the first page."""
+        """Show the awaited signals above the first page."""
         shown = {} if {BEFORE, AFTER} & set(request.GET) else {"awaited": self._describe_awaited(request)}
         return super().changelist_view(request, {**shown, **(extra_context or {})})
 
@@ -94,7 +93,7 @@ class SignalAdmin(ActingScreen):
         return [Section(_("Signal"), facts), Section(_("Payload"), text=pretty_json(obj.payload)), *acts]
 
     def answer_send(self, request: HttpRequest) -> HttpResponse:
-        """Ask which, then send it."""
+        """Handle the "Send a signal" button."""
         self.require(request, actions.SEND_SIGNAL)
         given = {name: request.GET[name] for name in ("name", "tenant") if request.GET.get(name)}
         if active := current_tenant():

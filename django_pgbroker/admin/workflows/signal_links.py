@@ -1,4 +1,4 @@
-"""Where a signal is sent, with its name filled in: for the list of those awaited and for the pages of jobs."""
+"""Links to the form that sends a signal, with its name and tenant filled in."""
 
 from urllib.parse import urlencode
 
@@ -15,7 +15,7 @@ from django_pgbroker.operations.permissions import may
 
 
 def send_url(site: AdminSite, request: HttpRequest, name: str, tenant: str) -> str:
-    """The address that asks and sends, to be posted to; empty for whom may not, or where the screen is missing."""
+    """Return the URL to post to, or an empty string if the user lacks permission or the site lacks the page."""
     is_seen = request.user.has_perm("django_pgbroker.view_signal")
     if not (is_seen and may(request.user, SEND_SIGNAL, tenant=tenant)):
         return ""
@@ -29,7 +29,7 @@ def send_url(site: AdminSite, request: HttpRequest, name: str, tenant: str) -> s
 
 
 def send_button(site: AdminSite, request: HttpRequest, name: str, tenant: str) -> SafeString:
-    """A button within a page, whose form carries the token."""
+    """Return a submit button for use inside the page's form, which provides the CSRF token."""
     url = send_url(site, request, name, tenant)
     if not url:
         return SafeString("")

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from django_pgbroker.domain.dbroles.policies import MARKER_FUNCTION
 
-#: ``apply`` puts this comment on the schema. A role that happens to be named ``app_owner`` is not one of ours.
+#: ``apply`` puts this comment on the schema, so that an unrelated role named ``app_owner`` is not mistaken for ours.
 SCHEMA_COMMENT = "Managed by pgbroker_dbroles with the prefix "
 
 

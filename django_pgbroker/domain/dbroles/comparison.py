@@ -18,7 +18,7 @@ _BYPASSING = {"superuser", "bypassrls"}
 
 
 class Difference(NamedTuple):
-    """A problem, the statements that repair it, and the table that they lock. Without statements, a person must act."""
+    """A problem, the statements that repair it, and the table that they lock. Without statements, repair is manual."""
 
     code: str
     message: str

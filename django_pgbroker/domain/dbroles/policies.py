@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 POLICY_NAME = "tenant_isolation"
 
-#: Exists from the time ``apply`` enables row-level security until it is told to disable it.
+#: This function exists while row-level security is enabled by ``apply``.
 MARKER_FUNCTION = "sees_all_tenants()"
 
 
@@ -33,17 +33,17 @@ def _once(function: str) -> str:
 
 
 def is_active(column: str = "tenant_id") -> str:
-    """The column has the ID of an active tenant."""
+    """Return the condition that the column has the ID of an active tenant."""
     return f"({column} = ANY ({_once('active_tenant_ids')}::bigint[]))"
 
 
 def sees(parent: str, column: str) -> str:
-    """The column refers to a visible row."""
+    """Return the condition that the column refers to a visible row."""
     return f"pgbroker.sees_{parent}({column})"
 
 
 def links(**parents: str) -> list[str]:
-    """None of these columns refers to a row of another tenant."""
+    """Return the conditions that these columns don't refer to a row of another tenant."""
     return [any_of(f"({column} IS NULL)", f"pgbroker.may_link_{to}({column})") for column, to in parents.items()]
 
 
@@ -56,7 +56,7 @@ def policy(*visible: str, check: str | None = None) -> Policy:
 
 
 def by_tenant(**parents: str) -> Policy:
-    """The policy of a table with ``tenant_id``. Each keyword is a column that refers to a ``job`` or a ``group``."""
+    """Return the policy of a table with ``tenant_id``. Each keyword is a column that refers to a job or a group."""
     return policy(is_active(), check=all_of(is_active(), *links(**parents)))
 
 
@@ -113,7 +113,7 @@ def _finding(*tables: str) -> PolicyFunction:
 
 
 def _linking(parent: str, sequence: str) -> PolicyFunction:
-    """Accept a visible or deleted parent. A job can outlive its run group, and an edge the job that it waited for."""
+    """Accept a visible or deleted parent. A job can outlive its run group, and an edge can outlive its parent job."""
     body = f"""
 declare
     scope text := coalesce(current_setting('pgbroker.tenants', true), '');

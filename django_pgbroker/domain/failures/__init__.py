@@ -1,1 +1,1 @@
-"""What failures come to, in pure rules: waits, classes of errors, fingerprints, breakers. For verdicts and reads."""
+"""Rules for failed jobs: retry policies, error classification, fingerprints and circuit breakers."""

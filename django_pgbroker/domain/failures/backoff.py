@@ -1,4 +1,4 @@
-"""How long a failed job waits before its next attempt. Used by job types and by the worker's verdicts."""
+"""Retry policies, which give the delay before a failed job's next attempt."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -12,7 +12,7 @@ MAX_DELAY_SECONDS = 365 * 24 * 3600.0
 MAX_CAP_SECONDS = 256.0
 MAX_DELAYS = 100
 
-#: Draws of a decorrelated chain: after so many tripled steps it has long forgotten where it began.
+#: The maximum number of steps that ``Decorrelated`` simulates. More steps would not change the distribution.
 _MAX_DRAWS = 64
 
 
@@ -68,7 +68,7 @@ class Exponential:
             )
         if self.jitter not in (True, False):
             raise ConfigurationError(f"Exponential.jitter must be True or False, got {show_value(self.jitter)}.")
-        object.__setattr__(self, "jitter", bool(self.jitter))  # 0 switches it off, as in the other policies
+        object.__setattr__(self, "jitter", bool(self.jitter))  # 0 disables it, as in the other policies.
         _check_below_cap("Exponential.base_seconds", self.base_seconds, self.cap_seconds)
 
     def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
@@ -82,7 +82,7 @@ class Exponential:
         try:
             return float(min(self.cap_seconds, self.base_seconds * float(self.factor) ** exponent))
         except OverflowError:
-            # near attempt 1,024 the power leaves what a float can hold
+            # The power overflows a float near attempt 1,024.
             return float(self.cap_seconds)
 
 
@@ -210,7 +210,7 @@ class Delays:
 
 
 def _spread(seconds: float, jitter: float, cap: float, random: Callable[[], float]) -> float:
-    """A wait from ``seconds`` upwards, so that jobs that failed together do not come back together."""
+    """Add jitter to a delay, so that jobs that failed together are not retried together."""
     most = min(seconds * (1 + jitter), float(cap))
     least = min(float(seconds), cap / (1 + jitter))
     return min(least + (most - least) * random(), most)

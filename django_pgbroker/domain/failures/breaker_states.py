@@ -4,7 +4,7 @@ from enum import IntEnum
 
 
 class BreakerState(IntEnum):
-    """What a breaker lets through: everything, nothing, or a few probes."""
+    """The value of ``breaker.state``. A closed breaker lets all jobs run, an open one none, a half-open one probes."""
 
     CLOSED = 0
     OPEN = 1
@@ -12,7 +12,6 @@ class BreakerState(IntEnum):
 
     @property
     def label(self) -> str:
-        """The state as a word, the same in commands, admin and docs."""
         return self.name.lower().replace("_", "-")
 
     def __str__(self) -> str:

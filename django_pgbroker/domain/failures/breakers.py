@@ -85,7 +85,7 @@ class CircuitBreaker:
 
 
 class DeclaredBreaker(NamedTuple):
-    """One breaker, by its name; what it guards is given by names too."""
+    """A breaker that is declared in code, and the names of the job types or queue that it guards."""
 
     name: str
     rules: CircuitBreaker
@@ -94,12 +94,12 @@ class DeclaredBreaker(NamedTuple):
 
     @property
     def former_names(self) -> list[str]:
-        """The names that it had under the aliases of its job type."""
+        """The breaker's names under the aliases of its job type."""
         return sorted({self.rules.name_for(each) for each in self.job_types} - {self.name})
 
 
 class StoredBreaker(NamedTuple):
-    """One that the database keeps, and the ids of what it guards. The columns of ``declare_breakers.sql``."""
+    """A breaker in the database and the IDs that it guards. The fields are the columns of ``declare_breakers``."""
 
     id: int
     name: str
@@ -109,14 +109,9 @@ class StoredBreaker(NamedTuple):
 
 
 def read_breaker(owner: str, value: Any) -> CircuitBreaker | None:
-    """The breaker of a job type or a queue; ``None`` is none.
+    """Validate a ``breaker`` option, which is a ``CircuitBreaker``, a dict of its arguments or ``None``.
 
-    Args:
-        owner: whose it is, for the message.
-        value: a ``CircuitBreaker``, or a dict of its arguments.
-
-    Raises:
-        ConfigurationError: it is neither, or an argument is impossible.
+    ``owner`` names the job type or queue in the ``ConfigurationError``.
     """
     if value is None or isinstance(value, CircuitBreaker):
         return value
@@ -140,11 +135,11 @@ def read_breaker(owner: str, value: Any) -> CircuitBreaker | None:
 def collect_breakers(
     guarded: Iterable[tuple[tuple[str, ...], CircuitBreaker]], queues: Mapping[str, CircuitBreaker]
 ) -> list[DeclaredBreaker]:
-    """All that are declared, sorted by name; the job types of one resource come together.
+    """Return all declared breakers, sorted by name. Job types with the same resource share a breaker.
 
     Args:
-        guarded: the names of a job type, the first of them its own, and its breaker.
-        queues: name to breaker.
+        guarded: For each job type, its name followed by its aliases, and its breaker.
+        queues: The breakers by queue name.
     """
     by_name: dict[str, DeclaredBreaker] = {}
     for names, rules in guarded:

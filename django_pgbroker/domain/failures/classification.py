@@ -15,12 +15,7 @@ from django_pgbroker.domain.failures.error_classes import (
 
 
 class ErrorRules(NamedTuple):
-    """Which errors one place says are retried, and which are not.
-
-    Args:
-        place: in words, such as ``the job type``.
-        retry_on, no_retry_on: classes or dotted names.
-    """
+    """The ``retry_on`` and ``no_retry_on`` options from one source, which ``place`` names, such as ``the job type``."""
 
     place: str
     retry_on: tuple[ErrorName, ...] = ()
@@ -28,16 +23,7 @@ class ErrorRules(NamedTuple):
 
 
 def read_error_rules(place: str, retry_on: object, no_retry_on: object, prefix: str = "") -> ErrorRules:
-    """Check what one place says.
-
-    Args:
-        place: in words.
-        retry_on, no_retry_on: as given there.
-        prefix: of messages.
-
-    Raises:
-        ConfigurationError: a name is impossible, or a class is in both lists.
-    """
+    """Validate ``retry_on`` and ``no_retry_on``, or raise a ``ConfigurationError`` that starts with ``prefix``."""
     rules = ErrorRules(
         place, read_error_names(f"{prefix}retry_on", retry_on), read_error_names(f"{prefix}no_retry_on", no_retry_on)
     )
@@ -58,14 +44,10 @@ def _is_same(name: ErrorName, other: ErrorName) -> bool:
 
 
 def explain_no_retry(error: BaseException, places: Sequence[ErrorRules]) -> str | None:
-    """Why this error is not retried; None where it is.
+    """Return the reason not to retry this error, or ``None`` if it is retried.
 
-    The classes of the error are walked from the most specific one, and the first that a place names decides; where two
-    places name it, the earlier place does. If none is named it is not retried where a place has a ``retry_on``.
-
-    Args:
-        error: of the attempt.
-        places: the stronger first.
+    The most specific class that any of the rules lists decides. If several list it, the first in ``places`` wins. An
+    error that is not listed is retried only if there is no ``retry_on``.
     """
     if not any(place.retry_on or place.no_retry_on for place in places):
         return None

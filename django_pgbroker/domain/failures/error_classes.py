@@ -16,12 +16,12 @@ _MRO = type.__dict__["__mro__"]
 
 
 def list_classes(error: BaseException) -> tuple[type, ...]:
-    """The class of an error and all above it, the most specific first, whatever its metaclass makes of it."""
+    """Return the MRO of an exception's class, bypassing any metaclass override."""
     return _MRO.__get__(type(error))  # type: ignore[no-any-return]
 
 
 def name_class(kind: type) -> str:
-    """Module and name of a class, as text that may hold anything; never raises."""
+    """Return the dotted path of a class. Never raises, but the text is not sanitised."""
     try:
         return f"{kind.__module__}.{kind.__qualname__}"
     except BaseException:
@@ -29,10 +29,10 @@ def name_class(kind: type) -> str:
 
 
 def is_named(kind: type, name: ErrorName) -> bool:
-    """Whether this name means exactly this class.
+    """Return whether ``name`` refers to exactly this class.
 
-    A dotted name is never imported. It is the class's own name, or what it is found under in a module that is loaded,
-    so that ``"requests.Timeout"`` means the class that is written in ``requests.exceptions``.
+    A dotted path is never imported. It matches the class's own path or a re-export in a loaded module, so
+    ``"requests.Timeout"`` matches the class that is defined in ``requests.exceptions``.
     """
     if not isinstance(name, str):
         return name is kind
@@ -51,7 +51,7 @@ def _find_loaded(name: str) -> object:
 def _walk(found: object, attributes: list[str]) -> object:
     try:
         for attribute in attributes:
-            # not getattr: a module that loads its parts on demand would be made to
+            # getattr() could trigger a lazy import.
             found = vars(found)[attribute]
     except (KeyError, TypeError):
         return None
@@ -59,15 +59,7 @@ def _walk(found: object, attributes: list[str]) -> object:
 
 
 def read_error_name(place: str, value: object) -> ErrorName:
-    """A class of exceptions, or the dotted name of one.
-
-    Args:
-        place: where it was given, for the message.
-        value: what was given.
-
-    Raises:
-        ConfigurationError: it is neither.
-    """
+    """Validate an exception class or its dotted path. ``place`` names the option in the ``ConfigurationError``."""
     value = plain(value)
     if isinstance(value, type) and issubclass(value, BaseException):
         return value
@@ -82,11 +74,7 @@ def read_error_name(place: str, value: object) -> ErrorName:
 
 
 def read_error_names(place: str, value: object) -> tuple[ErrorName, ...]:
-    """A list of such names; a single one may stand alone.
-
-    Raises:
-        ConfigurationError: an entry is neither a class of exceptions nor a dotted name, or there are too many.
-    """
+    """Validate a list of exception classes or dotted paths. A single one needs no list."""
     given: Iterable[object] = value if isinstance(value, list | tuple | set | frozenset) else (value,)
     names = tuple(read_error_name(place, each) for each in given)
     if len(names) > MAX_NAMES:
@@ -97,5 +85,5 @@ def read_error_names(place: str, value: object) -> tuple[ErrorName, ...]:
 
 
 def spell_error_name(name: ErrorName) -> str:
-    """The dotted name of what was named."""
+    """Return the dotted path for a class or a dotted path."""
     return name if isinstance(name, str) else name_class(name)

@@ -1,4 +1,4 @@
-"""Which groups of errors a list is to show. Made by callers, commands and screens."""
+"""``ErrorFilter``, which selects the error groups to list."""
 
 from dataclasses import dataclass
 from datetime import datetime
@@ -41,12 +41,6 @@ class ErrorFilter:
 
     def __post_init__(self) -> None:
         make_fields_plain(self)
-        """Check all values.
-
-        Raises:
-            InvalidOption: a naive time, a text that cannot be shown, a switch that is none.
-            InvalidName: a name that no queue, job type or tenant can have.
-        """
         self.as_job_filter()
         for name in ("dead", "muted", "quarantined"):
             if not isinstance(getattr(self, name), bool | None):

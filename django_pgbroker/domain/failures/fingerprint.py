@@ -10,17 +10,17 @@ from django_pgbroker.domain.failures.reworded import original_text
 from django_pgbroker.domain.failures.stack_memory import StackMemory
 from django_pgbroker.domain.text import bounded_str
 
-#: The innermost functions tell faults apart; further out is the frame of whoever called them.
+#: The number of innermost functions that count. Outer frames only identify the caller.
 _FRAMES = 5
 
-#: Causes further away, and more parts of an exception group, do not count.
+#: The number of causes, and of members of an exception group, that count.
 _CAUSES = 10
 _LEAVES = 100
 
-#: Frames that say nothing about the fault: how a handler was called differs between threads, event loop and processes.
+#: Frames from these packages are ignored, because they differ between threads, the event loop and processes.
 _PLUMBING = frozenset({"django_pgbroker", "asgiref", *sys.stdlib_module_names})
 
-#: What calls handlers: whoever called it, such as a middleware of the project, has nothing to do with the fault.
+#: The modules that call handlers. Frames above them, such as a project's middleware, are unrelated to the error.
 _CALLERS = (
     "django_pgbroker.worker.handlers.executor",
     "django_pgbroker.worker.handlers.middleware",
@@ -31,12 +31,11 @@ _CALLERS = (
 
 
 def fingerprint_error(error: BaseException) -> int:
-    """A positive 63-bit number that is equal for errors of one fault, on every machine and in every Python.
+    """Return a positive 63-bit hash that is the same for the same bug, on every machine and Python version.
 
-    It is made of the class, the shape of the message, the five innermost functions of the application, and the classes
-    of the causes with the message of the last one; of an exception group, of the fingerprints of its parts. Line
-    numbers, values, paths and addresses do not count: they change between deploys and calls. Whatever the exception's
-    class does, this raises nothing.
+    It covers the class, the normalized message, the application's five innermost functions, the classes of the causes
+    and the last cause's message. For an exception group, it covers the fingerprints of the members. Line numbers,
+    values, paths and addresses are left out, because they change between deploys and calls. Never raises.
     """
     try:
         return _digest(_describe_group(error) if isinstance(error, BaseExceptionGroup) else _describe(error))
@@ -45,7 +44,7 @@ def fingerprint_error(error: BaseException) -> int:
 
 
 def fingerprint_absence(error_class: str, job_type: str) -> int:
-    """The number of a failure that left no exception, such as a lost worker: one a job type."""
+    """Return the fingerprint of a failure without an exception, such as a lost worker. There is one per job type."""
     return _digest([error_class, job_type])
 
 
@@ -74,7 +73,7 @@ def _describe_group(group: BaseExceptionGroup[BaseException]) -> list[str]:
 
 
 def _find_causes(error: BaseException) -> list[BaseException]:
-    """From the next to the furthest; a circle ends where it began."""
+    """Return the causes, nearest first. Stop at a cycle."""
     found: list[BaseException] = []
     known, cause = {id(error)}, _cause_of(error)
     while cause is not None and id(cause) not in known and len(found) < _CAUSES:
@@ -91,7 +90,7 @@ def _cause_of(error: BaseException) -> BaseException | None:
 
 
 def _name_class(error: BaseException) -> str:
-    """Its package, where that is Python's own: submodules move between versions."""
+    """Return the class's path. Standard library submodules are left out, because they move between versions."""
     module = str(type(error).__module__)
     package = module.partition(".")[0]
     return f"{package if package in sys.stdlib_module_names else module}.{type(error).__qualname__}"
@@ -105,14 +104,14 @@ def _text_of(error: BaseException) -> str:
 
 
 def _function_names(error: BaseException) -> list[str]:
-    """The innermost functions, each once: recursion is as deep as it happens to be."""
+    """Return the innermost functions without repeats, because the depth of a recursion varies."""
     names = [] if error.__traceback__ is None else _stacks.recall(error.__traceback__)
-    # where too deep a recursion ends among the functions that call one another is chance
+    # In mutual recursion, any of the functions can be the one that hits the limit.
     return sorted(names) if isinstance(error, RecursionError) else names
 
 
 def _application_functions(traceback: TracebackType) -> list[str]:
-    """The full names of the innermost functions of the application, the innermost last."""
+    """Return the full names of the application's innermost functions, innermost last."""
     step: TracebackType | None = traceback
     found: dict[CodeType, str] = {}
     while step is not None:

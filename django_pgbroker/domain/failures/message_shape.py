@@ -5,17 +5,17 @@ from collections.abc import Callable
 from functools import lru_cache
 from urllib.parse import urlsplit
 
-#: More of a message is not looked at, so that one of megabytes costs as much as a long line.
+#: Only the start of a message is read, which bounds the cost of a huge one.
 _READ_CHARACTERS = 4_000
 
-#: The shape is cut here: what tells faults apart stands at the beginning.
+#: The length of a normalized message. The start is enough to distinguish errors.
 _KEPT_CHARACTERS = 300
 
 _DAY = r"(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)[a-z]*,?\s+"
 _MONTH = r"(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)[a-z]*\.?"
 _CLOCK = r"\d{1,2}:\d{2}(?::\d{2}(?:[.,]\d+)?)?(?:\s?(?:Z|UTC|GMT|[+-]\d{2}:?\d{2}))?"
 
-#: Where Python says the same in other words from one minor version to the next.
+#: Messages that Python words differently from one version to the next.
 _VERSIONS = (
     (r"\(expected (at least )?(\d+), got \d+\)", r"(expected \1\2)"),
     (r"cannot use .{1,200}? as a (?:dict key|set element) \((unhashable type: .{1,200}?)\)", r"\1"),
@@ -30,7 +30,7 @@ _VERSIONS = (
 
 
 def _shape_url(found: re.Match[str]) -> str:
-    """Scheme, host and the parts of the path that look like words."""
+    """Reduce a URL to its scheme, its host and the path segments that look like words."""
     try:
         parts = urlsplit(found[0])
         host = parts.hostname or ""
@@ -40,7 +40,7 @@ def _shape_url(found: re.Match[str]) -> str:
     return f"{parts.scheme}://{host}/{path}" if path else f"{parts.scheme}://{host}"
 
 
-#: In this order: what may contain other values comes before them.
+#: The order matters: a pattern whose matches can contain other values comes first.
 _SHAPES: tuple[tuple[str, str | Callable[[re.Match[str]], str]], ...] = (
     *_VERSIONS,
     (r"[\s.;,(]*\bDid you (?:mean|forget)\b[^\n]*", ""),
@@ -73,20 +73,16 @@ _STEPS = tuple((re.compile(pattern), shape) for pattern, shape in _SHAPES)
 
 
 def shape_message(message: str) -> str:
-    """The first line of a message without its values, in bounded time.
+    """Return the first line of a message with its values replaced by placeholders, in bounded time.
 
-    Args:
-        message: of an exception, of any length.
-
-    Returns:
-        At most 300 characters; ``<text>``, ``<time>``, ``<email>``, ``<ip>``, ``<path>`` and ``#`` stand for values.
+    The placeholders are ``<text>``, ``<time>``, ``<email>``, ``<ip>``, ``<path>`` and ``#``.
     """
     return _shape(message[:_READ_CHARACTERS])
 
 
 @lru_cache(maxsize=1024)
 def _shape(text: str) -> str:
-    """Remembered, as errors that come often come with the same words."""
+    """Normalize a message. Cached, because frequent errors often have identical messages."""
     for pattern, shape in _STEPS:
         text = pattern.sub(shape, text)
     first = next((line for line in text.splitlines() if line.strip()), "")

@@ -9,12 +9,7 @@ _WAITING = (JobState.SCHEDULED, JobState.PENDING)
 
 
 def park_quarantined(result: AttemptResult, quarantined: Collection[int]) -> AttemptResult:
-    """The verdict, with its job parked where it would be tried again after a quarantined error; else as it is.
-
-    Args:
-        verdict: on a claim that ended.
-        quarantined: fingerprints of errors.
-    """
+    """Park the job instead of retrying it if its error's fingerprint is in ``quarantined``."""
     error = result.error
     if error is None or error.fingerprint not in quarantined:
         return result

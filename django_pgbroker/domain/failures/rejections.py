@@ -9,6 +9,9 @@ _REJECTIONS = frozenset(map(name_class, (Discard, DuplicateJob, IdempotencyKeyRe
 
 
 def list_ignored_errors(breaker: str) -> frozenset[str]:
-    """Return the names of the exception classes that never open the breaker with this name."""
+    """Return the names of the exception classes that never open the breaker with this name.
+
+    The rejection of one outbox message or forwarded job doesn't suggest that its destination is down.
+    """
     guards_deliveries = is_delivery(breaker.removeprefix("type:")) or breaker == f"queue:{OUTBOX_QUEUE}"
     return _REJECTIONS if guards_deliveries else frozenset()

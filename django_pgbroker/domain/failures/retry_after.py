@@ -1,4 +1,4 @@
-"""Find how long a server asked to be left alone, in the error that its client raised. Used by verdicts."""
+"""Honour the ``Retry-After`` delay that a server requested, by finding it in the client's exception."""
 
 import math
 from collections.abc import Callable, Iterator
@@ -13,18 +13,12 @@ _HEADER = "Retry-After"
 _MAX_TEXT_LENGTH = 100
 _MAX_CHAIN_LENGTH = 10
 
-#: The wait is at most this much longer than was asked, so that those who were asked together come apart.
+#: The largest fraction added to the requested delay, so that jobs that failed together are not retried together.
 _JITTER = 0.1
 
 
 def lengthen_to_request(seconds: float, error: BaseException, choose: Callable[[], float]) -> float:
-    """The wait of the policy, made as long as a server asked for, and up to a tenth more; a year at most.
-
-    Args:
-        seconds: what the policy said.
-        error: of the attempt.
-        choose: draws a number in [0, 1).
-    """
+    """Extend a retry delay to the one that the server requested, plus up to 10% jitter and at most a year."""
     asked = find_retry_after(error)
     if asked is None or asked <= 0:
         return seconds
@@ -32,15 +26,15 @@ def lengthen_to_request(seconds: float, error: BaseException, choose: Callable[[
 
 
 def find_retry_after(error: BaseException) -> float | None:
-    """Seconds that the error, or one that caused it, carries as a request to wait; None where there is none.
+    """Return the delay in seconds that an exception or one of its causes requests, or ``None``.
 
-    An attribute ``retry_after`` counts (a number, such a text, or a timedelta), and the header ``Retry-After`` of its
-    ``response``, or of the error itself, as the clients of HTTP have them: seconds or a date (RFC 9110, 10.2.3). What
-    makes no sense is passed over.
+    Read the attribute ``retry_after`` (a number, a numeric string or a timedelta), then the ``Retry-After`` header of
+    the exception's ``response`` or of the exception itself (seconds or a date, RFC 9110, 10.2.3). Invalid values are
+    ignored.
     """
     for each in _chain(error):
         for read in (_read_attribute, _read_response, _read_headers):
-            with suppress(BaseException):  # attributes may be properties that raise anything
+            with suppress(BaseException):  # An attribute may be a property that raises.
                 if (seconds := read(each)) is not None:
                     return seconds
     return None
@@ -67,7 +61,7 @@ def _read_headers(holder: object) -> float | None:
     if not hasattr(headers, "get"):
         return None
     value = headers.get(_HEADER)
-    if value is None:  # an ordinary dict knows one spelling only
+    if value is None:  # A plain dict is case-sensitive.
         value = headers.get(_HEADER.lower())
     seconds = _read_seconds(value)
     return _read_date(value) if seconds is None else seconds

@@ -1,4 +1,4 @@
-"""Policies that look at the error: one for each class of errors, or a function. Used by job types and verdicts."""
+"""Retry policies that depend on the exception, and the evaluation of any policy."""
 
 import inspect
 from collections.abc import Callable, Iterator, Mapping
@@ -18,7 +18,7 @@ from django_pgbroker.domain.failures.error_classes import (
     spell_error_name,
 )
 
-#: How a reason begins where a policy could not be asked.
+#: Starts the reason of a failure whose retry policy could not be evaluated.
 POLICY_FAILED = "retry policy failed"
 
 _FALLBACK = Exponential()
@@ -80,11 +80,7 @@ class ByError:
 
 @dataclass(frozen=True)
 class Computed:
-    """A function as a policy: ``function(attempt)`` or ``function(attempt, error)`` answers seconds or a timedelta.
-
-    Raises:
-        ConfigurationError: it cannot be called so.
-    """
+    """A policy that calls ``function(attempt)`` or ``function(attempt, error)`` for seconds or a timedelta."""
 
     function: Callable[..., Any]
     error: BaseException | None = field(default=None, compare=False)
@@ -94,11 +90,11 @@ class Computed:
         object.__setattr__(self, "takes_error", _takes_error(self.function))
 
     def for_error(self, error: BaseException) -> "Computed":
-        """The same function, told of the error."""
+        """Return the policy bound to an exception."""
         return Computed(self.function, error) if self.takes_error else self
 
     def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
-        """What the function answers; ``error`` is None after a time-out or a loss."""
+        """Call the function. ``error`` is ``None`` after a timeout or a lost worker."""
         answer = self.function(attempt, self.error) if self.takes_error else self.function(attempt)
         return answer.total_seconds() if isinstance(answer, timedelta) else answer
 
@@ -121,15 +117,7 @@ def _takes_error(function: Callable[..., Any]) -> bool:
 
 
 def read_policy(value: Any, place: str = "retry") -> RetryPolicy:
-    """A retry policy; a function becomes one.
-
-    Args:
-        value: what was given.
-        place: where, for the message.
-
-    Raises:
-        ConfigurationError: it is neither.
-    """
+    """Validate a retry policy, or wrap a function in one. ``place`` names the option in the ``ConfigurationError``."""
     method = getattr(value, "delay_seconds", None)
     if not isinstance(value, type) and callable(method):
         _check_method(method, place)
@@ -157,23 +145,17 @@ def _check_method(method: Callable[..., Any], place: str) -> None:
 
 @dataclass(frozen=True)
 class Substitute:
-    """Takes the place of a policy that cannot be read.
-
-    Args:
-        policy: that is asked instead.
-        fault: what is wrong, for the reason of the failure.
-    """
+    """Uses ``policy`` in place of a stored policy that can't be read. ``fault`` is added to the failure's reason."""
 
     policy: RetryPolicy
     fault: str
 
     def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
-        """As the policy says that is asked instead."""
         return self.policy.delay_seconds(attempt, random)
 
 
 def walk_choices(policy: RetryPolicy) -> Iterator[tuple[ErrorName, RetryPolicy]]:
-    """The classes of errors that a policy names, however deep, each with what it chooses for them."""
+    """Yield each exception class that a policy or its nested policies list, with the policy for that class."""
     if isinstance(policy, Substitute):
         yield from walk_choices(policy.policy)
     elif isinstance(policy, ByError):
@@ -184,7 +166,7 @@ def walk_choices(policy: RetryPolicy) -> Iterator[tuple[ErrorName, RetryPolicy]]
 
 
 class Wait(NamedTuple):
-    """Seconds to wait, and what was wrong with the policy, if anything."""
+    """A retry delay, and a description of the problem with the policy, if any."""
 
     seconds: float
     fault: str | None = None
@@ -193,13 +175,9 @@ class Wait(NamedTuple):
 def wait_after(
     policy: RetryPolicy, attempt: int, choose: Callable[[], float], error: BaseException | None = None
 ) -> Wait:
-    """Ask a policy; one that raises or answers nonsense is replaced by ``Exponential()``, so that no job is lost.
+    """Return the delay after ``attempt``, which starts at 1. ``draw`` returns a random number in [0, 1).
 
-    Args:
-        policy: of the job.
-        attempt: that failed, 1 is the first.
-        choose: draws a number in [0, 1).
-        error: of the attempt, if there is one.
+    A policy that raises or returns an invalid value is replaced by ``Exponential()``, so that the job is not lost.
     """
     if isinstance(policy, Substitute):
         wait = wait_after(policy.policy, attempt, choose, error)
@@ -214,10 +192,7 @@ def wait_after(
 
 
 def _settle(policy: RetryPolicy, error: BaseException | None) -> RetryPolicy:
-    """The policy that is meant for this error; one that chooses may have chosen one that chooses again.
-
-    A policy chooses when it has ``for_error``; without an error, as after a loss, it is asked as any other.
-    """
+    """Follow ``for_error()`` through nested policies. Without an exception, return the policy unchanged."""
     if error is None:
         return policy
     for _ in range(_DEEPEST):
@@ -235,7 +210,7 @@ def _read_answer(answer: object) -> float | None:
         answer = answer.total_seconds()
     if not isinstance(answer, int | float) or isinstance(answer, bool):
         return None
-    if not answer >= 0:  # NaN too
+    if not answer >= 0:  # Also rejects NaN.
         return None
     return float(min(answer, MAX_DELAY_SECONDS))
 

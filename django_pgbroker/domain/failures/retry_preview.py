@@ -1,4 +1,4 @@
-"""What a retry policy will do, in numbers and in words. For people who choose one, the commands and the screens."""
+"""Preview the delays of a retry policy, and describe it in English."""
 
 import math
 from collections.abc import Iterable
@@ -58,7 +58,7 @@ def preview_delays(policy: object, attempts: int) -> list[DelayBounds]:
 
 
 def list_delays(policy: RetryPolicy, attempts: Iterable[int]) -> list[DelayBounds]:
-    """As ``preview_delays``, for attempts of the caller's choice."""
+    """Like ``preview_delays()``, for specific attempt numbers."""
     return [
         DelayBounds(
             attempt,
@@ -70,7 +70,6 @@ def list_delays(policy: RetryPolicy, attempts: Iterable[int]) -> list[DelayBound
 
 
 def describe_policy(policy: RetryPolicy) -> str:
-    """A policy in words."""
     match policy:
         case ByError():
             rules = [f"{spell_error_name(name)}: {describe_policy(each)}" for name, each in policy.policies.items()]
@@ -101,7 +100,7 @@ def _describe_plain(policy: RetryPolicy) -> str:
 
 
 def describe_delays(delays: Iterable[DelayBounds]) -> str:
-    """Waits in one line: ``attempt 1: up to 1.0 s, attempt 2: 5.0 s to 6.0 s``."""
+    """Format delays on one line: ``attempt 1: up to 1.0 s, attempt 2: 5.0 s to 6.0 s``."""
     return ", ".join(f"attempt {each.attempt}: {_describe_bounds(each)}" for each in delays)
 
 

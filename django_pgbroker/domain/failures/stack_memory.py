@@ -5,7 +5,7 @@ from collections.abc import Callable
 from threading import Lock
 from types import CodeType, TracebackType
 
-#: So many ways through the code are remembered.
+#: The number of distinct stacks to cache.
 _MAX_KNOWN = 256
 
 #: A longer key is replaced by its hash, so that huge tracebacks don't fill the memory.
@@ -13,12 +13,10 @@ _MAX_KEY_LENGTH = 4_000
 
 
 class StackMemory[Made]:
-    """What a function makes of tracebacks, made once for each way through the code.
+    """An LRU cache for a function of a traceback, keyed by the traceback's path through the code.
 
-    A key holds addresses of code objects, so each entry keeps its own ones alive.
-
-    Args:
-        make: of a traceback; what it answers depends on nothing but the code objects and the places in them.
+    The function's result must depend only on the code objects and the positions in them. Keys contain the addresses of
+    code objects, so each entry keeps those objects alive.
     """
 
     def __init__(self, make: Callable[[TracebackType], Made]) -> None:
@@ -27,7 +25,7 @@ class StackMemory[Made]:
         self._lock = Lock()
 
     def recall(self, traceback: TracebackType) -> Made:
-        """What the function makes of this one."""
+        """Return the function's result for this traceback."""
         codes: list[CodeType] = []
         places: list[int] = []
         step: TracebackType | None = traceback

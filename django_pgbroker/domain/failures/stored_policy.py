@@ -1,4 +1,4 @@
-"""Retry policies as JSON, to be kept with a job among its headers. Used by enqueue, and by who judges the job."""
+"""Convert the retry policy of a single job to and from the JSON in its headers."""
 
 import json
 from collections.abc import Mapping
@@ -24,11 +24,7 @@ _DEEPEST = 3
 
 
 def as_json(policy: object, *, depth: int = 0) -> dict[str, Any]:
-    """A declared policy as values that JSON has.
-
-    Raises:
-        InvalidOption: it is a function or a class of the project's own, which cannot be kept with a job.
-    """
+    """Return a built-in policy as JSON values. Raise ``InvalidOption`` for a function or a custom class."""
     if name := _NAMES.get(type(policy)):
         return {"kind": name, **{each.name: _as_value(getattr(policy, each.name)) for each in fields(policy)}}  # type: ignore[arg-type]
     if type(policy) is ByError and depth < _DEEPEST:
@@ -46,11 +42,7 @@ def _as_value(value: object) -> object:
 
 
 def from_json(stored: object, *, depth: int = 0) -> RetryPolicy:
-    """The policy that was kept.
-
-    Raises:
-        ConfigurationError: it is no policy, or not any more.
-    """
+    """Restore a policy from ``as_json()``, or raise ``ConfigurationError``."""
     if not isinstance(stored, Mapping) or depth > _DEEPEST:
         raise ConfigurationError(f"The stored retry policy must be a JSON object, got {show_value(stored)}.")
     values = dict(stored)
@@ -65,11 +57,7 @@ def from_json(stored: object, *, depth: int = 0) -> RetryPolicy:
 
 
 def write_retry(policy: object) -> dict[str, Any]:
-    """What to keep of the option ``retry`` of one job.
-
-    Raises:
-        InvalidOption: it is no policy that can be kept.
-    """
+    """Validate a job's ``retry`` option and return its stored form, or raise ``InvalidOption``."""
     try:
         return as_json(read_policy(policy))
     except ConfigurationError as error:
@@ -77,14 +65,7 @@ def write_retry(policy: object) -> dict[str, Any]:
 
 
 def find_stored_policy(headers: str | None) -> RetryPolicy | None:
-    """The policy that was given with one job; None where none was.
-
-    Args:
-        headers: of the job, JSON as text.
-
-    Raises:
-        ConfigurationError: there is one, and it cannot be read.
-    """
+    """Return the policy in a job's JSON headers, if any. Raise ``ConfigurationError`` if it can't be read."""
     if headers is None or RETRY_HEADER not in headers:
         return None
     try:

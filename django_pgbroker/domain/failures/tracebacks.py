@@ -17,13 +17,13 @@ _HEAD = "Traceback (most recent call last):\n"
 _CAUSED = "\nThe above exception was the direct cause of the following exception:\n\n"
 _DURING = "\nDuring handling of the above exception, another exception occurred:\n\n"
 
-#: Chains of so many errors are written this way.
+#: Longer chains of causes are formatted without the cache.
 _MAX_CHAIN_LENGTH = 20
 
 #: With more causes, group members and notes than this, an exception is summarized.
 _MAX_PARTS = 100
 
-#: Or with more frames in all of them. A RecursionError at Python's default limit has fewer.
+#: An exception is also summarized above this many frames in total. A RecursionError at the default limit has fewer.
 _MAX_FRAMES = 2_000
 
 #: The limits of a summary.
@@ -39,12 +39,9 @@ _stacks = StackMemory(lambda traceback: "".join(format_tb(traceback)))
 
 
 def format_traceback(error: BaseException) -> str:
-    """The text that ``traceback.format_exception`` makes of an error, its causes and its notes.
+    """Return the same text as ``traceback.format_exception()``, or a summary if the exception is oversized.
 
-    An oversized error is summarized instead.
-
-    Raises:
-        BaseException: whatever the error's own text raises.
+    Raises whatever formatting the exception's message raises.
     """
     if is_oversized(error):
         return summarize_traceback(error)

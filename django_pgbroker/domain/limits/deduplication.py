@@ -92,12 +92,12 @@ class KeyRule(NamedTuple):
 
 
 class JobKey(NamedTuple):
-    """A key that a new job takes.
+    """A deduplication key for a new job.
 
     Args:
-        id: a hash of the tenant and the key, so keys can have any length and any characters.
-        request: for an idempotency key, a hash of everything that must be the same in a duplicate.
-        former: other IDs that its holder may have, such as those of older code. For an idempotency key, other
+        id: A hash of the tenant and the key, so keys can have any length and any characters.
+        request: For an idempotency key, a hash of everything that must be the same in a duplicate.
+        former: Other IDs that the key's holder may have, such as those from older code. For an idempotency key, other
             values of ``request``.
     """
 
@@ -150,7 +150,7 @@ def read_deduplication(
     debounce: object,
     sequence: KeyTemplate | None,
 ) -> Deduplication | None:
-    """Return what ``@job`` declares. Raises ``ConfigurationError`` if an option is invalid."""
+    """Validate the ``unique`` and ``debounce`` options of ``@job``, or raise ``ConfigurationError``."""
     if not isinstance(unique, bool | Unique | None):
         raise ConfigurationError(f"unique must be True, False or a Unique, got {show_value(unique)}.")
     if not isinstance(debounce, Debounce | None):
@@ -203,7 +203,7 @@ def write_canonical(
         if not is_required and name in given:
             with suppress(TypeError, ValueError):  # The default cannot be stored.
                 pair = given[name], identify(default, hints[name], distinguish)
-                # Only the text tells True from 1.
+                # True == 1, so compare the text too.
                 if pair[0] == pair[1] and write_identity(pair[0]) == write_identity(pair[1]):
                     del given[name]
     return write_identity(given)

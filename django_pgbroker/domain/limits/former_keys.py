@@ -18,7 +18,10 @@ from django_pgbroker.domain.typed.records import dump_record, is_pydantic, is_re
 def list_key_texts(
     current: str, template: KeyTemplate | None, arguments: Mapping[str, object], signature: HandlerSignature
 ) -> list[str]:
-    """Return the current text of a key, followed by that of 0.2.0 if it differs."""
+    """Return the current text of a key, followed by the text that 0.2.0 hashed if that differs.
+
+    Different arguments can have the same 0.2.0 text, so a job that is found by it must be compared with the new job.
+    """
     is_simple = template is None and {*map(type, arguments.values())} <= {int, str}
     if is_simple and all(each.is_required or each.name not in arguments for each in signature.parameters):
         return [current]
@@ -26,7 +29,7 @@ def list_key_texts(
 
 
 def _write_key(template: KeyTemplate | None, arguments: Mapping[str, object], signature: HandlerSignature) -> str:
-    """Return the text of a key with this template, or of the key that consists of all arguments."""
+    """Return the 0.2.0 text of a key with this template, or of the key that consists of all arguments."""
     if template is not None:
         return template.pattern % tuple(map(_write_part, template.list_values(arguments, signature)))
     given = dict(arguments)

@@ -85,7 +85,7 @@ class KeyTemplate:
     def render_distinct(
         self, arguments: Mapping[str, object], signature: HandlerSignature, hints: Mapping[str, Any]
     ) -> str:
-        """Like ``render()``, but tell classes apart, and ``""`` from ``None``, and where one value ends."""
+        """Like ``render()``, but distinguish classes, ``""`` from ``None``, and the boundaries between values."""
         values = self.list_values(arguments, signature)
         parts = list(map(_write, values))
         marks = [_mark(value, hints.get(name, Any)) for name, value in zip(self.names, values, strict=True)]

@@ -28,9 +28,9 @@ class KeyHolder(NamedTuple):
     """An unfinished job that holds a key.
 
     Args:
-        age: the seconds since it was enqueued.
-        has_started: whether its handler has ever been called, or is about to be.
-        is_followed: whether a job of another type comes after it in its sequence.
+        age: The seconds since it was enqueued.
+        has_started: Whether its handler has ever been called, or is about to be.
+        is_followed: Whether a job of another type comes after it in its sequence.
     """
 
     job_type: str
@@ -47,7 +47,7 @@ class KeyHolder(NamedTuple):
         return not self.is_cancelled and (self.terms.deadline_in if self.is_running else self.terms.expires_in) > 0
 
     def is_enough_for(self, asked: Terms) -> bool:
-        """Return whether it can serve a call. The deadline of a running job cannot be extended."""
+        """Return whether this job can stand in for a new call. The deadline of a running job cannot be extended."""
         has_less_time = self.is_running and self.terms.deadline_in + self.age + _TOLERANCE < asked.deadline_in
         return self.can_run and not (self.is_followed or has_less_time)
 
@@ -68,11 +68,11 @@ class Merge(Enum):
 
 
 def decide_merge(rule: KeyRule, asked: Terms, holder: KeyHolder | None, *, is_own: bool = False) -> Merge:
-    """Return the result for a call with the options ``asked``.
+    """Return the result for a call with the options ``requested``.
 
     Args:
-        holder: ``None`` for a finished job whose period still runs.
-        is_own: whether the call comes from the holder's own handler.
+        holder: ``None`` for a finished job whose period has not ended.
+        is_own: Whether the call comes from the holder's own handler.
     """
     if rule.wait is not None:
         # A stream of repeats could otherwise keep the row locked after max_wait, and keep workers away.

@@ -42,9 +42,9 @@ def list_renames(
     """Yield the changes for the job type with these names. If several limits get one name, the newest override wins.
 
     Args:
-        declared: the limits of all registered job types.
-        known: all registered names. Any other job type that shares a limit is a later name of this job type, so a
-            process with older code takes the limit back instead of declaring a second one.
+        declared: The limits of all registered job types.
+        known: All registered names. Any other job type that shares a limit is a later name of this job type, so a
+            process with older code renames the limit back instead of declaring a second one.
     """
     current = {(each.name, int(each.value.kind)) for each in declared}
     added = current - {(each.name, each.kind) for each in stored}

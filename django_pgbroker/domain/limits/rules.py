@@ -22,7 +22,7 @@ _MAX_PERIOD_SECONDS = 366 * 86_400
 
 
 class LimitKind(IntEnum):
-    """What the ``maximum`` of a stored limit counts."""
+    """The meaning of a stored limit's ``maximum``."""
 
     CONCURRENCY = 1
     RATE = 2

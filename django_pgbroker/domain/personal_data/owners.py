@@ -6,7 +6,7 @@ _BITS = 4096
 
 
 class Owners:
-    """Consecutive IDs take about one bit each, so a selection of many millions of jobs fits in a few megabytes."""
+    """Maps row IDs to tenant IDs. Consecutive IDs take about one bit each, so many millions fit in a few megabytes."""
 
     def __init__(self) -> None:
         self._blocks: dict[int, dict[int, int]] = {}

@@ -1,1 +1,1 @@
-"""Rules of schedules: cron, zones, misfires, overlaps, definitions. For the scheduler, its verbs and reads."""
+"""Rules for schedules: definitions, cron expressions, time zones, misfires and overlaps."""

@@ -6,7 +6,7 @@ from django_pgbroker.domain.errors import InvalidSchedule, show_value
 
 
 def read_choice[Kind: StrEnum](name: str, value: object, kind: type[Kind]) -> Kind:
-    """Return the member of ``kind`` with this value, or raise ``InvalidSchedule``."""
+    """Validate a schedule option that is a member of the enum ``kind``, or raise ``InvalidSchedule``."""
     # Not kind(value) alone: its error calls repr(), which never ends for a heavily shared structure.
     if isinstance(value, str) and value in kind:
         return kind(value)

@@ -1,4 +1,4 @@
-"""Cron expressions: one strict dialect, read once, whose wall times croniter walks. Time zones are no matter here."""
+"""Parse cron expressions in a strict dialect, and find their times with croniter. All times here are naive."""
 
 import re
 from collections.abc import Iterable
@@ -37,29 +37,28 @@ ALIASES: Final = {
     "@hourly": "0 * * * *",
 }
 
-#: A date that never comes is found out from here: 50 years on, every date has come on every day of the week.
+#: The start of the search that detects impossible dates. Within 50 years, every date falls on every weekday.
 _YEAR_OF_PROOF = datetime(2000, 1, 1)
 _SHORTEST = timedelta(seconds=1)
 _EVERY_SO_MANY_HOURS = re.compile(r"\*(/\d+)?")
 
 
 class DayRule(StrEnum):
-    """On which days an expression runs that gives both the day of the month and the day of the week."""
+    """How an expression combines the day of the month and the day of the week when it restricts both."""
 
-    EITHER = "either"  # as in cron: on the 13th and on every Friday
-    BOTH = "both"  # on Friday the 13th
+    EITHER = "either"  # As in cron: on the 13th and on every Friday.
+    BOTH = "both"  # On Friday the 13th.
 
 
 @dataclass(frozen=True)
 class CronExpression:
-    """An expression that has been read and checked; ``parse_cron`` makes them.
+    """A validated cron expression, as returned by ``parse_cron()``.
 
     Args:
-        text: as it was written, with single spaces.
-        has_seconds: whether it has six fields, the first for seconds.
-        day_rule: what two restricted day fields mean together.
-        fields: second, minute, hour, day of month, month, day of week; the first is ``0`` without seconds.
-        arms: iterators of croniter, whose times together are the times of the expression.
+        text: The expression as written, with single spaces.
+        has_seconds: Whether it has six fields, starting with seconds.
+        fields: Second, minute, hour, day of month, month and day of week. Without seconds, the first is ``0``.
+        iterators: The croniter objects whose combined times are the times of the expression.
     """
 
     text: str
@@ -70,7 +69,7 @@ class CronExpression:
 
     @property
     def follows_the_clock(self) -> bool:
-        """Whether the hour is ``*`` or ``*/n``: then it is due whenever the clock shows one of its times.
+        """Whether the hour is ``*`` or ``*/n``, so that the schedule is due whenever the clock shows a matching time.
 
         ``*/24`` is a fixed time of day, like ``0``.
         """
@@ -79,19 +78,18 @@ class CronExpression:
 
     @property
     def steps_over_hours(self) -> bool:
-        """Whether the hour is ``*/2`` or a wider step, which a change of the clock makes shorter or longer."""
+        """Whether the hour is ``*/2`` or a larger step, which a clock change makes shorter or longer."""
         return self.follows_the_clock and not self.fields[2].covers_all
 
     def next_after(self, wall: datetime) -> datetime | None:
-        """The first matching wall time after ``wall``, both naive; None where the calendar ends before it."""
+        """Return the first matching time after ``wall``, or ``None`` if there is none."""
         return _find_next(self, wall)
 
     def previous_before(self, wall: datetime) -> datetime | None:
-        """The last matching wall time before ``wall``, both naive; None where the calendar begins after it."""
+        """Return the last matching time before ``wall``, or ``None`` if there is none."""
         return max(_ask(self, "get_prev", wall), default=None)
 
     def matches(self, wall: datetime) -> bool:
-        """Whether the naive ``wall`` is one of its times."""
         return self.next_after(wall - _SHORTEST) == wall
 
 
@@ -106,20 +104,15 @@ def _ask(expression: CronExpression, method: str, wall: datetime) -> Iterable[da
         try:
             yield getattr(_copy(arm), method)(datetime, start_time=wall)
         except (CroniterBadDateError, OverflowError, ValueError):
-            # fifty years without a match, or the end of what a datetime holds
+            # There is no match within 50 years, or within the range of datetime.
             continue
 
 
 def parse_cron(text: object, *, has_seconds: bool = False, day_rule: DayRule | str = DayRule.EITHER) -> CronExpression:
-    """Read a cron expression.
-
-    Args:
-        text: five fields, minute to day of week, or an alias such as ``@daily``; see docs/reference/schedules.md.
-        has_seconds: whether a field for seconds comes first.
-        day_rule: ``either`` or ``both``.
+    """Parse five fields, or an alias such as ``@daily``. docs/reference/schedules.md describes the dialect.
 
     Raises:
-        InvalidSchedule: it is not in the dialect, or no date ever matches; names the field and what to write.
+        InvalidSchedule: The expression is invalid, or no date ever matches it.
     """
     if type(text) is not str:
         raise InvalidSchedule(
@@ -151,7 +144,7 @@ def _parse(text: str, has_seconds: bool, day_rule: DayRule) -> CronExpression:
 
 
 def _split(text: str, has_seconds: bool) -> list[str]:
-    """Six words, whatever was written."""
+    """Split an expression into six fields, expanding an alias and adding the seconds if necessary."""
     words = text.split()
     if not words:
         raise InvalidSchedule("cron", "The cron expression is empty. Use five fields, such as '0 7 * * mon-fri'.")
@@ -180,7 +173,7 @@ def _expand_alias(words: list[str]) -> list[str]:
 
 
 def _pair_days(day: Field, weekday: Field, rule: DayRule) -> list[tuple[str, str]]:
-    """Pairs of a day of month and a day of week that must both hold; one pair is enough for a day to match."""
+    """Return pairs of a day of month and a day of week. A date matches if it meets both parts of any pair."""
     days, weekdays = _write_days(day), _write_weekdays(weekday)
     if day.is_any or weekday.is_any or rule is DayRule.BOTH:
         return list(product(days, weekdays))
@@ -193,7 +186,7 @@ def _write_numbers(read: Field) -> str:
 
 
 def _write_days(day: Field) -> list[str]:
-    """What croniter is asked for the day of the month; it takes W only alone."""
+    """Return the day of month fields for croniter, which only accepts ``W`` on its own."""
     if day.covers_all:
         return ["*"]
     plain = [str(number) for number in day.values]
@@ -203,7 +196,7 @@ def _write_days(day: Field) -> list[str]:
 
 
 def _write_weekdays(weekday: Field) -> list[str]:
-    """What croniter is asked for the day of the week; it takes # and L only apart from plain days."""
+    """Return the day of week fields for croniter, which can't mix ``#`` and ``L`` with plain days."""
     if weekday.covers_all:
         return ["*"]
     plain = ",".join(map(str, weekday.values))
@@ -213,7 +206,7 @@ def _write_weekdays(weekday: Field) -> list[str]:
 
 
 def _make_arm(words: tuple[str, str, str, str], has_seconds: bool, fields: tuple[Field, ...]) -> croniter:
-    """An iterator of croniter for these words: of times, day of month, month, day of week."""
+    """Return a croniter for the time, day of month, month and day of week in ``texts``."""
     arm = croniter(" ".join(words), _YEAR_OF_PROOF, second_at_beginning=has_seconds, day_or=False)
     _, days, _, weekdays = words
     if days != "*":
@@ -225,7 +218,7 @@ def _make_arm(words: tuple[str, str, str, str], has_seconds: bool, fields: tuple
 
 
 def _copy(arm: croniter) -> croniter:
-    """Another iterator of the same: each remembers where it was asked, and threads share an expression."""
+    """Copy a croniter, because it stores its position and threads share an expression."""
     twin = croniter.__new__(croniter)
     twin.__dict__.update(arm.__dict__)
     return twin

@@ -1,4 +1,4 @@
-"""One field of a cron expression: its grammar, and errors that name the field. Read by ``domain.cron``."""
+"""Parse the individual fields of a cron expression. Errors name the field and suggest a fix."""
 
 import re
 from enum import Enum
@@ -22,7 +22,7 @@ _LAST_WEEKDAY = re.compile(r"l([0-9a-z]+)|([a-z]+)l|([0-9a-z]+)#l")
 
 
 class FieldKind(NamedTuple):
-    """Which field it is, and the numbers and names that it may hold."""
+    """A position in a cron expression, and the numbers and names that it allows."""
 
     name: str
     lowest: int
@@ -31,7 +31,7 @@ class FieldKind(NamedTuple):
     first_name: int = 0
 
     def read(self, text: str) -> int:
-        """The number that ``text`` stands for; not all that can be read is in the bounds."""
+        """Return the number for digits or a name. The range is not checked here."""
         if _NUMBER.fullmatch(text):
             return int(text)
         meant = {name[:3] for name in _FULL_NAMES if name.startswith(text)}.intersection(self.names)
@@ -46,7 +46,7 @@ class FieldKind(NamedTuple):
         return _LAST_OF_ALL.get(self, self.highest) - self.lowest + 1
 
     def refuse(self, reason: str) -> InvalidSchedule:
-        """The error that names this field."""
+        """Return an error about this field."""
         return InvalidSchedule(self.name, reason)
 
 
@@ -57,14 +57,14 @@ DAY_OF_MONTH = FieldKind("day of month", 1, 31)
 MONTH = FieldKind("month", 1, 12, MONTH_NAMES, 1)
 DAY_OF_WEEK = FieldKind("day of week", 0, 7, DAY_NAMES)
 
-#: The last number that ``*`` and an open step reach; 7 is Sunday once more.
+#: The last number that ``*`` and an open step reach. Day 7 would repeat Sunday.
 _LAST_OF_ALL = {DAY_OF_WEEK: 6}
 
 
 class Form(Enum):
-    """What one item of a field's list is."""
+    """The syntax of an item in a field's comma-separated list."""
 
-    RANGE = "range"  # also * and a single number
+    RANGE = "range"  # Includes * and a single number.
     LAST_DAY = "L"
     NEAREST_WEEKDAY = "W"
     NTH_WEEKDAY = "#"
@@ -72,7 +72,7 @@ class Form(Enum):
 
 
 class Part(NamedTuple):
-    """One item of a field's list. ``nth`` is only for ``#``; numbers are as written, so Sunday may be 7 in a range."""
+    """An item in a field's list. ``nth`` applies only to ``#``. Numbers are as written, so Sunday may be 7."""
 
     form: Form
     first: int = 0
@@ -82,13 +82,7 @@ class Part(NamedTuple):
 
 
 class Field(NamedTuple):
-    """A field that has been read.
-
-    Args:
-        kind: which one.
-        text: as written, in small letters.
-        parts: the items of its list.
-    """
+    """A parsed field. ``text`` is in lower case, and ``parts`` are its comma-separated items."""
 
     kind: FieldKind
     text: str
@@ -96,28 +90,24 @@ class Field(NamedTuple):
 
     @property
     def is_any(self) -> bool:
-        """Whether nothing is asked of this field: it is ``*`` or ``?``."""
+        """Whether the field is ``*`` or ``?``."""
         return self.text in {"*", "?"}
 
     @property
     def values(self) -> list[int]:
-        """The numbers of its plain items, in order; Sunday is 0."""
+        """The sorted numbers that the field's ranges match. Sunday is 0."""
         plain = (part for part in self.parts if part.form is Form.RANGE)
         numbers = {number for part in plain for number in range(part.first, part.last + 1, part.step)}
         return sorted({number % 7 for number in numbers} if self.kind is DAY_OF_WEEK else numbers)
 
     @property
     def covers_all(self) -> bool:
-        """Whether its plain items leave no number out."""
+        """Whether the field's ranges match every value."""
         return len(self.values) == self.kind.size
 
 
 def read_field(kind: FieldKind, text: str) -> Field:
-    """Read one field, in any case of letters.
-
-    Raises:
-        InvalidSchedule: it is not in the dialect; the message names the field and what to write.
-    """
+    """Parse a field, ignoring case, or raise ``InvalidSchedule``."""
     lowered = text.lower()
     if lowered == "?" and kind not in {DAY_OF_MONTH, DAY_OF_WEEK}:
         raise kind.refuse("'?' is only allowed in the day of month and day of week fields. Use '*'.")
@@ -236,10 +226,10 @@ def _read_special_day_of_week(item: str) -> Part | None:
 
 
 def _suggest_forward(kind: FieldKind, base: str, low: int, high: int) -> str:
-    """The two ranges that the writer of a backward one, such as ``22-2``, may have meant."""
+    """Return the two ranges that are equivalent to a backward range such as ``22-2``."""
     low_text, _, high_text = base.partition("-")
     if kind is DAY_OF_WEEK:
-        first, last = 1, 7  # a week is written from Monday to Sunday
+        first, last = 1, 7  # Write the week from Monday to Sunday.
     else:
         first, last = kind.lowest, kind.highest
     head = _spell(kind, last, base) if low == last else f"{low_text}-{_spell(kind, last, base)}"
@@ -247,7 +237,7 @@ def _suggest_forward(kind: FieldKind, base: str, low: int, high: int) -> str:
 
 
 def _spell(kind: FieldKind, number: int, like: str) -> str:
-    """A number, as a name where ``like`` has names."""
+    """Format a number as a name if ``like`` uses names."""
     if like[0].isdigit():
         return str(number)
     return kind.names[(number - kind.first_name) % len(kind.names)]

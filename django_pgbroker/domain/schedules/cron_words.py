@@ -12,15 +12,15 @@ _MONTHS = (
 )  # fmt: skip
 _NTH = ("", "first", "second", "third", "fourth", "fifth")
 
-#: So many times of day are written as times; more are described by their fields.
+#: Up to this many times of day are listed. More are described field by field.
 _MAX_TIMES = 6
 
-#: So many numbers of a step are written out.
+#: A step with up to this many values is written as a list.
 _MAX_NUMBERS = 6
 
 
 def describe_cron(expression: CronExpression) -> str:
-    """The expression as a sentence, without a full stop. It says nothing of the zone and its policies."""
+    """Describe an expression in a sentence without a full stop or time zone: ``At 07:00 on Monday to Friday``."""
     day, month, weekday = expression.fields[3:]
     return _describe_times(expression) + _describe_days(expression, day, weekday) + _describe_months(month)
 
@@ -43,7 +43,7 @@ def _describe_times(expression: CronExpression) -> str:
 
 
 def _begin(unit: str, finest: Field) -> tuple[str, bool]:
-    """The beginning for the finest unit, and whether it lists numbers, so that 'of what' must follow."""
+    """Describe the smallest unit. Also return whether the text lists numbers, which "of every ..." must follow."""
     if finest.covers_all:
         return f"Every {unit}", False
     step = _step_of_all(finest)
@@ -62,7 +62,7 @@ def _continue(unit: str, each: Field, *, follows_list: bool) -> tuple[str, bool]
 
 
 def _name_numbers(unit: str, field: Field) -> str:
-    """``minute 5``, ``minutes 0 to 10 and 30``, ``every 7th minute from 0 to 59``."""
+    """Describe a field's values: ``minute 5``, ``minutes 0 to 10 and 30``, ``every 7th minute from 0 to 59``."""
     stepped = [part for part in field.parts if _is_long_step(part)]
     if len(field.parts) == 1 and stepped:
         return _name_step(unit, stepped[0])
@@ -121,7 +121,7 @@ def _describe_months(month: Field) -> str:
 
 
 def _spell(part: Part, name: Callable[[int], str]) -> list[str]:
-    """One plain item: a name, ``Monday to Friday``, or the names of a step."""
+    """Describe a range as one name, as ``Monday to Friday``, or as the names in a step."""
     if part.first == part.last:
         return [name(part.first)]
     if part.step == 1:
@@ -138,7 +138,7 @@ def _name_step(unit: str, part: Part) -> str:
 
 
 def _step_of_all(field: Field) -> int:
-    """The step of ``*/n``; 0 where the field is anything else."""
+    """Return ``n`` for ``*/n``, and 0 for any other field."""
     part = field.parts[0]
     return part.step if field.text.startswith("*/") and len(field.parts) == 1 and part.first < part.last else 0
 

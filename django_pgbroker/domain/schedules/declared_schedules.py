@@ -11,20 +11,13 @@ from django_pgbroker.domain.plain import make_fields_plain, plain
 from django_pgbroker.domain.schedules.declared_words import ScheduleWords
 from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec, read_schedule, read_schedule_name
 
-#: Stands for the job type that the decorator will name.
+#: A placeholder job type, for validating a schedule before ``@job`` supplies the name.
 _ANY_JOB = "pgbroker_any"
 
 
 @dataclass(frozen=True)
 class DeclaredSchedule:
-    """One schedule that code declares.
-
-    Args:
-        name: given once within the tenant.
-        tenant: whose it is.
-        spec: what runs, when, and by which policies.
-        place: where it is declared, for messages.
-    """
+    """A schedule that is declared in code. ``name`` is unique per tenant, and ``place`` locates it in errors."""
 
     name: str
     tenant: str
@@ -152,15 +145,7 @@ def once(
 
 
 def read_job_schedules(job_type: str, given: object) -> tuple[DeclaredSchedule, ...]:
-    """The schedules of ``@job(schedule=…)``.
-
-    Args:
-        job_type: its name.
-        given: one ``JobSchedule``, several, or None.
-
-    Raises:
-        ConfigurationError: it is none, or two have one name.
-    """
+    """Validate ``@job(schedule=...)``, which is a ``JobSchedule``, a list of them or ``None``."""
     if given is None:
         return ()
     several = given if isinstance(given, list | tuple) else [given]
@@ -180,14 +165,7 @@ def read_job_schedules(job_type: str, given: object) -> tuple[DeclaredSchedule, 
 
 
 def read_schedules_setting(given: object) -> tuple[DeclaredSchedule, ...]:
-    """The schedules of ``PGBROKER["SCHEDULES"]``.
-
-    Args:
-        given: a dict of name to the words of the definition, and ``tenant``.
-
-    Raises:
-        ConfigurationError: one cannot be; the message names it, and the word.
-    """
+    """Validate ``PGBROKER["SCHEDULES"]``, which maps names to definitions with an optional ``tenant``."""
     if not isinstance(given, Mapping):
         raise ConfigurationError(
             f"PGBROKER['SCHEDULES'] must be a dict that maps names to definitions, got {show_value(given)}."

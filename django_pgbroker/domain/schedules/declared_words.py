@@ -6,9 +6,9 @@ from typing import Any, TypedDict
 
 
 class ScheduleWords(TypedDict, total=False):
-    """Further words of a schedule's definition; docs/reference/schedules.md tells what they mean.
+    """The other keyword arguments of ``cron()``, ``every()`` and ``once()``. See docs/reference/schedules.md.
 
-    Spans are timedeltas or whole seconds, instants aware datetimes.
+    Durations are timedeltas or whole seconds, and times are aware datetimes.
     """
 
     arguments: Mapping[str, Any]

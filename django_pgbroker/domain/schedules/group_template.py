@@ -14,7 +14,7 @@ from django_pgbroker.domain.workflows.completion import Completion, at_least, re
 from django_pgbroker.domain.workflows.dependencies import read_policy
 from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy
 
-#: Jobs of one template at most.
+#: The maximum number of jobs in a template.
 MAX_JOBS = 200
 
 _FIELD = "run_group"
@@ -25,13 +25,12 @@ _JOB_WORDS = (*JOB_WORDS, "depends_on", "on_failure")
 
 @dataclass(frozen=True)
 class TemplateJob:
-    """One member.
+    """A member of a run group template.
 
     Args:
-        name: within the run group.
-        job: what runs.
-        depends_on: names of other members, which come before it in the template.
-        on_failure: what becomes of it when one of those ends otherwise: ``cancel``, ``release`` or ``hold``.
+        name: The job's name within the run group.
+        depends_on: The names of other members, which come earlier in the template.
+        on_failure: ``cancel``, ``release`` or ``hold``, for when a dependency doesn't complete.
     """
 
     name: str
@@ -42,12 +41,11 @@ class TemplateJob:
 
 @dataclass(frozen=True)
 class GroupTemplate:
-    """The jobs of one occurrence. Edges lead from member to member, so that no occurrence waits for another one.
+    """The run group that each occurrence creates. Members only depend on each other, never on another occurrence.
 
     Args:
-        jobs: each after those that it waits for.
-        completion: when the group is completed.
-        callbacks: jobs that wait for an ending of the group, by ``on_completed``, ``on_failed`` and ``on_ended``.
+        jobs: The members, each after its dependencies.
+        callbacks: The jobs for ``on_completed``, ``on_failed`` and ``on_ended``.
     """
 
     jobs: tuple[TemplateJob, ...]
@@ -55,7 +53,7 @@ class GroupTemplate:
     callbacks: Mapping[str, JobPlan]
 
     def as_json(self) -> dict[str, Any]:
-        """As values that JSON has; ``read_template`` reads them."""
+        """Return the JSON values that ``read_template()`` accepts."""
         written: dict[str, Any] = {"jobs": {each.name: _write_member(each) for each in self.jobs}}
         if self.completion.policy is not CompletionPolicy.ALL:
             written["completion"] = _write_completion(self.completion)
@@ -63,14 +61,10 @@ class GroupTemplate:
 
 
 def read_template(given: object) -> GroupTemplate:
-    """The template that a mapping describes.
+    """Validate a schedule's ``run_group`` option, or raise ``InvalidSchedule``.
 
-    Args:
-        given: ``jobs``, a mapping of names to what runs: the words of a job, and ``depends_on`` (names of others) and
-            ``on_failure``; ``completion``; ``on_completed``, ``on_failed``, ``on_ended`` with the words of a job.
-
-    Raises:
-        InvalidSchedule: something is missing, unknown or impossible, or jobs wait for each other in a circle.
+    ``jobs`` maps names to job definitions, which can also have ``depends_on`` and ``on_failure``. The other keys are
+    ``completion`` and the job definitions ``on_completed``, ``on_failed`` and ``on_ended``.
     """
     words = _read_words("", given, _OWN_WORDS)
     jobs = words.get("jobs")
@@ -141,7 +135,7 @@ def _put_in_order(members: Mapping[str, TemplateJob]) -> tuple[TemplateJob, ...]
                     f"{hint}".rstrip(),
                 )
     try:
-        # by name: the table keeps no order of its own, and what is read back has to be the same
+        # Sort by name, because the database doesn't keep the order of keys and a stored template must compare equal.
         order = list(TopologicalSorter({name: members[name].depends_on for name in sorted(members)}).static_order())
     except CycleError as error:
         circle = " -> ".join(error.args[1])
@@ -152,7 +146,7 @@ def _put_in_order(members: Mapping[str, TemplateJob]) -> tuple[TemplateJob, ...]
 
 
 def _read_completion(given: object) -> Completion:
-    """Also as it is stored: ``{"at_least": 3}``, ``{"share": 0.8}``."""
+    """Validate ``completion``, including its stored forms ``{"at_least": 3}`` and ``{"share": 0.8}``."""
     try:
         match given:
             case {"at_least": count, **rest} if not rest:

@@ -12,10 +12,10 @@ from django_pgbroker.domain.payload import ENCRYPTED_KEY, TYPES_KEY, encode_argu
 from django_pgbroker.domain.tags import read_tags
 from django_pgbroker.domain.typed.encoding import encode
 
-#: Spans of whole seconds, from the moment in which the job is made.
+#: The options that are durations in whole seconds.
 _SPANS = ("timeout", "expires", "deadline")
 
-#: The words that describe one job.
+#: The keys of a job definition.
 JOB_WORDS = ("job", "arguments", "queue", "priority", "max_attempts", *_SPANS, "tags")
 
 _MAX_ARGUMENTS = 1_000_000
@@ -25,13 +25,12 @@ MAX_ATTEMPTS = 1_000
 
 @dataclass(frozen=True)
 class JobPlan:
-    """One job to be.
+    """The job that a schedule enqueues at each occurrence.
 
     Args:
-        job: name of its type.
-        arguments: of the handler by name.
-        queue, priority, max_attempts: ``None`` leaves them to the job type, as it is when the job is made.
-        timeout, expires, deadline: seconds, the latter two from the moment in which the job is made.
+        job: The name of the job type.
+        queue, priority, max_attempts: ``None`` uses the job type's value at the time the job is created.
+        timeout, expires, deadline: In seconds. The last two count from the job's creation.
     """
 
     job: str
@@ -45,28 +44,21 @@ class JobPlan:
     tags: list[str] | None = None
 
     def as_json(self) -> dict[str, Any]:
-        """As values that JSON has; ``read_job`` reads them."""
+        """Return the JSON values that ``read_job()`` accepts."""
         written = {word: getattr(self, word) for word in JOB_WORDS}
         return {word: value for word, value in written.items() if value is not None and value != {}}
 
     def options(self, **more: Any) -> JobOptions:
-        """What ``enqueue`` would be given.
-
-        Args:
-            more: further options.
-        """
+        """Return the options to enqueue the job with, together with those in ``extra``."""
         named = ("queue", "priority", "max_attempts", *_SPANS, "tags")
         return JobOptions(**{word: getattr(self, word) for word in named}, **more)
 
 
 def read_job(given: Mapping[str, Any]) -> JobPlan:
-    """The job that a mapping describes; a type that no process knows yet is none of its business.
-
-    Args:
-        given: ``job``, ``arguments`` and options, by name; spans as timedeltas or seconds.
+    """Validate a job definition. The job type doesn't have to be registered.
 
     Raises:
-        InvalidOption, InvalidName, InvalidPayload: something is missing, unknown or impossible.
+        InvalidOption, InvalidName, InvalidPayload: An option is missing, unknown or invalid.
     """
     for word in given:
         if word not in JOB_WORDS:
@@ -95,17 +87,17 @@ def read_job(given: Mapping[str, Any]) -> JobPlan:
 
 
 def _read_priority(given: object) -> int | str:
-    """A number, or the name of a level, which the settings may not have yet."""
+    """Validate a number or the name of a level. The level doesn't have to be in the settings yet."""
     if isinstance(given, str):
         return read_required_text("priority", given)
     return read_whole("priority", given, -100, 100)
 
 
 def _read_arguments(given: object) -> dict[str, Any]:
-    """As they come back from the database."""
+    """Return the arguments as they will be read back from the database."""
     if not isinstance(given, Mapping):
         raise InvalidOption(f"arguments must be a dict of the handler's arguments, got {type(given).__name__}.")
-    if TYPES_KEY in given or ENCRYPTED_KEY in given:  # already in the stored form
+    if TYPES_KEY in given or ENCRYPTED_KEY in given:  # They are already in the stored form.
         text = encode_arguments(given, _MAX_ARGUMENTS)
     else:
         text = encode(dict(given), "arguments", _MAX_ARGUMENTS)

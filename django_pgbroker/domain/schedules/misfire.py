@@ -1,6 +1,6 @@
-"""What a schedule owes after a time in which nobody looked: which occurrences to make, and how to tell the missed ones.
+"""Misfire policies: decide which occurrences to create after the scheduler was down, and which to record as missed.
 
-Pure decision for the scheduler: it stores what ``decide`` answers, in one transaction with the jobs.
+The scheduler stores the result of ``decide()`` in the same transaction as the jobs.
 """
 
 from dataclasses import dataclass
@@ -20,32 +20,28 @@ MIN_GRACE = timedelta(seconds=1)
 MAX_GRACE = timedelta(days=31)
 MAX_WINDOW = timedelta(days=366)
 
-#: Occurrences that one decision makes at most; the next decision goes on where this one ended.
+#: The maximum number of occurrences in one decision. The next decision continues from there.
 MAX_DUE = 100
 
 _TICK = timedelta(microseconds=1)
 
 
 class MisfirePolicy(StrEnum):
-    """What becomes of missed occurrences: those that nobody made before their grace was over."""
+    """How to handle occurrences that were not created within their grace period."""
 
-    SKIP = "skip"  # none runs
-    RUN_ONCE = "run_once"  # one runs for all, and is told which they were
-    CATCH_UP = "catch_up"  # the latest of them run, up to a count and within a window
+    SKIP = "skip"  # Run none of them.
+    RUN_ONCE = "run_once"  # Run once, and pass the missed range to the job.
+    CATCH_UP = "catch_up"  # Run the latest ones, up to a count and within a window.
 
 
 @dataclass(frozen=True)
 class MisfireRule:
-    """How a schedule treats what it missed.
+    """A misfire policy and its parameters.
 
     Args:
-        policy: see ``MisfirePolicy``.
-        grace: how late an occurrence may be made and still count as on time, from a second to 31 days.
-        count: most missed occurrences that *catch_up* runs, 1 to 1,000.
-        window: how old a missed occurrence may be for *catch_up* to run it, up to 366 days.
-
-    Raises:
-        InvalidSchedule: a number out of its bounds; the error names it.
+        grace: How late an occurrence can be created and still count as on time, from 1 second to 31 days.
+        count: The maximum number of missed occurrences that ``catch_up`` runs, from 1 to 1,000.
+        window: The maximum age of a missed occurrence that ``catch_up`` runs, up to 366 days.
     """
 
     policy: MisfirePolicy = MisfirePolicy.RUN_ONCE
@@ -65,13 +61,10 @@ class MisfireRule:
 
 @dataclass(frozen=True)
 class Missed:
-    """Occurrences that were missed.
+    """A range of missed occurrences.
 
     Args:
-        count: how many.
-        is_exact: whether it is that many, or at least that many: cron expressions are not counted beyond 1,000.
-        first: the earliest.
-        last: the latest.
+        is_exact: If false, ``count`` is a lower bound. Cron expressions are not counted beyond 1,000.
     """
 
     count: int
@@ -90,12 +83,12 @@ class Missed:
 
 
 class Due(NamedTuple):
-    """An occurrence to make.
+    """An occurrence to create.
 
     Args:
-        scheduled_for: its instant, however late it is made.
-        is_missed: whether its grace was over, so that it is made by the policy.
-        missed: what the run is told that it stands for; with *run_once* alone.
+        scheduled_for: Its scheduled time, however late it is created.
+        is_missed: Whether its grace period has ended, so that the misfire policy creates it.
+        missed: The missed occurrences that it replaces. Only set with ``run_once``.
     """
 
     scheduled_for: datetime
@@ -104,13 +97,13 @@ class Due(NamedTuple):
 
 
 class Decision(NamedTuple):
-    """What to do about a schedule now.
+    """The occurrences that are due now, and the schedule's next position.
 
     Args:
-        due: occurrences to make, in order.
-        dropped: missed ones that no run stands for; to be told in the history.
-        next_run_at: when to look again; already past where ``due`` is not all; None when the schedule has ended.
-        counts_from: what is after this instant is still to be made; ``next_run_at`` is the first of it.
+        due: The occurrences to create, in order.
+        dropped: The missed occurrences that no run replaces, to be recorded in the history.
+        next_run_at: The next occurrence, or ``None`` if the schedule has ended. It is in the past if more are due.
+        counts_from: Occurrences after this time are still to be created, starting with ``next_run_at``.
     """
 
     due: tuple[Due, ...]
@@ -120,16 +113,15 @@ class Decision(NamedTuple):
 
 
 def decide(recurrence: Recurrence, rule: MisfireRule, next_run_at: datetime, now: datetime) -> Decision:
-    """What is owed of the occurrences from ``next_run_at`` to ``now``, both among them.
+    """Decide which occurrences from ``next_run_at`` to ``now``, inclusive, to create.
 
-    An occurrence is missed when it is older than the grace. The others are made, each of them, under every policy.
-    After any outage of any schedule this looks at a few thousand instants at most and makes ``MAX_DUE`` at most.
+    An occurrence is missed if it is older than the grace period. All others are created under every policy. However
+    long the outage was, this examines at most a few thousand times and creates at most ``MAX_DUE`` occurrences.
 
     Args:
-        recurrence: as it is now; an occurrence that it no longer has is not made.
-        rule: the policy with its numbers.
-        next_run_at: what the last decision, or the last change of the schedule, answered.
-        now: the database's time.
+        recurrence: The current timing. Occurrences of an earlier timing are not created.
+        next_run_at: The value from the last decision, or from the last change to the schedule.
+        now: The database's time.
     """
     on_time_from = max(next_run_at, now - rule.grace)
     missed = _find_missed(recurrence, next_run_at, on_time_from)
@@ -138,7 +130,7 @@ def decide(recurrence: Recurrence, rule: MisfireRule, next_run_at: datetime, now
     on_time, following = _walk_on_time(recurrence, on_time_from, now, MAX_DUE + 1 - len(owed))
     owed += [Due(each) for each in on_time]
     if missed and rule.policy is MisfirePolicy.RUN_ONCE:
-        # the run that comes next anyway stands for them; where none does, the last of them runs itself
+        # The first on-time run replaces the missed ones. If there is none, the last missed occurrence runs.
         owed = [owed[0]._replace(missed=missed), *owed[1:]] if owed else [Due(missed.last, True, missed)]
         dropped = None
     if len(owed) > MAX_DUE:
@@ -150,7 +142,7 @@ def decide(recurrence: Recurrence, rule: MisfireRule, next_run_at: datetime, now
 def _walk_on_time(
     recurrence: Recurrence, first: datetime, now: datetime, most: int
 ) -> tuple[list[datetime], datetime | None]:
-    """The occurrences from ``first`` to ``now``, and the one after them; one walk, since walking is what costs."""
+    """Return the occurrences from ``first`` to ``now`` and the next one, in a single pass because iterating is slow."""
     found: list[datetime] = []
     for each in recurrence.walk_from(first - _TICK):
         if each > now or len(found) >= most:
@@ -160,7 +152,7 @@ def _walk_on_time(
 
 
 def _find_missed(recurrence: Recurrence, first: datetime, before: datetime) -> Missed | None:
-    """The occurrences from ``first`` on that are earlier than ``before``."""
+    """Return the range of occurrences from ``first`` up to, but not including, ``before``."""
     if before <= first:
         return None
     earliest = recurrence.next_after(first - _TICK)
@@ -173,7 +165,7 @@ def _find_missed(recurrence: Recurrence, first: datetime, before: datetime) -> M
 def _catch_up(
     recurrence: Recurrence, rule: MisfireRule, missed: Missed, now: datetime
 ) -> tuple[list[datetime], Missed | None]:
-    """The missed occurrences that run, and what is left of the others."""
+    """Return the missed occurrences to run, and the range of those to drop."""
     if rule.policy is not MisfirePolicy.CATCH_UP:
         return [], missed
     oldest = max(missed.first, now - rule.window)

@@ -1,4 +1,4 @@
-"""What a job knows of the occurrence that it was made for: kept among its headers, shown to its handler."""
+"""The job header that identifies a schedule occurrence, which handlers read as ``ctx.occurrence``."""
 
 import json
 from dataclasses import dataclass
@@ -29,12 +29,12 @@ class JobOccurrence:
 
 
 def name_occurrence(schedule_id: int, scheduled_for: datetime) -> str:
-    """The key of an occurrence's job, or the name of its run group: ``schedule:7:2026-11-30T06:00:00+00:00``."""
+    """Return the job key or run group name of an occurrence: ``schedule:7:2026-11-30T06:00:00+00:00``."""
     return f"schedule:{schedule_id}:{scheduled_for.astimezone(UTC).isoformat()}"
 
 
 def write_occurrence(schedule: str, scheduled_for: datetime, cause: Cause, missed: Missed | None) -> dict[str, Any]:
-    """What to keep among the headers of a job."""
+    """Return the value of the header."""
     written: dict[str, Any] = {
         "name": schedule,
         "scheduled_for": scheduled_for.astimezone(UTC).isoformat(),
@@ -46,11 +46,7 @@ def write_occurrence(schedule: str, scheduled_for: datetime, cause: Cause, misse
 
 
 def read_occurrence(headers: str | None) -> JobOccurrence | None:
-    """The occurrence that a job was made for; None for a job that no schedule has made.
-
-    Args:
-        headers: of the job, JSON as text.
-    """
+    """Return the occurrence in a job's JSON headers, or ``None`` if no schedule created the job."""
     if headers is None or SCHEDULE_HEADER not in headers:
         return None
     kept = json.loads(headers).get(SCHEDULE_HEADER)
@@ -66,7 +62,6 @@ def read_occurrence(headers: str | None) -> JobOccurrence | None:
 
 
 def write_missed(missed: Missed) -> dict[str, Any]:
-    """Missed occurrences as values that JSON has."""
     return {
         "count": missed.count,
         "is_exact": missed.is_exact,
@@ -76,6 +71,5 @@ def write_missed(missed: Missed) -> dict[str, Any]:
 
 
 def read_missed(kept: dict[str, Any]) -> Missed:
-    """The missed occurrences that were kept."""
     first, last = (datetime.fromisoformat(kept[name]) for name in ("first", "last"))
     return Missed(kept["count"], kept["is_exact"], first, last)

@@ -1,13 +1,13 @@
-"""What became of an occurrence, and why it was made. The one place that knows the numbers."""
+"""The stored states and causes of schedule occurrences."""
 
 from enum import IntEnum
 
 
 class OccurrenceState(IntEnum):
-    """What became of an occurrence.
+    """The state of an occurrence.
 
-    MADE: there is a job or a run group of it. MISSED: nobody was there in time, and the policy runs none; one row
-    stands for all that were missed together. SKIPPED: the one before had not ended.
+    ``MADE``: its job or run group was created. ``MISSED``: it was too late and the misfire policy dropped it; one row
+    covers all occurrences that were missed together. ``SKIPPED``: the previous run had not finished.
     """
 
     MADE = 0
@@ -16,12 +16,11 @@ class OccurrenceState(IntEnum):
 
     @property
     def label(self) -> str:
-        """The state as a word, the same in commands, admin and docs."""
         return self.name.lower()
 
 
 class Cause(IntEnum):
-    """Why an occurrence was made. DUE: its time had come. MISFIRE: it was missed, and the policy makes it late."""
+    """Why an occurrence was created. ``MISFIRE`` means that the misfire policy created it late."""
 
     DUE = 0
     MISFIRE = 1
@@ -30,5 +29,4 @@ class Cause(IntEnum):
 
     @property
     def label(self) -> str:
-        """The cause as a word, the same in commands, admin and docs."""
         return self.name.lower()

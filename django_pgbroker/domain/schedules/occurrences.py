@@ -1,4 +1,4 @@
-"""The three patterns of a recurrence: cron in a zone, a fixed interval, one instant. Read by ``domain.recurrence``."""
+"""The three patterns of a recurrence: a cron expression in a time zone, a fixed interval and a single time."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -22,57 +22,51 @@ _SECOND = timedelta(seconds=1)
 
 
 class Pattern(Protocol):
-    """A set of instants, without an end of its own. All instants are aware, in UTC."""
+    """A set of times, without the schedule's start and end. All times are aware and in UTC."""
 
     def next_after(self, instant: datetime) -> datetime | None:
-        """The first of them after ``instant``."""
+        """Return the first time after ``when``, if any."""
         ...
 
     def previous_before(self, instant: datetime) -> datetime | None:
-        """The last of them before ``instant``."""
+        """Return the last time before ``when``, if any."""
         ...
 
     def count_between(self, first: datetime, last: datetime) -> int | None:
-        """How many there are from ``first`` to ``last``, both among them; None where only walking would tell."""
+        """Count the times from ``first`` to ``last``, inclusive. Return ``None`` if that requires iterating."""
         ...
 
 
 @dataclass(frozen=True)
 class OncePattern:
-    """One instant."""
+    """A single time."""
 
     at: datetime
 
     def next_after(self, instant: datetime) -> datetime | None:
-        """See ``Pattern``."""
         return self.at if instant < self.at else None
 
     def previous_before(self, instant: datetime) -> datetime | None:
-        """See ``Pattern``."""
         return self.at if self.at < instant else None
 
     def count_between(self, first: datetime, last: datetime) -> int | None:
-        """See ``Pattern``."""
         return 1
 
 
 @dataclass(frozen=True)
 class IntervalPattern:
-    """Every so often in elapsed time, counted from an anchor in both directions."""
+    """A fixed interval of elapsed time, counted from an anchor in both directions."""
 
     every: timedelta
     anchor: datetime
 
     def next_after(self, instant: datetime) -> datetime | None:
-        """See ``Pattern``."""
         return self._at((instant - self.anchor) // self.every + 1)
 
     def previous_before(self, instant: datetime) -> datetime | None:
-        """See ``Pattern``."""
         return self._at(-((self.anchor - instant) // self.every) - 1)
 
     def count_between(self, first: datetime, last: datetime) -> int | None:
-        """See ``Pattern``."""
         return (last - first) // self.every + 1
 
     def _at(self, number: int) -> datetime | None:
@@ -84,16 +78,15 @@ class IntervalPattern:
 
 @dataclass(frozen=True)
 class CronPattern:
-    """The wall times of an expression in a zone, as instants.
+    """A cron expression in a time zone.
 
-    Between two changes of the clock wall time and instant go together, so the walk goes from stretch to stretch and is
-    right after a change of any size, in either direction, from wherever it begins.
+    The UTC offset is constant between two clock changes, so the search goes from one such period to the next. This
+    handles changes of any size and in either direction, from any starting point.
 
     Args:
-        cron: the expression.
-        zone: IANA name.
-        missing: policy; one that follows the clock skips whatever is said here.
-        repeated: policy; one that follows the clock runs both times.
+        zone: An IANA name.
+        missing, repeated: The policies for clock changes. An expression that ``follows_the_clock`` ignores them: it
+            skips missing times and runs repeated times twice.
     """
 
     cron: CronExpression
@@ -102,7 +95,6 @@ class CronPattern:
     repeated: RepeatedTime
 
     def next_after(self, instant: datetime) -> datetime | None:
-        """See ``Pattern``."""
         floor = instant.replace(microsecond=0)
         ahead = _Remembered(self.cron.next_after)
         for stretch in stretches_from(self.zone, floor):
@@ -121,7 +113,6 @@ class CronPattern:
         return None
 
     def previous_before(self, instant: datetime) -> datetime | None:
-        """See ``Pattern``."""
         ceiling = instant.replace(microsecond=0) + (_SECOND if instant.microsecond else timedelta(0))
         ahead = _Remembered(self.cron.next_after)
         behind = _Remembered(self.cron.previous_before)
@@ -137,11 +128,10 @@ class CronPattern:
         return None
 
     def count_between(self, first: datetime, last: datetime) -> int | None:
-        """See ``Pattern``."""
         return None
 
     def describe(self, instant: datetime) -> str:
-        """What the clock does at an occurrence, in words; empty where it does nothing."""
+        """Describe how a clock change affects an occurrence. Return an empty string if none does."""
         stretch = find_stretch(self.zone, instant)
         wall = to_wall(instant, stretch.offset)
         if instant == stretch.start and not self.cron.matches(wall):
@@ -154,7 +144,7 @@ class CronPattern:
         return ""
 
     def describe_gap(self, first: datetime, last: datetime) -> str:
-        """What a change of the clock does between two occurrences, in words: an uneven step, or a skipped time."""
+        """Describe an uneven step or a skipped time that a clock change causes between two occurrences."""
         if self.cron.steps_over_hours and find_stretch(self.zone, first).offset != find_stretch(self.zone, last).offset:
             return (
                 f"{describe_seconds((last - first).total_seconds())} after the previous run because the clocks changed"
@@ -178,12 +168,12 @@ class CronPattern:
         return RepeatedTime.BOTH if self.cron.follows_the_clock else self.repeated
 
     def _moves_to_start_of(self, stretch: Stretch, ahead: "_Remembered") -> bool:
-        """Whether a time was jumped over when the stretch began, and runs at its start instead."""
+        """Return whether a matching time was skipped at the start of the period, and runs at that start instead."""
         return self._missing is MissingTime.NEXT_VALID and self._find_missing(stretch, ahead) is not None
 
     @staticmethod
     def _find_missing(stretch: Stretch, ahead: Callable[[datetime], datetime | None]) -> datetime | None:
-        """The first wall time of the expression that was jumped over when the stretch began."""
+        """Return the first matching local time that was skipped at the start of the period."""
         if not stretch.has_gap:
             return None
         wall = ahead(stretch.gap_start - _SECOND)
@@ -195,7 +185,7 @@ class CronPattern:
 
 
 class _Remembered:
-    """The last answer of a walk, which serves for every question between that question and its answer."""
+    """Caches the last search. Its result is valid for any starting point between that search's start and result."""
 
     def __init__(self, ask: Callable[[datetime], datetime | None]) -> None:
         self._ask = ask

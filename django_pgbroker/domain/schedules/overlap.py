@@ -4,9 +4,9 @@ from enum import StrEnum
 
 
 class Overlap(StrEnum):
-    """What to do with an occurrence when the one before has not ended: it still waits or runs."""
+    """How to handle an occurrence while the previous run is still waiting or running."""
 
-    ALLOW = "allow"  # make it
-    SKIP = "skip"  # do not; the history tells
-    QUEUE_BEHIND = "queue_behind"  # it waits until the one before has ended, however
-    CANCEL_PREVIOUS = "cancel_previous"  # the one before is cancelled, and it waits until that has ended
+    ALLOW = "allow"  # Create it anyway.
+    SKIP = "skip"  # Record it as skipped.
+    QUEUE_BEHIND = "queue_behind"  # Wait until the previous run has finished, in any state.
+    CANCEL_PREVIOUS = "cancel_previous"  # Cancel the previous run and wait until it has finished.

@@ -1,4 +1,4 @@
-"""When a schedule is due: a cron expression, an interval or one instant, in a zone, with its policies and bounds."""
+"""The timing of a schedule: a cron expression, an interval or a single time, with its time zone, start and end."""
 
 import hashlib
 from collections.abc import Iterator
@@ -26,12 +26,12 @@ _MILLISECOND = timedelta(milliseconds=1)
 
 
 class Occurrence(NamedTuple):
-    """A due instant, as a preview shows it.
+    """An occurrence in a preview.
 
     Args:
-        instant: in UTC.
-        local: the same in the schedule's zone.
-        note: what the clock does there; empty where it does nothing.
+        instant: The time in UTC.
+        local: The time in the schedule's zone.
+        note: The effect of a clock change, or an empty string.
     """
 
     instant: datetime
@@ -41,24 +41,23 @@ class Occurrence(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class Recurrence:
-    """The instants at which a schedule is due. Exactly one of ``cron``, ``every`` and ``at`` is given.
+    """The times at which a schedule is due. Exactly one of ``cron``, ``every`` and ``at`` must be given.
 
     Args:
-        zone: IANA name of a place, or ``UTC``.
-        cron: an expression; docs/reference/schedules.md has the dialect.
-        every: an interval of elapsed time, from a second to ten years.
-        at: one aware instant.
-        has_seconds: whether the expression has a field for seconds, which comes first.
-        day_rule: what day of month and day of week mean together: ``either`` or ``both``.
-        missing: what becomes of a wall time that does not exist: ``next_valid`` or ``skip``.
-        repeated: which of a wall time that comes twice runs: ``first``, ``second`` or ``both``.
-        anchor: an aware instant that the interval is counted from; without one ``start``, or the year 1970 in UTC.
-        start: the first instant that counts; aware.
-        end: the first instant that counts no more; aware.
-        jitter: how much later than its occurrence a job may be due, up to a day.
+        zone: The IANA name of a location, or ``UTC``.
+        cron: An expression in the dialect of docs/reference/schedules.md.
+        every: An interval of elapsed time, from 1 second to 10 years.
+        at: An aware datetime.
+        has_seconds: Whether the expression starts with a field for seconds.
+        day_rule: Whether ``either`` or ``both`` of the day of month and the day of week must match.
+        missing: The policy for a local time that doesn't exist: ``next_valid`` or ``skip``.
+        repeated: The policy for a local time that occurs twice: ``first``, ``second`` or ``both``.
+        anchor: The time that the interval is counted from. Defaults to ``start``, or else to 1970 in UTC.
+        start, end: Aware datetimes. The start is inclusive and the end is exclusive.
+        jitter: The maximum delay between an occurrence and its job, up to 1 day.
 
     Raises:
-        InvalidSchedule: something is missing, impossible or contradicts another; the error names the field.
+        InvalidSchedule: An option is missing, invalid or conflicts with another.
     """
 
     zone: str
@@ -87,53 +86,50 @@ class Recurrence:
         _check_span("jitter", self.jitter, timedelta(0), MAX_JITTER)
         object.__setattr__(self, "_pattern", self._make_pattern())
 
-    def next_after(self, instant: datetime) -> datetime | None:
-        """The first occurrence after ``instant``; None when there is none any more.
-
-        Whatever happened before ``instant`` has no say: a changed schedule begins from where it is asked.
-        """
-        instant = _to_utc(instant)
-        if self.start is not None and instant < self.start:
-            instant = self.start - _TICK
-        found = self.pattern.next_after(instant)
+    def next_after(self, when: datetime) -> datetime | None:
+        """Return the first occurrence after ``when``, if any. The result doesn't depend on earlier runs."""
+        when = _to_utc(when)
+        if self.start is not None and when < self.start:
+            when = self.start - _TICK
+        found = self.pattern.next_after(when)
         return None if found is None or (self.end is not None and found >= self.end) else found
 
-    def previous_before(self, instant: datetime) -> datetime | None:
-        """The last occurrence before ``instant``; None when there was none."""
-        instant = _to_utc(instant)
-        if self.end is not None and instant > self.end:
-            instant = self.end
-        found = self.pattern.previous_before(instant)
+    def previous_before(self, when: datetime) -> datetime | None:
+        """Return the last occurrence before ``when``, if any."""
+        when = _to_utc(when)
+        if self.end is not None and when > self.end:
+            when = self.end
+        found = self.pattern.previous_before(when)
         return None if found is None or (self.start is not None and found < self.start) else found
 
-    def matches(self, instant: datetime) -> bool:
-        """Whether ``instant`` is an occurrence."""
-        return self.next_after(instant - _TICK) == instant
+    def matches(self, when: datetime) -> bool:
+        """Return whether ``when`` is an occurrence."""
+        return self.next_after(when - _TICK) == when
 
-    def walk_from(self, instant: datetime) -> Iterator[datetime]:
-        """All occurrences after ``instant``, which may never end."""
-        found = self.next_after(instant)
+    def walk_from(self, when: datetime) -> Iterator[datetime]:
+        """Yield the occurrences after ``when``, possibly forever."""
+        found = self.next_after(when)
         while found is not None:
             yield found
             found = self.next_after(found)
 
-    def walk_back_from(self, instant: datetime) -> Iterator[datetime]:
-        """All occurrences before ``instant``, the latest first."""
-        found = self.previous_before(instant)
+    def walk_back_from(self, when: datetime) -> Iterator[datetime]:
+        """Yield the occurrences before ``when``, latest first."""
+        found = self.previous_before(when)
         while found is not None:
             yield found
             found = self.previous_before(found)
 
-    def list_next(self, instant: datetime, count: int) -> list[datetime]:
-        """Up to ``count`` occurrences after ``instant``, in order; 1,000 at most."""
-        return list(islice(self.walk_from(instant), min(count, MAX_LISTED)))
+    def list_next(self, when: datetime, count: int) -> list[datetime]:
+        """Return up to ``count`` occurrences after ``when``, in order and at most 1,000."""
+        return list(islice(self.walk_from(when), min(count, MAX_LISTED)))
 
-    def list_previous(self, instant: datetime, count: int) -> list[datetime]:
-        """Up to ``count`` occurrences before ``instant``, in order; 1,000 at most."""
-        return list(islice(self.walk_back_from(instant), min(count, MAX_LISTED)))[::-1]
+    def list_previous(self, when: datetime, count: int) -> list[datetime]:
+        """Return up to ``count`` occurrences before ``when``, in order and at most 1,000."""
+        return list(islice(self.walk_back_from(when), min(count, MAX_LISTED)))[::-1]
 
     def list_between(self, first: datetime, last: datetime, limit: int = MAX_LISTED) -> list[datetime]:
-        """The occurrences from ``first`` to before ``last``, the earliest ``limit`` of them; 1,000 at most."""
+        """Return the first ``limit`` occurrences, at most 1,000, from ``first`` up to but not including ``last``."""
         found = []
         for each in islice(self.walk_from(first - _TICK), min(limit, MAX_LISTED)):
             if each >= last:
@@ -142,9 +138,9 @@ class Recurrence:
         return found
 
     def count_between(self, first: datetime, last: datetime, most: int = MAX_LISTED) -> tuple[int, bool]:
-        """How many occurrences there are from one occurrence to another, and whether that is exact.
+        """Return the number of occurrences from ``first`` to ``last``, inclusive, and whether it is exact.
 
-        An interval is counted by division. A cron expression is walked, to ``most`` of them.
+        An interval is counted by division. A cron expression is iterated, up to ``limit`` occurrences.
         """
         count = self.pattern.count_between(first, last)
         if count is not None:
@@ -158,13 +154,13 @@ class Recurrence:
             count += 1
         return count, True
 
-    def describe(self, instants: list[datetime]) -> list[Occurrence]:
-        """Consecutive occurrences with their local times and what the clock does there."""
+    def describe(self, times: list[datetime]) -> list[Occurrence]:
+        """Add local times and notes about clock changes to consecutive occurrences."""
         zone = find_zone(self.zone)
         pattern = self.pattern
         described = []
         before: datetime | None = None
-        for each in instants:
+        for each in times:
             notes: list[str] = []
             if isinstance(pattern, CronPattern):
                 notes = [pattern.describe_gap(before, each) if before else "", pattern.describe(each)]
@@ -173,25 +169,19 @@ class Recurrence:
         return described
 
     def preview(self, now: datetime, count: int = 10) -> tuple[list[Occurrence], list[Occurrence]]:
-        """The last ``count`` occurrences up to ``now`` and the next ones, each in order, as a page shows them."""
-        past, to_come = self.list_previous(now + _TICK, count), self.list_next(now, count)
-        described = self.describe([*past, *to_come])
+        """Return the last ``count`` occurrences up to ``now``, and the next ``count``. Both lists are in order."""
+        past, upcoming = self.list_previous(now + _TICK, count), self.list_next(now, count)
+        described = self.describe([*past, *upcoming])
         return described[: len(past)], described[len(past) :]
 
     def delay_of(self, occurrence: datetime, key: str) -> timedelta:
-        """How much later than its occurrence a job is due: the same each time it is asked, up to ``jitter``.
-
-        Args:
-            occurrence: the due instant.
-            key: what tells schedules apart, so that those of one minute are spread.
-        """
+        """Return an occurrence's jitter delay. It is deterministic, and ``key`` makes it differ between schedules."""
         seed = f"{key}\0{occurrence.astimezone(UTC).isoformat()}".encode()
         number = int.from_bytes(hashlib.sha256(seed).digest()[:8])
         return number % (self.jitter // _MILLISECOND + 1) * _MILLISECOND
 
     @property
     def pattern(self) -> Pattern:
-        """What walks its instants."""
         pattern: Pattern = self.__dict__["_pattern"]
         return pattern
 
@@ -214,10 +204,10 @@ class Recurrence:
         return CronPattern(expression, self.zone, self.missing, self.repeated)
 
 
-def _to_utc(instant: datetime) -> datetime:
-    if instant.utcoffset() is None:
-        raise ValueError(f"Expected an aware datetime, but {instant} has no time zone.")
-    return instant.astimezone(UTC)
+def _to_utc(when: datetime) -> datetime:
+    if when.utcoffset() is None:
+        raise ValueError(f"Expected an aware datetime, but {when} has no time zone.")
+    return when.astimezone(UTC)
 
 
 def _check_instant(name: str, value: object, zone: str) -> datetime | None:
@@ -226,7 +216,7 @@ def _check_instant(name: str, value: object, zone: str) -> datetime | None:
     if not isinstance(value, datetime):
         raise InvalidSchedule(name, f"Expected an aware datetime, got {show_value(value)}.")
     if value.utcoffset() is None:
-        # not taken in silence: a wall time may be missing, or come twice
+        # Don't assume the schedule's zone, because a local time can be missing or ambiguous.
         meant = value.replace(tzinfo=find_zone(zone)).isoformat()
         raise InvalidSchedule(name, f"{value.isoformat()} has no time zone. For that time in {zone}, use '{meant}'.")
     if not FIRST_YEAR <= value.year < LAST_YEAR:

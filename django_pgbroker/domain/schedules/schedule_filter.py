@@ -1,4 +1,4 @@
-"""Which schedules a list shows. Read by the command; the admin's filters say the same."""
+"""The status of a schedule, and the filter for listing schedules."""
 
 from dataclasses import dataclass
 from enum import StrEnum
@@ -7,29 +7,19 @@ from django_pgbroker.domain.errors import InvalidOption, show_value
 
 
 class ScheduleStanding(StrEnum):
-    """How a schedule stands. The first that fits counts."""
+    """The status of a schedule. The first one that applies is used."""
 
-    REMOVED = "removed"  # its code does not declare it any more
+    REMOVED = "removed"  # It is no longer declared in code.
     DISABLED = "disabled"
-    FAILING = "failing"  # its occurrences cannot be made
-    LATE = "late"  # due for longer than a scheduler that runs would take
-    ENDED = "ended"  # nothing is due any more
+    FAILING = "failing"  # Its occurrences can't be created.
+    LATE = "late"  # It has been due for longer than a running scheduler would take.
+    ENDED = "ended"  # It has no more occurrences.
     ENABLED = "enabled"
 
 
 @dataclass(frozen=True)
 class ScheduleFilter:
-    """Conditions that all must hold; ``None`` is none.
-
-    Args:
-        standing: how it stands.
-        tenant: whose it is.
-        job_type: name of the type of its jobs.
-        text: part of its name, in whatever case.
-
-    Raises:
-        InvalidOption: there is no such standing.
-    """
+    """Selects the schedules that match every condition. ``text`` is a case-insensitive part of the name."""
 
     standing: str | None = None
     tenant: str | None = None

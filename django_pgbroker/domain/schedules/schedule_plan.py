@@ -1,4 +1,4 @@
-"""What a due schedule owes now, without the database: which occurrences to make, to skip, and to tell as missed."""
+"""Plan which occurrences of a due schedule to create, skip or record as missed, without using the database."""
 
 from datetime import datetime, timedelta
 from functools import lru_cache
@@ -13,13 +13,13 @@ _TICK = timedelta(microseconds=1)
 
 
 class DueSchedule(NamedTuple):
-    """A schedule as the scheduler holds it. The first fields are the columns of ``find_due_schedules.sql``.
+    """A schedule that the scheduler has locked. The first fields are the columns of ``find_due_schedules``.
 
     Args:
-        definition: JSON as text.
-        counts_from: what is after this instant is still to be made.
-        now: the database's time.
-        has_live_run: whether a job or group of an earlier occurrence has not ended; False where that is of no interest.
+        definition: JSON text.
+        counts_from: Occurrences after this time are still to be created.
+        now: The database's time.
+        has_live_run: Whether an earlier occurrence's job or group is unfinished. False if that is irrelevant.
     """
 
     id: int
@@ -32,13 +32,10 @@ class DueSchedule(NamedTuple):
 
 
 class Planned(NamedTuple):
-    """One occurrence, and what is to become of it.
+    """An occurrence and the state to record for it.
 
     Args:
-        scheduled_for: its instant.
-        state: *made* where it is to be made, else why it is not.
-        cause: why it is made.
-        missed: those that it stands for; of a *missed* one those that nothing stands for.
+        missed: The missed occurrences that this run replaces or, in the state ``MISSED``, the dropped ones.
     """
 
     scheduled_for: datetime
@@ -48,19 +45,16 @@ class Planned(NamedTuple):
 
     @property
     def is_made(self) -> bool:
-        """Whether it is to get a job or a run group."""
+        """Whether the occurrence gets a job or a run group."""
         return self.state is OccurrenceState.MADE
 
 
 class SchedulePlan(NamedTuple):
-    """What one schedule owes.
+    """The due occurrences of one schedule, in order.
 
     Args:
-        schedule: it.
-        spec: what its definition says.
-        occurrences: in order of time.
-        counts_from: what is after this instant is still to be made.
-        next_run_at: the first of it; None when there is none any more.
+        counts_from: Occurrences after this time are still to be created.
+        next_run_at: The first of those, or ``None`` if there are no more.
     """
 
     schedule: DueSchedule
@@ -71,28 +65,28 @@ class SchedulePlan(NamedTuple):
 
     @property
     def is_due_again(self) -> bool:
-        """Whether more is owed than one decision makes."""
+        """Whether more occurrences are due than this plan contains."""
         return self.next_run_at is not None and self.next_run_at <= self.schedule.now
 
     def cut(self, most: int) -> "SchedulePlan":
-        """The same with ``most`` occurrences at most; the next plan goes on where this one ends."""
+        """Return the plan with at most ``limit`` occurrences. The next plan continues from there."""
         if len(self.occurrences) <= most:
             return self
         following = self.occurrences[most].scheduled_for
         return self._replace(occurrences=self.occurrences[:most], counts_from=following - _TICK, next_run_at=following)
 
 
-#: Definitions are read again at every occurrence; the same text is the same schedule.
+#: Cached by text, because a definition is parsed at every occurrence.
 read_definition = lru_cache(maxsize=10_000)(read_stored)
 
 
 def plan_schedule(schedule: DueSchedule) -> SchedulePlan:
-    """What is owed of one schedule up to its ``now``, by the rules of its zone as they are now.
+    """Plan a schedule's occurrences up to ``schedule.now``.
 
-    They may be others than those by which it was to be looked at: governments move clocks at short notice.
+    The first occurrence is computed again, because the time zone's rules may have changed since it was stored.
 
     Raises:
-        InvalidSchedule: its definition cannot be read any more, as when the zone database has lost a place.
+        InvalidSchedule: The definition can no longer be read, for example because its time zone was removed.
     """
     spec = read_definition(schedule.definition)
     first = spec.recurrence.next_after(schedule.counts_from)

@@ -1,4 +1,4 @@
-"""All that a person says of a schedule, read in one way from code, settings, admin and table."""
+"""Validate and serialize schedule definitions, whether they come from code, settings, the admin or the database."""
 
 import json
 from collections.abc import Mapping
@@ -23,22 +23,22 @@ from django_pgbroker.domain.schedules.time_zones import UTC_NAME, DefaultZone
 _INSTANTS = ("at", "anchor", "start", "end")
 _SPANS = ("every", "jitter", "grace", "catch_up_window")
 
-#: The words of when, by what the recurrence calls them.
+#: Maps the timing options to the fields of ``Recurrence``.
 _WHEN = {
     "cron": "cron", "every": "every", "at": "at", "tz": "zone", "has_seconds": "has_seconds", "day_rule": "day_rule",
     "missing": "missing", "repeated": "repeated", "anchor": "anchor", "start": "start", "end": "end",
     "jitter": "jitter",
 }  # fmt: skip
 
-#: The words of misfires, by what their rule calls them.
+#: Maps the misfire options to the fields of ``MisfireRule``.
 _MISFIRE = {"misfire": "policy", "grace": "grace", "catch_up_count": "count", "catch_up_window": "window"}
 
-_OURS = {theirs: ours for words in (_WHEN, _MISFIRE) for ours, theirs in words.items()}
+_OURS = {theirs: ours for names in (_WHEN, _MISFIRE) for ours, theirs in names.items()}
 
-#: The words that describe when a schedule is due, and what becomes of what is late.
+#: The options for timing, misfires and overlaps.
 WHEN_WORDS = (*_WHEN, *_MISFIRE, "overlap")
 
-#: All words of a definition.
+#: All options of a definition.
 WORDS = (*JOB_WORDS, "run_group", *WHEN_WORDS)
 
 _ONE_SECOND = timedelta(seconds=1)
@@ -46,14 +46,7 @@ _ONE_SECOND = timedelta(seconds=1)
 
 @dataclass(frozen=True)
 class ScheduleSpec:
-    """One schedule, checked.
-
-    Args:
-        target: what every occurrence makes: a job, or a run group.
-        recurrence: when it is due.
-        misfire: what becomes of missed occurrences.
-        overlap: what becomes of an occurrence while the one before has not ended.
-    """
+    """A validated schedule definition. ``target`` is the job or run group that each occurrence creates."""
 
     target: JobPlan | GroupTemplate
     recurrence: Recurrence
@@ -61,7 +54,7 @@ class ScheduleSpec:
     overlap: Overlap
 
     def as_json(self) -> dict[str, Any]:
-        """As values that JSON has, the same for the same schedule; ``read_schedule`` reads them."""
+        """Return the canonical JSON values that ``read_schedule()`` accepts."""
         written: dict[str, Any] = (
             self.target.as_json() if isinstance(self.target, JobPlan) else {"run_group": self.target.as_json()}
         )
@@ -72,16 +65,9 @@ class ScheduleSpec:
 
 
 def read_schedule(given: Mapping[str, Any]) -> ScheduleSpec:
-    """The schedule that a mapping describes.
+    """Validate a schedule definition, or raise ``InvalidSchedule``. docs/reference/schedules.md lists the options.
 
-    Args:
-        given: by name. What runs: ``job`` with ``arguments``, ``queue``, ``priority``, ``max_attempts``, ``timeout``,
-            ``expires``, ``deadline``; or ``run_group``, a template. When: ``cron``, ``every`` or ``at``, and ``tz``;
-            and the other members of ``Recurrence``. ``misfire``, ``grace``, ``catch_up_count``, ``catch_up_window``,
-            ``overlap``. Spans are timedeltas or seconds, whole ones; instants aware datetimes or texts in ISO 8601.
-
-    Raises:
-        InvalidSchedule: a word is missing, unknown, or says what cannot be; the error names it.
+    Durations are timedeltas or whole seconds. Times are aware datetimes or ISO 8601 strings.
     """
     if not isinstance(given, Mapping):
         raise InvalidSchedule("definition", f"Expected a dict, got {show_value(given)}.")
@@ -117,11 +103,7 @@ def read_schedule(given: Mapping[str, Any]) -> ScheduleSpec:
 
 
 def read_schedule_name(name: object) -> str:
-    """The name of a schedule: up to 200 printable characters, and no number sign at its begin, which is for ids.
-
-    Raises:
-        InvalidOption: no schedule can be called so.
-    """
+    """Return a name of up to 200 printable characters that doesn't start with ``#``, or raise ``InvalidOption``."""
     named = read_required_text("The schedule name", name)
     if named.startswith("#"):
         raise InvalidOption(
@@ -131,13 +113,10 @@ def read_schedule_name(name: object) -> str:
 
 
 def read_stored(definition: str) -> ScheduleSpec:
-    """The schedule of a definition as the table has it.
-
-    Args:
-        definition: JSON as text.
+    """Parse the JSON text of a stored definition.
 
     Raises:
-        InvalidSchedule: it cannot be read any more, as when the zone database has lost a place.
+        InvalidSchedule: It can no longer be read, for example because its time zone was removed.
     """
     try:
         loaded = json.loads(definition)
@@ -170,7 +149,7 @@ def _read_target(values: Mapping[str, Any]) -> JobPlan | GroupTemplate:
 
 
 def _check_limits(target: JobPlan | GroupTemplate, jitter: timedelta) -> None:
-    """A job that may start no more when its jitter is over would now and then never run."""
+    """Reject an expiry or deadline that the jitter could use up, because some jobs would never run."""
     for plan in [target] if isinstance(target, JobPlan) else [member.job for member in target.jobs]:
         for word in ("expires", "deadline"):
             seconds = getattr(plan, word)
@@ -195,7 +174,7 @@ def _read_instant(word: str, given: object) -> object:
 
 
 def _read_span(word: str, given: object) -> timedelta:
-    """Whole seconds: what is shown, kept and compared is the same."""
+    """Validate a duration. It must be whole seconds, so that it is displayed, stored and compared exactly."""
     if isinstance(given, bool) or not isinstance(given, int | float | timedelta):
         raise InvalidSchedule(word, f"Expected a timedelta or a number of seconds, got {show_value(given)}.")
     try:

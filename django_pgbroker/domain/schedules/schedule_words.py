@@ -27,7 +27,7 @@ POLICY_LABELS = {
     "end": gettext_noop("end"),
 }
 
-#: The owner where the settings name none.
+#: The default owner of declared schedules.
 _ONLY_CODE = "code"
 
 _MISSING = {
@@ -48,7 +48,7 @@ _OVERLAP = {
 
 
 def describe_when(recurrence: Recurrence) -> str:
-    """When it is due, as a sentence without a full stop: ``At 07:00 on Monday to Friday, in Europe/Berlin``."""
+    """Describe the timing in a sentence without a full stop: ``At 07:00 on Monday to Friday, in Europe/Berlin``."""
     if recurrence.cron is not None:
         expression = parse_cron(recurrence.cron, has_seconds=recurrence.has_seconds, day_rule=recurrence.day_rule)
         return f"{describe_cron(expression)}, in {recurrence.zone}"
@@ -61,19 +61,19 @@ def describe_when(recurrence: Recurrence) -> str:
 
 
 def describe_target(spec: ScheduleSpec) -> str:
-    """What an occurrence makes: the name of a job type, or ``a run group of 3 jobs``."""
+    """Return the name of the job type, or a description such as ``a run group of 3 jobs``."""
     if isinstance(spec.target, GroupTemplate):
         return f"a run group of {counted(len(spec.target.jobs), 'job')}"
     return spec.target.job
 
 
 def describe_owner(owner: str) -> str:
-    """The code that declares a schedule, by its name where it has one of its own."""
+    """Describe the code that declares a schedule, including its owner name unless that is the default."""
     return "code" if owner == _ONLY_CODE else f"code ({owner})"
 
 
 def describe_policies(spec: ScheduleSpec) -> list[tuple[str, str]]:
-    """Its policies, as names and sentences; those that cannot matter are left out."""
+    """Return the name and a description of each policy that affects the schedule."""
     recurrence = spec.recurrence
     told = []
     if recurrence.cron is not None:
@@ -90,7 +90,6 @@ def describe_policies(spec: ScheduleSpec) -> list[tuple[str, str]]:
 
 
 def describe_misfire(rule: MisfireRule) -> str:
-    """What becomes of missed occurrences, and when they are missed."""
     late = f"if more than {describe_span(rule.grace)} late"
     match rule.policy:
         case MisfirePolicy.SKIP:
@@ -103,7 +102,7 @@ def describe_misfire(rule: MisfireRule) -> str:
 
 
 def describe_span(span: timedelta) -> str:
-    """A span of whole seconds, exactly: ``6 h``, ``1 d 12 h``, ``90 s`` as ``1 min 30 s``."""
+    """Format whole seconds without rounding: ``6 h``, ``1 d 12 h``, ``1 min 30 s``."""
     seconds = int(span.total_seconds())
     parts = []
     for size, unit in ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s")):

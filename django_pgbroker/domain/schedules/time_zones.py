@@ -1,4 +1,4 @@
-"""Which time zones a schedule may have: places of the IANA database, and UTC. Used wherever one enters a schedule."""
+"""Validate the time zone of a schedule, which must be an IANA location or UTC."""
 
 from collections.abc import Callable
 from difflib import get_close_matches
@@ -40,13 +40,10 @@ def _find_zone(name: str) -> ZoneInfo:
 
 
 def find_zone(name: object) -> ZoneInfo:
-    """The time zone of this IANA name.
+    """Return the time zone with this IANA name, or raise ``InvalidSchedule`` with similar names.
 
-    Abbreviations (``EST``), fixed offsets (``Etc/GMT+5``) and names without a place (``Japan``) are refused: the first
-    two know no daylight saving, and all have a place that says the same.
-
-    Raises:
-        InvalidSchedule: it is no such name; the message names similar ones.
+    Abbreviations (``EST``), fixed offsets (``Etc/GMT+5``) and legacy names (``Japan``) are rejected. The first two
+    ignore daylight saving time, and all three have an equivalent location.
     """
     if type(name) is not str:
         raise InvalidSchedule(
@@ -57,7 +54,7 @@ def find_zone(name: object) -> ZoneInfo:
 
 @cache
 def list_zones() -> frozenset[str]:
-    """The names that ``find_zone`` takes, read once from the zone database of this machine."""
+    """Return the names that ``find_zone()`` accepts, from this machine's time zone database."""
     places = {name for name in available_timezones() if "/" in name and not name.startswith(("Etc/", "SystemV/"))}
     return frozenset(places | {UTC_NAME})
 
@@ -78,6 +75,6 @@ def _find_similar(lowered: str) -> list[str]:
     by_lower = {zone.lower(): zone for zone in sorted(list_zones()) if zone != UTC_NAME}
     found = get_close_matches(lowered.replace(" ", "_"), by_lower, n=3, cutoff=0.75)
     if not found and len(lowered) > 3:
-        # a city alone, or an old name of a country
+        # Try the name as a city without its region, or as a legacy country name.
         found = [each for each in by_lower if each.rpartition("/")[2] == lowered.replace(" ", "_")][:3]
     return [by_lower[each] for each in found]

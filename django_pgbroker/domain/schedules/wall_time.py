@@ -1,4 +1,4 @@
-"""Wall times and instants: where the clocks of a zone change, and what a time means that is missing or comes twice."""
+"""Convert between local (wall-clock) time and UTC across clock changes, when a time can be missing or repeated."""
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from django_pgbroker.domain.schedules.time_zones import find_zone
 
-#: Years in which occurrences are looked for.
+#: The range of years that is searched for occurrences.
 FIRST_YEAR = 1971
 LAST_YEAR = 2900
 
@@ -18,14 +18,14 @@ _SECOND = timedelta(seconds=1)
 
 
 class MissingTime(StrEnum):
-    """What becomes of a wall time that the clock jumps over."""
+    """How to handle a local time that is skipped when the clocks go forward."""
 
-    SKIP = "skip"  # nothing runs for it
-    NEXT_VALID = "next_valid"  # it runs at the first instant after the jump, once for all that was jumped over
+    SKIP = "skip"  # Don't run.
+    NEXT_VALID = "next_valid"  # Run once at the first valid time, for all skipped times together.
 
 
 class RepeatedTime(StrEnum):
-    """What becomes of a wall time that comes twice, for the clock goes back."""
+    """How to handle a local time that occurs twice when the clocks go back."""
 
     FIRST = "first"
     SECOND = "second"
@@ -33,7 +33,7 @@ class RepeatedTime(StrEnum):
 
 
 class Change(NamedTuple):
-    """An instant at which the clock is moved, and its offsets to UTC before and from then on."""
+    """The time of a clock change, and the UTC offsets before and after it."""
 
     at: datetime
     before: timedelta
@@ -41,14 +41,12 @@ class Change(NamedTuple):
 
 
 class Stretch(NamedTuple):
-    """The time between two changes, in which wall time and instant go together.
+    """The period between two clock changes, during which the UTC offset is constant.
 
     Args:
-        start: first instant.
-        end: first instant of the next stretch.
-        offset: wall time minus UTC.
-        before: the offset of the stretch before.
-        after: the offset of the next stretch.
+        start, end: In UTC. The end is the start of the next period.
+        offset: Local time minus UTC.
+        before, after: The offsets of the previous and the next period.
     """
 
     start: datetime
@@ -59,21 +57,21 @@ class Stretch(NamedTuple):
 
     @property
     def wall_start(self) -> datetime:
-        """The wall time that it begins with."""
+        """The local time at the start of the period."""
         return to_wall(self.start, self.offset)
 
     @property
     def has_gap(self) -> bool:
-        """Whether the clock jumped forward when it began."""
+        """Whether the clocks went forward at the start of the period."""
         return self.before < self.offset
 
     @property
     def gap_start(self) -> datetime:
-        """The first wall time that was jumped over, if any was; ``wall_start`` is the first that was not."""
+        """The first local time that was skipped, if any. The gap ends at ``wall_start``."""
         return to_wall(self.start, min(self.before, self.offset))
 
     def bounds(self, repeated: RepeatedTime) -> tuple[datetime, datetime]:
-        """The wall times of it that count: from the first of the pair to before the second."""
+        """Return the inclusive start and exclusive end of the local times that count under this policy."""
         first, until = self.offset, self.offset
         if repeated is RepeatedTime.FIRST:
             first = max(self.before, self.offset)
@@ -83,21 +81,21 @@ class Stretch(NamedTuple):
 
 
 def to_wall(instant: datetime, offset: timedelta) -> datetime:
-    """The naive wall time of an instant at this offset."""
+    """Convert a UTC time to naive local time."""
     return instant.replace(tzinfo=None) + offset
 
 
 def to_instant(wall: datetime, offset: timedelta) -> datetime:
-    """The instant, in UTC, of a naive wall time at this offset."""
+    """Convert a naive local time to UTC."""
     return (wall - offset).replace(tzinfo=UTC)
 
 
 @lru_cache(maxsize=8192)
 def list_changes(zone: str, year: int) -> tuple[Change, ...]:
-    """The changes of a zone's clock in a year of UTC, in order.
+    """Return a zone's clock changes in a UTC year, in order.
 
-    A quiet year has one in its middle that changes nothing. So whoever walks from stretch to stretch never looks for an
-    end that is not there, and what lies near a true change is not cut off from it.
+    A year without changes gets a no-op change on 1 July. Every period then has an end, and no artificial boundary falls
+    near a real change.
     """
     tz = find_zone(zone)
 
@@ -111,7 +109,7 @@ def list_changes(zone: str, year: int) -> tuple[Change, ...]:
     last = datetime(year + 1, 1, 1, tzinfo=UTC) - _SECOND
     offset = offset_at(known)
     while known < last:
-        # a day at a time: since 1970 two changes of a zone have always been days apart
+        # Search one day at a time. Since 1970, a zone's changes have always been days apart.
         changed = min(known + _DAY, last)
         next_known, next_offset = changed, offset_at(changed)
         if next_offset != offset:
@@ -124,7 +122,7 @@ def list_changes(zone: str, year: int) -> tuple[Change, ...]:
 
 
 def stretches_from(zone: str, instant: datetime) -> Iterator[Stretch]:
-    """The stretch of ``instant`` and all that follow."""
+    """Yield the period that contains ``when``, and all later ones."""
     year = _clamp(instant.year)
     known = [*list_changes(zone, year - 1), *list_changes(zone, year)]
     position = max(bisect_right(known, instant, key=lambda change: change.at), 1)
@@ -139,7 +137,7 @@ def stretches_from(zone: str, instant: datetime) -> Iterator[Stretch]:
 
 
 def stretches_back_from(zone: str, instant: datetime) -> Iterator[Stretch]:
-    """The stretch that holds what is just before ``instant``, and all before that, the latest first."""
+    """Yield the period just before ``when``, and all earlier ones, latest first."""
     year = _clamp(instant.year)
     known = [*list_changes(zone, year), *list_changes(zone, year + 1)]
     position = min(bisect_left(known, instant, key=lambda change: change.at), len(known) - 1)
@@ -154,12 +152,12 @@ def stretches_back_from(zone: str, instant: datetime) -> Iterator[Stretch]:
 
 
 def find_stretch(zone: str, instant: datetime) -> Stretch:
-    """The stretch of an instant."""
+    """Return the period that contains ``when``."""
     return next(stretches_from(zone, instant))
 
 
 def resolve(wall: datetime, zone: str, missing: MissingTime, repeated: RepeatedTime) -> tuple[datetime, ...]:
-    """The instants, in UTC, that a naive wall time has in a zone under these policies: none, one or two."""
+    """Return the zero, one or two UTC times for a naive local time under these policies."""
     found: list[datetime] = []
     for stretch in stretches_from(zone, wall.replace(tzinfo=UTC) - 2 * _DAY):
         if stretch.gap_start > wall + 3 * _DAY:

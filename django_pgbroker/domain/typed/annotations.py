@@ -102,7 +102,7 @@ def is_typed(kind: type) -> bool:
 def walk_classes(hints: Iterable[Any]) -> Iterator[type]:
     """Yield the classes in annotations, in their fields and among their loaded subclasses."""
     pending = list(hints)
-    seen: list[Any] = []  # not every annotation is hashable
+    seen: list[Any] = []  # Not every annotation is hashable.
     while pending:
         hint = pending.pop()
         if hint in seen:

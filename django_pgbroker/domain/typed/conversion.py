@@ -22,7 +22,7 @@ _EXACT_DIGITS = 15
 
 
 class Entered(NamedTuple):
-    """Marks JSON that a person wrote. A datetime without an offset is in ``zone``, and nothing is guessed."""
+    """Marks JSON that a user entered. A datetime without an offset is in ``zone``, and ambiguity is an error."""
 
     zone: tzinfo | None
 

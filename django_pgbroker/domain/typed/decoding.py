@@ -88,7 +88,7 @@ def _find_member(name: str, value: object) -> object:
     module, _, qualified = name.partition(":")
     found: object = sys.modules.get(module)
     for part in qualified.split("."):
-        found = getattr(found, "__dict__", {}).get(part)  # getattr() could trigger an import
+        found = getattr(found, "__dict__", {}).get(part)  # getattr() could trigger an import.
     try:
         return found(value) if issubclass(type(found), EnumType) else value  # type: ignore[operator]
     except ValueError:

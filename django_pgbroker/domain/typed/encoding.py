@@ -25,9 +25,9 @@ def encode(value: object, root: str, limit: int = MAX_PAYLOAD_BYTES, classes: Kn
     """Return the stored form of arguments or a result as JSON text.
 
     Args:
-        root: the start of the path in errors.
-        limit: the maximum size in bytes.
-        classes: the classes that the reader will know. ``None`` allows any.
+        root: The start of the path in errors.
+        limit: The maximum size in bytes.
+        classes: The classes that the reader will know. ``None`` allows any.
 
     Raises:
         InvalidPayload: A value would not arrive unchanged, or the text is too long.

@@ -47,7 +47,7 @@ class HandlerTypes:
     def find_mismatches(self, arguments: Mapping[str, object]) -> Iterator[str]:
         """Describe each argument that will not arrive as its annotated type."""
         for name, hint in self.typed_parameters.items():
-            with suppress(RecursionError):  # encoding reports a value that contains itself
+            with suppress(RecursionError):  # Encoding reports a value that contains itself.
                 if (
                     (value := arguments.get(name)) is not None
                     and type(value) is not Encrypted

@@ -1,6 +1,6 @@
 """Define when two arguments are the same, for the keys of duplicates, limits and sequences.
 
-``store/fragments/key_value.sql`` applies the same rules to stored arguments.
+The SQL fragment ``key_value`` applies the same rules to stored arguments.
 """
 
 import json
@@ -24,11 +24,11 @@ _field_hints: Callable[[type], dict[str, Any]] = lru_cache(maxsize=256)(field_hi
 
 
 class Distinguish(IntEnum):
-    """Which values with the same JSON are told apart."""
+    """Which values are treated as different although they have the same JSON."""
 
     #: None. Limits and sequences span job types with different annotations, and sharing a key only makes jobs wait.
     NOTHING = 0
-    #: Those of different dataclasses, named tuples, models and enums.
+    #: Instances of different dataclasses, named tuples, models and enums.
     CLASSES = 1
     #: Also a UUID, a decimal or a date from its text, and a tuple from a list.
     ALL_TYPES = 2

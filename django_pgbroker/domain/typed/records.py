@@ -40,7 +40,7 @@ def dump_model(model: Any, write: Callable[[Any, Any], Any] = lambda data, _: da
     """Return a pydantic model as plain JSON values. Sets are sorted, because their order differs between processes.
 
     Args:
-        write: receives the JSON and the original of each single value, and returns the JSON to use.
+        write: Receives the JSON and the original of each single value, and returns the JSON to use.
     """
     return _rewrite(json.loads(model.model_dump_json(by_alias=False, round_trip=True)), model, write)
 
@@ -83,7 +83,7 @@ def load_model(kind: Any, data: Any, unset: Sequence[str] = ()) -> Any:
 
 
 def _find_ignored(given: Any, kept: Any) -> Iterator[str]:
-    """pydantic drops unknown fields silently, which would lose the value of a renamed field."""
+    """Yield the fields that pydantic dropped. It ignores unknown fields, which would lose a renamed field's value."""
     if isinstance(given, dict) and isinstance(kept, dict):
         for name, value in given.items():
             yield from _find_ignored(value, kept[name]) if name in kept else [name]

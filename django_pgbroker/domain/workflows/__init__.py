@@ -1,1 +1,1 @@
-"""Rules of dependencies and run groups. For enqueue, the turn's settling of endings, and reads."""
+"""Rules for job dependencies and run groups."""

@@ -7,7 +7,7 @@ from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.options import MAX_ID, read_whole
 from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy
 
-#: The policies that need no number, by the word for them.
+#: The policies that have no threshold, by name.
 _BARE = {
     "all": CompletionPolicy.ALL,
     "any": CompletionPolicy.ANY,
@@ -17,12 +17,7 @@ _BARE = {
 
 @dataclass(frozen=True)
 class Completion:
-    """When a sealed run group is completed.
-
-    Args:
-        policy: which rule.
-        threshold: of ``AT_LEAST`` how many members, of ``SHARE`` what part of them; else ``None``.
-    """
+    """A completion policy. ``threshold`` is the number of members for ``AT_LEAST``, and the fraction for ``SHARE``."""
 
     policy: CompletionPolicy
     threshold: float | None = None
@@ -55,14 +50,7 @@ def share(part: float) -> Completion:
 
 
 def read_completion(given: Any) -> Completion:
-    """The policy of a group.
-
-    Args:
-        given: ``all``, ``any``, ``all_finished``, ``at_least(3)`` or ``share(0.8)``.
-
-    Raises:
-        InvalidOption: it is none of these.
-    """
+    """Validate a run group's ``completion`` option, or raise ``InvalidOption``."""
     if isinstance(given, Completion):
         return given
     if isinstance(given, str) and given in _BARE:

@@ -1,4 +1,4 @@
-"""What a job waits for, as a caller says it, read into edges without any SQL. Used by the options of enqueue."""
+"""Validate the ``depends_on``, ``group``, ``name`` and ``key`` options, and convert dependencies to graph edges."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -18,12 +18,12 @@ from django_pgbroker.domain.options import (
 from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.workflows.dependency_states import Callback, OnFailure
 
-#: Edges of one job; beyond it one edge on a run group says the same.
+#: The maximum number of dependencies per job. For more, depend on a run group.
 MAX_EDGES = 1_000
 
 
 class TargetKind(IntEnum):
-    """What an edge waits for, as it was given. MEMBER is a job by its name in a run group; TEXT is not known yet."""
+    """How a dependency refers to its target. ``MEMBER`` is a job's name in a run group, ``TEXT`` an unresolved name."""
 
     JOB = 0
     GROUP = 1
@@ -37,7 +37,7 @@ class TargetKind(IntEnum):
 _BY_ID = frozenset({TargetKind.JOB, TargetKind.GROUP})
 _MAY_BE_DEFERRED = frozenset({TargetKind.MEMBER, TargetKind.KEY, TargetKind.GROUP_NAME})
 
-#: The members of a dict reference, by its ``kind`` and what else it has.
+#: The forms of a dict reference, for error messages.
 _REFERENCES = (
     '{"kind": "job", "id": 7}, {"kind": "job", "key": "k"}, {"kind": "job", "group": "g", "name": "n"}, '
     '{"kind": "group", "name": "g"} or {"kind": "signal", "name": "s", "deadline": timedelta(days=1)}'
@@ -71,13 +71,13 @@ class Dependency:
 
 
 class Target(NamedTuple):
-    """What an edge waits for.
+    """The job, run group or signal that an edge waits for.
 
     Args:
-        kind: says which of the others are given.
-        id: of a job or a group.
-        name: of a member, key, group or signal, or a text that may be any of the first three.
-        group: of a member: the name of its group, or ``None`` for the group of the new job.
+        kind: Determines which of the other fields are set.
+        id: The ID of a job or a group.
+        name: The name of a member, key, group or signal. For ``TEXT``, it can be any of the first three.
+        group: The name of a member's group, or ``None`` for the new job's own group.
     """
 
     kind: TargetKind
@@ -104,15 +104,13 @@ class Target(NamedTuple):
 
 
 class Edge(NamedTuple):
-    """One edge to be stored.
+    """A dependency to be stored.
 
     Args:
-        target: what it waits for.
-        on_failure: what becomes of the job when that fails.
-        deadline: when it has failed at the latest; open means never.
-        is_deferred: what is named may come later.
-        callback: of a callback, the ending of its group that it waits for.
-        using: alias of the database of a handle.
+        deadline: When the dependency fails if it is still unmet.
+        is_deferred: Whether the target may be created later.
+        callback: For a callback, the group outcome that it waits for.
+        using: The database alias of a target that was given as a handle.
     """
 
     target: Target
@@ -124,15 +122,13 @@ class Edge(NamedTuple):
 
 
 class Links(NamedTuple):
-    """All that ties one job to others.
+    """A job's dependencies, run group and names.
 
     Args:
-        edges: what it waits for.
-        group_id: the run group that it is a member of.
-        tenant: of that group, where its handle knows it.
-        using: alias of the database of the group.
-        name: of the job within its group.
-        key: of the job within its tenant.
+        tenant: The group's tenant, if its handle has it.
+        using: The group's database alias.
+        name: The job's name within its group.
+        key: The job's key within its tenant.
     """
 
     edges: tuple[Edge, ...] = ()
@@ -147,11 +143,7 @@ NO_LINKS = Links()
 
 
 def read_links(options: JobOptions) -> Links | None:
-    """What the options of a job say of others; ``None`` where they say nothing.
-
-    Raises:
-        InvalidOption: something that is neither a handle, a reference nor a name, or more than 1,000 edges.
-    """
+    """Return the links in a job's options, or ``None`` if there are none. Raise ``InvalidOption`` if one is invalid."""
     if options.depends_on is None and options.group is None and options.name is None and options.key is None:
         return None
     group = options.group
@@ -183,18 +175,11 @@ def read_links(options: JobOptions) -> Links | None:
 
 
 def read_dependencies(depends_on: object) -> tuple[Edge, ...]:
-    """The edges of a job, each target once.
-
-    Args:
-        depends_on: one item, or several; see ``Dependency``.
-
-    Raises:
-        InvalidOption: an item that is none, one target with two policies, or more than 1,000 edges.
-    """
+    """Return the distinct edges for one ``depends_on`` item or a list of them, or raise ``InvalidOption``."""
     if depends_on is None:
         return ()
     items: Iterable[object] = depends_on if isinstance(depends_on, list | tuple | set | frozenset) else [depends_on]
-    # handles of two databases stay two until it is known whether these are one
+    # Handles with different aliases stay separate until it is known whether the aliases are the same database.
     edges = tuple(dict.fromkeys(read_edge(item) for item in items))
     unite_edges(edges)
     if len(edges) > MAX_EDGES:
@@ -206,11 +191,7 @@ def read_dependencies(depends_on: object) -> tuple[Edge, ...]:
 
 
 def unite_edges(edges: Iterable[Edge]) -> tuple[Edge, ...]:
-    """Each target once.
-
-    Raises:
-        InvalidOption: a target is there twice, with two policies, deadlines or the like.
-    """
+    """Return one edge per target. Raise ``InvalidOption`` if a target appears twice with different options."""
     known: dict[Target, Edge] = {}
     for edge in edges:
         if known.setdefault(edge.target, edge)._replace(using=edge.using) != edge:
@@ -221,11 +202,7 @@ def unite_edges(edges: Iterable[Edge]) -> tuple[Edge, ...]:
 
 
 def read_edge(item: object) -> Edge:
-    """One item of ``depends_on``.
-
-    Raises:
-        InvalidOption: it is no target, or lacks a deadline that it needs.
-    """
+    """Validate one item of ``depends_on``, or raise ``InvalidOption``."""
     given = item if isinstance(item, Dependency) else Dependency(item)
     target, own_deadline = _read_target(given.target)
     if given.deadline is not None and own_deadline is not None:
@@ -280,11 +257,7 @@ def _read_reference(reference: Mapping[Any, Any]) -> tuple[Target, Moment | None
 
 
 def read_policy(given: object) -> OnFailure:
-    """What becomes of a job when what it waits for fails.
-
-    Raises:
-        InvalidOption: it is none of the words.
-    """
+    """Validate an ``on_failure`` option, or raise ``InvalidOption``."""
     if isinstance(given, OnFailure):
         return given
     for policy in OnFailure:
@@ -314,6 +287,6 @@ def _read_id(name: str, value: object) -> int:
 
 
 def _kind_of_handle(target: object) -> TargetKind | None:
-    """Handles are made higher up, so they say themselves what they stand for."""
+    """Return the kind of a job or run group handle. Handles declare it, because this layer can't import them."""
     kind = getattr(type(target), "dependency_kind", None)
     return kind if isinstance(kind, TargetKind) else None

@@ -1,10 +1,10 @@
-"""How an edge and a run group stand, and what their failures come to. The one place that knows the numbers."""
+"""The stored states and policies of dependencies and run groups."""
 
 from enum import IntEnum
 
 
 class OnFailure(IntEnum):
-    """What becomes of a job when what it waits for ends otherwise than completed, or not by its deadline."""
+    """What happens to a job when its dependency finishes without completing, or misses its deadline."""
 
     CANCEL = 0
     RELEASE = 1
@@ -12,12 +12,11 @@ class OnFailure(IntEnum):
 
     @property
     def label(self) -> str:
-        """The policy as a word, the same in code, commands, admin and docs."""
         return self.name.lower()
 
 
 class Callback(IntEnum):
-    """The ending of a run group that a callback waits for. ENDED: no member is left that waits or runs."""
+    """The run group outcome that a callback waits for. ``ENDED`` means that no member is waiting or running."""
 
     COMPLETED = 1
     FAILED = 2
@@ -47,10 +46,10 @@ class GroupState(IntEnum):
 
 
 class CompletionPolicy(IntEnum):
-    """When a sealed group is completed. It has failed when no member is left and it is not.
+    """The condition for a sealed group to complete. It fails if all members finish without meeting the condition.
 
-    ALL: every member completed. ANY: one did. AT_LEAST: so many did. SHARE: so large a part did.
-    ALL_FINISHED: every member ended, however. NEVER: it was cancelled before it was sealed, so members may be missing.
+    ``ALL``, ``ANY``, ``AT_LEAST`` and ``SHARE`` count completed members. ``ALL_FINISHED`` accepts members in any
+    finished state. ``NEVER`` is for a group that was cancelled before it was sealed, so members may be missing.
     """
 
     ALL = 0
@@ -62,17 +61,15 @@ class CompletionPolicy(IntEnum):
 
     @property
     def label(self) -> str:
-        """The policy as words, the same in commands, admin and docs."""
         return self.name.lower().replace("_", " ")
 
 
 class AtDeadline(IntEnum):
-    """What becomes of a run group that nobody has sealed in time."""
+    """What happens to a run group that is not sealed by its deadline."""
 
     CANCEL = 0
     SEAL = 1
 
     @property
     def label(self) -> str:
-        """The policy as a word, the same in code, commands, admin and docs."""
         return self.name.lower()

@@ -1,4 +1,4 @@
-"""What becomes of an edge when what it waits for has ended or comes back. Rules alone; ``store.settle`` asks them."""
+"""Decide how a dependency changes when its parent job or run group finishes or is redriven."""
 
 from enum import Enum, auto
 from typing import NamedTuple
@@ -8,7 +8,7 @@ from django_pgbroker.domain.workflows.dependency_states import Callback, GroupSt
 
 
 class Ending(Enum):
-    """How what an edge waits for stands: OPEN when it may still complete, or has come back to life."""
+    """The outcome of a parent. ``OPEN`` means that it can still complete, including after a redrive."""
 
     OPEN = auto()
     COMPLETED = auto()
@@ -16,10 +16,13 @@ class Ending(Enum):
 
 
 class Parent(NamedTuple):
-    """What an edge waits for, as it stands.
+    """The current state of the job or run group that an edge waits for.
 
-    ``has_ended`` counts for callbacks: no member of the group is left. ``why`` says in words what an edge that fails
-    because of it shows, ``culprit_id`` names the job whose failure began it all; what ``exists`` no more has failed.
+    Args:
+        has_ended: Whether it has finished, which for a group means all its members. Only callbacks use this.
+        reason: The text to record on an edge that fails because of this parent.
+        culprit_id: The ID of the job that is the root cause of the failure.
+        exists: A parent that no longer exists counts as failed.
     """
 
     ending: Ending
@@ -30,7 +33,7 @@ class Parent(NamedTuple):
 
 
 class Edge(NamedTuple):
-    """One edge as it was read; ``is_late``: its deadline has passed."""
+    """A stored edge. ``is_late`` means that its deadline has passed."""
 
     id: int
     child_id: int
@@ -43,9 +46,11 @@ class Edge(NamedTuple):
 
 
 class Change(NamedTuple):
-    """What an edge is to say from now on, and what it does to its job.
+    """The new state of an edge, and the effect on its job.
 
-    ``lowers``: its job has one unmet edge less. ``cancels`` and ``revives`` take the job to the archive or back.
+    Args:
+        lowers_unmet: Whether the job has one unmet dependency fewer.
+        cancels, restores: Whether the job is cancelled and archived, or restored from the archive.
     """
 
     edge: Edge
@@ -59,12 +64,12 @@ class Change(NamedTuple):
 
     @property
     def holds(self) -> bool:
-        """Whether its job waits for a person from now on."""
+        """Whether the job now stays blocked until an operator decides."""
         return self.failed and self.edge.on_failure is OnFailure.HOLD
 
 
 def describe_job(job_id: int, state: int | None, job_type: str | None, culprit_id: int | None) -> Parent:
-    """A job as what an edge waits for; without a state it exists nowhere."""
+    """Return a job as a parent. ``state`` is ``None`` if the job doesn't exist."""
     if state is None:
         why = f"job {job_id} does not exist (never committed, or deleted by retention)"
         return Parent(Ending.FAILED, True, why, exists=False)
@@ -79,7 +84,7 @@ def describe_job(job_id: int, state: int | None, job_type: str | None, culprit_i
 def describe_group(  # noqa: PLR0917
     group_id: int, name: str, state: int, has_ended: bool, culprit_id: int | None, reason: str | None
 ) -> Parent:
-    """A run group as what an edge waits for."""
+    """Return a run group as a parent."""
     named = f"run group {group_id} ({name})"
     endings = {
         GroupState.OPEN: (Ending.OPEN, ""),
@@ -91,12 +96,12 @@ def describe_group(  # noqa: PLR0917
 
 
 def describe_missing_group(group_id: int) -> Parent:
-    """A group that exists nowhere."""
+    """Return the parent for a run group that doesn't exist."""
     return Parent(Ending.FAILED, True, f"run group {group_id} does not exist", exists=False)
 
 
 def decide_edge(edge: Edge, parent: Parent) -> Change | None:
-    """What the standing of its parent changes about an edge; None: nothing."""
+    """Return the change that the parent's state causes to an edge, if any."""
     met, may_be_met = _compare(edge.callback, parent)
     if edge.has_failed:
         return _bring_back(edge, met) if may_be_met and not edge.is_late else None
@@ -108,7 +113,7 @@ def decide_edge(edge: Edge, parent: Parent) -> Change | None:
 
 
 def fail_edge(edge: Edge, why: str, culprit_id: int | None = None) -> Change:
-    """An open edge whose condition cannot be met any more; a reason that it has already is kept."""
+    """Fail an open edge whose condition can no longer be met. An existing reason is kept."""
     return Change(
         edge,
         satisfied=edge.on_failure is OnFailure.RELEASE,
@@ -121,7 +126,7 @@ def fail_edge(edge: Edge, why: str, culprit_id: int | None = None) -> Change:
 
 
 def _compare(callback: Callback | None, parent: Parent) -> tuple[bool, bool]:
-    """Whether the edge's condition is met, and whether it is or may still be."""
+    """Return whether the edge's condition is met, and whether it is or can still be met."""
     if callback is Callback.ENDED:
         return parent.has_ended and parent.exists, parent.exists
     if parent.ending is Ending.OPEN:
@@ -131,7 +136,7 @@ def _compare(callback: Callback | None, parent: Parent) -> tuple[bool, bool]:
 
 
 def _bring_back(edge: Edge, met: bool) -> Change | None:
-    """An edge that had failed, and may or does succeed after all."""
+    """Reopen or satisfy a failed edge whose condition can be met after all."""
     if edge.on_failure is OnFailure.CANCEL:
         return Change(edge, satisfied=met or edge.satisfied, failed=False, revives=True)
     if edge.satisfied:

@@ -11,10 +11,10 @@ from django_pgbroker.domain.workflows.dependency_states import Callback, GroupSt
 
 
 class Standing(StrEnum):
-    """How an edge stands.
+    """The status of a dependency, for display.
 
-    RELEASED is satisfied although what it waited for ended otherwise, or by hand before it ended. NOT_MET was open when
-    its job ended for another reason.
+    ``RELEASED`` is satisfied although the parent didn't complete, because of the failure policy or an operator.
+    ``NOT_MET`` was still open when its job finished for another reason.
     """
 
     WAITING = "waiting"
@@ -25,17 +25,17 @@ class Standing(StrEnum):
     NOT_MET = "not met"
 
 
-#: How the reason of an edge begins that an operator has satisfied.
+#: Starts the reason of an edge that an operator has satisfied.
 RELEASED_BY = "released by "
 
-#: The reason of an edge that is closed although it did nothing to its job.
+#: The reason of an edge that was closed without affecting its job.
 LATE_AFTER_END = "its job had ended before the deadline"
 
 
 class Edge(NamedTuple):
-    """One edge, as ``read_edges.sql`` reads it: ``job_id`` waits for one of the four.
+    """A row of ``read_edges``: ``job_id`` waits for a job, a group, a signal or a deferred reference (``wanted``).
 
-    ``sent_at`` is when its signal was sent, for whomever; ``is_over`` says that its job has ended.
+    ``sent_at`` is when the signal was sent. ``is_job_finished`` refers to the waiting job.
     """
 
     id: int
@@ -56,7 +56,6 @@ class Edge(NamedTuple):
 
     @property
     def standing(self) -> Standing:
-        """How it stands."""
         if self.reason == LATE_AFTER_END:
             return Standing.SATISFIED if self.satisfied else Standing.NOT_MET
         if self.satisfied:
@@ -67,13 +66,13 @@ class Edge(NamedTuple):
         return Standing.HELD if self.on_failure is OnFailure.HOLD and not self.is_over else Standing.FAILED
 
     def beside(self, labels: Mapping[int, "JobLabel"]) -> "Edge":
-        """The edge with what the label of its job tells; a job without one is forgotten, and so over."""
+        """Return the edge with ``is_job_finished`` set. A job without a label has been deleted, so it is finished."""
         label = labels.get(self.job_id)
         return self._replace(is_over=label is None or label.state.is_finished)
 
     @property
     def parent(self) -> str:
-        """What it waits for, as a word that is the same for all edges on it: ``job:7``, ``group:3``."""
+        """The node key of the edge's target, such as ``job:7`` or ``group:3``."""
         if self.depends_on_job_id is not None:
             return job_key(self.depends_on_job_id)
         if self.depends_on_group_id is not None:
@@ -84,7 +83,7 @@ class Edge(NamedTuple):
 
 
 class JobLabel(NamedTuple):
-    """How a job stands and what it is called."""
+    """A job's state and names."""
 
     id: int
     state: JobState
@@ -95,7 +94,7 @@ class JobLabel(NamedTuple):
 
 
 class GroupLabel(NamedTuple):
-    """How a run group stands, what it is called and which group it is within."""
+    """A run group's state, name and parent group."""
 
     id: int
     name: str
@@ -104,17 +103,17 @@ class GroupLabel(NamedTuple):
 
 
 def job_key(job_id: int) -> str:
-    """A job among the nodes of a drawing."""
+    """Return a job's node key."""
     return f"job:{job_id}"
 
 
 def group_key(group_id: int) -> str:
-    """A run group among the nodes of a drawing."""
+    """Return a run group's node key."""
     return f"group:{group_id}"
 
 
 def describe_wanted(wanted: Mapping[str, Any]) -> str:
-    """What a deferred reference names: ``job 'load' of group 'daily'``, ``group 'daily'``."""
+    """Describe a deferred reference: ``job 'load' of group 'daily'``, ``group 'daily'``."""
     name = wanted.get("name")
     if wanted.get("kind") == "group":
         return f"group {name!r}"

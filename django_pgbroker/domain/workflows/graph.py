@@ -10,8 +10,6 @@ from django_pgbroker.domain.workflows.edges import RELEASED_BY, Edge, Standing, 
 
 
 class NodeKind(StrEnum):
-    """What a node is."""
-
     JOB = "job"
     GROUP = "group"
     SIGNAL = "signal"
@@ -20,16 +18,15 @@ class NodeKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """One job, or something that jobs wait for.
+    """A job, run group, signal or deferred reference in a graph.
 
     Args:
-        key: unlike all others; edges name it.
-        kind: what it is.
-        id: of the job or the group.
-        name: what people call it; empty for a job without a name.
-        detail: the job type; or of a group how far it is.
-        state: a word.
-        run_group_id: the group that it is a member of.
+        key: A unique key that links refer to.
+        id: The ID of the job or group.
+        name: The display name. It is empty for a job without a name.
+        detail: The job type, or a group's progress.
+        state: The label of the state.
+        run_group_id: The group that the node is a member of.
     """
 
     key: str
@@ -43,9 +40,9 @@ class Node:
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """One edge: ``child`` waits for ``parent``; or, without a standing, it is a member of that group.
+    """An edge where ``child`` waits for ``parent``. Without a status, ``child`` is a member of the group ``parent``.
 
-    Groups within groups, and those of their members that are dead, are drawn below their groups.
+    Nested groups and their dead members are drawn below their groups.
     """
 
     parent: str
@@ -61,7 +58,7 @@ class Link:
 
     @property
     def remark(self) -> str:
-        """What is to be said of it beside its two ends; nothing of an edge that was simply satisfied."""
+        """The edge's label. It is empty for an edge that was satisfied normally."""
         if self.standing is None:
             return "member"
         words = [f"on {self.callback.name.lower()}"] if self.callback is not None else []
@@ -77,12 +74,11 @@ class Link:
 
 @dataclass(frozen=True)
 class Graph:
-    """What was read of a graph.
+    """The part of a dependency graph that was loaded.
 
     Args:
-        nodes: in the order in which they were found.
-        links: between these nodes.
-        left_out: nodes that were seen and not read, or members of the group that were not; there may be more behind.
+        nodes: In the order in which they were found.
+        left_out: The number of known nodes or group members that were not loaded. There may be more beyond them.
     """
 
     nodes: tuple[Node, ...]
@@ -92,14 +88,13 @@ class Graph:
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """One line of the drawing.
+    """A line of the text tree.
 
     Args:
-        node: that stands on it.
-        link: by which it hangs on the node above; None for a root.
-        trunk: for each branching above, whether that goes on below this line; empty at the left edge.
-        is_chained: whether it is the one child of the line above and stands below it, not deeper.
-        is_reference: whether the node was drawn before, with what hangs on it.
+        link: The edge from the node's parent, or ``None`` for a root.
+        trunk: For each branch point above, whether its vertical line continues below this line.
+        is_chained: Whether the node is the only child of the previous line, and is drawn at the same depth.
+        is_reference: Whether the node and its descendants were already drawn.
     """
 
     node: Node
@@ -110,9 +105,9 @@ class Line:
 
 
 def lay_out(graph: Graph) -> tuple[Line, ...]:
-    """The nodes as lines from what waits for nothing to what waits longest; one with several parents is drawn once.
+    """Lay out a graph as a text tree, starting from the nodes without dependencies. Each subtree is drawn once.
 
-    A chain does not go deeper with every job: only where it branches does the drawing move to the right.
+    Only branches are indented, so a long chain stays at the same depth.
     """
     below: dict[str, list[Link]] = defaultdict(list)
     above: dict[str, int] = defaultdict(int)
@@ -124,7 +119,7 @@ def lay_out(graph: Graph) -> tuple[Line, ...]:
         if not above[node.key]:
             tree.draw(node)
     for node in graph.nodes:
-        # deferred edges may lead in a circle, in which nothing waits for nothing
+        # Deferred edges can form a cycle, which has no root.
         tree.draw(node)
     return tuple(tree.lines)
 
@@ -136,7 +131,7 @@ class _Tree:
         self.lines: list[Line] = []
 
     def draw(self, root: Node) -> None:
-        """Draw what was not drawn before, without recursion: a chain may be long."""
+        """Draw a subtree unless it was already drawn. This is iterative, because a chain can be long."""
         if root.key in self._drawn:
             return
         waiting: list[Line] = [Line(root, None, ())]

@@ -1,4 +1,4 @@
-"""What the members of a run group have come to, and what its policy asks of them, in words."""
+"""The member counts of a run group, and descriptions of its progress and completion policy."""
 
 import warnings
 from math import ceil
@@ -98,13 +98,7 @@ class GroupProgress(GroupCounts):
 
 
 def describe_need(policy: CompletionPolicy, threshold: float | None, members: int) -> str:
-    """What a group needs to be completed: ``needs all``, ``needs 3``, ``needs 80% (4 of 5)``.
-
-    Args:
-        policy: of the group.
-        threshold: of the policies AT_LEAST (a number) and SHARE (0 to 1).
-        members: so many there are now.
-    """
+    """Describe a completion policy: ``needs all``, ``needs 3``, ``needs 80% (4 of 5)``."""
     match policy:
         case CompletionPolicy.ANY:
             return "needs one"
@@ -112,7 +106,7 @@ def describe_need(policy: CompletionPolicy, threshold: float | None, members: in
             return f"needs {threshold or 0:,.0f}"
         case CompletionPolicy.SHARE:
             share = threshold or 0.0
-            # a share such as 0.8 of 5 must not become 5 by the last bit of a float
+            # Round first, so that a floating-point error can't turn 0.8 of 5 into 5.
             return f"needs {100 * share:.6g}% ({ceil(round(share * members, 6)):,} of {members:,})"
         case CompletionPolicy.ALL_FINISHED:
             return "needs all to finish"

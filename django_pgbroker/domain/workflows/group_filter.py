@@ -1,4 +1,4 @@
-"""Which run groups a list shows. Made by callers, commands and screens."""
+"""``GroupFilter``, which selects the run groups to list."""
 
 from dataclasses import dataclass
 
@@ -10,14 +10,13 @@ from django_pgbroker.domain.workflows.dependency_states import GroupState
 
 @dataclass(frozen=True)
 class GroupFilter:
-    """All that is given must hold; nothing given means every group.
+    """Selects the run groups that match every condition. An empty filter matches all groups.
 
     Args:
         state: ``open``, ``completed`` or ``failed``.
-        unsealed: True for those that still take members, False for the others.
-        overdue: True for those that should have been sealed by now, False for the others.
-        tenant: exact name.
-        text: that the name contains, in whatever case; up to 200 characters.
+        unsealed: Whether the group still accepts members.
+        overdue: Whether the group should have been sealed by now.
+        text: A case-insensitive part of the name, up to 200 characters.
     """
 
     state: str | None = None
@@ -27,24 +26,14 @@ class GroupFilter:
     text: str | None = None
 
     def __post_init__(self) -> None:
-        """Check all values.
-
-        Raises:
-            InvalidOption: a state that does not exist, or a text that cannot be shown.
-            InvalidName: a name that no tenant can have.
-        """
-        self.chosen_state  # noqa: B018 - raises for a word that is no state
+        self.chosen_state  # noqa: B018 - raises for an unknown state
         if self.tenant is not None:
             check_tenant_name(self.tenant)
         read_text("text", self.text)
 
     @property
     def chosen_state(self) -> GroupState | None:
-        """The state as a member.
-
-        Raises:
-            InvalidOption: a word that is none.
-        """
+        """``state`` as a ``GroupState``. Raises ``InvalidOption`` if it is unknown."""
         labels = {state.label: state for state in GroupState}
         if self.state is not None and self.state not in labels:
             raise InvalidOption(f"Unknown run group state {self.state!r}. {suggest(str(self.state), labels)}")

@@ -29,17 +29,17 @@ class GroupCounts(NamedTuple):
 
     @property
     def open(self) -> int:
-        """Members that have not ended."""
+        """The number of unfinished members."""
         return self.members - self.completed - self.lost
 
     @property
     def lost(self) -> int:
-        """Members that ended otherwise than completed."""
+        """The number of members that finished without completing."""
         return self.failed + self.cancelled + self.expired
 
 
 class GroupVerdict(NamedTuple):
-    """Where a group stands by its counters, and whether it is new: its parent and those who wait for it are told."""
+    """A group's state according to its counters. If ``is_changed``, its parent and dependents must be updated."""
 
     state: GroupState
     has_ended: bool
@@ -47,9 +47,9 @@ class GroupVerdict(NamedTuple):
 
 
 def decide_group(group: GroupCounts) -> GroupVerdict:
-    """Where a group stands. COMPLETED is final; a FAILED one is open again while a member is.
+    """Return a group's state. ``COMPLETED`` is final, but a failed group reopens while it has an unfinished member.
 
-    A group fails late, when no member is left: a dead one may be redriven before that.
+    A group fails only after all its members have finished, because a dead member can be redriven until then.
     """
     if not group.is_sealed:
         return GroupVerdict(GroupState.OPEN, False, is_news=False)
@@ -73,14 +73,14 @@ def _is_met(group: GroupCounts) -> bool:
         case CompletionPolicy.ANY | CompletionPolicy.AT_LEAST:
             return group.completed >= (group.threshold or 1)
         case CompletionPolicy.SHARE:
-            # 0.07 * 100 is a little more than 7
+            # In floating point, 0.07 * 100 is slightly more than 7.
             return group.completed >= (group.threshold or 0) * group.members * _NEARLY_ONE
         case CompletionPolicy.ALL_FINISHED:
             return group.open <= 0
 
 
 def describe_failure(group: GroupCounts) -> str:
-    """Why a group has failed, where no single member says it."""
+    """Return the reason for a group's failure when no single member explains it."""
     if group.members == 0:
         return "the group is empty"
     if group.policy is CompletionPolicy.SHARE:

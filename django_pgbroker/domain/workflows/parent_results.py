@@ -1,4 +1,4 @@
-"""What completed jobs answered, in order, by name and by id: ``ctx.results`` and ``RunGroupHandle.results()``."""
+"""The results of completed jobs, for ``ctx.results`` and ``RunGroupHandle.results()``."""
 
 import json
 from collections.abc import Callable, Mapping, Sequence
@@ -10,19 +10,18 @@ from django_pgbroker.domain.errors import ResultNotStored, TooManyResults
 from django_pgbroker.domain.payload import JsonList
 from django_pgbroker.domain.plurals import counted
 
-#: Who needs more reads them by itself, a page at a time.
+#: Callers that need more results must page through the archive.
 MAX_RESULTS = 10_000
 
 
 class ParentResult(NamedTuple):
-    """What one job answered.
+    """The stored result of one job.
 
     Args:
-        job_id: of the job.
-        name: in its group, or its key.
-        result: JSON as text; None where none is kept.
-        reason: why a result was lost.
-        gone: ``job`` or ``run group``, whose id this is: it completed, and what it answered went with its history.
+        name: The job's name in its group, or its key.
+        result: JSON text, or ``None`` if none is stored.
+        reason: Why the result was not stored.
+        gone: ``job`` or ``run group`` if retention has deleted the completed parent. ``job_id`` is then its ID.
     """
 
     job_id: int
@@ -60,17 +59,16 @@ class ParentResults(JsonList):
 
 
 def collect_results(found: Sequence[ParentResult], most: int, whose: str, load: Callable[[str], Any]) -> ParentResults:
-    """These results, if they are not too many.
+    """Decode the results, unless there are too many or one is missing.
 
     Args:
-        found: one more than ``most`` where there are more.
-        most: results that are given.
-        whose: how an error begins, as ``Job 7 waited for``.
-        load: restores one result from its JSON text.
+        found: The rows, including one more than ``limit`` if there are more.
+        subject: The start of the error message, such as ``Job 7 waited for``.
+        load: Restores one result from its JSON text.
 
     Raises:
-        TooManyResults: there are more than ``most``.
-        ResultNotStored: a job completed, but its result could not be stored, or is no longer in the history.
+        TooManyResults: There are more than ``limit``.
+        ResultNotStored: A job completed, but its result was not stored or has been deleted.
     """
     gone = [each for each in found if each.gone]
     if len(found) - len(gone) > most:

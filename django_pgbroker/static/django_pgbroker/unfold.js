@@ -1,4 +1,4 @@
-// django-unfold's "Filters" button is a link without an address, which the Tab key skips.
+// django-unfold's "Filters" button is a link without an href, which the Tab key skips.
 document.addEventListener("DOMContentLoaded", () => {
   for (const button of document.querySelectorAll("a.filter-open-button:not([href])")) {
     button.tabIndex = 0;
