@@ -1,1 +1,1 @@
-"""The commands of the broker."""
+"""The management commands, with their base classes, option parsing and output."""

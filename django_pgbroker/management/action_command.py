@@ -1,4 +1,4 @@
-"""The base of the commands that offer operator actions. Their subcommands are generated from ``domain.actions``."""
+"""The base class for commands that offer operator actions. Subcommands are generated from ``domain.actions``."""
 
 import os
 import sys
@@ -279,7 +279,7 @@ def _find_user(username: str) -> Person:
 
 
 def name_system() -> str:
-    """The account of this process, never what an environment variable says."""
+    """Return the actor name for this process's OS account. Environment variables are not trusted for this."""
     account = f"uid {os.getuid()}" if pwd else "unknown"
     with suppress(KeyError, OSError):
         account = pwd.getpwuid(os.getuid()).pw_name if pwd else os.getlogin()

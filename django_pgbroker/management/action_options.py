@@ -15,7 +15,7 @@ from django_pgbroker.management.moments import MOMENT_HELP, read_moment
 
 
 def _read_stdin() -> str:
-    """JSON is UTF-8, whatever the locale."""
+    """Read stdin as UTF-8, which JSON uses regardless of the locale."""
     return sys.stdin.buffer.read().decode("utf-8-sig") if hasattr(sys.stdin, "buffer") else sys.stdin.read()
 
 

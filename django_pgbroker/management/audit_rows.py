@@ -1,4 +1,4 @@
-"""How an entry of the audit log is printed. Used by ``pgbroker_audit`` and ``pgbroker_jobs show``."""
+"""Format audit log entries as table rows and JSON."""
 
 import json
 from typing import Any
@@ -9,12 +9,12 @@ from django_pgbroker.operations.audit_log import read_changes
 
 AUDIT_HEAD = ("id", "time", "actor", "source", "action", "count", "target", "reason", "change")
 
-#: More ids are only counted.
+#: Longer lists of IDs are truncated.
 _MAX_NAMED = 10
 
 
 def encode_entry(entry: AuditEntry) -> dict[str, Any]:
-    """One entry with the keys that the reference documents."""
+    """Return the documented JSON object for an entry."""
     before, after = read_changes(entry)
     return {
         "id": entry.pk,
@@ -32,7 +32,7 @@ def encode_entry(entry: AuditEntry) -> dict[str, Any]:
 
 
 def audit_row(entry: AuditEntry) -> tuple[str, ...]:
-    """One entry as a line under ``AUDIT_HEAD``."""
+    """Return the cells for ``AUDIT_COLUMNS``."""
     return (
         str(entry.pk),
         write_moment(entry.occurred_at),
@@ -47,7 +47,7 @@ def audit_row(entry: AuditEntry) -> tuple[str, ...]:
 
 
 def _describe_target(target: Any) -> str:
-    """In words, with the first of many ids; the whole is in the JSON."""
+    """Format a target, truncating long lists. The JSON output has the complete target."""
     if not isinstance(target, dict):
         return json.dumps(target, ensure_ascii=False)
     parts = []
@@ -62,6 +62,6 @@ def _describe_target(target: Any) -> str:
 
 
 def _describe_change(entry: AuditEntry) -> str:
-    """What it was before and is since, as JSON."""
+    """Return ``before -> after``, both as JSON."""
     before, after = (json.dumps(value or {}, ensure_ascii=False) for value in read_changes(entry))
     return f"{before} -> {after}"

@@ -1,4 +1,4 @@
-"""The base of the commands that read or change the broker: help with examples, subcommands, errors, exit codes."""
+"""The base class for commands with subcommands, examples in ``--help`` and standard exit codes."""
 
 import os
 import sys
@@ -31,13 +31,13 @@ type Run = Callable[[Namespace], None]
 
 
 class BrokerCommand(DatabaseCommand):
-    """A command with subcommands, or with a ``run`` of its own.
+    """A command that has subcommands or implements ``run()``.
 
-    Subclasses declare options in ``add_arguments``, by ``add_subcommand`` and ``add_read_options``, and print with the
-    functions of ``listing``. Errors of the broker and of the database become ``CommandError`` with an exit code.
+    Subclasses call ``add_subcommand()`` and ``add_read_options()`` in ``add_arguments()``. Errors from django_pgbroker
+    and the database become a ``CommandError`` with an exit code.
     """
 
-    #: What ``--help`` shows below the options.
+    #: The examples that ``--help`` shows below the options.
     examples = ""
 
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
@@ -50,17 +50,9 @@ class BrokerCommand(DatabaseCommand):
     def add_subcommand(
         self, parser: CommandParser, name: str, run: Run, purpose: str, examples: str = ""
     ) -> CommandParser:
-        """Declare one subcommand.
+        """Add a subcommand that calls ``run`` with the parsed options, and return its parser.
 
-        Args:
-            parser: of the command.
-            name: as it is typed.
-            run: called with the options.
-            purpose: one sentence for ``--help``.
-            examples: command lines, for its own ``--help``.
-
-        Returns:
-            Its parser, for its options.
+        ``purpose`` is one sentence for ``--help``, and ``examples`` has one command per line.
         """
         if not hasattr(parser, "pgbroker_subcommands"):
             parser.pgbroker_subcommands = parser.add_subparsers(  # type: ignore[attr-defined]
@@ -78,20 +70,16 @@ class BrokerCommand(DatabaseCommand):
         return own
 
     def add_read_options(self, parser: CommandParser) -> None:
-        """Declare ``--json`` and ``--database``."""
+        """Add ``--json`` and ``--database``."""
         parser.add_argument("--json", action="store_true", help="Print one JSON object instead of text.")
         add_database_option(parser)
 
     def run(self, options: Namespace) -> None:
-        """What a command without subcommands does."""
+        """Run a command that has no subcommands."""
         raise NotImplementedError
 
     def handle_database(self, *_args: Any, **options: Any) -> None:
-        """Run the subcommand, or the command itself.
-
-        Raises:
-            CommandError: it failed, was refused or changed nothing; ``returncode`` is the exit status.
-        """
+        """Run the subcommand or the command, and convert errors to a ``CommandError`` with the right exit status."""
         run: Run = options.pop("run", self.run)
         try:
             _check_alias(options["database"])
@@ -107,12 +95,12 @@ class BrokerCommand(DatabaseCommand):
             raise CommandError(tell_refusal(options["database"], error)) from error
 
     def run_from_argv(self, argv: list[str]) -> None:
-        """Run as a process; a reader that has seen enough, such as ``head``, ends it quietly."""
+        """Exit quietly on Ctrl-C, or when the reader of a pipe, such as ``head``, closes it."""
         try:
             super().run_from_argv(argv)
             self.stdout.flush()
         except BrokenPipeError:
-            # Python flushes once more at the end, and would complain
+            # Python flushes stdout again at exit, which would print another error.
             os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
             sys.exit(BROKEN_PIPE)
         except KeyboardInterrupt:
@@ -129,7 +117,7 @@ def _check_alias(alias: str) -> None:
 
 
 def _add_common_options(parser: CommandParser) -> None:
-    """Those of every command, behind a subcommand too; what stands before it stays unless it is given again."""
+    """Accept Django's standard options after a subcommand too, without resetting values given before it."""
     for option in ("--settings", "--pythonpath"):
         parser.add_argument(option, default=SUPPRESS, help=SUPPRESS)
     for option in ("--traceback", "--no-color", "--force-color", "--skip-checks"):

@@ -1,4 +1,4 @@
-"""Text in aligned columns that no stored name can break. Used by the commands that print tables."""
+"""Align text in columns."""
 
 from collections.abc import Sequence
 
@@ -6,7 +6,7 @@ from django_pgbroker.domain.text import make_printable
 
 
 def align_columns(head: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
-    """Lines with a head line first, the columns parted by two spaces or more."""
+    """Return the header line and the rows, with control characters escaped and at least two spaces between columns."""
     table = [tuple(make_printable(cell) for cell in row) for row in [head, *rows]]
     widths = [max(len(row[column]) for row in table) for column in range(len(head))]
     return ["  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip() for row in table]

@@ -1,4 +1,4 @@
-"""The options and output that ``pgbroker_export`` and ``pgbroker_erase`` share."""
+"""The base class for ``pgbroker_export`` and ``pgbroker_erase``, with their shared options and output."""
 
 from argparse import Namespace
 from collections.abc import Sequence
@@ -66,7 +66,7 @@ class DataCommand(BrokerCommand):
 
 
 def _read_once(options: Namespace, name: str) -> str | None:
-    """By default, argparse would silently use the last value. ``call_command()`` passes a keyword as a string."""
+    """Reject a repeated option, for which argparse would use the last value. ``call_command()`` passes a string."""
     given = getattr(options, name)
     if given is None or isinstance(given, str):
         return given

@@ -25,7 +25,10 @@ def add_database_option(parser: ArgumentParser) -> None:
 
 
 class DatabaseCommand(PrintableCommand):
-    """Subclasses implement ``handle_database()``, which receives an alias as the option ``database``."""
+    """A command that chooses its databases if ``--database`` is not given, and runs once for each.
+
+    Subclasses implement ``handle_database()``, which receives an alias as the option ``database``.
+    """
 
     #: Whether to run once for each database. A subcommand sets this with ``parser.set_defaults()``.
     covers_all_databases = False
@@ -93,7 +96,7 @@ class DatabaseCommand(PrintableCommand):
         return merged
 
     def _handle_each(self, aliases: Sequence[str], options: dict[str, Any]) -> None:
-        """A failure in one database doesn't keep the command from running in the others."""
+        """Run the command in each database, even if it fails in one of them."""
         stdout = self.stdout
         self.stdout = output = DatabaseOutput(stdout, is_json=bool(options.get("json")))
         results: dict[str, dict[str, Any]] = {alias: {"exit_status": 0, "error": None} for alias in aliases}

@@ -1,11 +1,11 @@
-"""What a command says when the database refuses it."""
+"""Error messages for database failures in commands."""
 
 import psycopg
 from django.db import Error
 
 from django_pgbroker.domain.text import make_lines_printable
 
-#: What a statement meets where ``migrate`` has not been run, or only the one of an older release.
+#: The errors that occur if ``migrate`` has not been run for this release.
 _UNMIGRATED = (
     psycopg.errors.InvalidSchemaName,
     psycopg.errors.UndefinedTable,
@@ -15,7 +15,7 @@ _UNMIGRATED = (
 
 
 def tell_refusal(alias: str, error: Error) -> str:
-    """Why, and what to do: run the migrations, or see whether the database is up."""
+    """Return a message with the cause of a database error and a suggested fix."""
     told, migrate = write_lines(error), f"manage.py migrate --database {alias}"
     if isinstance(error.__cause__, _UNMIGRATED):
         return (
@@ -30,5 +30,5 @@ def tell_refusal(alias: str, error: Error) -> str:
 
 
 def write_lines(error: Exception) -> str:
-    """The message with its own lines, and nothing else that a terminal would obey."""
+    """Return an exception's message with its line breaks, but without other control characters."""
     return make_lines_printable(str(error).strip())

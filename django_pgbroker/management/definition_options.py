@@ -1,4 +1,4 @@
-"""The words of a schedule's definition as options of a command line. Used by ``pgbroker_schedules``."""
+"""The command-line options for a schedule's definition."""
 
 from argparse import ArgumentTypeError, Namespace
 from collections.abc import Mapping
@@ -14,7 +14,7 @@ from django_pgbroker.domain.schedules.overlap import Overlap
 from django_pgbroker.domain.schedules.recurrence import MAX_LISTED
 from django_pgbroker.management.moments import read_moment, read_span
 
-#: Words that mean nothing beside another one.
+#: For each key of a definition, the keys that cannot be combined with it.
 _STRANGERS = {
     "cron": {"every", "at", "anchor"},
     "every": {"cron", "at"},
@@ -25,7 +25,7 @@ _STRANGERS = {
 
 
 def add_words(parser: CommandParser) -> None:
-    """Declare the words that are used most; all others go into ``--definition``."""
+    """Add options for the most common keys. All other keys go into ``--definition``."""
     group = parser.add_argument_group("definition")
     for name, kind, metavar, text in (
         ("job", str, "TYPE", "Enqueue jobs of this type."),
@@ -43,24 +43,20 @@ def add_words(parser: CommandParser) -> None:
 
 
 def collect_words(options: Namespace) -> dict[str, Any]:
-    """The words that were given."""
+    """Return the definition keys that were given on the command line."""
     names = ("job", "arguments", "queue", "cron", "every", "at", "tz", "misfire", "overlap")
     given = {name: getattr(options, name) for name in names if getattr(options, name) is not None}
     return {**(options.definition or {}), **given}
 
 
 def merge_words(former: Mapping[str, Any], words: Mapping[str, Any]) -> dict[str, Any]:
-    """A definition with some words changed; what means nothing beside them goes."""
+    """Apply changes to a definition, and remove the existing keys that conflict with them."""
     strangers = set().union(*(_STRANGERS.get(word, set()) for word in words))
     return {**{word: value for word, value in former.items() if word not in strangers}, **words}
 
 
 def read_object(text: str) -> dict[str, Any]:
-    """A JSON object, for ``type=`` of an option.
-
-    Raises:
-        ArgumentTypeError: it is none.
-    """
+    """Parse an option that is a JSON object."""
     try:
         loaded = read_json(text)
     except ValueError as error:
@@ -71,11 +67,7 @@ def read_object(text: str) -> dict[str, Any]:
 
 
 def read_instant(text: str) -> datetime:
-    """A time with its zone, for ``type=`` of an option.
-
-    Raises:
-        ArgumentTypeError: it is none.
-    """
+    """Parse an option that is a time with a time zone."""
     moment = read_moment(text)
     if not isinstance(moment, datetime):
         raise ArgumentTypeError(f"{text!r} is not a time. Use a time with a time zone, such as 2026-03-07T00:00Z.")
@@ -83,11 +75,7 @@ def read_instant(text: str) -> datetime:
 
 
 def read_count(text: str) -> int:
-    """How many instants, for ``type=`` of an option.
-
-    Raises:
-        ArgumentTypeError: so many are not listed.
-    """
+    """Parse an option that is a number of occurrences."""
     if text.isascii() and text.isdigit() and 0 < int(text[:20]) <= MAX_LISTED:
         return int(text)
     raise ArgumentTypeError(f"Expected an integer between 1 and {MAX_LISTED:,}, got {text!r}.")

@@ -11,7 +11,7 @@ _FAILED = frozenset({JobState.DEAD, JobState.CANCELLED, JobState.EXPIRED})
 
 
 def encode_dependencies(found: JobDependencies) -> dict[str, Any]:
-    """Both directions, with the keys that the reference documents."""
+    """Return the documented JSON keys for a job's dependencies and dependents."""
     return {
         "waits_for": [
             {**_encode(edge), **_encode_parent(edge, found), "next_step": next_step(edge, found)}
@@ -22,7 +22,7 @@ def encode_dependencies(found: JobDependencies) -> dict[str, Any]:
 
 
 def name_parent(edge: Edge, found: JobDependencies) -> str:
-    """What an edge waits for: ``load (job 7)``, ``group daily (#3), failed``, ``signal paid``."""
+    """Return the name of a dependency, such as ``load (job 7)``, ``group daily (#3), failed`` or ``signal paid``."""
     if edge.depends_on_job_id is not None:
         label = found.labels.get(edge.depends_on_job_id)
         called = (label.name or label.key) if label else None
@@ -35,7 +35,7 @@ def name_parent(edge: Edge, found: JobDependencies) -> str:
 
 
 def next_step(edge: Edge, found: JobDependencies) -> str | None:
-    """What an operator can do about one that keeps its job, or has had it cancelled."""
+    """Return the command to suggest for a dependency that is blocking a job or has cancelled it."""
     if edge.standing in {Standing.SATISFIED, Standing.RELEASED}:
         return None
     if edge.standing is Standing.WAITING and edge.signal is not None and edge.sent_at is None:

@@ -13,7 +13,10 @@ from django_pgbroker.runtime.new_names import undoing_new_names
 
 @contextmanager
 def rolling_back(alias: str, job_ids: Sequence[int]) -> Iterator[None]:
-    """An action on a forwarding job also changes the real job, so it needs a transaction in every database."""
+    """Run the block in a transaction that is rolled back.
+
+    An action on a forwarding job also changes the real job, so it needs a transaction in every database.
+    """
     settings = get_settings()
     is_forwarded = settings.has_several_databases and any(
         model.objects.using(alias).filter(pk__in=job_ids, job_type__name__startswith=FORWARD_PREFIX).exists()

@@ -1,4 +1,4 @@
-"""What ``pgbroker_reaper`` and ``pgbroker_scheduler`` have in common: options, signals, and what they print."""
+"""The base class for ``pgbroker_reaper`` and ``pgbroker_scheduler``."""
 
 import threading
 from argparse import ArgumentParser
@@ -20,14 +20,13 @@ from django_pgbroker.runtime.stopping import Stopping
 
 
 class DutyCommand(PrintableCommand):
-    """Runs duties until it is stopped, or each of them once."""
+    """Runs maintenance tasks until it is stopped, or once with ``--once``."""
 
     #: Shown in ``pg_stat_activity``.
     label: str
     duties: Sequence[type[MaintenanceTask]]
 
     def add_arguments(self, parser: ArgumentParser) -> None:
-        """Declare the options."""
         parser.add_argument("--database", help="Use this database alias. Defaults to PGBROKER['DATABASE'].")
         parser.add_argument(
             "--once", action="store_true", help="Run each maintenance task until it has no work left, then exit."
@@ -35,12 +34,6 @@ class DutyCommand(PrintableCommand):
         add_health_arguments(parser)
 
     def handle(self, *, database: str | None, once: bool, **options: Any) -> None:
-        """Run the duties.
-
-        Raises:
-            CommandError: the database is unknown, not PostgreSQL, not migrated or away (with ``--once``), or a duty
-                failed there.
-        """
         place = read_health_place(1, **options)
         if place and once:
             raise CommandError("--health-port cannot be combined with --once. Remove one of them.")

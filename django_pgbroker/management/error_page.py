@@ -1,4 +1,4 @@
-"""Everything about one group of errors, as text or as JSON. Printed by ``pgbroker_errors show``."""
+"""The output of ``pgbroker_errors show``."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -15,7 +15,7 @@ from django_pgbroker.presenters.error_groups import error_group_sections
 
 
 def encode_error_detail(detail: ErrorDetail, acts: Sequence[Any]) -> dict[str, Any]:
-    """The group with all keys that the reference documents."""
+    """Return the documented JSON object for ``show``."""
     return {
         **encode_error(detail.group),
         "traceback": detail.group.traceback,

@@ -1,4 +1,4 @@
-"""How groups of errors are printed in a list: columns, and the keys of their JSON."""
+"""Format error groups as table rows and JSON."""
 
 from typing import Any
 
@@ -18,12 +18,12 @@ ERROR_HEAD = (
     "flags",
 )
 
-#: What gives way to class and message on a narrow terminal, in this order.
+#: The columns to drop on a narrow terminal, in this order.
 SPARE_COLUMNS = ("tenants", "types", "first seen", "last seen")
 
 
 def error_row(group: Any) -> tuple[str, ...]:
-    """One group as a line under ``ERROR_HEAD``."""
+    """Return the cells for ``ERROR_COLUMNS``."""
     return (
         write_fingerprint(group.fingerprint),
         group.error_class.rpartition(".")[2],
@@ -39,13 +39,13 @@ def error_row(group: Any) -> tuple[str, ...]:
 
 
 def flags_of(group: Any) -> list[str]:
-    """What people have decided about it, in words."""
+    """Return the flags that operators have set on an error group."""
     decided = {"muted": group.muted_at, "quarantined": group.quarantined_at, "noted": group.note}
     return [word for word, value in decided.items() if value]
 
 
 def encode_error(group: Any) -> dict[str, Any]:
-    """One group with the keys that the reference documents."""
+    """Return the documented JSON object for an error group."""
     return {
         "fingerprint": write_fingerprint(group.fingerprint),
         "error_class": group.error_class,

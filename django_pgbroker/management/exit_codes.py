@@ -1,22 +1,22 @@
-"""What the exit status of a command says. Read by scripts, so the numbers never change; told by every ``--help``."""
+"""The exit statuses of the commands."""
 
 from enum import IntEnum
 
 
 class ExitCode(IntEnum):
-    """How a command ended."""
+    """A command's exit status. Scripts rely on these numbers, so they never change."""
 
-    #: All that was asked for is done, or left to a job of the broker.
+    #: Everything was done, or handed to a background job.
     DONE = 0
-    #: Something is wrong with what was given, or the database is away.
+    #: A value is invalid, or the database is unreachable.
     ERROR = 1
-    #: Options that do not exist, or words that they do not take (argparse).
+    #: argparse rejected the command line.
     USAGE = 2
-    #: Some objects were changed; others were refused, and each is told.
+    #: Some objects were changed and others were refused.
     IN_PART = 3
-    #: The user of ``--as`` may not do this, or said no when asked.
+    #: The user given with ``--as`` lacks permission, or the action was not confirmed.
     NOT_PERMITTED = 4
-    #: There was nothing to change, or none of what was named could be.
+    #: Nothing matched, or everything was refused.
     NOTHING = 5
 
 
@@ -29,8 +29,8 @@ EXIT_CODES_HELP = """exit status:
   5  Nothing changed: nothing matched, or everything was refused.
 """
 
-#: What a shell reports of a command whose reader went away: 128 + SIGPIPE.
+#: The shell's status for a closed pipe: 128 + SIGPIPE.
 BROKEN_PIPE = 141
 
-#: And of one that Ctrl-C ended: 128 + SIGINT.
+#: The shell's status for Ctrl-C: 128 + SIGINT.
 INTERRUPTED = 130

@@ -1,4 +1,4 @@
-"""Tables made as narrow as a terminal: what is empty goes, moments are written shorter, long texts are cut."""
+"""Fit tables to the width of a terminal."""
 
 import re
 from collections.abc import Sequence
@@ -6,33 +6,29 @@ from collections.abc import Sequence
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.text import make_printable
 
-#: On a terminal a cell is cut here, or where the line would not fit; elsewhere, in JSON and by ``show`` it is whole.
+#: The maximum cell width on a terminal. Piped output, JSON and ``show`` have the full text.
 WIDEST_CELL = 60
 
-#: Narrower no column becomes for the sake of the line.
+#: The minimum column width.
 _NARROWEST = 7
 
-#: So much of a text is worth more than a spare column.
+#: Optional columns are dropped before text is truncated below this width.
 _READABLE = 40
 
 _GAP = 2
 
 _MOMENT = re.compile(r"\d{4}-(\d\d-\d\d)T(\d\d:\d\d):\d\dZ")
 
-#: What is copied or compared says nothing when it is cut: fingerprints, and moments that are short already.
+#: Fingerprints and shortened times are useless if they are truncated.
 _WHOLE = re.compile(r"[0-9a-f]{16}|\d\d-\d\d \d\d:\d\dZ|")
 
 
 def fit(
     head: Sequence[str], rows: Sequence[Sequence[str]], width: int, spare: Sequence[str] = ()
 ) -> tuple[Sequence[str], Sequence[Sequence[str]]]:
-    """The table with lines no wider than a terminal, where that can be.
+    """Fit a table into ``width`` characters if possible. Headers are never truncated.
 
-    Args:
-        head: the names of the columns, which stay whole.
-        rows: of texts.
-        width: of the terminal, in characters.
-        spare: columns that go, in this order, before texts are cut beyond reading.
+    This drops empty columns, shortens times, drops the ``optional_columns`` in order, and then truncates long cells.
     """
     table = [[make_printable(cell) for cell in row] for row in rows]
     if _measure(head, table) > width:
@@ -47,7 +43,7 @@ def fit(
 
 
 def _measure(head: Sequence[str], table: Sequence[Sequence[str]], widest: int = WIDEST_CELL) -> int:
-    """How wide the lines would be."""
+    """Return the width of the table's lines."""
     longest = [max(len(name), *lengths) for name, lengths in zip(head, _list_lengths(table), strict=True)]
     return sum(min(length, widest) for length in longest) + _GAP * (len(head) - 1)
 
@@ -57,7 +53,7 @@ def _list_lengths(table: Sequence[Sequence[str]]) -> list[list[int]]:
 
 
 def _leave_out_empty(head: Sequence[str], table: Sequence[Sequence[str]]) -> tuple[list[str], list[list[str]]]:
-    """The tenant goes too, where nobody has given a name to one."""
+    """Drop empty columns, and the tenant column if it only has the default tenant."""
     says_nothing = {"tenant": {"", DEFAULT_TENANT}}
     kept = [number for number, name in enumerate(head) if {row[number] for row in table} - says_nothing.get(name, {""})]
     return _keep(head, table, kept)
@@ -68,7 +64,7 @@ def _keep(head: Sequence[str], table: Sequence[Sequence[str]], kept: list[int]) 
 
 
 def _choose_widths(head: Sequence[str], table: Sequence[Sequence[str]], width: int) -> list[int]:
-    """The widest give way first."""
+    """Return the column widths, shrinking the widest columns first."""
     widths = [min(max(lengths), WIDEST_CELL) for lengths in _list_lengths(table)]
     floors = [
         max(each, len(name)) if all(map(_WHOLE.fullmatch, column)) else max(_NARROWEST, len(name))
@@ -84,7 +80,7 @@ def _choose_widths(head: Sequence[str], table: Sequence[Sequence[str]], width: i
 
 
 def _shorten(text: str, length: int) -> str:
-    """Both ends tell names apart."""
+    """Truncate the middle, because names can differ at either end."""
     if len(text) <= length:
         return text
     tail = (length - 1) // 2

@@ -1,4 +1,4 @@
-"""Bars and small curves made of characters, for the board of ``pgbroker_status --watch``."""
+"""Draw bars and sparklines with characters."""
 
 from collections.abc import Sequence
 
@@ -8,13 +8,7 @@ _PLAIN_LEVELS = "_.:-=+*#"
 
 
 def draw_bar(value: float, most: float, width: int, *, is_plain: bool) -> str:
-    """A bar whose length is the share of ``value`` in ``most``; whatever is above nothing can be seen.
-
-    Args:
-        value, most: 0 or more.
-        width: characters of a full bar.
-        is_plain: ASCII only.
-    """
+    """Draw a bar that is ``width`` characters long at ``maximum``. Any positive value is visible."""
     if value <= 0 or most <= 0:
         return ""
     eighths = max(1, round(min(value / most, 1.0) * width * 8))
@@ -25,7 +19,7 @@ def draw_bar(value: float, most: float, width: int, *, is_plain: bool) -> str:
 
 
 def draw_curve(values: Sequence[int | None], width: int, *, is_plain: bool) -> str:
-    """The last ``width`` values as a curve between nothing and the largest of them; a gap where one is unknown."""
+    """Draw the last ``width`` values, scaled from zero to the largest. ``None`` leaves a gap."""
     levels = _PLAIN_LEVELS if is_plain else _LEVELS
     shown = list(values)[-width:]
     most = max((value for value in shown if value), default=0)

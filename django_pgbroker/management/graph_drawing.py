@@ -1,4 +1,4 @@
-"""A graph of dependencies as text, what waits below what it waits for. Printed by ``pgbroker_groups graph``."""
+"""Format a dependency graph as a text tree, with dependents below their dependencies, or as JSON."""
 
 from collections.abc import Callable
 from typing import Any
@@ -16,13 +16,12 @@ type Paint = Callable[[str], str]
 
 
 def draw_graph(graph: Graph, *, is_plain: bool, home: int | None = None, paint: Paint = str) -> list[str]:
-    """The lines of the drawing.
+    """Return the lines of the tree.
 
     Args:
-        graph: what was read.
-        is_plain: ASCII only.
-        home: id of the group whose graph it is; of jobs in other groups these are named.
-        paint: gives the word of a state its colour.
+        is_plain: Whether to use only ASCII characters.
+        home: The ID of the run group being drawn. Jobs in other groups are shown with their group.
+        paint: Colours the name of a state.
     """
     lines = [_write_line(line, _PLAIN_GLYPHS if is_plain else _GLYPHS, home, paint) for line in lay_out(graph)]
     if graph.left_out:
@@ -31,7 +30,7 @@ def draw_graph(graph: Graph, *, is_plain: bool, home: int | None = None, paint: 
 
 
 def can_draw(out: OutputWrapper) -> bool:
-    """Whether what this goes to takes the glyphs of boxes."""
+    """Return whether the output's encoding supports box-drawing characters."""
     try:
         "".join(_GLYPHS).encode(getattr(out, "encoding", None) or "utf-8")
     except (UnicodeEncodeError, LookupError):
@@ -40,7 +39,7 @@ def can_draw(out: OutputWrapper) -> bool:
 
 
 def encode_graph(graph: Graph) -> dict[str, Any]:
-    """The graph with the keys that the reference documents."""
+    """Return the documented JSON object for a graph."""
     return {
         "nodes": [_encode_node(node) for node in graph.nodes],
         "edges": [_encode_link(link) for link in graph.links],

@@ -1,4 +1,4 @@
-"""Everything about one run group, as text or as JSON. Printed by ``pgbroker_groups show``."""
+"""The output of ``pgbroker_groups show``."""
 
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -16,7 +16,7 @@ from django_pgbroker.presenters.run_groups import run_group_sections
 
 
 def encode_group_detail(detail: GroupDetail, acts: Sequence[Any]) -> dict[str, Any]:
-    """The group with all keys that the reference documents."""
+    """Return the documented JSON object for ``show``."""
     return {
         **encode_group(detail.overview),
         "open_by_state": {state.label: count for state, count in detail.open_by_state.items()},

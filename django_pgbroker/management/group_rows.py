@@ -1,4 +1,4 @@
-"""How run groups are printed in a list: columns, and the keys of their JSON."""
+"""Format run groups as table rows and JSON."""
 
 from typing import Any
 
@@ -10,7 +10,7 @@ GROUP_HEAD = ("id", "group", "tenant", "state", "done", "members", "created", "m
 
 
 def group_row(each: GroupOverview) -> tuple[str, ...]:
-    """One group as a line under ``GROUP_HEAD``."""
+    """Return the cells for ``GROUP_COLUMNS``."""
     return (
         str(each.pk),
         each.group.name,
@@ -25,7 +25,7 @@ def group_row(each: GroupOverview) -> tuple[str, ...]:
 
 
 def encode_group(each: GroupOverview) -> dict[str, Any]:
-    """One group with the keys that the reference documents."""
+    """Return the documented JSON object for a run group."""
     group, counts = each.group, each.counts
     return {
         "id": each.pk,

@@ -14,17 +14,13 @@ _LAST_PORT = 65_535
 
 
 class HealthPlace(NamedTuple):
-    """An address; port 0 is any that is free."""
+    """The address of the health server. Port 0 means any free port."""
 
     host: str
     port: int
 
     def require(self, processes: int) -> None:
-        """Find out whether so many processes can have their ports, from this one on.
-
-        Raises:
-            CommandError: one of them is taken.
-        """
+        """Raise ``CommandError`` unless a consecutive port is available for each process."""
         if self.port + processes - 1 > _LAST_PORT:
             raise CommandError(
                 f"--health-port {self.port} with --processes {processes} needs ports up to "
@@ -51,11 +47,7 @@ def add_health_arguments(parser: ArgumentParser, note: str = "") -> None:
 
 
 def read_health_place(number: int, *, health_port: int | None, health_host: str, **_options: Any) -> HealthPlace | None:
-    """Where the process of this number, from 1, answers probes; None where that is not asked for.
-
-    Raises:
-        CommandError: there is no such port.
-    """
+    """Return the address for process ``number``, counting from 1, or ``None`` without ``--health-port``."""
     if health_port is None:
         return None
     port = health_port + number - 1 if health_port else 0
@@ -66,11 +58,7 @@ def read_health_place(number: int, *, health_port: int | None, health_host: str,
 
 @contextmanager
 def answering(place: HealthPlace | None, health: Health, exporter: Exporter, stdout: OutputWrapper) -> Iterator[None]:
-    """Answer probes within this block, where there is a place for it.
-
-    Raises:
-        CommandError: the port is taken.
-    """
+    """Run the health server during the block, if there is an address. Raise ``CommandError`` if the port is taken."""
     if place is None:
         yield
         return

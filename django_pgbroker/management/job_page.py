@@ -1,4 +1,4 @@
-"""Everything about one job, as text or as JSON. Printed by ``pgbroker_jobs show``."""
+"""The output of ``pgbroker_jobs show``."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -21,7 +21,7 @@ from django_pgbroker.presenters.jobs import job_sections
 
 
 def encode_detail(detail: JobDetail, acts: Sequence[Any]) -> dict[str, Any]:
-    """The job with all keys that the reference documents."""
+    """Return the documented JSON object for ``show``."""
     job, carrier, is_live = detail.job, detail.carrier, detail.is_live
     return {
         **encode_job(job),

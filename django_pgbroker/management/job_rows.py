@@ -1,4 +1,4 @@
-"""How jobs are printed in a list: columns for live and for finished ones, and the keys of their JSON."""
+"""Format live and finished jobs as table rows and JSON."""
 
 from typing import Any
 
@@ -11,7 +11,7 @@ FINISHED_HEAD = ("id", "state", "type", "queue", "tenant", "attempt", "created",
 
 
 def live_row(job: Job) -> tuple[str, ...]:
-    """A live job as a line under ``LIVE_HEAD``."""
+    """Return the cells for ``LIVE_COLUMNS``."""
     return (
         str(job.pk),
         describe_state(job),
@@ -27,7 +27,7 @@ def live_row(job: Job) -> tuple[str, ...]:
 
 
 def finished_row(job: Any) -> tuple[str, ...]:
-    """A finished job, with the start of its error, as a line under ``FINISHED_HEAD``."""
+    """Return the cells for ``FINISHED_COLUMNS``."""
     return (
         str(job.pk),
         JobState(job.state).label,
@@ -43,13 +43,13 @@ def finished_row(job: Any) -> tuple[str, ...]:
 
 
 def describe_error(error_class: str | None, message: str | None) -> str:
-    """The class without its module, and the message."""
+    """Return the exception class without its module, followed by the message."""
     name = (error_class or "").rpartition(".")[2]
     return ": ".join(part for part in (name, message) if part)
 
 
 def describe_state(job: Any) -> str:
-    """The state in words, with what a parked job waits for and whether a running one is asked to end."""
+    """Return a job's state, including the reason it is parked or a pending cancellation."""
     if isinstance(job, Job):
         if job.cancel_requested_at is not None:
             return "running, cancel requested"
@@ -59,7 +59,7 @@ def describe_state(job: Any) -> str:
 
 
 def describe_parking(job: Job) -> str | None:
-    """What a parked job waits for; None for one that is not parked."""
+    """Return the reason why a job is parked, or ``None`` if it isn't."""
     if job.state != JobState.PARKED or job.parked_reason is None:
         return None
     known = {reason.value: reason.label for reason in ParkedReason}
@@ -67,7 +67,7 @@ def describe_parking(job: Job) -> str | None:
 
 
 def encode_job(job: Any) -> dict[str, Any]:
-    """One job with the keys that the reference documents; what a live or finished job has not is null."""
+    """Return the documented JSON object for a job. Keys that don't apply to its state are null."""
     is_live = isinstance(job, Job)
     worker = job.worker if is_live else None
     return {
@@ -92,6 +92,6 @@ def encode_job(job: Any) -> dict[str, Any]:
 
 
 def _read_error(job: ArchivedJob) -> str | None:
-    """The start of the message where a list read no more."""
+    """Return the error message, or only its start if the job was read for a list."""
     start: str | None = getattr(job, "error_start", job.error_message)
     return start

@@ -1,4 +1,4 @@
-"""Which jobs a command is for: ids, or a filter made of options. Used by ``pgbroker_jobs`` and ``pgbroker_redrive``."""
+"""The command-line options that select jobs by ID or by filter."""
 
 from argparse import Namespace
 from typing import Any
@@ -17,7 +17,7 @@ FILTER_EXAMPLES = "--state dead --queue mail --error 'no such order' --finished-
 
 
 def add_filter_options(parser: CommandParser) -> None:
-    """Declare the options of a filter: all that are given must hold."""
+    """Add the filter options. A job must match all that are given."""
     group = parser.add_argument_group(
         "filter", "Jobs must match every filter. WHEN is a duration ago (2h) or a time\n(2026-11-30T07:00Z)."
     )
@@ -44,18 +44,13 @@ def add_filter_options(parser: CommandParser) -> None:
 
 
 def add_selection(parser: CommandParser) -> None:
-    """Declare ids and the options of a filter."""
+    """Add the positional IDs and the filter options."""
     parser.add_argument("ids", nargs="*", type=read_id, metavar="ID", help="Job IDs. Omit them to use a filter.")
     add_filter_options(parser)
 
 
 def read_filter(options: Namespace) -> JobFilter:
-    """The filter that the options make; an empty one where none was given.
-
-    Raises:
-        InvalidOption, InvalidName: a value that no job can have.
-        django.db.DatabaseError: the database, whose clock the spans are by, did not answer.
-    """
+    """Return the filter, which can be empty. Durations are relative to the database's clock."""
     times: dict[str, Any] = {name: place_in_past(getattr(options, name), options.database) for name in _TIMES}
     return JobFilter(
         states=tuple(options.state or ()),
@@ -70,12 +65,7 @@ def read_filter(options: Namespace) -> JobFilter:
 
 
 def read_selection(options: Namespace) -> list[int] | JobFilter:
-    """The ids, or the filter.
-
-    Raises:
-        CommandError: neither was given, or both.
-        InvalidOption, InvalidName, django.db.DatabaseError: as ``read_filter``.
-    """
+    """Return the IDs or the filter. Raise ``CommandError`` unless exactly one of them was given."""
     has_filter = any(getattr(options, name) is not None for name in ("state", *_TEXTS, *_TIMES))
     if options.ids and has_filter:
         raise CommandError("Pass either job IDs or a filter, not both.")

@@ -1,4 +1,4 @@
-"""How lists and single objects are printed: aligned for people, tab-separated for programs, or as JSON."""
+"""Print tables and fields: aligned on a terminal, tab-separated in a pipe, or as JSON."""
 
 import json
 from collections.abc import Mapping, Sequence
@@ -34,15 +34,12 @@ def write_rows(
     is_whole: bool = False,
     spare: Sequence[str] = (),
 ) -> None:
-    """Print a table: columns on a terminal, else lines with tabs between the cells, and a head line in either.
+    """Print a table with a header line. Cells are aligned on a terminal, and otherwise separated by tabs.
 
     Args:
-        out: the command's ``stdout``.
-        head: the names of the columns.
-        rows: of printable or unprintable text.
-        empty: what a terminal shows in place of no rows.
-        is_whole: whether a terminal shows long cells whole too.
-        spare: columns that a narrow terminal does without, the least needed first.
+        empty: The text that a terminal shows if there are no rows.
+        is_whole: Whether a terminal shows long cells in full.
+        optional_columns: The columns to drop on a narrow terminal, least important first.
     """
     if not out.isatty():
         lines = ["\t".join(map(make_printable, row)) for row in [head, *rows]]
@@ -59,7 +56,7 @@ def write_rows(
 
 
 def write_facts(out: OutputWrapper, facts: Sequence[tuple[str, str]]) -> None:
-    """Print names and values, one a line; a value of several lines stands indented below its name."""
+    """Print one name and value per line. A multi-line value is indented below its name."""
     width = max(len(name) for name, _ in facts)
     for unsafe, text in facts:
         name = make_printable(unsafe)
@@ -71,12 +68,12 @@ def write_facts(out: OutputWrapper, facts: Sequence[tuple[str, str]]) -> None:
 
 
 def write_json(out: OutputWrapper, value: Mapping[str, Any]) -> None:
-    """Print one JSON object; times are ISO 8601 in UTC."""
+    """Print one JSON object, with times in ISO 8601 and UTC."""
     out.write(json.dumps(value, indent=2, default=_encode))
 
 
 def write_moment(when: datetime | None) -> str:
-    """A time to the second, in UTC, as ``2026-11-30T13:56:14Z``; empty where there is none."""
+    """Format a time such as ``2026-11-30T13:56:14Z``. Return an empty string for ``None``."""
     return "" if when is None else f"{when.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 

@@ -1,4 +1,4 @@
-"""Spans and times as they are typed on a command line: ``90s``, ``2h``, ``7d``, ``2026-11-30T08:00+01:00``."""
+"""Parse durations and times on the command line, such as ``90s``, ``2h`` and ``2026-11-30T08:00+01:00``."""
 
 import re
 from argparse import ArgumentTypeError
@@ -15,11 +15,7 @@ MOMENT_HELP = "a time (2026-11-30T08:00+01:00, 2026-11-30T07:00Z) or a duration 
 
 
 def read_span(text: str) -> timedelta:
-    """A span, for ``type=`` of an option.
-
-    Raises:
-        ArgumentTypeError: it is none, or longer than 100 years.
-    """
+    """Parse an option that is a duration of up to 100 years."""
     found = _SPAN.fullmatch(text.strip())
     seconds = int(found[1]) * _UNITS[found[2]] if found else -1
     if not 0 <= seconds <= MAX_DELAY.total_seconds():
@@ -30,11 +26,7 @@ def read_span(text: str) -> timedelta:
 
 
 def read_moment(text: str) -> datetime | timedelta:
-    """A time with its zone, or a span from now, for ``type=`` of an option; the option says in which direction.
-
-    Raises:
-        ArgumentTypeError: it is neither, or a time without a zone.
-    """
+    """Parse an option that is a time with a time zone, or a duration before or after now."""
     if _SPAN.fullmatch(text.strip()):
         return read_span(text)
     try:
@@ -47,9 +39,5 @@ def read_moment(text: str) -> datetime | timedelta:
 
 
 def place_in_past(moment: datetime | timedelta | None, database: str) -> datetime | None:
-    """The time that an option means where a span is one that has passed, by the clock of the database.
-
-    Raises:
-        django.db.DatabaseError: the database did not answer.
-    """
+    """Convert a duration to that long ago, by the database's clock. Return a time or ``None`` unchanged."""
     return read_clock(database) - moment if isinstance(moment, timedelta) else moment

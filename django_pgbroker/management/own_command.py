@@ -1,4 +1,4 @@
-"""The command line that started this process, so that it can be started once more. For ``pgbroker_worker``."""
+"""Rebuild this process's command line, to start worker subprocesses."""
 
 import sys
 from collections.abc import Sequence
@@ -7,13 +7,12 @@ from django.core.management.base import CommandError
 
 
 def repeat_command(argv: Sequence[str] | None) -> list[str]:
-    """The command line of this process, with the interpreter and its options.
+    """Return this process's command line, including the interpreter and its options.
 
-    Args:
-        argv: what Django's command was given to run; None where it was called by Python code.
+    ``argv`` is the argument of ``run_from_argv()``, or ``None`` under ``call_command()``.
 
     Raises:
-        CommandError: this process was started for something else, which must not be started again.
+        CommandError: The process was started for another purpose, so its command line must not be repeated.
     """
     own = list(argv or [])[1:]
     if not own or sys.orig_argv[-len(own) :] != own:

@@ -1,4 +1,4 @@
-"""``--after`` and ``--limit`` of the commands that list, and where the list goes on."""
+"""The ``--after`` and ``--limit`` options of list commands."""
 
 from argparse import ArgumentTypeError
 
@@ -10,7 +10,7 @@ from django_pgbroker.operations.pages import MAX_ROWS, Page
 
 
 def add_paging_options(parser: CommandParser) -> None:
-    """Declare ``--after`` and ``--limit``."""
+    """Add ``--after`` and ``--limit``."""
     parser.add_argument(
         "--after", type=read_id, metavar="ID", help="Continue after this ID, the last of the previous page."
     )
@@ -18,35 +18,27 @@ def add_paging_options(parser: CommandParser) -> None:
 
 
 def add_limit_option(parser: CommandParser) -> None:
-    """Declare ``--limit`` alone, for a list whose positions are no ids."""
+    """Add only ``--limit``, for a list that is not paginated by ID."""
     parser.add_argument(
         "--limit", type=_read_limit, default=100, metavar="N", help="List at most N rows. Defaults to 100."
     )
 
 
 def tell_more(err: OutputWrapper, page: Page) -> None:
-    """Say on ``stderr`` how to go on, where the list does."""
+    """Print the option for the next page, if there is one."""
     if page.next_before is not None:
         err.write(f"There may be more results. Continue with --after {page.next_before}", lambda text: text)
 
 
 def read_id(text: str) -> int:
-    """An id, for ``type=`` of an option.
-
-    Raises:
-        ArgumentTypeError: nothing can have it.
-    """
+    """Parse an option that is an ID."""
     if text.isascii() and text.isdigit() and 0 < int(text[:20]) <= MAX_ID:
         return int(text)
     raise ArgumentTypeError(f"{text!r} is not a valid ID. Use a positive integer.")
 
 
 def read_fingerprint_word(text: str) -> str:
-    """A fingerprint, for ``type=`` of an option.
-
-    Raises:
-        ArgumentTypeError: nothing can have it.
-    """
+    """Parse an option that is an error fingerprint."""
     try:
         return write_fingerprint(read_fingerprint(text))
     except InvalidOption as error:

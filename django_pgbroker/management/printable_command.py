@@ -15,7 +15,10 @@ from django_pgbroker.tenancy import ALL_TENANTS, unless_active
 
 
 class PrintableCommand(BaseCommand):
-    """Errors quote arguments and stored names, which can be huge or contain escape sequences."""
+    """The base of every command. It shortens error messages and removes their control characters.
+
+    Errors quote arguments and stored names, which can be huge or contain escape sequences.
+    """
 
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
         parser = super().create_parser(prog_name, subcommand, **kwargs)

@@ -1,4 +1,4 @@
-"""Restart a worker when the code changes, for development. For ``pgbroker_worker --reload``."""
+"""Restart a worker when the code changes, for ``pgbroker_worker --reload`` in development."""
 
 import os
 import signal
@@ -15,20 +15,15 @@ from django.utils import autoreload
 
 from django_pgbroker.worker.supervisor import Supervisor
 
-#: A worker that is to run new code lets handlers of the old code finish for so long.
+#: How long running handlers can take to finish before a reload.
 DRAIN_SECONDS = 5.0
 
 
 class ReloadingSupervisor:
-    """One worker process under a parent that watches the files which the project consists of.
+    """Supervises one worker process per database, and watches the project's files.
 
-    The parent has imported what a worker imports, so it knows the files. After a change a fresh interpreter is asked
-    whether the project can be loaded; if so the worker drains and this process becomes that fresh interpreter.
-
-    Args:
-        command: the command line of this process.
-        until_empty: end when the worker has found nothing left.
-        processes: one for each database.
+    The parent has imported the same modules as a worker, so it knows which files to watch. After a change, a subprocess
+    checks that the project still loads. If it does, the workers drain and this process re-executes itself.
     """
 
     def __init__(self, command: Sequence[str], *, until_empty: bool, processes: int = 1) -> None:
@@ -41,8 +36,8 @@ class ReloadingSupervisor:
         self._has_changed = False
 
     def run(self) -> int:
-        """Run until stopped; returns the exit status, or begins anew with fresh code and never returns."""
-        # a receiver that answers True keeps the reloader from ending this process
+        """Run until stopped and return the exit status. After a code change, re-execute instead of returning."""
+        # A receiver that returns True keeps Django's reloader from exiting this process.
         receiver(autoreload.file_changed, dispatch_uid="pgbroker-reload", weak=False)(self._note_change)
         threading.Thread(
             target=self._watch, args=(threading.main_thread(),), name="pgbroker-reload", daemon=True
@@ -59,7 +54,7 @@ class ReloadingSupervisor:
         for config in apps.get_app_configs():
             path = Path(config.path)
             if "site-packages" not in path.parts:
-                # modules that no one has imported yet count too
+                # Also watch modules that have not been imported yet.
                 reloader.watch_dir(path, "**/*.py")
         reloader.run(main_thread)
 

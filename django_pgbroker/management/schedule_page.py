@@ -1,4 +1,4 @@
-"""Everything about one schedule, as text or as JSON. Printed by ``pgbroker_schedules show``."""
+"""The output of ``pgbroker_schedules show``."""
 
 import json
 from collections.abc import Sequence
@@ -20,7 +20,7 @@ from django_pgbroker.runtime.schedule_secrets import redact_definition
 
 
 def encode_schedule_detail(detail: ScheduleDetail, acts: Sequence[Any]) -> dict[str, Any]:
-    """The schedule with all keys that the reference documents."""
+    """Return the documented JSON object for ``show``."""
     days = detail.strip.days if detail.strip else ()
     return {
         **encode_schedule(detail.overview),

@@ -1,4 +1,4 @@
-"""How schedules and their occurrences are printed: columns, and the keys of their JSON."""
+"""Format schedules and their occurrences as table rows and JSON."""
 
 from datetime import datetime
 from typing import Any
@@ -16,7 +16,7 @@ UPCOMING_HEAD = ("next", "in", "id", "schedule", "tenant", "runs", "when", "stan
 
 
 def schedule_row(each: ScheduleOverview) -> tuple[str, ...]:
-    """One schedule as a line under ``SCHEDULE_HEAD``."""
+    """Return the cells for ``SCHEDULE_COLUMNS``."""
     row = each.schedule
     return (
         str(each.pk),
@@ -32,7 +32,7 @@ def schedule_row(each: ScheduleOverview) -> tuple[str, ...]:
 
 
 def upcoming_row(each: ScheduleOverview) -> tuple[str, ...]:
-    """One schedule that is due soon, or by now, as a line under ``UPCOMING_HEAD``."""
+    """Return the cells for ``UPCOMING_COLUMNS``."""
     row = each.schedule
     return (
         write_moment(row.next_run_at),
@@ -47,13 +47,13 @@ def upcoming_row(each: ScheduleOverview) -> tuple[str, ...]:
 
 
 def tell_wait(next_run_at: datetime, now: datetime) -> str:
-    """How long it is until an instant, or has been since: ``in 4 min``, ``due 3 s ago``."""
+    """Return a relative due time, such as ``in 4 min`` or ``due 3 s ago``."""
     seconds = (next_run_at - now).total_seconds()
     return describe_wait(seconds) if seconds > 0 else f"due {describe_age(-seconds)}"
 
 
 def encode_schedule(each: ScheduleOverview) -> dict[str, Any]:
-    """One schedule with the keys that the reference documents."""
+    """Return the documented JSON object for a schedule."""
     row = each.schedule
     return {
         "id": each.pk,
@@ -88,7 +88,7 @@ def encode_schedule(each: ScheduleOverview) -> dict[str, Any]:
 
 
 def encode_run(each: RunOverview) -> dict[str, Any]:
-    """One occurrence with the keys that the reference documents."""
+    """Return the documented JSON object for an occurrence."""
     run = each.run
     return {
         "scheduled_for": run.scheduled_for,
@@ -104,7 +104,7 @@ def encode_run(each: RunOverview) -> dict[str, Any]:
 
 
 def encode_preview(preview: SchedulePreview) -> dict[str, Any]:
-    """When a definition is due, with the keys that the reference documents."""
+    """Return the documented JSON object for a preview of run times."""
     return {
         "words": preview.words,
         "policies": dict(preview.policies),
@@ -122,7 +122,7 @@ _PLAIN_GLYPHS = {**_GLYPHS, "none": ".", "made": "o"}
 
 
 def draw_strip(strip: HeatStrip, *, is_plain: bool) -> list[str]:
-    """The days as lines of weeks, Monday first, each day by its worst: made, skipped, missed, failed."""
+    """Draw one line per week, starting on Monday, with a character for each day's worst outcome."""
     glyphs = _PLAIN_GLYPHS if is_plain else _GLYPHS
     lines: list[str] = []
     for number, day in enumerate(strip.days):

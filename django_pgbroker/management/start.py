@@ -1,4 +1,4 @@
-"""What a long-running command asks before it says that it runs. Used by worker, reaper and scheduler."""
+"""The checks that the worker, reaper and scheduler run before they start."""
 
 from importlib import import_module
 
@@ -14,10 +14,9 @@ from django_pgbroker.worker.options import WorkerOptions
 
 
 def check_database(alias: str) -> None:
-    """Refuse to start on a database that can never work; one that is away is waited for later, as in an outage.
+    """Raise ``CommandError`` if the alias is unknown or not PostgreSQL, rejects this role, or lacks migrations.
 
-    Raises:
-        CommandError: there is no such alias, it is not PostgreSQL, refuses this role, or lacks migrations of this code.
+    An unreachable database passes, because the process waits for it as in any outage.
     """
     try:
         require_worker_login(alias)
@@ -43,15 +42,9 @@ def load_lazy_modules() -> None:
 
 
 def check_connections(options: WorkerOptions, processes: int, *, with_maintenance: bool) -> Budget:
-    """Refuse to start more than the server could ever serve; one that is away is not asked.
+    """Return the connection budget, or raise ``ConfigurationError`` if the processes would exceed a limit.
 
-    Args:
-        options: of each worker process.
-        processes: how many are to run.
-        with_maintenance: whether the first of them run the duties.
-
-    Raises:
-        ConfigurationError: they need more connections than some limit allows.
+    The server's limits are ignored if it is unreachable.
     """
     try:
         budget = make_budget(options, processes, with_maintenance=with_maintenance)
@@ -64,17 +57,17 @@ def check_connections(options: WorkerOptions, processes: int, *, with_maintenanc
 
 
 def _disconnect(alias: str) -> None:
-    """The command makes connections of its own from here on; this one would be kept for nothing."""
+    """Close Django's connection, which is no longer needed because the command opens its own."""
     if alias in connections.settings and not connections[alias].in_atomic_block:
         connections[alias].close()
 
 
 def _require_migrations(alias: str) -> None:
-    """Refuse a schema that is older than this code: the process would start, and fail again and again."""
+    """Reject a schema that is older than this code, on which the process would fail repeatedly."""
     try:
         state = read_migration_state(alias)
     except Error:
-        # a role may run jobs that may not read Django's table of migrations
+        # A role that can run jobs may lack permission to read django_migrations.
         return
     if state.missing and state.is_recorded:
         raise CommandError(

@@ -1,4 +1,4 @@
-"""A live board on the terminal: queues, workers, dead letters. Run by ``pgbroker_status --watch``; needs rich."""
+"""The live terminal dashboard of ``pgbroker_status --watch``. It requires the rich package."""
 
 import signal
 import time
@@ -21,33 +21,27 @@ from django_pgbroker.management.glyphs import draw_bar, draw_curve
 from django_pgbroker.operations.board import Board, Rate, read_board
 from django_pgbroker.operations.overview import QueueOverview, WorkerOverview, describe_count, name_unserved
 
-#: Pictures that a curve goes back.
+#: The number of refreshes that are kept for the sparklines.
 _REMEMBERED = 60
 _BAR = 8
 _CURVE = 10
 
-#: Lines beside the rows: the title, three heads, two lines between, two that tell of more rows, a notice.
+#: The lines besides the rows: the title, three headers, two blank lines, two captions and a notice.
 _FRAME_LINES = 9
 
-#: Colours of the terminal's own palette, which its owner has made readable; each stands beside a word.
+#: These colours come from the terminal's palette, so they suit its theme. Each is also accompanied by a word.
 _PRESENCE_STYLES = {Presence.ALIVE: "green", Presence.DRAINING: "magenta", Presence.LOST: "bold red"}
 
 
 class Outage(NamedTuple):
-    """The database is away."""
+    """A period in which the database is unreachable."""
 
     since: float
     error: str
 
 
 class StatusBoard:
-    """Reads and draws until Ctrl-C or SIGTERM.
-
-    Args:
-        database: alias.
-        seconds: between two pictures.
-        console: where to draw.
-    """
+    """Redraws the dashboard every ``seconds`` until Ctrl-C or SIGTERM."""
 
     def __init__(self, database: str, seconds: float, console: Console) -> None:
         self._database = database
@@ -57,12 +51,7 @@ class StatusBoard:
         self._outage: Outage | None = None
 
     def run(self) -> None:
-        """Draw; the first reading is before the screen is taken over, so that its errors are ordinary ones.
-
-        Raises:
-            ConfigurationError: the alias cannot be used.
-            django.db.Error: the database is away from the beginning.
-        """
+        """Run the dashboard. The first query runs before taking over the screen, so its errors print normally."""
         board = self._read()
         live = Live(self.draw(board), console=self._console, screen=True, auto_refresh=False)
         with _ending_on_signals():
@@ -73,7 +62,7 @@ class StatusBoard:
                     time.sleep(self._seconds)
                     board = self._read_again(board)
             finally:
-                # not left to `with live`: a signal while it starts would leave the terminal as it is
+                # With `with live`, a signal during startup would not restore the terminal.
                 live.stop()
 
     def _read(self) -> Board:
@@ -83,7 +72,7 @@ class StatusBoard:
         return board
 
     def _read_again(self, last: Board) -> Board:
-        """The new state, or the last one while the database is away."""
+        """Return the new data, or the previous data while the database is unreachable."""
         try:
             board = self._read()
         except Error as error:
@@ -95,7 +84,7 @@ class StatusBoard:
         return board
 
     def draw(self, board: Board) -> RenderableType:
-        """The whole picture, no larger than the terminal."""
+        """Return the whole dashboard, sized to fit the terminal."""
         queues, workers, dead = board.queues, board.workers, board.dead_letters
         lines = max(self._console.height - _FRAME_LINES, 3)
         queue_lines, worker_lines, dead_lines = share_lines(lines, [len(queues), len(workers), len(dead)])
@@ -198,11 +187,9 @@ class StatusBoard:
 
 
 def share_lines(total: int, wanted: list[int]) -> list[int]:
-    """Share the lines of the terminal: who wants few gets them, and the others share the rest.
+    """Divide ``total`` lines fairly among sections. Small sections get all they want, and the others share the rest.
 
-    Args:
-        total: lines there are.
-        wanted: by each section; everyone gets one at least, for what it says when it has nothing.
+    Each section gets at least one line, for its empty message.
     """
     shares = [1] * len(wanted)
     for _ in range(total - len(wanted)):
@@ -214,7 +201,7 @@ def share_lines(total: int, wanted: list[int]) -> list[int]:
 
 
 def _make_table(*heads: str, title_ratio: tuple[int, ...]) -> Table:
-    """A table without lines; a head that ends with a colon is that of numbers, on the right."""
+    """Return a borderless table. A header that ends with a colon marks a right-aligned column of numbers."""
     table = Table(box=None, expand=True, padding=(0, 1, 0, 0), header_style="bold", pad_edge=False)
     for index, head in enumerate(heads):
         is_wide = index in title_ratio
@@ -238,7 +225,7 @@ def _add_rest(table: Table, hidden: int, empty: str) -> None:
 
 @contextmanager
 def _ending_on_signals() -> Iterator[None]:
-    """Ctrl-C and SIGTERM leave the block, so that the terminal is as it was."""
+    """Exit the block on Ctrl-C or SIGTERM, so that the terminal is restored."""
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         yield

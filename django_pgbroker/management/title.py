@@ -1,4 +1,4 @@
-"""What ``ps`` shows of a worker process, where the package ``setproctitle`` is installed. For ``pgbroker_worker``."""
+"""Set the process title that ``ps`` shows."""
 
 try:
     from setproctitle import setproctitle
@@ -7,6 +7,6 @@ except ImportError:
 
 
 def set_title(title: str) -> None:
-    """Give this process a title; without the package nothing happens."""
+    """Set the title that ``ps`` shows, if ``setproctitle`` is installed."""
     if setproctitle:
         setproctitle(title)

@@ -1,4 +1,4 @@
-"""What ``pgbroker_worker`` reports when it starts: its job types, and warnings about the project's setup."""
+"""The startup report of ``pgbroker_worker``: its job types, and warnings about the project's setup."""
 
 import textwrap
 import threading

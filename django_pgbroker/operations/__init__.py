@@ -1,1 +1,1 @@
-"""The verbs that people use: enqueue a job, follow it, pause a queue. Admin, commands and user code call these."""
+"""The service layer: the actions and queries that application code, the admin and the commands call."""

@@ -118,7 +118,7 @@ class ResultText:
 
     def _describe_changed(self, report: VerbReport, count: int) -> str:
         done = _(self.action.done)
-        # A selection of schedules is counted, because people know schedules by name and not by ID.
+        # A selection of schedules is counted, because users know schedules by name and not by ID.
         if report.changed == 1 and (self.noun != "schedule" if report.ids else self.target):
             target = self.name(self.noun, report.ids[0], is_first=True) if report.ids else capfirst(self.target)
             if self.is_dry_run:

@@ -18,7 +18,7 @@ from django_pgbroker.store.gateway import CallerGateway
 
 @dataclass(frozen=True)
 class ActionRun:
-    """An action that an actor is performing on a connection."""
+    """An action in progress, with its actor and its database connection."""
 
     action: Action
     actor: Actor
@@ -63,7 +63,6 @@ def performing(
     """Check the action's permission, then run the block in a transaction, or in a savepoint of the caller's.
 
     Args:
-        action: The declaration.
         actor: The result of ``read_actor()``.
         using: The database alias. Defaults to the ``DATABASE`` setting.
         purpose: Completes "could not …" in the message of a database error.

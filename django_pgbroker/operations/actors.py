@@ -1,4 +1,4 @@
-"""Who acts, and from where: a person whose permissions count, or code that is trusted. Read by every verb."""
+"""The actor of an action: a Django user whose permissions are checked, or trusted code."""
 
 from dataclasses import dataclass
 from typing import Any, Protocol
@@ -8,31 +8,31 @@ from django_pgbroker.domain.options import read_text
 
 
 class Person(Protocol):
-    """A user of Django, whatever the project's model."""
+    """An instance of the project's user model."""
 
     pk: Any
     is_active: Any
 
     def get_username(self) -> str:
-        """What the audit calls the user."""
+        """Return the name to record in the audit log."""
 
     def has_perm(self, perm: str, obj: Any = None) -> bool:
-        """Whether the user holds a permission of Django."""
+        """Return whether the user has a Django permission."""
 
 
-#: What callers may give as ``actor=``.
+#: The values that callers can pass as ``actor=``.
 type Acting = str | Person
 
 
 @dataclass(frozen=True)
 class Actor:
-    """Who acts.
+    """The requester of an action, as recorded in the audit log.
 
-    Args:
-        name: for the audit, up to 200 characters.
-        source: where the wish came from: ``ui``, ``command``, ``code`` or ``duty``.
-        reason: why, up to 200 characters.
-        user: whose permissions decide; ``None`` for code that is trusted.
+    Attributes:
+        name: Up to 200 characters.
+        source: ``ui``, ``command``, ``code`` or ``duty`` (a maintenance task).
+        reason: Up to 200 characters.
+        user: The user whose permissions are checked, or ``None`` for trusted code.
     """
 
     name: str
@@ -42,15 +42,10 @@ class Actor:
 
 
 def read_actor(actor: Acting, source: str, reason: str | None) -> Actor:
-    """The checked actor of a verb.
-
-    Args:
-        actor: a user of Django, whose permissions are then checked, or a name for the audit, which is trusted.
-        source: where the wish came from.
-        reason: why, if it is told.
+    """Validate the ``actor``, ``source`` and ``reason`` arguments of an action. A name instead of a user is trusted.
 
     Raises:
-        InvalidOption: an actor, source or reason that cannot be shown in the audit.
+        InvalidOption: A value cannot be shown in the audit log.
     """
     if isinstance(actor, str):
         user, name = None, actor

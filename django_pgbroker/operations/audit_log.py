@@ -1,4 +1,4 @@
-"""Read what operators did, newest first. For ``pgbroker_audit``, ``pgbroker_jobs show`` and the admin."""
+"""Search the audit log."""
 
 from dataclasses import dataclass
 from datetime import datetime
@@ -17,19 +17,16 @@ from django_pgbroker.runtime.schedule_secrets import redact_definition
 
 @dataclass(frozen=True, slots=True)
 class AuditQuery:
-    """Which entries; all that is given must hold.
+    """A filter for audit entries. An entry must match every attribute that is set.
 
-    Args:
-        actor, action, source: exact words, such as ``ada``, ``job.cancel``, ``command``.
-        since, until: bounds on when it was done; aware, the first is included and the second is not.
-        job_id, worker_id: what it was done to.
-        queue: that it was done to, or to jobs in it.
-        error: fingerprint of the group of errors that it was done to, or to whose dead letters.
-        job_type, breaker, limit: that it was done to.
-        signal: name of the signal that was sent.
-        schedule: id of the schedule that it was done to.
-        run_group: id of the group that it was done to, or to whose members as a whole.
-        schedule: id of the schedule that it was done to.
+    Attributes:
+        actor, action, source: Exact values, such as ``ada``, ``job.cancel`` and ``command``.
+        since, until: Aware datetimes. ``since`` is inclusive and ``until`` is exclusive.
+        queue: Matches actions on the queue or on its jobs.
+        error: A fingerprint. Matches actions on the error group or on its dead letters.
+        run_group: An ID. Matches actions on the group or on all of its members.
+        job_id, worker_id, schedule: The ID of the action's target.
+        job_type, breaker, limit, signal: The name of the action's target.
     """
 
     actor: str | None = None
@@ -49,11 +46,7 @@ class AuditQuery:
     limit: str | None = None
 
     def __post_init__(self) -> None:
-        """Check the words.
-
-        Raises:
-            InvalidOption: one that no entry can have.
-        """
+        """Raise ``InvalidOption`` for a value that no entry can have."""
         for name in ("actor", "action", "source", "queue"):
             read_text(name, getattr(self, name))
         if self.error is not None:
@@ -61,7 +54,7 @@ class AuditQuery:
 
     @property
     def targets(self) -> list[Q]:
-        """What the target of an entry must contain."""
+        """The conditions on the JSON in ``target``."""
         found: list[Q] = []
         if self.job_id is not None:
             found.append(Q(target__contains={"jobs": [self.job_id]}))
@@ -88,7 +81,7 @@ class AuditQuery:
 
     @property
     def columns(self) -> dict[str, Any]:
-        """The conditions on columns."""
+        """The conditions on the other columns."""
         given = {
             "actor": self.actor,
             "action": self.action,
@@ -105,20 +98,10 @@ EVERYTHING = AuditQuery()
 def read_audit(
     query: AuditQuery = EVERYTHING, *, before: int | None = None, limit: int = 100, using: str | None = None
 ) -> Page:
-    """One page of the audit log, newest first.
+    """Return one page of ``AuditEntry`` rows, newest first. Pass the previous page's ``next_before`` as ``before``.
 
-    Args:
-        query: which entries.
-        before: only entries with a lower id, as ``next_before`` of the page before.
-        limit: entries on a page.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-
-    Returns:
-        ``AuditEntry`` rows, each with its tenant. Actor, action, source and times have no index: a page looks at the
-        newest hundred thousand entries before its position, and may be short although the log goes on.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
+    Actor, action, source and time have no index. A page filtered by them scans at most 100,000 entries, so it can be
+    short even if more entries match.
     """
     everything = AuditEntry.objects.using(using or current_database())
     wanted = everything.select_related("tenant").filter(**query.columns)
@@ -128,7 +111,7 @@ def read_audit(
 
 
 def _read_by_target(wanted: QuerySet[Any, Any], query: AuditQuery, before: int | None, limit: int) -> Page:
-    """The index of targets finds all entries of one thing; the sum keeps the planner from walking the key instead."""
+    """Use the index on ``target``. Ordering by ``id + 0`` keeps the planner from scanning the primary key instead."""
     for target in query.targets:
         wanted = wanted.filter(target)
     if before is not None:

@@ -38,7 +38,10 @@ def run_in_background(
 
 
 def _choose_queue(gateway: CallerGateway, actor: Actor) -> str:
-    """The admin can't do the work itself, as code and commands can, so it avoids a default queue that isn't running."""
+    """Return the queue for a background job. The admin avoids a default queue that has no worker.
+
+    Unlike code and commands, the admin cannot do the work in the foreground instead.
+    """
     settings = get_settings()
     if settings.database_of(settings.bulk_queue or settings.default_queue, gateway.alias) != gateway.alias:
         return OUTBOX_QUEUE

@@ -1,4 +1,4 @@
-"""What a person who watches the broker wants to see, in five cheap reads. For ``pgbroker_status --watch``."""
+"""Read the data for the live dashboard of ``pgbroker_status --watch``, in five cheap queries."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -15,21 +15,19 @@ from django_pgbroker.operations.clock import read_clock
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.overview import QueueOverview, WorkerOverview, list_queues, list_workers
 
-#: Dead letters on the board, and characters of their errors.
+#: The number of dead letters to show, and the number of characters to read of each error message.
 SHOWN_DEAD_LETTERS = 10
 _ERROR_START = 200
 
 
 class Rate(NamedTuple):
-    """Executions a second, over the minute before this one and what has passed of this one."""
+    """Executions per second since the start of the previous minute."""
 
     done: float = 0.0
     failed: float = 0.0
 
 
 class DeadLine(NamedTuple):
-    """One dead letter in a line."""
-
     job_id: int
     died_seconds_ago: float
     job_type: str
@@ -38,14 +36,14 @@ class DeadLine(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Board:
-    """The broker at one moment.
+    """One refresh of the dashboard.
 
-    Args:
-        read_at: by the clock of the database.
-        queues: with their sampled depths, the longest wait first.
-        workers: that run, or were found dead within the last hour.
-        rates: name of a queue to its rate, for those with executions in the last minutes.
-        dead_letters: the latest enqueued first.
+    Attributes:
+        read_at: The database's time.
+        queues: Longest wait first.
+        workers: Those that are running or were lost in the last hour.
+        rates: By queue name, for queues with recent executions.
+        dead_letters: Most recently enqueued first.
     """
 
     read_at: datetime
@@ -56,12 +54,7 @@ class Board:
 
 
 def read_board(using: str) -> Board:
-    """Read it all. Unknown job types are left to ``read_overview``: to look for them costs more with every queue.
-
-    Raises:
-        ConfigurationError: there is no such alias, or it is not PostgreSQL.
-        django.db.Error: the database is away, or the broker's migrations have not run there.
-    """
+    """Read the dashboard. Unknown job types are left out, because searching for them costs more with every queue."""
     open_caller_gateway(using)
     read_at = read_clock(using)
     return Board(

@@ -1,4 +1,4 @@
-"""Carry out a verb on all jobs that match a filter, window after window, each batch a transaction of its own."""
+"""Apply an action to all jobs that match a filter, with one transaction per batch."""
 
 import time
 from collections.abc import Callable
@@ -10,43 +10,36 @@ from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.operations.job_batch import BATCH, JobChange
 from django_pgbroker.store.held_jobs import Cutoff, HeldJob, find_window, lock_matching_jobs
 
-#: One step looks at so many rows, matching or not.
+#: The number of rows that one step scans, whether or not they match.
 _WINDOW = 20_000
 
 
 @dataclass(frozen=True)
 class Pace:
-    """How fast a bulk verb goes.
-
-    Args:
-        per_second: most jobs a second; None sets no limit.
-        wait: waits so many seconds.
-    """
+    """Limits a bulk action to ``per_second`` jobs per second, if that is set."""
 
     per_second: float | None = None
     wait: Callable[[float], None] = time.sleep
 
     @property
     def batch(self) -> int:
-        """How many jobs to change in one transaction."""
+        """The number of jobs to change in one transaction."""
         return BATCH if self.per_second is None else max(1, min(BATCH, int(self.per_second)))
 
     def hold(self, changed: int, began_at: float) -> None:
-        """Wait until that many jobs may have been changed since ``began_at``, in monotonic seconds."""
+        """Sleep for the rest of the time allotted to ``changed`` jobs. ``began_at`` is from ``time.monotonic()``."""
         if self.per_second is not None:
             self.wait(max(0.0, began_at + changed / self.per_second - time.monotonic()))
 
 
 @dataclass
 class BulkChange:
-    """One verb on all that match.
+    """An action on all jobs that match a filter.
 
-    Args:
-        change: the verb, its options and its actor.
-        chosen: which jobs; of its states, all are live or all are finished.
-        cutoff: what was there when it was asked for. Later jobs are left alone, so that none is taken twice.
-        pace: how fast.
-        on_step: told, between two transactions, what has been done so far; may raise to stop.
+    Attributes:
+        job_filter: Its states are either all live or all finished.
+        cutoff: The time of the request. Later jobs are skipped, so that no job is changed twice.
+        on_step: Receives the report so far between transactions. It can raise an exception to stop.
     """
 
     change: JobChange
@@ -56,11 +49,7 @@ class BulkChange:
     on_step: Callable[[VerbReport], None] = lambda _report: None
 
     def run(self, after: int = 0) -> VerbReport:
-        """Do it to the jobs behind the id ``after``.
-
-        Raises:
-            django.db.DatabaseError: as the server answered; the batches before stay done.
-        """
+        """Change the jobs with IDs above ``after``. After an error, earlier batches stay committed."""
         report = VerbReport(self.change.verb.name)
         chosen, until = self._bound()
         while (
@@ -89,7 +78,7 @@ class BulkChange:
 
 @dataclass
 class _Batch:
-    """The next jobs of a window."""
+    """The next batch of jobs in a window of IDs."""
 
     bulk: BulkChange
     chosen: JobFilter

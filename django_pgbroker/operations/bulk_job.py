@@ -1,4 +1,4 @@
-"""The broker's own job: a verb on very many jobs, resumed where it was, cancellable, with its progress shown."""
+"""The built-in job that applies an action to many jobs. It reports progress, and can be resumed and cancelled."""
 
 import json
 import time
@@ -23,10 +23,10 @@ from django_pgbroker.operations.permissions import is_allowed
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.held_jobs import Cutoff, count_matching, find_bulk_progress
 
-#: The total that is shown is counted up to here.
+#: The limit for counting the total that is shown as progress.
 _COUNTED = 100_000_000
 
-#: While it keeps its pace it looks this often whether to stop.
+#: How often a throttled job checks whether it should stop.
 _GLANCE_SECONDS = 0.2
 
 
@@ -40,7 +40,7 @@ def change_jobs_in_background(
     using: str,
     ctx: Any,
 ) -> dict[str, int]:
-    """Do what ``leave_to_job`` was asked for; a killed attempt is gone on with where its last transaction ended."""
+    """Handle a job from ``enqueue_bulk_job()``. After a crash, the next attempt resumes after the last batch."""
     request = _Request(
         get_action(verb),
         JobFilter.from_json(chosen),
@@ -54,16 +54,7 @@ def change_jobs_in_background(
 
 
 def leave_to_job(change: JobChange, chosen: JobFilter, cutoff: Cutoff) -> VerbReport:
-    """Enqueue the broker's own job that carries a change out; in the caller's transaction.
-
-    Args:
-        change: the verb, its options and its actor.
-        chosen: which jobs.
-        cutoff: what is there now.
-
-    Raises:
-        BrokerDatabaseError: the database refused; nothing is stored.
-    """
+    """Enqueue the built-in job that applies a change, in the caller's transaction."""
     actor = change.actor
     arguments = {
         "verb": change.verb.name,
@@ -76,7 +67,7 @@ def leave_to_job(change: JobChange, chosen: JobFilter, cutoff: Cutoff) -> VerbRe
 
 
 class _Request:
-    """One bulk verb in its job."""
+    """One attempt of the built-in job."""
 
     def __init__(
         self,
@@ -124,7 +115,7 @@ class _Request:
 
 
 def write_actor(actor: Actor) -> dict[str, Any]:
-    """An actor as such a job carries it; ``read_stored_actor`` reads it."""
+    """Serialize an actor for the arguments of a built-in job."""
     return {
         "name": actor.name,
         "source": actor.source,
@@ -134,10 +125,10 @@ def write_actor(actor: Actor) -> dict[str, Any]:
 
 
 def read_stored_actor(stored: Mapping[str, Any]) -> Actor:
-    """The actor of such a job; a user as he is now.
+    """Reverse ``write_actor()``. The user is loaded again, so that their current permissions apply.
 
     Raises:
-        Cancel: the user is gone.
+        Cancel: The user no longer exists.
     """
     user = None
     if stored["user"] is not None:

@@ -1,4 +1,4 @@
-"""Cancel one job: at once where it waits, by a mark that its worker obeys where it runs. For user code and handles."""
+"""Cancel one job. A waiting job is cancelled immediately, and a running job is asked to stop."""
 
 from enum import Enum
 

@@ -81,7 +81,7 @@ def _check_job(name: str, version: int, text: str, tenant: str) -> list[tuple[st
         arguments = job_type.bind((), load_arguments(job_type, text, version, tenant), warn=False)
         if job_type.arguments is not None:
             job_type.arguments(**arguments)
-    except Exception as error:  # upcasters and storages can raise anything
+    except Exception as error:  # Upcasters and storages can raise anything.
         reason = str(error) if isinstance(error, PgbrokerError) else f"{type(error).__name__}: {error}"
         return [("error", f"Version {version}: {abridge(redact(reason), 400)}")]
     return [("warning", message) for message in job_type.types.find_mismatches(arguments)]

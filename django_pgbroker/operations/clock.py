@@ -1,4 +1,4 @@
-"""What time it is by the database, which all times of jobs are by. For commands that are told spans."""
+"""Read the database's clock, which all job timestamps use."""
 
 from datetime import datetime
 
@@ -7,11 +7,7 @@ from django_pgbroker.models.clock import Clock
 
 
 def read_clock(using: str) -> datetime:
-    """The time of the database of this alias.
-
-    Raises:
-        django.db.DatabaseError: it did not answer.
-    """
-    # the tenant `default` always exists; Django asks no expression without a table
+    """Return the database's current time."""
+    # The ORM needs a table to evaluate an expression, and the default tenant always exists.
     now: datetime = Tenant.objects.using(using).values_list(Clock(), flat=True)[:1].get()
     return now

@@ -1,4 +1,4 @@
-"""Apply and check the database roles and row-level security. Used by ``pgbroker_dbroles`` and ``migrate``."""
+"""Apply and check the PostgreSQL roles and row-level security."""
 
 import re
 
@@ -51,7 +51,10 @@ def compare_roles(alias: str, prefix: str | None = None, *, rls: bool | None = N
 
 
 def choose_rls(*, disable: bool = False) -> bool | None:
-    """``TENANCY`` enables row-level security. A process with other settings must not disable it by accident."""
+    """Return the ``rls`` argument for this process.
+
+    ``TENANCY`` enables row-level security. A process with other settings must not disable it by accident.
+    """
     if not get_settings().tenancy:
         return False if disable else None
     if disable:

@@ -1,4 +1,4 @@
-"""Reach the broker's tables by the alias that a caller names. Used by every operation."""
+"""Choose the database alias for an operation, and open a gateway on the caller's connection to it."""
 
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
@@ -19,13 +19,10 @@ _REQUEST_LOCK_TIMEOUT_MILLISECONDS = 3_000
 
 
 def open_caller_gateway(alias: str) -> CallerGateway:
-    """A gateway on the caller's connection.
-
-    Args:
-        alias: a key of ``settings.DATABASES``.
+    """Return a gateway on Django's connection for ``alias``.
 
     Raises:
-        ConfigurationError: there is no such alias, or it is not PostgreSQL.
+        ConfigurationError: The alias does not exist or is not PostgreSQL.
     """
     alias = plain(alias)
     if alias not in connections.settings:
@@ -45,7 +42,7 @@ def list_open_transactions() -> list[str]:
 
 
 def _has_transaction(alias: str) -> bool:
-    """The transaction around a ``TestCase`` doesn't count, so that tests route jobs as production does."""
+    """Ignore the transaction around a ``TestCase``, so that tests route jobs as production does."""
     connection = connections[alias]
     if connection.in_atomic_block:
         return not getattr(connection.atomic_blocks[-1], "_from_testcase", False)
@@ -100,7 +97,7 @@ def limiting_lock_waits() -> Iterator[None]:
 
 
 def is_same_database(alias: str, other: str) -> bool:
-    """Whether two aliases lead to one database, as their settings say; an unknown alias leads nowhere."""
+    """Return whether the settings of two aliases point to the same database."""
     if alias == other:
         return True
     return {alias, other} <= set(connections.settings) and _place_of(alias) == _place_of(other)

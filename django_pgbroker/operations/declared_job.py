@@ -48,7 +48,7 @@ class Producer[**P, R]:
         for word in options.keys() - {*OPTION_NAMES}:
             raise InvalidOption(_describe_misplaced(word))
         merged = replace(self.options, **options)
-        read_links(merged)  # report invalid dependencies here, not at enqueue()
+        read_links(merged)  # Report invalid dependencies here, not at enqueue().
         return Producer(self.job_type, merged, using or self.alias)
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> "JobHandle[R]":
@@ -191,7 +191,7 @@ class DeclaredJob[**P, R](JobType):
 
 
 def _describe_misplaced(word: str) -> str:
-    """What to say of a keyword that ``using()`` does not take."""
+    """Return the error message for a keyword that ``using()`` does not accept."""
     if word == "on_failure":
         return (
             "'on_failure' is not an option of a single job. To handle a failed dependency, use "

@@ -114,7 +114,7 @@ def bind_dict(job_type: JobType, arguments: object) -> dict[str, object]:
 
 
 def require_dict(arguments: object) -> Mapping[str, object]:
-    """The error names only the type, because the value may be sensitive."""
+    """Require a mapping. The error names only the type, because the value may be sensitive."""
     if type(arguments) is not dict and not isinstance(arguments, Mapping):
         raise InvalidPayload(
             "arguments", f"Expected a dict of the handler's arguments, got {type(arguments).__name__}."

@@ -1,4 +1,4 @@
-"""Enqueue a job as a person does: permitted, and audited with who and why. For the admin and for commands."""
+"""Enqueue a job manually from the admin or a command, with a permission check and an audit entry."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -20,7 +20,7 @@ from django_pgbroker.registry import JobType, registry
 from django_pgbroker.store.audit import write_audit
 from django_pgbroker.store.errors import wrap_database_error
 
-#: The options that a person may give; who created the job is not theirs to say.
+#: The options that an operator can set. ``created_by`` is always the actor.
 OPTIONS_BY_HAND = tuple(name for name in OPTION_NAMES if name not in ("created_by", "using"))
 
 
@@ -34,25 +34,13 @@ def enqueue_by_name(
     using: str | None = None,
     **options: Any,
 ) -> JobHandle:
-    """Store a job in the name of ``actor``, with its audit entry in the same transaction.
+    """Enqueue a job on behalf of ``actor``, and write the audit entry in the same transaction.
 
-    Args:
-        job_type: a registered name or alias.
-        arguments: the handler's arguments by name, as values or in their stored form.
-        actor: a user of Django, whose permission is checked, or a name for the audit, which is trusted.
-        reason: why, up to 200 characters.
-        source: ``code``, ``command``, ``ui`` or ``duty``.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-        options: those of ``enqueue``, but for ``created_by``: that is the actor.
-
-    Returns:
-        A handle with the job's id.
+    ``arguments`` can be values or their stored form. Options and exceptions are otherwise those of ``enqueue()``.
 
     Raises:
-        NotPermitted: the user may not enqueue by hand, or not into this queue or for this tenant.
-        InvalidOption: an option that does not exist or is impossible, or a job type of the broker itself.
-        UnknownJobType, UnknownQueue, InvalidName, InvalidArguments, InvalidPayload, PayloadTooLarge, EnqueueConflict,
-            BrokerDatabaseError: as ``enqueue`` does.
+        NotPermitted: The user may not enqueue jobs manually, or not in this queue or for this tenant.
+        InvalidOption: An option is unknown or invalid, or the job type is internal.
     """
     who = read_actor(actor, source, reason)
     for name in options:
@@ -60,7 +48,7 @@ def enqueue_by_name(
             raise InvalidOption(describe_unknown(name, OPTIONS_BY_HAND))
     require_dict(arguments)
     settings = get_settings()
-    # before anything is told about job types
+    # Check the permission before an error can reveal which job types exist.
     require(who, ENQUEUE_JOB)
     known = registry.get(job_type)
     if not is_for_hands(known):
@@ -95,5 +83,5 @@ def enqueue_by_name(
 
 
 def is_for_hands(job_type: JobType) -> bool:
-    """Whether people may write the arguments of its jobs: those of the broker itself name an actor, who is trusted."""
+    """Exclude built-in job types, because their arguments name an actor that is trusted."""
     return not is_built_in(job_type.name)

@@ -1,4 +1,4 @@
-"""The arguments of a job type as fields that a person fills in, and texts as arguments. For the admin and commands."""
+"""Describe a job type's arguments as form fields, and convert the entered text back to arguments."""
 
 import json
 import types
@@ -24,14 +24,14 @@ from django_pgbroker.domain.typed.encoding import encode, without_types
 from django_pgbroker.domain.typed.records import is_pydantic, is_record
 from django_pgbroker.registry import JobType
 
-#: Stands for the arguments of any name that a handler with ``**kwargs`` takes; no parameter can have this name.
+#: The name of the field for a handler's ``**kwargs``. No parameter can have this name.
 OTHER_ARGUMENTS = "other arguments"
 
 _NO_CLASSES = KnownClasses(tuple)
 
 
 class FieldKind(Enum):
-    """How a person gives one argument."""
+    """The kind of input for an argument."""
 
     TEXT = "text"
     WHOLE = "whole number"
@@ -43,21 +43,20 @@ class FieldKind(Enum):
 
 @dataclass(frozen=True)
 class ArgumentField:
-    """One argument.
+    """The form field for one argument.
 
-    Args:
-        job_type: for messages.
-        name: of the argument, or ``OTHER_ARGUMENTS``.
-        kind: how it is given.
-        is_required: whether the handler has no default for it.
-        hint: what is expected, in words.
-        choices: the values to choose from, for ``CHOICE``.
-        initial: what the field holds at first, as a text; ``None`` leaves it empty.
-        annotation: the type that the input is converted to.
-        classes: those that JSON input in the stored form may name.
-        keeps_initial: whether the initial value stays unconverted unless it is edited.
-        is_sensitive: whether its value must never be displayed.
-        keeps_secret: whether an empty field stands for the stored sensitive value.
+    Attributes:
+        job_type: The job type's name, for error messages.
+        name: The argument's name, or ``OTHER_ARGUMENTS``.
+        is_required: Whether the handler has no default for the argument.
+        hint: The help text.
+        choices: The values of a ``CHOICE`` field.
+        initial: The initial text, or ``None`` for an empty field.
+        annotation: The type that the input is converted to.
+        classes: The classes that JSON input in the stored form may name.
+        keeps_initial: Whether the initial value stays unconverted unless it is edited.
+        is_sensitive: Whether the value must never be displayed.
+        keeps_secret: Whether an empty field keeps the stored sensitive value.
     """
 
     job_type: str
@@ -75,13 +74,10 @@ class ArgumentField:
 
 
 def list_fields(job_type: JobType, stored: Mapping[str, Any] | None = None) -> tuple[ArgumentField, ...]:
-    """The fields for the arguments of ``job_type``.
+    """Return the fields for a job type's arguments, filled with ``stored`` or else with the handler's defaults.
 
-    Args:
-        job_type: a registered one.
-        stored: arguments to begin with, as for a clone; one that its field could not give back unchanged is shown as
-            JSON, and one that the handler does not take stands among the other arguments, so that nothing is lost.
-            Without any, fields begin with the handler's defaults where they can show them.
+    No stored value is lost. A value that would not round-trip through its field is shown as JSON, and an argument that
+    the handler doesn't accept goes into ``OTHER_ARGUMENTS``.
     """
     unnamed = sorted({*job_type.sensitive} - {*job_type.signature.names})
     parameters = [*job_type.signature.parameters, *(Parameter(name, False, Any) for name in unnamed)]
@@ -102,28 +98,16 @@ def list_fields(job_type: JobType, stored: Mapping[str, Any] | None = None) -> t
 
 
 def read_arguments(fields: tuple[ArgumentField, ...], given: Mapping[str, str]) -> dict[str, Any]:
-    """The arguments that a filled-in form stands for; empty fields are left out.
-
-    Args:
-        fields: from ``list_fields``.
-        given: name of a field to its text.
+    """Convert the text of each field, given by name, to arguments. Empty fields are left out.
 
     Raises:
-        InvalidArguments: a text is not what its field takes; ``argument`` names the field.
+        InvalidArguments: A text is invalid. The exception's ``argument`` is the name of the field.
     """
     return dict(_read_each(fields, given))
 
 
 def read_argument(field: ArgumentField, text: str) -> Any:
-    """The value of one field.
-
-    Args:
-        field: from ``list_fields``.
-        text: not empty.
-
-    Raises:
-        InvalidArguments: the text is not what the field takes.
-    """
+    """Convert the non-empty text of one field to a value, or raise ``InvalidArguments``."""
     try:
         value = _READERS[field.kind](field, text)
     except InvalidPayload as error:
@@ -148,7 +132,7 @@ def read_argument(field: ArgumentField, text: str) -> Any:
 
 
 def text_of(choice: Any) -> str:
-    """What a form sends for one of ``choices``."""
+    """Return the text that a form submits for a choice."""
     return choice if isinstance(choice, str) else _write_json(choice)
 
 
@@ -208,7 +192,7 @@ def _judge(annotation: Any) -> tuple[FieldKind, str, tuple[Any, ...]]:
 
 
 def _begin(field: ArgumentField, default: Any) -> ArgumentField:
-    """With the handler's default, if the field gives back just that."""
+    """Use the handler's default as the initial value, if it round-trips through the field."""
     text = None if default is None or field.is_sensitive else _write(field, default)
     return replace(field, initial=text) if text is not None and _gives_back(field, text, default) else field
 
@@ -228,7 +212,7 @@ def _write(field: ArgumentField, value: Any) -> str | None:
     except InvalidPayload:
         return None
     if field.kind is FieldKind.TEXT:
-        # a field of one line would lose its lines, one of several would change how they end
+        # A single-line input would drop line breaks, and a textarea would change them.
         return value if isinstance(value, str) and value.isprintable() else None
     return text_of(value) if field.kind is FieldKind.CHOICE else _write_json(value)
 
@@ -242,7 +226,7 @@ def _gives_back(field: ArgumentField, text: str, value: Any) -> bool:
 
 
 def _write_stored(value: Any) -> str:
-    with suppress(InvalidPayload):  # SQL can store JSON that enqueue() rejects
+    with suppress(InvalidPayload):  # SQL can store JSON that enqueue() rejects.
         value = json.loads(encode(value, "value"))
     return _write_json(value)
 

@@ -74,7 +74,7 @@ def _read_enqueue_time(item: Any) -> datetime:
 
 
 def _store(jobs: dict[Any, NewJob]) -> None:
-    """Store the jobs together. If any is refused, store each on its own."""
+    """Store the jobs together. If any is rejected, store each on its own."""
     try:
         ids = store_as_tenants([*jobs.values()]).ids
     except Exception as error:

@@ -1,4 +1,4 @@
-"""Follow one job: how it stands and what it answered. Returned by ``enqueue()``."""
+"""``JobHandle``, which ``enqueue()`` returns: a job's status, progress and result."""
 
 import asyncio
 import math
@@ -70,7 +70,7 @@ class JobHandle(Generic[Result_co]):  # noqa: UP046
         ```
     """
 
-    #: What it stands for in ``depends_on``.
+    #: The kind of dependency that the handle becomes in ``depends_on``.
     dependency_kind: ClassVar[TargetKind] = TargetKind.JOB
 
     id: int

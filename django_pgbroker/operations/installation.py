@@ -1,4 +1,4 @@
-"""Make a migrated database ready for work: partitions, the default tenant, and the names that the code declares."""
+"""Check that a database is installed, and prepare it after ``migrate``."""
 
 from django.db import DatabaseError, connections, transaction
 from psycopg.errors import LockNotAvailable, UndefinedFunction
@@ -19,7 +19,7 @@ from django_pgbroker.tenancy import all_tenants
 
 
 def is_installed(alias: str) -> bool:
-    """Whether the tables of the broker exist in the database of ``alias``."""
+    """Return whether the database has the tables of django_pgbroker."""
     return bool(CallerGateway(alias).fetch("is_installed")[0][0])
 
 
@@ -42,12 +42,7 @@ def has_stored_work(alias: str) -> bool:
 
 
 def require_installed(alias: str) -> None:
-    """Refuse a database that cannot hold jobs, or has no tables for them yet.
-
-    Raises:
-        ConfigurationError: there is no such alias, it is not PostgreSQL, or migrate has not run there.
-        django.db.DatabaseError, django.db.InterfaceError: the database is away.
-    """
+    """Raise ``ConfigurationError`` if the alias does not exist, is not PostgreSQL or has not been migrated."""
     open_caller_gateway(alias)
     if not is_installed(alias):
         raise ConfigurationError(
@@ -56,7 +51,7 @@ def require_installed(alias: str) -> None:
 
 
 def require_id_range(alias: str) -> None:
-    """Refuse a database in ``QUEUE_DATABASES`` whose job IDs would be taken for those of another."""
+    """Raise ``ConfigurationError`` if a database in ``QUEUE_DATABASES`` would issue the job IDs of another."""
     if alias not in get_settings().databases[1:]:
         return
     [(last_id,)] = CallerGateway(alias).fetch("read_last_job_id")
@@ -73,15 +68,7 @@ def require_id_range(alias: str) -> None:
 
 
 def prepare_database(alias: str) -> SyncReport:
-    """Create what the tables need before the first job, as far as it is missing. Called after every migrate.
-
-    Returns:
-        What became of the schedules of the code.
-
-    Raises:
-        ConfigurationError: ``settings.PGBROKER`` is wrong.
-        django.db.DatabaseError: as the server answered.
-    """
+    """Create missing names, limits and partitions, and sync the declared schedules. This runs after every migrate."""
     with all_tenants():
         _start_ids(alias)
         declare_names(alias)
@@ -91,7 +78,7 @@ def prepare_database(alias: str) -> SyncReport:
 
 
 def _start_ids(alias: str) -> None:
-    """Migrations can use an alias of their own, with the owner's login."""
+    """Move the ID sequences to the database's range. Migrations can use a separate alias with the owner's login."""
     main, *others = get_settings().databases
     for mapped in others:
         if is_same_database(alias, mapped) and not is_same_database(alias, main):
@@ -108,7 +95,7 @@ def _sync_limits(alias: str) -> None:
 
 
 def _sync_schedules(alias: str) -> SyncReport:
-    """A schedule that cannot be is no reason to stop a release; who waits for its jobs reads of it in the log."""
+    """Log a failure instead of raising it, because an invalid schedule must not stop a deploy."""
     try:
         return sync_schedules(using=alias)
     except (PgbrokerError, DatabaseError) as error:

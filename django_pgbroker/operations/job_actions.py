@@ -1,4 +1,4 @@
-"""Apply each action to a batch of locked jobs, and return its audit values and the queues to notify."""
+"""The change that each action makes to a batch of locked jobs."""
 
 import json
 from collections.abc import Callable, Mapping, Sequence
@@ -44,25 +44,25 @@ from django_pgbroker.store.steps import delete_steps, find_steps
 from django_pgbroker.store.workflows.revive import find_hopeless, hold_open_parents, note_endings_again, recount_unmet
 from django_pgbroker.store.workflows.settle import settle_through
 
-#: Of what was cancelled because of a job, so much comes back with it at once: so many edges, and a chain so deep. The
-#: rest comes back by a duty.
+#: The number of edges and the chain depth up to which a redrive restores cancelled dependents immediately. A
+#: maintenance task restores the rest.
 _SETTLED_AT_ONCE = 500
 _ROUNDS_AT_ONCE = 20
 
 
 @dataclass(frozen=True)
 class Outcome:
-    """What an action did.
+    """The result of applying an action to one batch.
 
-    Args:
-        changed: ids.
-        after: what the audit says of the jobs from now on; strict JSON.
-        before: what it says beside their states.
-        woken: the queues whose workers must look, because jobs may begin earlier than these know.
-        requested: ids of running jobs that are asked to end, by this action or before.
-        created: ids of new jobs.
-        unchanged: why a held job that is not in ``changed`` was left as it is.
-        reasons: the same for single jobs, by their ids.
+    Attributes:
+        changed: The IDs of the changed jobs.
+        after: The new values for the audit entry, as strict JSON.
+        before: The old values for the audit entry, in addition to the states.
+        woken: The queues to notify, because jobs can start earlier than their workers expect.
+        requested: The IDs of running jobs that were asked to stop, by this action or an earlier one.
+        created: The IDs of new jobs.
+        unchanged: The default reason why a locked job is not in ``changed``.
+        reasons: The reasons for individual jobs, by ID.
     """
 
     changed: Sequence[int]
@@ -122,7 +122,7 @@ def _retry(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options, a
 
 
 def _redrive(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
-    """As the same jobs. One that would wait in vain stays; what was cancelled because of them comes back."""
+    """Restore the jobs and the dependents they cancelled. Skip jobs whose dependencies can never be met."""
     keep_attempts = bool(options.get("keep_attempts"))
     keys = RedriveKeys(gateway, held)
     ids = [job.id for job in held if job.id not in keys.refused]
@@ -210,14 +210,14 @@ def _edit(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _ac
 
 
 def _check_version(known: JobType, stored: NewJob) -> str | None:
-    """Arguments that start from a newer version would be stored as this older one, and then be upcast twice."""
+    """Refuse arguments of a newer version, which would be stored as the older one and then be upcast twice."""
     if stored.spec.version <= known.version:
         return None
     return f"its arguments have version {stored.spec.version}, use a process with that version of the code"
 
 
 def _check_sequence(known: JobType, stored: NewJob, arguments: str) -> str | None:
-    """A job's position in a sequence is its ID, so it would overtake jobs of another sequence."""
+    """Refuse a different sequence key. Sequences are ordered by ID, so the job would overtake others."""
     if known.sequence is None:
         return None
     old = load_key_arguments(known, stored.arguments, stored.spec.version, stored.spec.tenant)

@@ -1,4 +1,4 @@
-"""Carry out one verb on one batch of jobs: hold them, change them, write the audit, in one transaction."""
+"""Apply an action to one batch of jobs: lock them, change them and write the audit entry in one transaction."""
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -26,36 +26,33 @@ from django_pgbroker.store.errors import is_passing
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.held_jobs import HeldJob, find_existing, lock_jobs
 
-#: So many jobs are held and changed in one transaction.
+#: The number of jobs that are locked and changed in one transaction.
 BATCH = 500
 
-#: A row that somebody holds for longer is left to them: the verb says so instead of holding a web request up.
+#: An action fails after waiting this long for a row lock, so that it doesn't stall a web request.
 _LOCK_TIMEOUT_MILLISECONDS = 3_000
 
-#: A batch that a deadlock has ended is tried again so often, and so often jobs are looked for that come and go.
+#: The attempts for a batch that deadlocks, and the lookups for jobs that keep moving between tables.
 _MAX_ATTEMPTS = 5
 _MAX_LOOKS = 20
 
-#: More running jobs hear of their cancel by the next renewal of their lease, not by a message each.
+#: Beyond this many running jobs, workers learn of a cancellation at the next lease renewal instead of by NOTIFY.
 _MAX_TOLD = 100
 
-#: These bring jobs back or copy what they carry; the broker's own are asked for anew instead.
+#: These actions restore a job or copy its arguments. For an internal job, the original action is repeated instead.
 _NOT_ON_OWN_JOBS = frozenset({REDRIVE_JOB, EDIT_JOB, CLONE_JOB})
 _NOT_ON_FORWARDING_JOBS = frozenset({EDIT_JOB, CLONE_JOB, MOVE_JOB, SET_JOB_PRIORITY})
 
 
 @dataclass
 class JobChange:
-    """One verb with its options, by one actor. A batch is one transaction, or a savepoint in the caller's.
+    """An action on jobs, with its options and actor. Each batch is a transaction, or a savepoint in the caller's.
 
-    Args:
-        verb: on jobs, or the purge of a queue.
-        options: of the verb; strict JSON.
-        actor: whose permissions and name count.
-        gateway: the caller's.
-        states: from which it takes jobs; by default all that the verb applies to.
-        origin: what the audit's target says beside the jobs: the filter, the broker's own job.
-        noted_as: the verb that the audit has for a batch, where the whole has an entry of its own.
+    Attributes:
+        options: The action's options, as strict JSON.
+        states: The states of the jobs to change. Defaults to all states that the action applies to.
+        audit_target: Additional keys for the audit entry's target, such as the filter or the background job.
+        audit_action: The action to record for each batch, if the whole change has its own audit entry.
     """
 
     verb: Action
@@ -68,11 +65,7 @@ class JobChange:
     _permitted: dict[tuple[str, str], bool] = field(default_factory=dict)
 
     def change_by_id(self, ids: Sequence[int]) -> VerbReport:
-        """Do it to the jobs of these ids, at most ``BATCH``; each is changed or refused with a reason.
-
-        Raises:
-            django.db.DatabaseError: as the server answered; nothing has changed.
-        """
+        """Change up to ``BATCH`` jobs. Each is either changed or refused with a reason."""
         report, left = VerbReport(self.verb.name), list(ids)
         for _ in range(_MAX_LOOKS):
             moved: list[int] = []
@@ -89,15 +82,12 @@ class JobChange:
         named: Callable[[], Iterable[int]] = tuple,
         reach: Callable[[], int] | None = None,
     ) -> VerbReport:
-        """Do it to the jobs that ``lock`` holds.
+        """Change the jobs that ``lock`` locks and returns.
 
         Args:
-            lock: called inside the transaction.
-            named: answers, once they are held, which ids were meant; those that ``lock`` did not find are refused.
-            reach: answers, once they are held, how far a filter has come with them; for the audit.
-
-        Raises:
-            django.db.DatabaseError: as the server answered; nothing has changed.
+            lock: Called inside the transaction.
+            requested_ids: Called after ``lock``. Any of these IDs that ``lock`` did not find are refused.
+            reach: Called after ``lock``. Returns the last ID that a filter has covered, for the audit entry.
         """
         for attempt in count(1):
             try:
@@ -138,13 +128,13 @@ class JobChange:
 
     @property
     def origins(self) -> frozenset[JobState]:
-        """The states that it takes jobs from."""
+        """The states of the jobs to change."""
         return self.states or self.verb.states
 
     def _lock(self, ids: Sequence[int], moved: list[int]) -> list[HeldJob]:
-        """Hold these jobs. One that was brought back between two looks is left for the next transaction.
+        """Lock the jobs. A job that was redriven between the two queries is left for the next transaction.
 
-        To lock it now would be out of order, and end in a deadlock with whoever locks in order.
+        Locking it now would break the lock order and could deadlock.
         """
         held = lock_jobs(self.gateway, ids)
         missing = set(ids) - {job.id for job in held}
@@ -183,7 +173,7 @@ class JobChange:
         return returns and job.job_type in OWN_JOB_TYPES
 
     def _is_permitted(self, job: HeldJob) -> bool:
-        """Whether the actor may do it to jobs of this queue and tenant, and in the queue that they go to."""
+        """Return whether the actor has permission for the job's tenant, its queue and the destination queue."""
         return all(
             self._is_permitted_in(queue, job.tenant) for queue in {job.queue, self.options.get("queue") or job.queue}
         )
@@ -232,7 +222,7 @@ def _without(ids: Sequence[int], moved: Sequence[int]) -> list[int]:
 
 
 def describe_wrong_state(verb: Action, state: JobState) -> str:
-    """Why a verb cannot take a job from this state, and from which it can."""
+    """Return the refusal reason for a job in ``state``, including the states that the action accepts."""
     *others, last = sorted(each.label for each in verb.states)
     possible = f"{', '.join(others)} or {last}" if others else last
     when = "already" if state.is_finished else "currently"

@@ -1,4 +1,4 @@
-"""Whom a verb is for and who asks: read the selection, then change by id, by filter, or leave it to a job."""
+"""Apply an action to a selection of jobs: by ID, by filter, or through a background job."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
@@ -32,13 +32,13 @@ from django_pgbroker.store import held_jobs
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.names import Names, find_missing_names, find_queue_names
 
-#: One job by its id, several, or all that match.
+#: A job ID, several job IDs or a filter.
 type Selection = int | Iterable[int] | JobFilter
 
-#: A filter that matches more is carried out by a job of the broker itself.
+#: A filter that matches more jobs than this is applied by a background job.
 MAX_AT_ONCE = 2_000
 
-#: The question how many match looks at so many rows.
+#: The number of rows to scan when counting matches.
 MAX_COUNTED_ROWS = 200_000
 
 
@@ -62,11 +62,11 @@ class Asking(TypedDict, total=False):
 
 @dataclass(frozen=True)
 class Matches:
-    """How many jobs a verb would take.
+    """The number of jobs that a filter matches.
 
-    Args:
-        count: among the rows looked at, and at most one more than was asked for.
-        is_exact: whether there are no more.
+    Attributes:
+        count: The matches among the scanned rows, up to one more than the requested maximum.
+        is_exact: Whether there are no other matches.
     """
 
     count: int
@@ -84,7 +84,7 @@ def change_jobs(
     using: str | None = None,
     in_background: bool | None = None,
 ) -> VerbReport:
-    """Carry out a verb; see ``cancel_jobs`` for arguments, answer and errors."""
+    """Apply an action to jobs. See ``cancel_jobs()`` for the arguments, result and exceptions."""
     if actor is None:
         raise InvalidOption(f"{verb.name} requires actor=, either a Django user or a name for the audit log.")
     asked = read_actor(actor, source, reason)
@@ -119,18 +119,18 @@ def count_matching(
     rows: int = MAX_COUNTED_ROWS,
     using: str | None = None,
 ) -> Matches:
-    """How many jobs a verb would take with this filter, in bounded time whatever the size of the tables.
+    """Count the jobs that an action would change, in bounded time regardless of the table size.
 
     Args:
-        verb: on jobs.
-        chosen: the filter.
-        most: counting ends there.
-        rows: of the table, so many are looked at.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+        verb: An action on jobs.
+        chosen: The filter.
+        most: The count to stop at.
+        rows: The maximum number of rows to scan.
+        using: The database alias. Defaults to the ``DATABASE`` setting.
 
     Raises:
-        InvalidOption: the filter is for jobs that the verb cannot take.
-        BrokerDatabaseError: the database did not answer.
+        InvalidOption: The filter selects jobs that the action does not apply to.
+        BrokerDatabaseError: A database error occurred.
     """
     gateway = open_caller_gateway(alias_for_queue(chosen.queue, using))
     with wrapping_errors(verb):
@@ -138,10 +138,10 @@ def count_matching(
 
 
 def read_states(verb: Action, chosen: JobFilter) -> frozenset[JobState]:
-    """The states that a filter means for a verb: all of them live, or all of them finished.
+    """Return the states that a filter selects for an action. They are either all live or all finished.
 
     Raises:
-        InvalidOption: the verb cannot take jobs from one of them, or they are of both kinds.
+        InvalidOption: The action does not apply to one of the states, or they mix live and finished.
     """
     states = chosen.chosen_states or verb.matched_states
     if not verb.filter_states:
@@ -176,7 +176,7 @@ def _change_matching(change: JobChange, chosen: JobFilter, in_background: bool |
 
 
 def _narrow(verb: Action, chosen: JobFilter) -> JobFilter:
-    """To try again is for jobs that were tried."""
+    """Only jobs with at least one attempt can be retried."""
     return replace(chosen, tried=True) if verb is RETRY_JOB else chosen
 
 
@@ -190,11 +190,10 @@ def _count(gateway: CallerGateway, chosen: JobFilter, states: frozenset[JobState
 
 
 def check_names(gateway: CallerGateway, chosen: JobFilter | list[int], target: str | None = None) -> None:
-    """A name without a row is a typing error: no job can match it, or move there.
+    """Reject a queue, job type or tenant that is not in the database, because the name is probably a typo.
 
     Raises:
-        UnknownQueue, UnknownJobType, InvalidOption: a name that has none.
-        django.db.DatabaseError: as the server answered.
+        UnknownQueue, UnknownJobType, InvalidOption: The name does not exist.
     """
     home = get_settings().database_of(target, gateway.alias) if target else gateway.alias
     if not is_same_database(home, gateway.alias):
@@ -215,7 +214,7 @@ def check_names(gateway: CallerGateway, chosen: JobFilter | list[int], target: s
 
 
 def _settle_times(gateway: CallerGateway, options: Mapping[str, Any]) -> Mapping[str, Any]:
-    """A delay becomes a time, so that a verb that is gone on with later means the same."""
+    """Convert a delay to an absolute time, so that an action that resumes later uses the same time."""
     if not {"delay_seconds", "run_at"} & options.keys():
         return options
     now = held_jobs.find_cutoff(gateway).at

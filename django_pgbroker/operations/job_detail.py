@@ -24,7 +24,7 @@ from django_pgbroker.operations.limits.overview import LimitWait, read_limit_wai
 from django_pgbroker.operations.workflows.dependency_overview import JobDependencies, read_dependencies
 from django_pgbroker.runtime.encryption import redact_arguments
 
-#: The most executions and steps that are read with one job.
+#: The maximum number of executions and steps that are read with one job.
 SHOWN_ROWS = 50
 
 
@@ -38,11 +38,11 @@ class Blocker(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class JobDetail:
-    """Everything about one job.
+    """The details of one job.
 
     Attributes:
         job: A ``Job`` or an ``ArchivedJob``.
-        carrier: The row with the payload: a ``JobPayload``, the archived job itself, or ``None``.
+        payload_row: A ``JobPayload``, the archived job itself, or ``None``.
         progress: The last reported ``done``, ``total`` and ``stage``.
         executions: Newest first.
         last_failure: The newest execution with a traceback.
@@ -154,7 +154,7 @@ def find_payload(job: Any) -> Any:
 
 
 def find_job(job_id: int, database: str) -> Any:
-    """A job can be archived between two queries, and then be redriven."""
+    """Check the live table twice, because a job can be archived and then redriven between the queries."""
     for model in (Job, ArchivedJob, Job):
         rows = model._default_manager.using(database).filter(pk=job_id).annotate(read_at=Clock())
         if (job := with_job_names(rows).first()) is not None:

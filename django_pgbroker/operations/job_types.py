@@ -1,4 +1,4 @@
-"""``@job``: turn a function into a job type that can still be called, and be enqueued. For the jobs.py of apps."""
+"""The ``@job`` decorator, which registers a function as a job type."""
 
 import functools
 import inspect
@@ -273,7 +273,7 @@ DECLARED_OPTIONS = tuple(inspect.unwrap(job).__kwdefaults__)
 
 
 def _check_scheduled_arguments(declared: JobType) -> None:
-    """A schedule gives its jobs arguments that the handler takes."""
+    """Check that the arguments of the job type's schedules match its handler."""
     for each in declared.schedules:
         # A schedule that creates a run group has no arguments of its own.
         if (arguments := getattr(each.spec.target, "arguments", None)) is not None:
@@ -297,7 +297,7 @@ def _check_defaults(name: str, queue: object, priority: object) -> None:
     try:
         if queue is not None:
             check_queue_name(queue)
-        # a named level belongs to the settings, which are read when a job is enqueued
+        # Named levels come from the settings, which are read when a job is enqueued.
         if priority is not None and not isinstance(priority, str):
             resolve_priority(priority, {})  # type: ignore[arg-type]
     except (InvalidName, InvalidOption) as error:
@@ -346,7 +346,7 @@ def _read_executor(name: str, value: object) -> ExecutorKind | None:
 
 
 def _read_limit(name: str, option: str, value: Duration | None) -> float | None:
-    """A limit of the server, which counts in milliseconds; 0 would switch it off."""
+    """Validate a PostgreSQL timeout. The server counts in milliseconds, and 0 would disable the timeout."""
     seconds = value.total_seconds() if isinstance(value, timedelta) else value
     if seconds is None:
         return None

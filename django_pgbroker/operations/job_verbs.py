@@ -1,4 +1,4 @@
-"""What operators do to jobs, to one, to many by id, or to all that match a filter. For code, commands and the admin."""
+"""The public actions on jobs, such as cancel, retry and redrive. Most accept an ID, several IDs or a filter."""
 
 from collections.abc import Mapping
 from datetime import datetime
@@ -21,7 +21,6 @@ from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.job_changes import Asking, Selection, change_jobs
 from django_pgbroker.operations.named_changes import raise_refusal, read_job_id
 
-#: A pace beyond this is no pace.
 _FASTEST_PER_SECOND = 100_000.0
 
 

@@ -17,7 +17,7 @@ ERROR_BUDGET = 0.01
 
 @dataclass(frozen=True)
 class Latency:
-    """A burn rate is the share of late attempts divided by the error budget. Above 1, the objective is missed."""
+    """A queue's burn rates: the share of late attempts divided by the error budget. Above 1 is a miss."""
 
     objective_seconds: float
     burn_rate_5m: float

@@ -1,4 +1,4 @@
-"""Read one page of the jobs that match a filter, live or finished. For ``pgbroker_jobs list``."""
+"""List the live or finished jobs that match a filter, one page at a time."""
 
 from dataclasses import replace
 from typing import Any, cast
@@ -19,12 +19,12 @@ from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import Page, read_page
 from django_pgbroker.operations.workflows.group_lookup import resolve_group
 
-#: Characters of an error's message that a list reads.
+#: The number of characters of an error message that a list reads.
 _ERROR_START = 200
 
 _ERROR_FILTERS = ("error", "error_class", "fingerprint", "finished_after", "finished_before")
 
-#: How a link is filtered by name, and what is said of a name that does not exist.
+#: For each filter by name: the attribute, the model, and the exception and noun for an unknown name.
 _NAMES: tuple[tuple[str, type[Model], type[PgbrokerError], str], ...] = (
     ("queue", Queue, UnknownQueue, "queue"),
     ("job_type", JobType, UnknownJobType, "job type"),
@@ -41,25 +41,19 @@ def list_jobs(
     group: int | str | None = None,
     using: str | None = None,
 ) -> Page:
-    """One page of jobs, the latest enqueued first.
+    """Return one page of ``Job`` or ``ArchivedJob`` rows without their payloads, newest first.
+
+    Archived jobs have the start of their error message as ``error_start``. A page scans a bounded number of rows, so it
+    can be short even if more jobs match.
 
     Args:
-        chosen: which jobs.
-        is_finished: list finished jobs where the filter names no state; else live ones.
-        before: only jobs with a lower id, as ``next_before`` of the page before.
-        limit: jobs on a page.
-        group: only members of this run group: its id, or its name; see ``resolve_group``.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-
-    Returns:
-        ``Job`` or ``ArchivedJob`` rows with their names, without payloads; an archived one has the start of its error
-        as ``error_start``. A page looks at a bounded number of rows, so it may be short although the list goes on.
+        is_finished: Whether to list finished instead of live jobs if the filter has no states.
+        before: The ``next_before`` of the previous page.
+        group: The ID or name of a run group, to list only its members.
 
     Raises:
-        InvalidOption: live and finished states together, or a condition that only finished jobs can meet.
-        GroupNotFound: there is no such group.
-        UnknownQueue, UnknownJobType: no such name in this database.
-        django.db.DatabaseError: as the server answered.
+        InvalidOption: The filter mixes live and finished states, or has a condition for finished jobs only.
+        GroupNotFound, UnknownQueue, UnknownJobType: The name does not exist in this database.
     """
     database = using or current_database()
     if chosen.fingerprint is not None:
@@ -100,7 +94,7 @@ def _read_members(  # noqa: PLR0917
     before: int | None,
     limit: int,
 ) -> Page:
-    """The index of members leads with their group; what else is asked for is looked for among them."""
+    """List the members of a run group through its index, and apply the other conditions to those rows."""
     meant, database = place
     found = resolve_group(open_caller_gateway(database), meant, chosen.tenant)
     return read_page(
@@ -125,13 +119,13 @@ def _list_live(chosen: JobFilter, database: str, before: int | None, limit: int,
     if group is not None:
         narrowed = _narrow(wanted, chosen, database)
         return _read_members(everything, narrowed, chosen, (group, database), before, limit)
-    # the running are few, and have an index of their own
+    # Running jobs are few and have their own index.
     is_served = states == {JobState.RUNNING} or not (states or _is_narrow(chosen))
     return read_page(everything, _narrow(wanted, chosen, database), before=before, limit=limit, is_served=is_served)
 
 
 def _is_narrow(chosen: JobFilter) -> bool:
-    """Whether it asks for what no index finds."""
+    """Return whether the filter has a condition that no index covers."""
     return replace(chosen, states=(), fingerprint=None) != JobFilter()
 
 

@@ -1,4 +1,4 @@
-"""Whether the database has the migrations that this release knows, no less and no more. Read by the doctor."""
+"""Compare the applied migrations with the migrations of this release."""
 
 from dataclasses import dataclass
 
@@ -11,13 +11,13 @@ _LABEL = "django_pgbroker"
 
 @dataclass(frozen=True, slots=True)
 class MigrationState:
-    """Names of migrations, sorted.
+    """The difference between the migrations in the code and in the database.
 
-    Args:
-        missing: known to this code and not applied.
-        unknown: applied, and not known to this code: the database belongs to a newer release.
-        is_switched_off: the project does not use our migrations (``MIGRATION_MODULES``); the others are empty then.
-        is_recorded: whether any of ours is recorded as applied; test databases built without migrations have none.
+    Attributes:
+        missing: The sorted names of unapplied migrations.
+        unknown: The sorted names of applied migrations that belong to a newer release.
+        is_switched_off: Whether ``MIGRATION_MODULES`` disables the migrations. Both tuples are then empty.
+        is_recorded: Whether any migration is applied. A test database built without migrations has none.
     """
 
     missing: tuple[str, ...] = ()
@@ -27,11 +27,7 @@ class MigrationState:
 
 
 def read_migration_state(database: str) -> MigrationState:
-    """Compare the migrations of this code with those applied in ``database``.
-
-    Raises:
-        django.db.DatabaseError: the database is away, or the role may not read Django's table of migrations.
-    """
+    """Compare this code's migrations with ``database``. The role must be able to read ``django_migrations``."""
     loader = MigrationLoader(None, ignore_no_migrations=True)
     if _LABEL in loader.unmigrated_apps:
         return MigrationState(is_switched_off=True)

@@ -1,4 +1,4 @@
-"""Carry out a verb on jobs that are named by their ids. For handles, and for ``job_changes``."""
+"""Apply an action to jobs that are selected by ID."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
@@ -23,14 +23,14 @@ from django_pgbroker.operations.permissions import require
 from django_pgbroker.operations.routed_actions import perform_by_id
 from django_pgbroker.store.errors import wrap_database_error
 
-#: So many ids can be named at most; for more there are filters.
+#: Larger selections need a filter.
 MAX_IDS = 10_000
 
 
 def change_job(
     verb: Action, job_id: int, *, actor: Acting, reason: str | None, source: str, using: str | None
 ) -> VerbReport:
-    """Carry out a verb without options on one job; see ``cancel_jobs`` for arguments, answer and errors."""
+    """Apply an action without options to one job. See ``cancel_jobs()`` for the arguments and exceptions."""
     asked = read_actor(actor, source, reason)
     require(asked, verb)
     with wrapping_errors(verb):
@@ -43,14 +43,7 @@ def change_job(
 
 
 def raise_refusal(report: VerbReport) -> None:
-    """Turn the refusal of a verb on one job into an error; nothing where it was changed.
-
-    Raises:
-        JobNotFound: there is no such job.
-        NotPermitted: the user may not do it to this queue or tenant.
-        JobFinished: the job has ended, and the verb is for jobs that have not.
-        VerbRefused: the job's state does not allow it, or there was nothing to change.
-    """
+    """Raise the exception that corresponds to the refusal in a report on one job, if there is a refusal."""
     if not report.refusals:
         return
     [refusal] = report.refusals
@@ -67,11 +60,7 @@ def raise_refusal(report: VerbReport) -> None:
 
 
 def change_named(change: JobChange, ids: Iterable[int]) -> VerbReport:
-    """Carry out a change on the jobs of these ids, batch by batch.
-
-    Raises:
-        django.db.DatabaseError: as the server answered; the batches before stay done.
-    """
+    """Apply a change to the jobs in batches. After an error, earlier batches stay committed."""
     report = VerbReport(change.verb.name)
     for batch in batched(ids, BATCH):
         report += change.change_by_id(batch)
@@ -79,11 +68,7 @@ def change_named(change: JobChange, ids: Iterable[int]) -> VerbReport:
 
 
 def read_ids(selection: int | Iterable[int]) -> list[int]:
-    """The ids of a selection, sorted, each once.
-
-    Raises:
-        InvalidOption: one is no id, or there are more than ``MAX_IDS``.
-    """
+    """Validate a selection of up to ``MAX_IDS`` IDs, and return them sorted and without duplicates."""
     if isinstance(selection, str | bytes | Mapping) or not isinstance(selection, int | Iterable):
         raise InvalidOption(f"Select jobs with an ID, a list of IDs or a JobFilter, got {show_value(selection)}.")
     given = [selection] if isinstance(selection, int) else list(islice(selection, MAX_IDS + 1))
@@ -93,21 +78,12 @@ def read_ids(selection: int | Iterable[int]) -> list[int]:
 
 
 def read_job_id(job_id: object) -> int:
-    """A checked id.
-
-    Raises:
-        InvalidOption: no job can have it.
-    """
     return read_whole("job_id", job_id, 1, MAX_ID)
 
 
 @contextmanager
 def wrapping_errors(verb: Action) -> Iterator[None]:
-    """Have errors of the database say what was tried.
-
-    Raises:
-        BrokerDatabaseError: the database refused.
-    """
+    """Convert database errors to a ``BrokerDatabaseError`` that names the action."""
     try:
         yield
     except (DatabaseError, InterfaceError) as error:

@@ -1,4 +1,4 @@
-"""How the broker stands right now: queues, workers, unknown job types. Read by commands and screens."""
+"""Read the current status of queues and workers, and find job types that no worker handles."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -16,25 +16,25 @@ from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.store.overview import find_unknown_types
 from django_pgbroker.store.sampling import COUNT_BOUND
 
-#: Samples older than this are called stale: the sampling duty writes every few seconds.
+#: The sampler writes every few seconds, so older samples are stale.
 STALE_AFTER_SECONDS = 30.0
 
-#: How many rows the search for unknown types looks at, in the head of each queue.
+#: The number of jobs at the head of each queue that are searched for unknown types.
 UNKNOWN_TYPES_BATCH = 5_000
 
-#: More workers than this are not listed.
+#: The maximum number of workers to list.
 WORKER_LIMIT = 1_000
 
-#: Errors in quarantine that are named.
+#: The maximum number of quarantined errors to list.
 _MAX_ERRORS = 100
 
-#: A worker found dead stays in the overview this long.
+#: How long a lost worker stays in the overview.
 LOST_SHOWN_FOR = timedelta(hours=1)
 
 
 @dataclass(frozen=True, slots=True)
 class QueueOverview:
-    """One queue with its sampled figures; ``None`` until the first sample, and 100,001 where counting stopped."""
+    """A queue with its sampled counts. A count is ``None`` before the first sample, and 100,001 at the limit."""
 
     name: str
     oldest_pending_seconds: float | None
@@ -52,18 +52,17 @@ class QueueOverview:
 
     @property
     def is_paused(self) -> bool:
-        """Whether claims pass this queue by."""
         return self.paused_at is not None
 
     @property
     def is_stale(self) -> bool:
-        """Whether the figures are missing or older than ``STALE_AFTER_SECONDS``."""
+        """Whether the counts are missing or older than ``STALE_AFTER_SECONDS``."""
         return self.sampled_seconds_ago is None or self.sampled_seconds_ago > STALE_AFTER_SECONDS
 
 
 @dataclass(frozen=True, slots=True)
 class WorkerOverview:
-    """One worker process that has not stopped, or was found dead within the last hour."""
+    """A worker process that has not stopped, or was lost in the last hour."""
 
     id: int
     name: str
@@ -82,9 +81,9 @@ class WorkerOverview:
 
 @dataclass(frozen=True, slots=True)
 class UnknownType:
-    """A job type with waiting jobs that no live worker takes: it does not know it, or leaves it out.
+    """A job type that has waiting jobs, but that every live worker either excludes or doesn't know.
 
-    ``waiting`` counts among the rows looked at (``UNKNOWN_TYPES_BATCH`` a queue); there may be more.
+    ``waiting`` is a lower bound, because only ``UNKNOWN_TYPES_BATCH`` jobs per queue are searched.
     """
 
     name: str
@@ -93,7 +92,7 @@ class UnknownType:
 
 @dataclass(frozen=True, slots=True)
 class Overview:
-    """The broker at one moment. Queues come with the longest wait first; what holds jobs back comes by name."""
+    """The status of one database. Queues are ordered by longest wait, and breakers and quarantines by name."""
 
     queues: tuple[QueueOverview, ...]
     workers: tuple[WorkerOverview, ...]
@@ -109,21 +108,13 @@ def name_served(workers: Iterable[WorkerOverview]) -> set[str]:
 
 
 def name_unserved(queues: Iterable[QueueOverview], workers: Iterable[WorkerOverview]) -> frozenset[str]:
-    """The queues with pending jobs that no live worker serves."""
+    """Return the queues that have pending jobs but no live worker."""
     served = name_served(workers)
     return frozenset(queue.name for queue in queues if queue.pending and queue.name not in served)
 
 
 def read_overview(using: str | None = None) -> Overview:
-    """How the broker stands, in six cheap reads whatever the number of jobs.
-
-    Args:
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-
-    Raises:
-        ConfigurationError: there is no such alias, or it is not PostgreSQL.
-        django.db.DatabaseError: the database is away, or the broker's migrations have not run there.
-    """
+    """Read the status in six cheap queries, regardless of the number of jobs."""
     database = using or current_database()
     unknown = list_unknown_types(database, UNKNOWN_TYPES_BATCH)
     return Overview(
@@ -155,14 +146,14 @@ def _list_quarantined_errors(database: str) -> tuple[str, ...]:
 
 
 def describe_count(count: int | None) -> str:
-    """A sampled count in words: ``?`` before the first sample, ``100,000+`` where counting stopped."""
+    """Format a sampled count: ``?`` before the first sample, and ``100,000+`` at the limit."""
     if count is None:
         return "?"
     return f"{COUNT_BOUND - 1:,}+" if count >= COUNT_BOUND else f"{count:,}"
 
 
 def presence_of(worker: Worker, read_at: datetime) -> Presence:
-    """The presence of ``worker`` at ``read_at``, a time of the database's clock."""
+    """Return a worker's liveness at ``read_at``, which must come from the database's clock."""
     return judge_presence(
         (read_at - worker.heartbeat_at).total_seconds(),
         worker.heartbeat_seconds,
@@ -173,11 +164,7 @@ def presence_of(worker: Worker, read_at: datetime) -> Presence:
 
 
 def list_queues(database: str) -> list[QueueOverview]:
-    """All queues, the longest wait first.
-
-    Raises:
-        django.db.DatabaseError: the database is away, or the broker's migrations have not run there.
-    """
+    """Return all queues, longest wait first."""
     queues = Queue.objects.using(database).annotate(read_at=Clock())
     return [
         QueueOverview(
@@ -200,11 +187,7 @@ def list_queues(database: str) -> list[QueueOverview]:
 
 
 def list_workers(database: str) -> list[WorkerOverview]:
-    """The workers that have not stopped or were found dead lately, by id; ``WORKER_LIMIT`` at most.
-
-    Raises:
-        django.db.DatabaseError: the database is away, or the broker's migrations have not run there.
-    """
+    """Return up to ``WORKER_LIMIT`` workers that have not stopped or were recently lost, ordered by ID."""
     lately_lost = Q(stop_reason=Presence.LOST.value, stopped_at__gt=Clock() - LOST_SHOWN_FOR)
     shown = Worker.objects.using(database).filter(Q(stopped_at__isnull=True) | lately_lost)
     workers = shown.annotate(read_at=Clock()).order_by("id")

@@ -1,17 +1,14 @@
-"""One page of a long list: the newest rows before a position, at the same cost however long the list is.
-
-No COUNT and no OFFSET; a filter that no index serves looks at a bounded number of rows. Used by the lists of commands.
-"""
+"""Keyset pagination, which costs the same for every page because it uses neither COUNT nor OFFSET."""
 
 from dataclasses import dataclass
 from typing import Any
 
 from django.db.models import Min, QuerySet
 
-#: A filter that no index serves looks at this many rows a page, so that a rare value cannot read the whole table.
+#: A filter without an index scans this many rows per page, so that a rare value cannot cause a full table scan.
 WINDOW_ROWS = 100_000
 
-#: More rows are never put on one page.
+#: The maximum page size.
 MAX_ROWS = 10_000
 
 
@@ -38,19 +35,15 @@ def read_page(
     window_rows: int = WINDOW_ROWS,
     order: tuple[str, ...] = ("-pk",),
 ) -> Page:
-    """Read one page.
+    """Return one page of ``matching``, newest first.
 
     Args:
-        everything: all rows of the list, which a window is measured on.
-        wanted: those of them that are asked for.
-        before: only rows with a lower id.
-        limit: rows on a page.
-        is_served: whether an index finds the wanted rows in the order of their ids, so that no window is needed.
-        window_rows: how many rows a page looks at where none does.
-        order: of the ids, descending; with what is the same in all rows and leads the index, before it.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
+        all_rows: The unfiltered queryset, on which the window is measured.
+        matching: The filtered queryset.
+        before: Return only rows with a lower ID.
+        is_indexed: Whether an index returns the matching rows in ID order, so that no window is needed.
+        window_rows: The number of rows to scan otherwise.
+        order: Descending ID, preceded by any leading index columns that are the same in all rows.
     """
     if before is not None:
         everything, wanted = everything.filter(pk__lt=before), wanted.filter(pk__lt=before)
@@ -62,6 +55,6 @@ def read_page(
     rows = list(wanted.order_by(*order)[: limit + 1])
     if len(rows) > limit:
         return Page(tuple(rows[:limit]), rows[limit - 1].pk)
-    # in order, and so by the index: exists() would drop the order and go through the table
+    # exists() would drop the ordering and scan the table instead of the index.
     goes_on = edge is not None and bool(everything.filter(pk__lt=edge).order_by(*order).values("pk")[:1])
     return Page(tuple(rows), edge if goes_on else None)

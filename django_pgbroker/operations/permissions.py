@@ -1,4 +1,4 @@
-"""Who may do what: the one function that decides, for code, commands and the admin."""
+"""The permission check for actions, which application code, the commands and the admin share."""
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.action import Action
@@ -14,13 +14,9 @@ _TENANT_SUBJECTS = ("job", "run_group", "schedule", "signal")
 
 
 def may(user: Person, action: Action, *, queue: str | None = None, tenant: str | None = None) -> bool:
-    """Whether a user may do this: by Django's permission, and by the project's hook where there is one.
+    """Return whether a user has the action's Django permission, and ``PERMISSION_HOOK`` allows it.
 
-    Args:
-        user: of Django.
-        action: what is to be done.
-        queue: to which queue, or to a job in which queue; ``None`` asks in general, as for showing a button.
-        tenant: to a job of which tenant; ``None`` asks in general.
+    Leave out ``queue`` and ``tenant`` for a general check, such as whether to show a button.
     """
     if not user.is_active or not user.has_perm(f"{_APP}.{action.permission}"):
         return False
@@ -39,16 +35,12 @@ def _is_within_tenants(user: Person, action: Action, tenant: str | None) -> bool
 
 
 def is_allowed(actor: Actor, action: Action, *, queue: str | None = None, tenant: str | None = None) -> bool:
-    """As ``may``, for whoever acts; code that is trusted may do everything."""
+    """Like ``user_can()``, but for an actor. Trusted code has all permissions."""
     return actor.user is None or may(actor.user, action, queue=queue, tenant=tenant)
 
 
 def require(actor: Actor, action: Action, *, queue: str | None = None, tenant: str | None = None) -> None:
-    """Go on only if the actor may do this.
-
-    Raises:
-        NotPermitted: the actor may not; the message names the permission.
-    """
+    """Raise ``NotPermitted``, naming the required permission, unless the actor may perform the action."""
     if is_allowed(actor, action, queue=queue, tenant=tenant):
         return
     where = "".join([f" in queue {queue!r}" if queue else "", f" of tenant {tenant!r}" if tenant else ""])

@@ -25,7 +25,7 @@ _SHARED_LIMIT = (JobState.RUNNING, JobState.BLOCKED, JobState.PARKED)
 #: Workers sample every five seconds. After two missed samples, the reader counts for itself.
 SAMPLE_LIFETIME = timedelta(seconds=12)
 
-#: A sample counts prefetched jobs as running. They are told apart if there are fewer claimed jobs than this.
+#: A sample counts prefetched jobs as running. They are counted separately if there are fewer claimed jobs than this.
 _MAX_CLAIMED = 10_000
 
 
@@ -41,7 +41,7 @@ class Depth(NamedTuple):
 
 @dataclass(frozen=True)
 class QueueStatus:
-    """``workers`` is the number of live workers that claim jobs from the queue."""
+    """A queue's depths, and the number of live ``workers`` that claim jobs from it."""
 
     queue: Any
     depths: dict[JobState, Depth]

@@ -1,4 +1,4 @@
-"""Pause, resume and set queues, audited and by permission. For user code, commands and the admin."""
+"""The public actions on queues: pause, resume and change the ageing."""
 
 from collections.abc import Callable
 from datetime import UTC, datetime
@@ -166,11 +166,7 @@ def apply_ageing(
 
 
 def read_ageing(value: object) -> int:
-    """The checked ageing of a queue, in seconds.
-
-    Raises:
-        InvalidOption: it is no whole number, or out of bounds.
-    """
+    """Validate a queue's ageing in seconds, or raise ``InvalidOption``."""
     return read_whole("ageing_seconds", value, 0, MAX_AGEING_SECONDS)
 
 

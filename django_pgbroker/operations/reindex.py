@@ -1,4 +1,4 @@
-"""Rebuild bloated indexes of the live tables, for the maintenance task and ``pgbroker_reindex``."""
+"""Rebuild the bloated indexes of the live tables without blocking workers or migrations."""
 
 import threading
 from collections.abc import Callable, Iterator

@@ -1,4 +1,4 @@
-"""Bring the jobs of a queue into the order that its ageing says, in bounded batches. Called by ``set_queue``."""
+"""Reorder a queue's jobs in batches after its ageing has changed."""
 
 import time
 from collections.abc import Callable
@@ -7,37 +7,31 @@ from typing import NamedTuple
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.queue_order import find_job_writers, reorder_jobs
 
-#: Jobs that one statement looks at: some ten milliseconds.
+#: The number of jobs that one statement scans, which takes about ten milliseconds.
 _BATCH = 5_000
 
-#: Before each pass it waits so long for transactions that may have used the old ageing. Most have ended after the first
-#: pass, which is for the many.
+#: How long each pass first waits for transactions that may have used the old ageing. The first pass handles most jobs,
+#: and most of those transactions have ended by the time it finishes.
 _PATIENCE_SECONDS = (0.0, 10.0, 1.0)
 
 _GLANCE_SECONDS = 0.1
 
 
 class Reordering(NamedTuple):
-    """How many jobs have moved, and whether none can be left in the old order."""
+    """The number of jobs that moved, and whether all jobs are certain to be in the new order."""
 
     moved: int
     is_complete: bool
 
 
 def reorder_queue(gateway: CallerGateway, queue: str, on_batch: Callable[[int], None] | None = None) -> Reordering:
-    """Bring all jobs of a queue into order. Outside a transaction each batch is committed; it can be done again.
+    """Reorder all jobs of a queue. Outside a transaction, each batch is committed, and it is safe to repeat.
 
-    A transaction that enqueued before the new ageing was committed shows its jobs when it commits, and a row that is
-    locked is left out. So passes are made until one found nothing locked and began when all those transactions had
-    ended. Inside the caller's transaction others go on with the old ageing: there is one pass, and it is not complete.
+    Locked rows are skipped, and a transaction that enqueued with the old ageing can commit late. Passes are therefore
+    repeated until one starts after all those transactions have ended and finds no locked rows. Inside the caller's
+    transaction, other sessions still use the old ageing, so there is one pass and it is never complete.
 
-    Args:
-        gateway: the caller's.
-        queue: its name.
-        on_batch: receives the number of jobs that each batch moved; may raise to stop.
-
-    Raises:
-        django.db.DatabaseError: as the server answered; the batches before it stay.
+    ``on_batch`` receives the number of jobs that each batch moved. It can raise an exception to stop.
     """
     if gateway.is_in_transaction:
         moved, _ = _pass_over(gateway, queue, on_batch)
@@ -55,7 +49,7 @@ def reorder_queue(gateway: CallerGateway, queue: str, on_batch: Callable[[int], 
 
 
 def _wait_for(gateway: CallerGateway, writers: frozenset[str], seconds: float) -> frozenset[str]:
-    """Wait for the end of these transactions; those that go on for longer."""
+    """Wait up to ``seconds`` for the transactions to end, and return those that are still open."""
     until = time.monotonic() + seconds
     while writers and (writers := writers & find_job_writers(gateway)) and time.monotonic() < until:
         time.sleep(_GLANCE_SECONDS)
@@ -63,7 +57,7 @@ def _wait_for(gateway: CallerGateway, writers: frozenset[str], seconds: float) -
 
 
 def _pass_over(gateway: CallerGateway, queue: str, on_batch: Callable[[int], None] | None) -> tuple[int, int]:
-    """Look at all live jobs once: how many have moved, and how many should have."""
+    """Scan all live jobs once. Return the number that moved, and the number that are still out of order."""
     moved = left = 0
     last_id: int | None = 0
     while last_id is not None:

@@ -1,4 +1,4 @@
-"""What retention would let go at this moment. Read by ``pgbroker_retention`` and by the doctor."""
+"""Preview the history that retention would delete now."""
 
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -13,7 +13,7 @@ from django_pgbroker.store.retention import Tally, count_default_rows, count_his
 
 @dataclass(frozen=True, slots=True)
 class DuePartition:
-    """A partition whose whole history is past the limit; ``rows`` is an estimate, ``bytes`` counts its indexes too."""
+    """A partition that is entirely past retention. ``rows`` is an estimate, and ``bytes`` includes the indexes."""
 
     parent: str
     name: str
@@ -25,7 +25,7 @@ class DuePartition:
 
 @dataclass(frozen=True, slots=True)
 class RetentionPlan:
-    """What would go: whole partitions, and old rows that landed in a default partition (counted up to 100,001)."""
+    """The partitions to drop, and the old rows in default partitions (counted up to 100,001)."""
 
     days: int | None
     partitions: tuple[DuePartition, ...] = ()
@@ -35,21 +35,12 @@ class RetentionPlan:
 
     @property
     def is_empty(self) -> bool:
-        """Whether nothing is past the limit."""
+        """Whether there is nothing to delete."""
         return not self.partitions and not self.default_rows
 
 
 def plan_retention(using: str | None = None, days: int | None = None) -> RetentionPlan:
-    """What is past the limit in a database, oldest first. Changes nothing.
-
-    Args:
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-        days: the limit; ``PGBROKER["RETENTION_DAYS"]`` unless given.
-
-    Raises:
-        ConfigurationError: there is no such alias, or it is not PostgreSQL.
-        django.db.DatabaseError: the database is away, or the broker's migrations have not run there.
-    """
+    """Return the history that is past retention, oldest first. ``days`` overrides ``RETENTION_DAYS``."""
     settings = get_settings()
     policy = settings.retention_policy if days is None else settings.retention_policy.with_days(days)
     gateway = open_caller_gateway(using or current_database())

@@ -1,4 +1,4 @@
-"""Make the Django groups of the three roles, and keep their permissions complete. Called by ``pgbroker_roles``."""
+"""Create the Django groups for the viewer, operator and admin roles, and add their missing permissions."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -16,13 +16,13 @@ _APP = "django_pgbroker"
 
 @dataclass(frozen=True, slots=True)
 class RoleReport:
-    """What became of the group of one role.
+    """The changes to one role's group.
 
-    Args:
-        group: its name.
-        is_new: whether it was made.
-        added: codenames of the permissions it was given.
-        had: how many of those of its role it had before.
+    Attributes:
+        group: The group's name.
+        is_new: Whether the group was created.
+        added: The codenames of the permissions that were added.
+        had: The number of the role's permissions that the group already had.
     """
 
     group: str
@@ -32,23 +32,16 @@ class RoleReport:
 
 
 def list_permissions(role: Role) -> frozenset[str]:
-    """Codenames of all that a role may do: see every table of the broker, and its verbs and those of lesser roles."""
+    """Return a role's permission codenames: all view permissions, and the actions of this role and lower ones."""
     views = {f"view_{model._meta.model_name}" for model in apps.get_app_config(_APP).get_models()}
     return frozenset(views | {verb.permission for verb in ACTIONS if verb.role <= role})
 
 
 def create_roles(*, is_trial: bool = False) -> list[RoleReport]:
-    """Make the groups that are missing, and give each what it lacks; nothing that somebody added is taken away.
-
-    Args:
-        is_trial: only tell what would be done.
-
-    Returns:
-        A report a role, the least one first.
+    """Create missing groups and add missing permissions, without removing any. Return a report per role, lowest first.
 
     Raises:
-        ConfigurationError: the permissions do not exist yet, since migrate has not run.
-        django.db.DatabaseError: as the server answered.
+        ConfigurationError: The permissions don't exist yet, because ``migrate`` has not run.
     """
     with transaction.atomic(using=router.db_for_write(Group)):
         return [_complete(role, is_trial=is_trial) for role in Role]
@@ -62,7 +55,7 @@ def _complete(role: Role, *, is_trial: bool) -> RoleReport:
     had = set(group.permissions.values_list("pk", flat=True)) if group else set()
     missing = {codename: pk for codename, pk in permissions.items() if pk not in had}
     if not is_trial:
-        # another process may make it at this moment: the name is unique
+        # Another process may be creating the group too. Its name is unique.
         group = group or Group.objects.get_or_create(name=role.group_name)[0]
         group.permissions.add(*missing.values())
     return RoleReport(role.group_name, is_new, tuple(sorted(missing)), len(wanted) - len(missing))

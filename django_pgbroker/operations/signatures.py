@@ -1,4 +1,4 @@
-"""A job that is described and not stored yet: what callbacks and larger plans are made of. Made by ``JobType.s()``."""
+"""Signatures: jobs that have their arguments and options but are not enqueued yet. Workflows are built from them."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -25,7 +25,7 @@ class Chainable:
         """Return a `Chain` of this step and the next one. `a | b` is the same as `chain(a, b)`."""
         return Chainable.make_chain(self, other)
 
-    if not TYPE_CHECKING:  # or type checkers would let every name pass
+    if not TYPE_CHECKING:  # Otherwise, type checkers would accept any attribute.
 
         def __getattr__(self, name: str) -> Any:
             hint = ". Use .enqueue() instead." if name in ("delay", "apply_async") else ""
@@ -91,7 +91,7 @@ def refuse_keys(step: object, role: str) -> None:
 
 
 def show_step(value: object) -> str:
-    """What was given instead of a signature, and what to write."""
+    """Describe a value that was passed instead of a signature, with a hint for the error message."""
     if isinstance(value, JobType):
         return f"job type {value.name!r} (use {value.handler.__name__}.s(...) instead)"
     job_type = getattr(value, "job_type", None)

@@ -22,7 +22,7 @@ def scope_of_user(user: Any) -> Scope:
 
 
 def _read_allowed(user: Any, path: str) -> Scope:
-    """Cached on the user object, as Django caches permissions."""
+    """Call ``STAFF_TENANTS``. The result is cached on the user object, as Django caches permissions."""
     if not user.is_active:
         return NO_TENANT
     scope: Scope | None = getattr(user, "_pgbroker_tenants", None)
@@ -40,7 +40,7 @@ def _read_names(names: object, path: str) -> Scope:
 
 
 def require_row_security(alias: str) -> None:
-    """Refuse to serve particular tenants from a connection that would return the rows of all of them."""
+    """Raise ``ConfigurationError`` if a request for some tenants would read the rows of all tenants."""
     if is_limited() and not read_access(alias).obeys_rls:
         raise ConfigurationError(
             f"This request is limited to some tenants, but row-level security is not active on database {alias!r}. "

@@ -1,4 +1,4 @@
-"""Remember which forms have been submitted, as idempotency keys."""
+"""Detect repeated submissions of an admin form, using idempotency keys."""
 
 import time
 from collections.abc import Iterator

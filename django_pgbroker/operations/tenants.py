@@ -1,4 +1,4 @@
-"""Find a tenant by the name that a filter gives. For lists."""
+"""Look up a tenant by name."""
 
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.names import suggest
@@ -6,12 +6,7 @@ from django_pgbroker.models import Tenant
 
 
 def find_tenant(name: str, database: str) -> int:
-    """The id of the tenant of this name.
-
-    Raises:
-        InvalidOption: there is none; the message names similar ones.
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return a tenant's ID, or raise ``InvalidOption`` with a suggestion of similar names."""
     names = Tenant.objects.using(database)
     found = names.filter(name=name).values_list("pk", flat=True).first()
     if found is None:

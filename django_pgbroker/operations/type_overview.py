@@ -1,4 +1,4 @@
-"""Job types as operators see them: who quarantined which, and why. For ``pgbroker_types`` and ``pgbroker_status``."""
+"""List job types with their quarantine status and circuit breakers."""
 
 from dataclasses import dataclass
 from datetime import datetime
@@ -12,10 +12,12 @@ from django_pgbroker.registry import registry
 
 @dataclass(frozen=True, slots=True)
 class TypeOverview:
-    """One job type.
+    """A job type that is stored in the database.
 
-    ``is_declared`` says whether the code of this process has it; ``breakers`` are the names of those that guard it;
-    ``deaths`` are counted since ``deaths_since``.
+    Attributes:
+        is_declared: Whether it is registered in this process.
+        deaths: The number of worker crashes since ``deaths_since``.
+        breakers: The names of the circuit breakers that apply to it.
     """
 
     id: int
@@ -30,20 +32,11 @@ class TypeOverview:
 
     @property
     def is_quarantined(self) -> bool:
-        """Whether claims pass its jobs by."""
         return self.quarantined_at is not None
 
 
 def list_types(using: str | None = None, *, quarantined_only: bool = False) -> list[TypeOverview]:
-    """All job types that the database knows, those in quarantine first, then by name.
-
-    Args:
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-        quarantined_only: leave out all that are not in quarantine.
-
-    Raises:
-        django.db.DatabaseError: the database is away, or the broker's migrations have not run there.
-    """
+    """Return the job types in the database, quarantined types first, then by name."""
     database = using or current_database()
     guards: dict[int, list[str]] = {}
     for breaker in Breaker.objects.using(database).order_by("name"):
@@ -70,12 +63,7 @@ def list_types(using: str | None = None, *, quarantined_only: bool = False) -> l
 
 
 def find_type(name: str, using: str | None = None) -> TypeOverview:
-    """The job type of this name.
-
-    Raises:
-        UnknownJobType: there is none; the message names similar ones.
-        django.db.DatabaseError: as for ``list_types``.
-    """
+    """Return one job type, or raise ``UnknownJobType`` with a suggestion of similar names."""
     types = {each.name: each for each in list_types(using)}
     if name not in types:
         raise UnknownJobType(f"Job type {name!r} does not exist in the database. {suggest(name, types)}".rstrip())

@@ -1,4 +1,7 @@
-"""Orders to workers, audited and by permission: drain, stop, resize, leave a queue. Obeyed within a heartbeat."""
+"""Send control commands to workers: drain, stop, resize, and pause or resume a queue.
+
+A command is stored in the worker's row, and the worker applies it at its next heartbeat.
+"""
 
 from collections.abc import Callable
 from dataclasses import asdict, replace

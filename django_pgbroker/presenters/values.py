@@ -63,7 +63,7 @@ class Bar(NamedTuple):
 
 
 class ExactTime(NamedTuple):
-    """A time shown both exactly and relative to now, or in the admin by the clock of ``zone``."""
+    """A time shown both exactly and relative to now, or in the admin as the local time in ``zone``."""
 
     at: datetime
     zone: tzinfo | None = None
@@ -153,7 +153,7 @@ def error_excerpt(error_class: str | None, message: str | None) -> Styled | None
 
 
 def decision(title: str, when: datetime | None, actor: str | None, reason: str | None, tone: str = "") -> Section:
-    """Return who muted, quarantined or disabled something. The section is empty if nobody did."""
+    """Return a section with the actor who muted, quarantined or disabled an object. It is empty without ``when``."""
     return Section(title, [(_("Since"), when), (_("By"), actor), (_("Reason"), reason)] if when else (), tone=tone)
 
 

@@ -1,1 +1,1 @@
-"""One command a file: parse, delegate, print."""
+"""One module per command. Each parses its options, calls ``operations`` and prints the result."""

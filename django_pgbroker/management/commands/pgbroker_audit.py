@@ -1,4 +1,4 @@
-"""``manage.py pgbroker_audit``: who did what to jobs, queues and workers, newest first."""
+"""``manage.py pgbroker_audit``: list audit log entries, newest first."""
 
 from argparse import Namespace
 
@@ -13,8 +13,6 @@ from django_pgbroker.operations.audit_log import AuditQuery, read_audit
 
 
 class Command(BrokerCommand):
-    """Prints entries of the audit log."""
-
     id_options = ("job",)
     help = (
         "List audit log entries, newest first. The log records actions taken in the admin, by commands and from code."
@@ -27,7 +25,6 @@ manage.py pgbroker_audit --queue mail --until 2026-11-30T08:00+01:00
 """
 
     def add_arguments(self, parser: CommandParser) -> None:
-        """Declare the options."""
         parser.add_argument("--actor", help="Show actions by this actor (exact match).")
         parser.add_argument("--action", help="Show only this action, such as job.cancel or queue.pause.")
         parser.add_argument(
@@ -46,7 +43,6 @@ manage.py pgbroker_audit --queue mail --until 2026-11-30T08:00+01:00
         self.add_read_options(parser)
 
     def run(self, options: Namespace) -> None:
-        """Read one page and print it."""
         query = AuditQuery(
             actor=options.actor,
             action=options.action,

@@ -1,4 +1,4 @@
-"""``manage.py pgbroker_bench``: figures of this machine, as ratios to a floor measured in the same run."""
+"""``manage.py pgbroker_bench``: run a benchmark and compare it with a baseline from the same run."""
 
 import json
 import sys
@@ -31,14 +31,14 @@ from django_pgbroker.domain.plurals import counted
 from django_pgbroker.management.printable_command import PrintableCommand
 from django_pgbroker.operations.schedules.tick_work import MAX_TOGETHER
 
-#: What a shell reports for a process that Ctrl-C ended.
+#: The shell's status for Ctrl-C.
 _STOPPED = 130
 
 _A_DAY = 86_400
 
 
 class Option(NamedTuple):
-    """An option with a number, and the bounds of what is possible."""
+    """A numeric option and its allowed range."""
 
     default: float
     low: float
@@ -47,7 +47,7 @@ class Option(NamedTuple):
 
 
 class Measurement(NamedTuple):
-    """One thing to measure: what ``--help`` says of it, its options, and the function that does it."""
+    """A benchmark's help text, options and function."""
 
     help: str
     example: str
@@ -161,7 +161,7 @@ MEASUREMENTS = {
 
 
 class Command(PrintableCommand):
-    """Measures in a database of its own on the project's server, which is dropped afterwards."""
+    """Runs a benchmark in a temporary database on the project's server."""
 
     help = (
         "Run a benchmark in a temporary database and compare the result with a baseline from the same run. Example: "
@@ -170,7 +170,7 @@ class Command(PrintableCommand):
     )
 
     def add_arguments(self, parser: ArgumentParser) -> None:
-        """Declare the measurements, each with its options."""
+        """Add a subcommand for each benchmark."""
         measurements = parser.add_subparsers(dest="what", required=True, title="benchmarks", metavar="BENCHMARK")
         for what, measurement in MEASUREMENTS.items():
             example = f"Example: manage.py pgbroker_bench {what} {measurement.example}"
@@ -183,7 +183,7 @@ class Command(PrintableCommand):
                     help=f"{option.help} Defaults to {option.default:,.10g}.",
                 )
             for common in ("--settings", "--pythonpath"):
-                # Django has read them before; they may stand behind the measurement too
+                # Django has already read these options, but they are also allowed after the benchmark's name.
                 one.add_argument(common, default=SUPPRESS, help=SUPPRESS)
             one.add_argument("--json", action="store_true", help="Print one JSON object. Progress goes to stderr.")
             one.add_argument(
@@ -227,11 +227,6 @@ class Command(PrintableCommand):
                 )
 
     def handle(self, *, what: str, **options: Any) -> None:
-        """Measure and print.
-
-        Raises:
-            CommandError: the options or the database cannot be used, or what was measured is worth nothing.
-        """
         alias = options["database"] or current_database()
         own = {
             name: options[name]
@@ -268,7 +263,7 @@ class Command(PrintableCommand):
 
 
 def _number(option: Option) -> Callable[[str], float]:
-    """Read a number within the bounds; a whole one where these are."""
+    """Return a parser for a number in the option's range. It requires an integer if the default is one."""
     kind = float if isinstance(option.default, float) else int
 
     def read(text: str) -> float:
@@ -284,7 +279,7 @@ def _number(option: Option) -> Callable[[str], float]:
 
 
 def _check(what: str, own: dict[str, Any], alias: str, *, explain: bool) -> None:
-    """What no single option can tell."""
+    """Validate the database and the combination of options."""
     if alias not in connections:
         raise CommandError(f"Unknown database alias {alias!r}. Choose one of: {', '.join(connections)}.")
     if connections[alias].vendor != "postgresql":

@@ -1,4 +1,4 @@
-"""``manage.py pgbroker_breakers``: list circuit breakers, show one with its history, open and close them by hand."""
+"""``manage.py pgbroker_breakers``: list, show, open and close circuit breakers."""
 
 from argparse import Namespace
 from dataclasses import asdict

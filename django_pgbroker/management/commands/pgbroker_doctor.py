@@ -1,4 +1,4 @@
-"""``manage.py pgbroker_doctor``: what is wrong with the broker's database, and what to do. For people and for cron."""
+"""``manage.py pgbroker_doctor``: check the database and workers for problems, and suggest fixes."""
 
 import json
 import sys
@@ -17,7 +17,7 @@ from django_pgbroker.management.database_command import DatabaseCommand, add_dat
 from django_pgbroker.operations.doctor.examination import DISPLAY_NAMES, Diagnosis, examine
 from django_pgbroker.operations.doctor.finding import Level
 
-#: Told apart from findings: nothing could be examined.
+#: The exit status if no check could run.
 _FAILED = 3
 
 _EXIT_STATUS = {Level.OK: 0, Level.WARNING: 1, Level.ALARM: 2}
@@ -47,32 +47,24 @@ thresholds are listed in docs/how-to/doctor.md.
 
 
 class Command(DatabaseCommand):
-    """``manage.py pgbroker_doctor [--json] [--database ALIAS]``."""
-
     covers_all_databases = True
     exit_statuses = (*_EXIT_STATUS.values(), _FAILED)
     help = "Check the database and workers for problems and suggest fixes. Changes nothing."
-    # the doctor is asked when something is wrong: a failing check elsewhere shall not keep it from looking
+    # The doctor is needed when something is wrong, so a failing system check must not stop it.
     requires_system_checks = []
 
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
-        """Add exit status and the description of the JSON to ``--help``."""
+        """Add the exit statuses and the JSON format to ``--help``."""
         parser = super().create_parser(prog_name, subcommand, epilog=JSON_HELP, **kwargs)
         parser.formatter_class = RawDescriptionHelpFormatter
         return parser
 
     def add_arguments(self, parser: CommandParser) -> None:
-        """Declare the options."""
         parser.add_argument("--json", action="store_true", help="Print one JSON object instead of text.")
         add_database_option(parser)
 
     def handle_database(self, *, database: str, **options: Any) -> None:
-        """Examine, print, and leave with the status of the worst finding.
-
-        Raises:
-            CommandError: the database cannot be used.
-            SystemExit: there are warnings or alarms.
-        """
+        """Run the checks, print the findings, and exit with the status of the most severe one."""
         try:
             diagnosis = examine(database)
         except ConfigurationError as error:

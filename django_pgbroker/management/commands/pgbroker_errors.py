@@ -1,4 +1,4 @@
-"""``manage.py pgbroker_errors``: which faults there are, what one is, and what operators do about it."""
+"""``manage.py pgbroker_errors``: list, show and manage error groups."""
 
 from argparse import BooleanOptionalAction, Namespace
 
@@ -15,7 +15,7 @@ from django_pgbroker.management.paging import add_limit_option, read_fingerprint
 from django_pgbroker.operations.audit_log import AuditQuery, read_audit
 from django_pgbroker.operations.failures import error_groups
 
-#: So many acts are shown with one error.
+#: The number of audit entries that ``show`` prints.
 _SHOWN_ACTS = 20
 
 

@@ -1,4 +1,4 @@
-"""``manage.py pgbroker_groups``: list run groups, show one, draw what waits for what, cancel, redrive and seal them."""
+"""``manage.py pgbroker_groups``: list, show, draw, cancel, redrive and seal run groups."""
 
 from argparse import BooleanOptionalAction, Namespace
 from functools import partial
@@ -20,7 +20,7 @@ from django_pgbroker.operations.job_changes import Matches
 from django_pgbroker.operations.workflows.dependency_graph import MAX_NODES, read_group_graph, read_job_graph
 from django_pgbroker.operations.workflows.group_overview import find_group, list_groups
 
-#: So many acts are shown with one group.
+#: The number of audit entries that ``show`` prints.
 _SHOWN_ACTS = 20
 
 
@@ -113,11 +113,7 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
             write_group_detail(self.stdout, detail, acts)
 
     def graph(self, options: Namespace) -> None:
-        """Read a graph and draw it.
-
-        Raises:
-            CommandError: neither a group nor a job was given, or both.
-        """
+        """Draw the dependency graph of a run group or a job."""
         if (options.group is None) == (options.job is None):
             raise CommandError("Pass exactly one of GROUP and --job.")
         home = None

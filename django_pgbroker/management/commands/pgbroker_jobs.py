@@ -1,4 +1,4 @@
-"""``manage.py pgbroker_jobs``: list jobs, look at one, and do to them what operators do."""
+"""``manage.py pgbroker_jobs``: list, show and change jobs."""
 
 from argparse import Namespace
 from functools import partial

@@ -1,4 +1,4 @@
-"""``manage.py pgbroker_queues``: list queues, pause and resume them, change their ageing, purge what is pending."""
+"""``manage.py pgbroker_queues``: list, pause, resume, configure and purge queues."""
 
 from argparse import Namespace
 from dataclasses import asdict

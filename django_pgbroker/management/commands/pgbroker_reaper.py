@@ -1,11 +1,11 @@
-"""``manage.py pgbroker_reaper``: recovers, expires, measures and tidies, beside workers with ``--no-maintenance``."""
+"""``manage.py pgbroker_reaper``: run the cleanup tasks for workers that use ``--no-maintenance``."""
 
 from django_pgbroker.maintenance.duties import REAPER_DUTIES
 from django_pgbroker.management.duty_command import DutyCommand
 
 
 class Command(DutyCommand):
-    """The duties that keep the broker tidy, in a process of their own; any number of such processes may run."""
+    """Any number of these processes can run at once."""
 
     help = (
         "Run the cleanup maintenance tasks: recover jobs from lost workers, expire jobs, manage partitions and "

@@ -1,4 +1,4 @@
-"""``manage.py pgbroker_redrive``: send dead letters back to their queues, as the same jobs."""
+"""``manage.py pgbroker_redrive``: return dead letters to their queues."""
 
 from argparse import Namespace
 

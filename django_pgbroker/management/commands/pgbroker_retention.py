@@ -1,4 +1,4 @@
-"""``manage.py pgbroker_retention``: drop the history that is past its time now, or show what would go."""
+"""``manage.py pgbroker_retention``: delete old history now, or preview what would be deleted."""
 
 import json
 import threading
@@ -55,29 +55,21 @@ an acknowledgement by at most 200 ms.
 
 
 class Command(DatabaseCommand):
-    """``manage.py pgbroker_retention [--dry-run [--days N]] [--json] [--database ALIAS]``."""
-
     help = "Delete old job history, as set by PGBROKER['RETENTION_DAYS'] and PGBROKER['RETENTION']."
 
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
-        """Add the description of the JSON to ``--help``."""
+        """Add the JSON format to ``--help``."""
         parser = super().create_parser(prog_name, subcommand, epilog=JSON_HELP, **kwargs)
         parser.formatter_class = RawDescriptionHelpFormatter
         return parser
 
     def add_arguments(self, parser: CommandParser) -> None:
-        """Declare the options."""
         parser.add_argument("--dry-run", action="store_true", help="Show what would be deleted without deleting it.")
         parser.add_argument("--days", type=int, help="Preview a different retention period. Requires --dry-run.")
         parser.add_argument("--json", action="store_true", help="Print one JSON object instead of text.")
         add_database_option(parser)
 
     def handle_database(self, *, dry_run: bool, days: int | None, database: str, **options: Any) -> None:
-        """Show or drop.
-
-        Raises:
-            CommandError: the options or the database cannot be used, or a partition could not go.
-        """
         if days is not None and not dry_run:
             raise CommandError(
                 "--days requires --dry-run. To change the retention period, set PGBROKER['RETENTION_DAYS']."

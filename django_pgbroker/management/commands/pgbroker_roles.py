@@ -1,4 +1,4 @@
-"""``manage.py pgbroker_roles``: make the Django groups of the three roles, or complete them."""
+"""``manage.py pgbroker_roles``: create the Django groups for the three roles, and add missing permissions."""
 
 from argparse import Namespace
 from dataclasses import asdict
@@ -11,8 +11,6 @@ from django_pgbroker.operations.roles import RoleReport, create_roles
 
 
 class Command(BrokerCommand):
-    """Makes groups, and gives them the permissions of their role."""
-
     help = (
         "Create the groups 'pgbroker viewer', 'pgbroker operator' and 'pgbroker admin', and add any missing "
         "permissions. Permissions are never removed, so you can run this after every upgrade."
@@ -23,14 +21,12 @@ manage.py pgbroker_roles
 """
 
     def add_arguments(self, parser: CommandParser) -> None:
-        """Declare the options."""
         parser.add_argument(
             "--dry-run", action="store_true", help="Show what would be added without changing anything."
         )
         parser.add_argument("--json", action="store_true", help="Print one JSON object instead of text.")
 
     def run(self, options: Namespace) -> None:
-        """Make them, and tell what was added."""
         reports = create_roles(is_trial=options.dry_run)
         if options.json:
             write_json(self.stdout, {"is_dry_run": options.dry_run, "roles": [asdict(each) for each in reports]})

@@ -1,4 +1,4 @@
-"""``manage.py pgbroker_run JOB_ID``: run one job here, in the foreground, where breakpoints work."""
+"""``manage.py pgbroker_run JOB_ID``: run one job in the main thread, so that breakpoints work."""
 
 import sys
 from argparse import ArgumentParser
@@ -23,8 +23,6 @@ NOT_CLAIMED = 2
 
 
 class Command(DatabaseCommand):
-    """One job, in the main thread."""
-
     id_options = ("job_id",)
     help = (
         "Run one pending job in the main thread, so that breakpoint() works. The job is claimed and recorded as in a "
@@ -32,18 +30,12 @@ class Command(DatabaseCommand):
     )
 
     def add_arguments(self, parser: ArgumentParser) -> None:
-        """Declare the options."""
         parser.add_argument("job_id", type=int, metavar="JOB_ID", help="The job ID.")
         parser.add_argument("--now", action="store_true", help="Run a scheduled job before it is due.")
         add_database_option(parser)
 
     def handle_database(self, *, job_id: int, now: bool, database: str, **_: Any) -> None:
-        """Run the job.
-
-        Raises:
-            CommandError: the job cannot be claimed (status 2), or the database cannot be used.
-        """
-        # the queue is that of the job, found out when it is looked up
+        # This queue is a placeholder until the job has been looked up.
         options = WorkerOptions((QueueShare("default"),), concurrency=1, database=database)
         try:
             check_database(database)

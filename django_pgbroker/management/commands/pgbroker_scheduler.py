@@ -1,11 +1,11 @@
-"""``manage.py pgbroker_scheduler``: makes jobs due, beside workers with ``--no-maintenance``."""
+"""``manage.py pgbroker_scheduler``: run the scheduling tasks for workers that use ``--no-maintenance``."""
 
 from django_pgbroker.maintenance.duties import SCHEDULER_DUTIES
 from django_pgbroker.management.duty_command import DutyCommand
 
 
 class Command(DutyCommand):
-    """The duties that make jobs due, in a process of their own; any number of such processes may run."""
+    """Any number of these processes can run at once."""
 
     help = (
         "Run the scheduling maintenance tasks: make due jobs pending, enqueue jobs for schedules, resolve "

@@ -1,4 +1,4 @@
-"""``manage.py pgbroker_schedules``: list schedules, see when they are due and what came of it, and change them."""
+"""``manage.py pgbroker_schedules``: list, preview, create, change and sync schedules."""
 
 from argparse import Namespace
 from datetime import timedelta
@@ -54,7 +54,7 @@ from django_pgbroker.operations.schedules.schedule_sync import SyncReport, sync_
 from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.runtime.schedule_secrets import redact_definition
 
-#: So many acts are shown with one schedule.
+#: The number of audit entries that ``show`` prints.
 _SHOWN_ACTS = 20
 
 _EXAMPLE = "--job shop.report --cron '0 7 * * mon-fri' --tz Europe/Berlin"
@@ -203,7 +203,7 @@ manage.py pgbroker_schedules sync
             write_schedule_detail(self.stdout, detail, acts)
 
     def upcoming(self, options: Namespace) -> None:
-        """Read what is due next and print it."""
+        """List the schedules that are due next."""
         until = read_clock(options.database) + options.within
         found = list_upcoming(until, limit=options.limit, using=options.database)
         if options.json:
@@ -213,7 +213,7 @@ manage.py pgbroker_schedules sync
             write_rows(self.stdout, UPCOMING_HEAD, rows, empty="No schedules are due in this period.")
 
     def check_definition(self, options: Namespace) -> None:
-        """Work out when a definition would be due and print it."""
+        """Preview the run times of a definition."""
         words = collect_words(options)
         preview = preview_schedule(words, using=options.database, count=options.count, now=options.as_of)
         if options.json:
@@ -264,11 +264,7 @@ manage.py pgbroker_schedules sync
         self.stderr.write(_count(found), lambda text: text)
 
     def sync(self, options: Namespace) -> None:
-        """Sync and print what came of it.
-
-        Raises:
-            CommandError: some were refused, or are held by another transaction.
-        """
+        """Sync the declared schedules. Raise ``CommandError`` if any are refused or locked."""
         report = sync_schedules(using=options.database, source="command")
         if options.json:
             write_json(self.stdout, vars(report))

@@ -1,4 +1,4 @@
-"""``manage.py pgbroker_signals``: list the signals that jobs wait for and those that were sent, and send one."""
+"""``manage.py pgbroker_signals``: list and send workflow signals."""
 
 from argparse import Namespace
 from typing import Any
@@ -50,7 +50,7 @@ manage.py pgbroker_signals send paid-order-7 --payload '{"by": "finance"}'
 
     def list_all(self, options: Namespace) -> None:
         awaited, sent = AwaitedSignals((), has_more=False), Page((), None)
-        # a page after the first goes on with those that were sent
+        # Only the first page includes awaited signals.
         if options.state != _SENT and options.after is None:
             awaited = list_awaited_signals(options.database)
         if options.state != _AWAITED:

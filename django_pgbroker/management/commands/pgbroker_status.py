@@ -1,4 +1,4 @@
-"""Print how the broker stands: queues, workers, unknown job types. For people and for scripts; or watch it live."""
+"""``manage.py pgbroker_status``: show the status of queues, workers and schedules, once or as a live dashboard."""
 
 import json
 from argparse import ArgumentTypeError, Namespace, RawDescriptionHelpFormatter
@@ -40,7 +40,7 @@ except ModuleNotFoundError as missing:
         raise
     StatusBoard = None  # type: ignore[assignment, misc]
 
-#: Seconds between two pictures of ``--watch``.
+#: The default refresh interval of ``--watch``.
 _WATCH_SECONDS = 2.0
 
 JSON_HELP = """
@@ -75,18 +75,15 @@ The exit status is 0 whenever the database can be queried.
 
 
 class Command(DatabaseCommand):
-    """``manage.py pgbroker_status [--json | --watch [SECONDS]] [--database ALIAS]``."""
-
     help = "Show the status of queues, workers and schedules."
 
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
-        """Add the description of the JSON to ``--help``."""
+        """Add the JSON format to ``--help``."""
         parser = super().create_parser(prog_name, subcommand, epilog=JSON_HELP, **kwargs)
         parser.formatter_class = RawDescriptionHelpFormatter
         return parser
 
     def add_arguments(self, parser: CommandParser) -> None:
-        """Declare the options."""
         parser.add_argument("--json", action="store_true", help="Print one JSON object instead of text.")
         parser.add_argument(
             "--watch",
@@ -103,7 +100,6 @@ class Command(DatabaseCommand):
         return get_settings().databases if options.watch is None else super().choose_databases(options)
 
     def handle_database(self, *args: Any, **options: Any) -> None:
-        """Read the overview and print it."""
         database = options["database"]
         try:
             if options["watch"] is not None:

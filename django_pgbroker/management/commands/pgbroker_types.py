@@ -1,4 +1,4 @@
-"""``manage.py pgbroker_types``: list job types, show one, put them into quarantine and release them."""
+"""``manage.py pgbroker_types``: list, show, quarantine and release job types."""
 
 from argparse import Namespace
 from dataclasses import asdict

@@ -1,4 +1,4 @@
-"""``manage.py pgbroker_worker``: run jobs, and the maintenance duties beside them."""
+"""``manage.py pgbroker_worker``: run jobs and maintenance tasks."""
 
 import logging
 import os
@@ -55,13 +55,13 @@ class Place(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> "Place":
-        """Read ``2/3:7``; ``ValueError`` for all else."""
+        """Parse a value such as ``2/3:7``, or raise ``ValueError``."""
         number, processes, control_pipe = map(int, text.replace("/", ":").split(":"))
         return cls(number, processes, control_pipe)
 
 
 class Command(PrintableCommand):
-    """A worker: any number may run, on any number of machines."""
+    """Runs one worker or a supervisor of several. Any number can run, on any number of hosts."""
 
     help = (
         "Run jobs from one or more queues. On SIGTERM or Ctrl-C, the worker finishes its running jobs and exits. A "
@@ -73,7 +73,6 @@ class Command(PrintableCommand):
     _is_verbose = False
 
     def add_arguments(self, parser: ArgumentParser) -> None:
-        """Declare the options."""
         parser.add_argument(
             "--queues",
             help="Serve these queues, as a comma-separated list of name[:weight]. Defaults to 'default', the "
@@ -150,11 +149,6 @@ class Command(PrintableCommand):
     def handle(
         self, *, processes: int | None, process: Place | None, no_maintenance: bool, probe: bool, **options: Any
     ) -> None:
-        """Run the worker, or the supervisor of several.
-
-        Raises:
-            CommandError: the options or the database cannot be used.
-        """
         try:
             refuse_windows()
             refuse_green_threads()
@@ -164,7 +158,7 @@ class Command(PrintableCommand):
             self._health = read_health_place(process.number if process else 1, **options)
             self._is_verbose = options["verbosity"] >= 2
             if process:
-                # The processes take turns at the databases.
+                # Processes are assigned to the databases round-robin.
                 rank, index = divmod(process.number - 1, len(workers))
                 workers, no_maintenance = [workers[index]], no_maintenance or rank >= DUTY_PROCESSES
             for each in workers:
@@ -191,7 +185,7 @@ class Command(PrintableCommand):
             sys.exit(status)
 
     def _announce(self, options: WorkerOptions, processes: int | None, *, with_maintenance: bool) -> None:
-        """Say what is about to run and what it needs, or refuse it."""
+        """Check the connection budget and print the startup line."""
         budget = check_connections(options, processes or 1, with_maintenance=with_maintenance)
         who = "worker" if processes is None else "supervisor"
         size = options.describe_capacity()
@@ -299,7 +293,7 @@ class Command(PrintableCommand):
         return status
 
     def _leave_at_once(self, status: int) -> NoReturn:
-        """Handlers that were given up on may hold threads, such as an event loop's, that Python would wait for."""
+        """Exit without joining threads. Abandoned handlers may occupy threads that Python would wait for."""
         flush_announcements()
         exit_after(_FLUSH_SECONDS + exit_delay(), status)
         flush_spans()
@@ -310,7 +304,7 @@ class Command(PrintableCommand):
 
 
 def _close_connections() -> None:
-    """A supervisor needs none, nor a pool that keeps some ready."""
+    """Close all connections and connection pools, which a supervisor doesn't need."""
     for connection in connections.all(initialized_only=True):
         connection.close()
         if connection.vendor == "postgresql":

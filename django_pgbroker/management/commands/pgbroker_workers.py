@@ -1,4 +1,4 @@
-"""``manage.py pgbroker_workers``: list workers, drain, stop and resize them, have one leave a queue."""
+"""``manage.py pgbroker_workers``: list workers and send them control commands."""
 
 from argparse import Namespace
 from dataclasses import asdict

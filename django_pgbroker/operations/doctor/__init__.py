@@ -1,1 +1,1 @@
-"""The doctor: looks at the server, the tables and the workers, and says what is wrong and what to do about it."""
+"""The checks of ``pgbroker_doctor``. Each inspects the server, tables or workers and returns a ``Finding``."""

@@ -1,4 +1,4 @@
-"""Examine what can go wrong when the database is restored or replicated. Listed in ``examination``."""
+"""Check for problems with restored databases and logical replication."""
 
 from django_pgbroker.operations.doctor.finding import Finding, Level, Subject
 from django_pgbroker.store.replication import find_lagging_sequences, inspect_publications

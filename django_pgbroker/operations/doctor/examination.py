@@ -1,4 +1,4 @@
-"""Run every examination, each by itself. Called by ``pgbroker_doctor``."""
+"""The list of the doctor's checks, and the function that runs them."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -26,10 +26,10 @@ from django_pgbroker.operations.doctor.finding import SEVERITY, Finding, Level, 
 from django_pgbroker.operations.installation import require_installed
 from django_pgbroker.runtime.connections import open_gateway
 
-#: The doctor itself shall hold up nobody.
+#: The doctor must not block other sessions.
 _TIMEOUTS = {"statement_timeout": "10s", "lock_timeout": "1s"}
 
-#: What is examined, by topic, in the order of the report.
+#: The checks by topic, in the order of the report.
 EXAMINATIONS: dict[str, Callable[[Subject], Finding]] = {
     "migrations": schema.examine_migrations,
     "indexes": schema.examine_indexes,
@@ -94,20 +94,17 @@ class Diagnosis:
 
     @property
     def level(self) -> Level:
-        """The worst level among the findings; what could not be seen counts as good."""
+        """The most severe level among the findings. ``UNSEEN`` counts as ``OK``."""
         worst = max((finding.level for finding in self.findings.values()), key=SEVERITY.index)
         return Level.OK if worst is Level.UNSEEN else worst
 
 
 def examine(using: str | None = None) -> Diagnosis:
-    """Look at everything. Changes nothing, locks nothing for long, and goes on where one look fails.
-
-    Args:
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+    """Run all checks, which are read-only. A check that fails with a database error doesn't stop the others.
 
     Raises:
-        ConfigurationError: there is no such alias, it is not PostgreSQL, or our tables are not in it.
-        django.db.DatabaseError, psycopg.Error: the database is away.
+        ConfigurationError: The alias does not exist, is not PostgreSQL or has not been migrated.
+        django.db.DatabaseError, psycopg.Error: The database is unreachable.
     """
     database = using or current_database()
     require_installed(database)

@@ -1,4 +1,4 @@
-"""What an examination says: a level, the figures, a remedy. Used by every examination and by ``pgbroker_doctor``."""
+"""The input and the result of a doctor check."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -9,7 +9,7 @@ from django_pgbroker.store.gateway import Gateway
 
 
 class Level(StrEnum):
-    """How bad it is; ``UNSEEN`` could not be examined, and is neither good nor bad."""
+    """The severity of a finding. ``UNSEEN`` means that the check could not run in full."""
 
     OK = "ok"
     UNSEEN = "unseen"
@@ -17,19 +17,18 @@ class Level(StrEnum):
     ALARM = "alarm"
 
 
-#: From harmless to bad.
+#: From least to most severe.
 SEVERITY = (Level.OK, Level.UNSEEN, Level.WARNING, Level.ALARM)
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """The outcome of one examination.
+    """The result of one check.
 
-    Args:
-        level: how bad it is.
-        summary: one sentence with the figures that matter.
-        remedy: what to do; empty where nothing is to be done.
-        figures: the same and more, for scripts; plain values, lists and dicts.
+    Attributes:
+        summary: One sentence with the key numbers.
+        remedy: The suggested fix, or an empty string.
+        figures: Details for scripts, as plain values, lists and dicts.
     """
 
     level: Level
@@ -39,14 +38,14 @@ class Finding:
 
 
 class Subject(NamedTuple):
-    """What is examined: the alias, and a connection of the broker's own to it."""
+    """The alias to check, and the doctor's dedicated connection to it."""
 
     database: str
     gateway: Gateway
 
 
 def judge(value: float, warning_from: float, alarm_from: float) -> Level:
-    """The level of a figure that is the worse the larger it is."""
+    """Return the level for a value, where higher is worse."""
     if value >= alarm_from:
         return Level.ALARM
     return Level.WARNING if value >= warning_from else Level.OK

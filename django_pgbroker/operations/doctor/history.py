@@ -1,4 +1,4 @@
-"""Examine the partitions of the history: enough ahead, none stranded, none overdue. Listed in ``examination``."""
+"""Check the partitions of the history tables, and retention."""
 
 from collections.abc import Iterable
 from datetime import datetime, timedelta
@@ -22,15 +22,15 @@ from django_pgbroker.store.retention import (
 
 _PARENTS = ("archived_job_finished", "execution")
 
-#: Every look-up by id visits all of them and locks four relations in each.
+#: Each lookup by ID searches all partitions and locks four relations in each.
 _MANY_PARTITIONS = 60
 
-#: Retention comes every ten minutes; days later it has a reason not to get through.
+#: Retention runs every ten minutes, so a delay of days means that something is blocking it.
 _OVERDUE_DAYS = 2
 
 
 def examine_partitions(subject: Subject) -> Finding:
-    """Whether the present and the coming days have partitions, and how many there are."""
+    """Check that partitions exist for the coming days, and that there are not too many."""
     now = inspect_server(subject.gateway).read_at
     partitions = list_partitions(subject.gateway)
     ahead = {parent: _days_ahead(partitions, parent, now) for parent in _PARENTS}
@@ -58,7 +58,7 @@ def examine_partitions(subject: Subject) -> Finding:
 
 
 def examine_default_partitions(subject: Subject) -> Finding:
-    """Whether rows landed where no partition was ready for them."""
+    """Check for rows that were inserted when no matching partition existed."""
     found = count_default_rows(subject.gateway, get_settings().retention_days)
     total = sum(each.rows for each in found)
     figures = {each.parent: each.rows for each in found}
@@ -76,7 +76,7 @@ def examine_default_partitions(subject: Subject) -> Finding:
 
 
 def examine_retention(subject: Subject) -> Finding:
-    """Whether old history is being deleted, and whether the rules name anything unknown."""
+    """Check that old history is being deleted, and that the names in retention rules exist."""
     policy = get_settings().retention_policy
     days = policy.partition_days
     overdue = find_old_partitions(subject.gateway, days + _OVERDUE_DAYS) if days else []
@@ -136,7 +136,7 @@ def _list_unknown_names(subject: Subject, policy: RetentionPolicy) -> list[str]:
 
 
 def _days_ahead(partitions: Iterable[Partition], parent: str, now: datetime) -> float:
-    """How far the partitions reach from now on without a gap."""
+    """Return the number of days from now that the partitions cover without a gap."""
     reach = now
     for each in sorted(
         (each for each in partitions if each.parent == parent and not each.is_default),

@@ -1,4 +1,4 @@
-"""Examine the database roles and row-level security. Listed in ``examination``."""
+"""Check the database roles and row-level security."""
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.plurals import counted

@@ -1,4 +1,4 @@
-"""Examine where the jobs of schedules would wait, before they do. Listed in ``examination``."""
+"""Check that the jobs that schedules will create have a worker and an unpaused queue."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -18,13 +18,13 @@ from django_pgbroker.operations.overview import presence_of
 from django_pgbroker.operations.pipeline.prepare import decide
 from django_pgbroker.registry import registry
 
-#: Schedules that the figures name, of each obstacle.
+#: The maximum number of schedules that are listed for each problem.
 _MAX_NAMED = 100
 
-#: Schedules whose jobs are looked at, those first that are due next.
+#: The maximum number of schedules to check, starting with those that are due next.
 _MAX_EXAMINED = 10_000
 
-#: Workers of a queue may be started for the night: who serves it counts for what is due within this.
+#: A queue's workers may only run at night, so a missing worker counts only for schedules that are due this soon.
 _SOON = timedelta(days=1)
 
 _CALLBACKS = ("on_completed", "on_failed", "on_ended")
@@ -36,7 +36,7 @@ _REMEDY = (
 
 
 class _Aim(NamedTuple):
-    """Jobs of a schedule: their type, their queue as far as it can be told, and whether they are due soon."""
+    """A job that a schedule creates. ``queue`` is ``None`` if this process cannot determine it."""
 
     schedule: str
     job_type: str
@@ -45,14 +45,14 @@ class _Aim(NamedTuple):
 
 
 class _Service(NamedTuple):
-    """What one live worker does: names of queues, and of job types."""
+    """The names of the queues and job types that one live worker handles."""
 
     queues: frozenset[str]
     job_types: frozenset[str]
 
 
 class _Obstacles(NamedTuple):
-    """Names of schedules by what their jobs would wait for."""
+    """Schedule names, grouped by the reason why their jobs would not run."""
 
     unknown_types: dict[str, list[str]]
     paused_queues: dict[str, list[str]]
@@ -61,7 +61,6 @@ class _Obstacles(NamedTuple):
 
 
 def examine_schedule_targets(subject: Subject) -> Finding:
-    """Whether the jobs that schedules make wait for nobody."""
     aims = list(dict.fromkeys(_list_aims(subject.database)))
     services = _read_services(subject.database, {each.job_type for each in aims})
     found = _find_obstacles(aims, services, _find_paused(subject.database, aims))
@@ -85,7 +84,7 @@ def _list_aims(database: str) -> Iterator[_Aim]:
 
 
 def _list_jobs(definition: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-    """The jobs of a definition as it is stored, which is not read anew: that would walk every calendar."""
+    """Return the jobs in a stored definition. It isn't parsed, because that would evaluate every calendar."""
     group = definition.get("run_group")
     jobs = [definition] if group is None else [*group["jobs"].values(), *(group.get(each) for each in _CALLBACKS)]
     return (each for each in jobs if each is not None and "job" in each)
@@ -97,18 +96,18 @@ def _canonical(job_type: str) -> str:
 
 
 def _queue_of(job: Mapping[str, Any], tenant: str) -> str | None:
-    """As far as this process can tell."""
+    """Return the job's queue, as far as this process can determine it."""
     known = registry.find(job["job"])
     if known is None:
         return job.get("queue")
     try:
         return decide(known, JobOptions(queue=job.get("queue"), tenant=tenant), get_settings()).queue
     except PgbrokerError:
-        return None  # the scheduler will say so
+        return None  # The scheduler reports this error.
 
 
 def _read_services(database: str, wanted: Iterable[str]) -> list[_Service]:
-    """Of all live workers, as far as these job types go."""
+    """Return the queues of each live worker, and the ``wanted`` job types that it handles."""
     names = dict(JobType.objects.using(database).filter(name__in=list(wanted)).values_list("pk", "name"))
     running = Worker.objects.using(database).running().annotate(read_at=Clock())
     return [
@@ -128,7 +127,7 @@ def _find_paused(database: str, aims: Iterable[_Aim]) -> frozenset[str]:
 
 
 def _find_obstacles(aims: Iterable[_Aim], services: Sequence[_Service], paused: frozenset[str]) -> _Obstacles:
-    """While no worker lives, none of what workers do not do: ``workers`` tells that."""
+    """Ignore missing workers if there are no live workers at all, because the ``workers`` check reports that."""
     found = _Obstacles(defaultdict(list), defaultdict(list), defaultdict(list), defaultdict(list))
     taken = {name for each in services for name in each.job_types}
     served = {name for each in services for name in each.queues}

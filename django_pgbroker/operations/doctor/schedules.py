@@ -1,4 +1,4 @@
-"""Examine the schedules: late, failing, unlike the code. Listed in ``examination``."""
+"""Check for schedules that are late, failing or out of sync with the code."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import timedelta
@@ -22,12 +22,12 @@ from django_pgbroker.runtime.schedule_secrets import decrypt_definition
 
 _ALARM_AFTER = timedelta(minutes=5)
 
-#: Schedules that the figures name.
+#: The maximum number of schedules that a finding lists.
 _MAX_NAMED = 100
 
 
 def examine_schedules(subject: Subject) -> Finding:
-    """Whether a scheduler comes for those that are due."""
+    """Check that a scheduler is processing the due schedules."""
     health = read_schedule_health(subject.database)
     late = list(_list_late(subject.database))
     figures = {
@@ -51,7 +51,7 @@ def examine_schedules(subject: Subject) -> Finding:
 
 
 def examine_failing_schedules(subject: Subject) -> Finding:
-    """Whether there are some whose occurrences cannot be made."""
+    """Check for schedules whose occurrences cannot be created."""
     active = Schedule.objects.using(subject.database).active().select_related("tenant")
     failing = list(active.filter(failures__gt=0).order_by("name", "pk")[:_MAX_NAMED])
     figures = {
@@ -81,7 +81,6 @@ def examine_failing_schedules(subject: Subject) -> Finding:
 
 
 def examine_declared_schedules(subject: Subject) -> Finding:
-    """Whether the database has the schedules that the code of this process declares, as it declares them."""
     return compare_declared_schedules(subject.database)
 
 
@@ -117,7 +116,7 @@ def compare_declared_schedules(database: str) -> Finding:
 
 
 class _Fault(NamedTuple):
-    """A schedule that is not as the code says, and how."""
+    """A schedule that differs from its declaration in code."""
 
     tenant: str
     name: str
@@ -125,7 +124,7 @@ class _Fault(NamedTuple):
 
 
 def _list_late(database: str) -> QuerySet[Any, Any]:
-    """A failing one is looked at again later, so it is late only when that was not done."""
+    """Return the late schedules. A failing schedule is only late if its retry is overdue."""
     late = Schedule.objects.using(database).active().filter(wake_at__lt=Clock() - LATE_AFTER)
     late = late.select_related("tenant").annotate(read_at=Clock())
     listed: QuerySet[Any, Any] = late.order_by("wake_at", "pk")[:_MAX_NAMED]

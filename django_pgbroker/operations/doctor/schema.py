@@ -1,10 +1,10 @@
-"""Examine what the migrations made: applied migrations, indexes, the plan of a claim. Listed in ``examination``."""
+"""Check the schema: applied migrations, indexes and the query plan for claims."""
 
 from django_pgbroker.operations.doctor.finding import Finding, Level, Subject
 from django_pgbroker.operations.migration_state import read_migration_state
 from django_pgbroker.store.doctor import find_busiest_queue, inspect_indexes, plan_claim
 
-#: Every index that the migrations make, by its table; a test compares them.
+#: The indexes that the migrations create, by table. A test keeps this in sync.
 EXPECTED_INDEXES = {
     "archived_job": {"archived_job_pkey", "archived_job_group"},
     "audit_entry": {"audit_entry_pkey", "audit_entry_target"},
@@ -73,12 +73,12 @@ EXPECTED_INDEXES = {
     "worker": {"worker_pkey", "worker_live"},
 }
 
-#: One more index on these is one more to write for every job, and may lure the planner away from the claim's own.
+#: An extra index on these tables slows down every job, and the planner may prefer it to the claim index.
 _NO_MORE_INDEXES = ("job", "job_payload")
 
 
 def examine_migrations(subject: Subject) -> Finding:
-    """Whether the schema is the one that this code knows."""
+    """Check that the applied migrations match this code."""
     state = read_migration_state(subject.database)
     figures = {"missing": list(state.missing), "unknown": list(state.unknown)}
     if state.is_switched_off:
@@ -101,7 +101,7 @@ def examine_migrations(subject: Subject) -> Finding:
 
 
 def examine_indexes(subject: Subject) -> Finding:
-    """Whether the indexes of the migrations exist and can be used, and whether others burden the hot tables."""
+    """Check that the expected indexes exist and are valid, and that the hot tables have no others."""
     found = inspect_indexes(subject.gateway)
     by_table: dict[str, set[str]] = {}
     for index in found:
@@ -138,7 +138,7 @@ def examine_indexes(subject: Subject) -> Finding:
 
 
 def examine_claim_plan(subject: Subject) -> Finding:
-    """Whether the planner takes jobs by the index made for it, with the settings that a worker's connection has."""
+    """Check that the claim query uses its index under the planner settings of a worker's connection."""
     queue = find_busiest_queue(subject.gateway)
     queue_id, name = (queue[0], f"queue {queue[1]}") if queue else (0, "no queues yet")
     figures: dict[str, list[dict[str, str | None]]] = {}

@@ -1,4 +1,4 @@
-"""Examine the server: settings that jobs rely on, slots, the NOTIFY queue, rights. Listed in ``examination``."""
+"""Check the PostgreSQL server: settings, replication slots, the NOTIFY queue and privileges."""
 
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.sizes import describe_bytes
@@ -10,12 +10,11 @@ _KEPT_ALARM = 100 * 1024**3
 
 
 def examine_server_settings(subject: Subject) -> Finding:
-    """Whether a committed job survives a crash, and whether the tables are kept clean."""
+    """Check that commits are durable and autovacuum is on."""
     return judge_settings(inspect_server(subject.gateway))
 
 
 def judge_settings(server: ServerFigures) -> Finding:
-    """The finding for these figures."""
     figures = server._asdict() | {"read_at": server.read_at.isoformat()}
     if server.is_standby:
         return Finding(
@@ -54,12 +53,11 @@ def judge_settings(server: ServerFigures) -> Finding:
 
 
 def examine_notify_queue(subject: Subject) -> Finding:
-    """How full the server's queue of notifications is; a full one makes every NOTIFY fail."""
+    """Check the usage of the server's notification queue. When it is full, every NOTIFY fails."""
     return judge_notify_queue(inspect_server(subject.gateway))
 
 
 def judge_notify_queue(server: ServerFigures) -> Finding:
-    """The finding for these figures."""
     usage = server.notify_queue_usage
     level = judge(usage, 0.1, 0.5)
     return Finding(
@@ -76,7 +74,7 @@ def judge_notify_queue(server: ServerFigures) -> Finding:
 
 
 def examine_replication_slots(subject: Subject) -> Finding:
-    """Whether a slot keeps WAL until the disk is full."""
+    """Check for a replication slot that retains enough WAL to fill the disk."""
     slots = inspect_slots(subject.gateway)
     figures = {"slots": [slot._asdict() for slot in slots]}
     if not slots:
@@ -107,7 +105,7 @@ def examine_replication_slots(subject: Subject) -> Finding:
 
 
 def examine_rights(subject: Subject) -> Finding:
-    """Whether this role sees enough for the other findings to be complete."""
+    """Check that this role can see enough statistics for the other checks to be complete."""
     server = inspect_server(subject.gateway)
     figures = {"role": server.role, "sees_all": server.sees_all}
     if server.sees_all:

@@ -1,15 +1,15 @@
-"""Examine who is connected and who holds up whom: horizon, locks, connections. Listed in ``examination``."""
+"""Check the database sessions: old snapshots, lock waits and the number of connections."""
 
 from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.operations.doctor.finding import SEVERITY, Finding, Level, Subject, judge
 from django_pgbroker.store.doctor import HorizonHolder, inspect_connections, inspect_horizon, inspect_lock_waits
 
-#: A transaction that is open for so long keeps dead rows in the way of every claim.
+#: A transaction that is open this long keeps dead rows that slow down every claim.
 _OPEN_WARNING_SECONDS = 300.0
 _OPEN_ALARM_SECONDS = 3600.0
 
-#: Where the server tells no time: this many transactions have begun since.
+#: Thresholds in transactions, for snapshots whose start time the server doesn't report.
 _AGE_WARNING = 1_000_000
 _AGE_ALARM = 50_000_000
 
@@ -25,7 +25,7 @@ _REMEDIES = {
 
 
 def examine_horizon(subject: Subject) -> Finding:
-    """Who keeps the dead rows of the hot tables from being removed, and since when."""
+    """Find the oldest snapshot that keeps vacuum from removing dead rows."""
     holders = inspect_horizon(subject.gateway)
     figures = {"holders": [holder._asdict() for holder in holders]}
     if not holders:
@@ -44,7 +44,7 @@ def examine_horizon(subject: Subject) -> Finding:
 
 
 def examine_lock_waits(subject: Subject) -> Finding:
-    """Whether sessions wait for locks around the broker's tables, and for whom."""
+    """Check for sessions that are waiting for locks on the tables of django_pgbroker."""
     waits = inspect_lock_waits(subject.gateway)
     figures = {"waits": [wait._asdict() for wait in waits]}
     if not waits:
@@ -67,7 +67,7 @@ def examine_lock_waits(subject: Subject) -> Finding:
 
 
 def examine_connections(subject: Subject) -> Finding:
-    """How near the connections are to the server's limits."""
+    """Check how close the number of connections is to the server's limits."""
     found = inspect_connections(subject.gateway)
     usable = max(found.allowed - found.reserved, 1)
     shares = [found.used / usable]

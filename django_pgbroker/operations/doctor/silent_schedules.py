@@ -1,4 +1,4 @@
-"""Examine the schedules that wait for a future in which the clock once was. Listed in ``examination``."""
+"""Check for schedules that are stalled because they ran while the database's clock was ahead."""
 
 from collections.abc import Iterator
 from datetime import timedelta
@@ -14,18 +14,18 @@ from django_pgbroker.models import Schedule
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.doctor.finding import Finding, Level, Subject
 
-#: A clock that was ahead by less is set right by and by, and nobody notices.
+#: A smaller clock error corrects itself without a noticeable effect.
 _AHEAD = timedelta(minutes=1)
 
-#: Schedules that the figures name.
+#: The maximum number of schedules that a finding lists.
 _MAX_NAMED = 100
 
-#: Schedules that are looked at, those first that were furthest ahead.
+#: The maximum number of schedules to check, starting with those that are furthest ahead.
 _MAX_EXAMINED = 10_000
 
 
 def examine_silent_schedules(subject: Subject) -> Finding:
-    """Whether some count from the future, so that nothing of theirs is due before it comes."""
+    """Check for schedules that are stalled because they ran while the database's clock was ahead."""
     silent = list(islice(_list_silent(subject.database), _MAX_NAMED))
     figures = {
         "silent": [
@@ -59,7 +59,7 @@ def _list_silent(database: str) -> Iterator[Any]:
 
 
 def _list_ahead(database: str) -> QuerySet[Any, Any]:
-    """``last_run_at`` is not asked: it stays in that future when the schedule is enabled anew."""
+    """Return schedules with future timestamps. ``last_run_at`` is ignored, because re-enabling doesn't reset it."""
     ahead = Clock() + _AHEAD
     noted = Q(counts_from__gt=ahead) | Q(failures__gt=0, failed_at__gt=ahead)
     schedules = Schedule.objects.using(database).active().filter(noted)
@@ -68,7 +68,7 @@ def _list_ahead(database: str) -> QuerySet[Any, Any]:
 
 
 def _is_over(schedule: Any) -> bool:
-    """Whether nothing would be due any more, if it counted from now."""
+    """Return whether the schedule would have no more occurrences even if it restarted from now."""
     if schedule.next_run_at is not None:
         return False
     try:

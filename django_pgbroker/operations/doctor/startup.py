@@ -24,7 +24,7 @@ def find_unserved_queues(database: str, own_queues: Collection[str]) -> list[str
     paused = queues.filter(paused_at__isnull=False).values_list("name", flat=True)
     ignored = {*own_queues, *paused, *name_served(list_workers(database))}
     routed = _find_default_queues(database) if database in get_settings().databases else set()
-    # The sampled counts are out of date if no worker was running, so look at the jobs.
+    # The sampled counts are out of date if no worker was running, so query the jobs.
     others = queues.exclude(name__in=ignored | routed).order_by("-pk").values_list("pk", "name")[:_MAX_SEARCHED]
     gateway = open_caller_gateway(database)
     waiting = {name for queue_id, name in others if find_left_types(gateway, queue_id)}

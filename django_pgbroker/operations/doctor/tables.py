@@ -1,4 +1,4 @@
-"""Examine what the tables weigh: dead rows, vacuums, sizes, ages. Listed in ``examination``."""
+"""Check the tables: dead rows, vacuums, bloat and transaction ID wraparound."""
 
 from typing import Any
 
@@ -10,10 +10,10 @@ from django_pgbroker.store.database_health import BLOATED_RATIO, read_hot_indexe
 from django_pgbroker.store.doctor import ServerFigures, TableFigures, inspect_server, inspect_tables
 from django_pgbroker.store.reindex import find_leftover_indexes
 
-#: Rows of these change with every job.
+#: The tables whose rows change with every job.
 HOT_TABLES = ("job", "job_payload", "queue", "stat_minute", "worker")
 
-#: Fewer dead rows than this trouble nobody, whatever the table.
+#: Fewer dead rows than this are harmless in any table.
 _DEAD_WARNING = 20_000
 _DEAD_ALARM = 1_000_000
 
@@ -24,7 +24,7 @@ _VACUUM_ALARM_SECONDS = 3600
 
 
 def examine_dead_rows(subject: Subject) -> Finding:
-    """Whether autovacuum keeps up with the hot tables."""
+    """Check that autovacuum keeps up with the hot tables."""
     hot = [table for table in inspect_tables(subject.gateway) if table.name in HOT_TABLES]
     figures = {
         table.name: {
@@ -63,7 +63,7 @@ def examine_dead_rows(subject: Subject) -> Finding:
 
 
 def examine_sizes(subject: Subject) -> Finding:
-    """What the tables take on the disk, and whether one is mostly empty space."""
+    """Report the size of the tables on disk, and check them for bloat."""
     tables = inspect_tables(subject.gateway)
     groups: dict[str, dict[str, Any]] = {}
     for table in tables:
@@ -136,7 +136,7 @@ def examine_vacuums(subject: Subject) -> Finding:
 
 
 def is_vacuum_behind(subject: Subject) -> bool:
-    """A nearly empty queue always has a high share of dead rows, so their number must be high too."""
+    """Require many dead rows as well as a high share, because a nearly empty queue always has a high share."""
     return any(
         _judge_dead(table) is not Level.OK and table.dead > _DEAD_EXIT_SHARE * (table.live + table.dead)
         for table in inspect_tables(subject.gateway)
@@ -145,13 +145,13 @@ def is_vacuum_behind(subject: Subject) -> bool:
 
 
 def examine_wraparound(subject: Subject) -> Finding:
-    """How far the database is from the point where PostgreSQL takes no more writes (two thousand million)."""
+    """Check the distance to transaction ID wraparound. At an age of two billion, PostgreSQL refuses writes."""
     oldest = max(inspect_tables(subject.gateway), key=lambda table: table.transaction_age)
     return judge_wraparound(inspect_server(subject.gateway), oldest)
 
 
 def judge_wraparound(server: ServerFigures, oldest: TableFigures) -> Finding:
-    """The finding for these figures; a forced vacuum that has not come through by half as much again is told."""
+    """Warn if the age has reached 1.5 times the threshold that forces a vacuum."""
     level = max(
         judge(server.transaction_age, min(server.forced_transaction_age * 1.5, 500_000_000), 1_000_000_000),
         judge(server.multixact_age, server.forced_multixact_age * 1.5, 1_000_000_000),
@@ -184,7 +184,7 @@ def _judge_dead(table: TableFigures) -> Level:
 
 
 def _group(table: TableFigures) -> str:
-    """Partitions count as one table, but for the dead letters."""
+    """Return the name to report a table under. Partitions count toward their parent, except for dead letters."""
     if table.is_partition and table.name != "archived_job_dead":
         return "archived_job" if table.name.startswith("archived_job") else "execution"
     return table.name

@@ -1,4 +1,4 @@
-"""Examine what waits for a person, and goes on by no other means. Listed in ``examination``."""
+"""Check for jobs that will not run until an operator intervenes."""
 
 from graphlib import CycleError, TopologicalSorter
 from shlex import quote
@@ -10,12 +10,12 @@ from django_pgbroker.operations.doctor.finding import Finding, Level, Subject
 from django_pgbroker.operations.limits.overview import read_usage
 from django_pgbroker.store.doctor import HEAD, find_held_dependants, find_quarantined_jobs, find_sequence_waits
 
-#: So many jobs are counted.
+#: The maximum number of jobs to count.
 _MOST = 10_000
 
 
 def examine_held_jobs(subject: Subject, most: int = _MOST) -> Finding:
-    """Whether failed dependencies hold jobs; no more than ``most`` are looked at."""
+    """Check for jobs that are held by a failed dependency."""
     held, has_more = find_held_dependants(subject.gateway, most)
     figures = {"held": len(held), "jobs": list(held)[:HEAD], "has_more": has_more}
     if held:
@@ -59,7 +59,7 @@ def examine_deadlocks(subject: Subject) -> Finding:
 
 
 def examine_quarantine(subject: Subject) -> Finding:
-    """Whether job types or single jobs are in quarantine."""
+    """Check for quarantined job types and jobs."""
     quarantined = JobType.objects.using(subject.database).filter(quarantined_at__isnull=False)
     types = sorted(quarantined.values_list("name", flat=True))
     jobs = find_quarantined_jobs(subject.gateway, _MOST)

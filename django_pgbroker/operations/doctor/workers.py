@@ -1,4 +1,4 @@
-"""Examine the worker processes and what they leave undone. Listed in ``examination``."""
+"""Check the workers, and look for jobs and maintenance tasks that no worker runs."""
 
 from django_pgbroker.domain.durations import describe_age
 from django_pgbroker.domain.plurals import counted
@@ -11,13 +11,13 @@ from django_pgbroker.registry import registry
 from django_pgbroker.store.doctor import count_pending_versions
 from django_pgbroker.store.overview import find_untaken_types
 
-#: A clock that is off by less is off by the way to the database.
+#: Smaller clock differences can be caused by network latency.
 _SKEW_WARNING_SECONDS = 2.0
 _SKEW_ALARM_SECONDS = 60.0
 
 
 def examine_workers(subject: Subject) -> Finding:
-    """Whether workers live, and whether some went silent within the last hour."""
+    """Check that workers are running, and that none were lost in the last hour."""
     overview = read_overview(subject.database)
     lost = [worker for worker in overview.workers if worker.presence is Presence.LOST]
     live = len(overview.workers) - len(lost)
@@ -52,7 +52,7 @@ def examine_workers(subject: Subject) -> Finding:
 
 
 def examine_duties(subject: Subject) -> Finding:
-    """Whether some process runs the duties: the depths that they sample are fresh."""
+    """Check that maintenance tasks are running, judging by the age of the queue samples."""
     queues = read_overview(subject.database).queues
     stale = [queue.name for queue in queues if queue.is_stale]
     figures = {"stale_queues": stale}
@@ -83,7 +83,7 @@ def examine_duties(subject: Subject) -> Finding:
 
 
 def examine_unknown_types(subject: Subject) -> Finding:
-    """Whether jobs wait that no live worker takes."""
+    """Check for waiting jobs of a type that no live worker handles."""
     unknown = read_overview(subject.database).unknown_types
     figures = {each.name: each.waiting for each in unknown}
     if not unknown:
@@ -99,7 +99,7 @@ def examine_unknown_types(subject: Subject) -> Finding:
 
 
 def examine_untaken_types(subject: Subject) -> Finding:
-    """Whether jobs wait in a queue where no live worker takes their type, by its --queues or --types."""
+    """Check for job types that the workers of their queue exclude with ``--queues`` or ``--types``."""
     untaken = find_untaken_types(open_caller_gateway(subject.database), UNKNOWN_TYPES_BATCH)
     figures = {"untaken": [{"queue": each.queue, "job_type": each.name, "waiting": each.waiting} for each in untaken]}
     if not untaken:
@@ -122,7 +122,7 @@ def examine_untaken_types(subject: Subject) -> Finding:
 
 
 def examine_versions(subject: Subject) -> Finding:
-    """Whether pending jobs have a newer version than this code, which is assumed to be that of the workers."""
+    """Check for pending jobs with a newer version than this code, which is assumed to be the workers' code."""
     newer = [
         {"job_type": name, "version": version, "waiting": count}
         for name, version, count in count_pending_versions(subject.gateway, UNKNOWN_TYPES_BATCH)
@@ -140,7 +140,7 @@ def examine_versions(subject: Subject) -> Finding:
 
 
 def examine_clocks(subject: Subject) -> Finding:
-    """How far the clocks of live workers are from the database's."""
+    """Check the clock skew between the live workers and the database."""
     workers = Worker.objects.using(subject.database).running().filter(clock_skew_seconds__isnull=False)
     skews = {f"{worker.name} ({worker.hostname})": worker.clock_skew_seconds or 0.0 for worker in workers}
     if not skews:

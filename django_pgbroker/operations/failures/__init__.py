@@ -1,1 +1,1 @@
-"""Verbs and reads of error groups, breakers and quarantine."""
+"""Actions and queries for error groups, circuit breakers and quarantine."""

@@ -1,4 +1,4 @@
-"""Circuit breakers as operators see them: rules, state, what was counted lately, history. For commands and screens."""
+"""Read circuit breakers with their rules, state, recent counts and history."""
 
 from dataclasses import dataclass
 from datetime import datetime
@@ -10,13 +10,13 @@ from django_pgbroker.models import Breaker, BreakerChange, JobType
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.failures.breakers import refuse_breaker
 
-#: Changes that are shown of one breaker.
+#: The number of state changes to show for one breaker.
 HISTORY_LIMIT = 20
 
 
 @dataclass(frozen=True, slots=True)
 class BreakerOverview:
-    """One breaker: its rules, what it has counted lately, and since when it is in its state and why."""
+    """A circuit breaker's rules, recent counts and last state change."""
 
     id: int
     name: str
@@ -38,7 +38,7 @@ class BreakerOverview:
 
     @property
     def is_tripped(self) -> bool:
-        """Whether it holds anything back."""
+        """Whether the breaker is open or half-open."""
         return self.state != BreakerState.CLOSED.label
 
 
@@ -54,11 +54,7 @@ class Change:
 
 
 def list_breakers(using: str | None = None) -> list[BreakerOverview]:
-    """All breakers, those that hold something back first, then by name.
-
-    Raises:
-        django.db.DatabaseError: the database is away, or the broker's migrations have not run there.
-    """
+    """Return all circuit breakers, tripped breakers first, then by name."""
     database = using or current_database()
     breakers = list(Breaker.objects.using(database).select_related("queue").annotate(read_at=Clock()))
     names = dict(
@@ -71,12 +67,7 @@ def list_breakers(using: str | None = None) -> list[BreakerOverview]:
 
 
 def find_breaker(name: str, using: str | None = None) -> BreakerOverview:
-    """The breaker of this name.
-
-    Raises:
-        UnknownBreaker: there is none; the message names similar ones.
-        django.db.DatabaseError: as for ``list_breakers``.
-    """
+    """Return one circuit breaker, or raise ``UnknownBreaker`` with a suggestion of similar names."""
     breakers = {breaker.name: breaker for breaker in list_breakers(using)}
     if name not in breakers:
         raise UnknownBreaker(refuse_breaker(name, breakers))
@@ -84,11 +75,7 @@ def find_breaker(name: str, using: str | None = None) -> BreakerOverview:
 
 
 def read_history(breaker_id: int, using: str | None = None, limit: int = HISTORY_LIMIT) -> list[Change]:
-    """What a breaker has gone through, the latest first.
-
-    Raises:
-        django.db.DatabaseError: as for ``list_breakers``.
-    """
+    """Return a breaker's state changes, newest first."""
     changes = BreakerChange.objects.using(using or current_database()).filter(breaker_id=breaker_id)
     return [
         Change(
@@ -126,10 +113,9 @@ def _describe(breaker: Breaker, names: dict[int, str]) -> BreakerOverview:
 
 
 def count_lately(breaker: Breaker) -> tuple[int, int]:
-    """Failures and successes within the window at this moment; while it holds something back, those that opened it.
+    """Return the failures and successes in the current window, or for a tripped breaker, the counts that opened it.
 
-    Args:
-        breaker: with ``read_at``, the time of the database's clock.
+    The row must be annotated with the database's time as ``read_at``.
     """
     age = (breaker.read_at - breaker.window_began_at).total_seconds()  # type: ignore[attr-defined]
     now = breaker.window_failures, breaker.window_successes

@@ -1,4 +1,4 @@
-"""Open and close circuit breakers by hand, audited and by permission."""
+"""Open and close circuit breakers manually."""
 
 from collections.abc import Iterable
 
@@ -20,7 +20,7 @@ from django_pgbroker.store.gateway import CallerGateway
 
 MAX_NAME_LENGTH = 220
 
-#: Jobs that are pending again with the close itself; a duty brings the others.
+#: The number of jobs that closing a breaker wakes immediately. A maintenance task wakes the rest.
 _BATCH = 1_000
 
 
@@ -75,7 +75,7 @@ def _steer(action: Action, name: object, acting: Actor, using: str | None) -> bo
         if not rows:
             raise UnknownBreaker(refuse_breaker(name, find_breaker_names(run.gateway)))
         if action is actions.OPEN_BREAKER and names[0] in rows:
-            rows = {names[0]: rows[names[0]]}  # It guards the aliases too.
+            rows = {names[0]: rows[names[0]]}  # It also covers the aliases.
         changes = [_change(run, each, held, queue) for each, held in rows.items()]
         return any(changes)
 
@@ -107,12 +107,7 @@ def _wake(gateway: CallerGateway, held: HeldBreaker, queue: str | None) -> None:
 
 
 def refuse_breaker(name: str, known: Iterable[str]) -> str:
-    """What to say of a name that no breaker has.
-
-    Args:
-        name: that was given.
-        known: the names there are.
-    """
+    """Return the error message for a name that is not among the ``known`` breakers."""
     names = list(known)
     way = f"Unknown circuit breaker {name!r}. {suggest(name, names)}".rstrip()
     return (

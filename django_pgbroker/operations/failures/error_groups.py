@@ -1,4 +1,4 @@
-"""Read the groups of errors, mute them and write down what is known. For user code, commands and the admin."""
+"""List, mute and annotate error groups."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -25,11 +25,11 @@ from django_pgbroker.runtime.gates_news import announce_gates_on_commit
 from django_pgbroker.store.failures import error_groups
 from django_pgbroker.store.gateway import CallerGateway
 
-#: Of one group so many members and dead letters are read.
+#: The maximum numbers of members and dead letters that are read for one group.
 SHOWN_MEMBERS = 50
 SHOWN_DEAD_LETTERS = 10
 
-#: Tenants and job types of a group are counted among so many of its members, whatever number it has.
+#: A group's tenants and job types are counted among at most this many members.
 COUNTED_MEMBERS = 1_000
 
 
@@ -211,11 +211,7 @@ def note_error(
 
 
 def read_note(note: object) -> str | None:
-    """The checked note; None for an empty one.
-
-    Raises:
-        InvalidOption: it is no text, too long, or has characters that cannot be shown.
-    """
+    """Validate and normalize a note. Return ``None`` if it is empty."""
     text = "\n".join(line.rstrip() for line in note.strip().splitlines()) if isinstance(note, str) else None
     if text is None or len(text) > MAX_NOTE_LENGTH or not text.replace("\n", "").replace("\t", "").isprintable():
         raise InvalidOption(
@@ -247,7 +243,7 @@ def _describe_missing(number: int, database: str) -> str:
 
 
 def _rows(model: str, database: str) -> QuerySet[Any, Any]:
-    """By name: the public face of the package imports this module, and no model."""
+    """Look up the model by name, because the public API imports this module and must not import models."""
     rows: QuerySet[Any, Any] = apps.get_model("django_pgbroker", model)._default_manager.using(database)
     return rows
 
@@ -282,7 +278,7 @@ def _narrow(groups: QuerySet[Any, Any], chosen: ErrorFilter, database: str) -> Q
 
 
 def _count_members(groups: Iterable[Any], database: str) -> None:
-    """Give each group the number of its tenants and job types."""
+    """Set ``tenant_count`` and ``job_type_count`` on each group."""
     numbers = [group.fingerprint for group in groups]
     counts = error_groups.count_members(open_caller_gateway(database), numbers, COUNTED_MEMBERS)
     for group in groups:
@@ -294,11 +290,7 @@ def _write_position(last_seen_at: datetime, fingerprint: int) -> str:
 
 
 def _behind(position: str) -> Q:
-    """The groups behind a position, as ``next_before`` tells it.
-
-    Raises:
-        InvalidOption: it is none.
-    """
+    """Return the condition for the groups after a ``next_before`` position, or raise ``InvalidOption``."""
     micros, _, digits = position.partition("-")
     try:
         last_seen_at, fingerprint = from_microseconds(int(micros)), int(digits, 16)

@@ -1,4 +1,4 @@
-"""Quarantine: have the jobs of a type, or after an error, wait until somebody has looked. Audited and by permission."""
+"""Quarantine and release job types and error groups. Quarantined jobs are parked until an operator releases them."""
 
 from functools import partial
 from typing import Any
@@ -28,10 +28,10 @@ from django_pgbroker.store.failures.quarantine import (
 )
 from django_pgbroker.store.gateway import CallerGateway
 
-#: Jobs that are pending again with one statement.
+#: The number of jobs that one statement wakes.
 _BATCH = 1_000
 
-#: A release wakes so many jobs of an error by itself.
+#: The maximum number of jobs that one ``release_error()`` call wakes.
 _MAX_WOKEN = 100_000
 
 
@@ -167,7 +167,7 @@ def _decide_type(action: Action, name: str, acting: Actor, using: str | None) ->
 
 
 def _list_names(name: str) -> list[str]:
-    """All names of one job type: jobs that were stored under a former one run the same handler."""
+    """Return a job type's name and aliases, because jobs stored under an alias run the same handler."""
     job_type = registry.find(name)
     return sorted({name} if job_type is None else {name, job_type.name, *job_type.aliases})
 
@@ -205,7 +205,7 @@ def _change_error(run: ActionRun, number: int, most_woken: int) -> tuple[bool, i
 
 
 def _wake(gateway: CallerGateway, key: int, most: int) -> int:
-    """Have jobs pending again that were parked on this key, and their workers hear of it; how many."""
+    """Wake the jobs that are parked on ``key``, notify their workers, and return the number of jobs."""
     total = 0
     while total < most:
         woken = wake_barred_jobs(gateway, [key], _BATCH)

@@ -1,4 +1,4 @@
-"""What the retry policy of one job will do. For ``pgbroker_jobs show`` and the page of a job."""
+"""Preview the retry delays of one job, for its detail page."""
 
 import json
 from collections.abc import Mapping
@@ -13,19 +13,18 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Job
 from django_pgbroker.registry import choose_retry_policy, registry
 
-#: So many waits are shown.
+#: The number of delays to show.
 SHOWN_WAITS = 5
 
 
 @dataclass(frozen=True, slots=True)
 class RetryOutlook:
-    """How a job waits when it fails.
+    """A job's retry policy and its next delays.
 
-    Args:
-        policy: in words.
-        waits: after the next attempts of a live job, if they fail; the last attempt is followed by none.
-        waits_by_error: what holds instead for the classes that a ``ByError`` names; none where a function reads the
-            error.
+    Attributes:
+        policy: A description of the policy.
+        waits: The delays after the next attempts of a live job. The last attempt has none.
+        waits_by_error: The delays for each exception class in a ``ByError``. Empty if a function uses the error.
     """
 
     policy: str
@@ -34,7 +33,7 @@ class RetryOutlook:
 
     @property
     def next_waits(self) -> str:
-        """The waits in words."""
+        """A description of the delays."""
         if not (self.waits and self.waits_by_error):
             return describe_delays(self.waits)
         cases = {**self.waits_by_error, "any other failure": list(self.waits)}
@@ -44,11 +43,9 @@ class RetryOutlook:
 
 
 def foresee_retries(job: Any, carrier: Any) -> RetryOutlook | None:
-    """How a job waits when it fails; None where neither the job nor this process's code says.
+    """Return the preview for a ``Job`` or ``ArchivedJob``, or ``None`` if this process doesn't know its policy.
 
-    Args:
-        job: a ``Job`` or an ``ArchivedJob``.
-        carrier: the row with its headers, or None.
+    ``payload_row`` is the row with the job's headers, or ``None``.
     """
     job_type = registry.find(job.job_type.name)
     headers = getattr(carrier, "headers", None)

@@ -224,7 +224,7 @@ def _record(run: ActionRun, name: str, before: _Stored, kinds: list[LimitKind]) 
     limit = {**before, **after}[kinds[0]]
     tenant_id = limit.target_id if limit.scope is LimitScope.TENANT else None
     run.audit({"limit": name, **place}, _encode(before, kinds), _encode(after, kinds), tenant_id=tenant_id or None)
-    # Jobs behind a queue's own limit are pending. Maintenance wakes the jobs that other limits have parked.
+    # Jobs waiting for a queue's own limit are pending. Maintenance wakes the jobs that other limits have parked.
     if "queue" in place and get_settings().listen:
         announce_on_commit(run.gateway.alias, place["queue"], run.gateway.connection)
     return True

@@ -1,4 +1,4 @@
-"""Read arguments from rows, files and tokens, and keep track of those that can't be read."""
+"""Read arguments from rows, payload files and encrypted tokens, and keep track of those that can't be read."""
 
 import json
 from collections.abc import Iterator
@@ -37,7 +37,7 @@ class Problems:
 
     @contextmanager
     def catching(self, name: str) -> Iterator[None]:
-        """Record an error from a key or from the storage, which can raise any exception."""
+        """Record an error from an encryption key or from the storage, which can raise any exception."""
         try:
             yield
         except Error:
@@ -52,7 +52,7 @@ class Problems:
 
 
 class ArgumentReader:
-    """In both methods, ``name`` identifies the row in the list of problems."""
+    """Reads and matches stored arguments. In both methods, ``name`` identifies the row in the list of problems."""
 
     def __init__(self, request: Request) -> None:
         self.problems = Problems()
@@ -61,7 +61,7 @@ class ArgumentReader:
         self._name_tenant = lru_cache(4096)(lambda tenant_id: tenants.get(pk=tenant_id).name)
 
     def is_match(self, name: str, stored: Any, tenant_id: int) -> bool:
-        """Open a file or a token only if the argument can be in it."""
+        """Return whether the arguments match. A file or token is only opened if it can contain the argument."""
         if self._match is None or self._match.is_in(stored):
             return True
         with self.problems.catching(name):

@@ -6,7 +6,7 @@ from django_pgbroker.store.personal_data.holds import Hold, find_holds
 
 
 def erase_each(requests: list[Request], *, is_dry_run: bool) -> ErasureReport:
-    """Access to every database is checked before anything is erased."""
+    """Erase in each database. Access to all of them is checked before anything is erased."""
     erasures = [Erasure(request, _find_other_holds(request, requests)) for request in requests]
     total = ErasureReport()
     for request, erasure in zip(requests, erasures, strict=True):
@@ -29,7 +29,7 @@ def erase_everywhere(reader: RequestReader) -> ErasureReport:
 
 
 def _find_other_holds(request: Request, requests: list[Request]) -> list[Hold]:
-    """A legal hold in any database counts, because a database that was added later doesn't have it."""
+    """Return the legal holds in the other databases. They count because a database added later doesn't have them."""
     return [
         hold._replace(tenant_id=tenant_id)
         for other in requests

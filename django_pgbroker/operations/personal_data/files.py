@@ -51,7 +51,7 @@ def find_files(selection: Selection) -> Iterator[FoundFile]:
 
 
 def report_foreign_files(selection: Selection, problems: Problems) -> None:
-    """A restored or copied database refers to the original's files, and must not delete them."""
+    """Report files that a restored or copied database shares with the original, which it must not delete."""
     gateway = selection.request.gateway
     folder = find_folder(gateway)[0]
     own: dict[str, int] = {}

@@ -82,7 +82,7 @@ def find_tenant_id(alias: str, tenant: str) -> int | None:
 
 
 def open_for_all_tenants(alias: str) -> CallerGateway:
-    """Refuse a connection with hidden rows, which would report that nothing is stored."""
+    """Open a gateway. Reject a connection with hidden rows, which would report that nothing is stored."""
     gateway = open_caller_gateway(alias)
     access = inspect_access(gateway)
     if is_limited() or not access.sees_all_tenants:

@@ -40,7 +40,9 @@ def in_batches(pairs: Iterable[tuple[Any, int]]) -> Iterator[Batch]:
 
 
 class Selection:
-    """No index covers tenants or arguments, so each table is scanned in windows and the selected IDs are kept.
+    """The rows that belong to a request.
+
+    No index covers tenants or arguments, so each table is scanned in windows and the selected IDs are kept.
 
     Args:
         for_erasure: Also select shared rows that may contain a copy of the data: error groups and internal jobs.
@@ -126,7 +128,10 @@ class Selection:
             self._ids["error_group"].add(row["fingerprint"], row["tenant_id"])
 
     def _select_workflows(self, match: Match) -> None:
-        """A mention of the value only counts in rows that a matching job uses. Elsewhere, "42" could be anything."""
+        """Select run groups, signals and schedules.
+
+        A mention of the value only counts in rows that a matching job uses. Elsewhere, "42" could be anything.
+        """
         members: Counter[int | None] = Counter()
         awaited = set()
         for batch in in_batches(self.jobs):
@@ -171,7 +176,7 @@ class Selection:
             level = parents
 
     def _select_internal_jobs(self, internal: list[lookup.ScannedJob]) -> None:
-        """A background action's arguments contain its filter, its reason and the name of its run group."""
+        """Select background actions, whose arguments contain a filter, a reason and the name of a run group."""
         for job in internal:
             arguments = as_dict(job.arguments)
             if self.request.match is None and job.tenant_id == self.request.tenant_id:
@@ -227,7 +232,7 @@ class Selection:
         return request.tenant_id if is_own else None
 
     def _own_former_arguments(self, entry: Record, match: Match) -> int | None:
-        """An entry keeps the arguments of a job or schedule that has since been edited or deleted."""
+        """Match the arguments that an audit entry keeps of a job or schedule that was later edited or deleted."""
         if not any(match.is_in(part["arguments"]) for part in list_recorded_arguments(entry)):
             return None
         jobs = lookup.find_jobs(self._gateway, as_dict(entry["target"]).get("jobs", ())).values()

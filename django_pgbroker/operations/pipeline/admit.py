@@ -39,10 +39,10 @@ _NAMED = (TargetKind.MEMBER, TargetKind.KEY, TargetKind.GROUP_NAME)
 class Admitted(NamedTuple):
     """A batch that is ready to be inserted.
 
-    Args:
-        jobs: with their run group and their number of unmet dependencies.
-        edges: of each job, except the edge to the job that it follows.
-        failed: parents that have finished and whose outcome is still to be applied to the edges.
+    Attributes:
+        jobs: The jobs, with their run group and their number of unmet dependencies.
+        edges: The edges of each job, except the edge to the job that it follows.
+        failed: Parents that have finished and whose outcome is still to be applied to the edges.
     """
 
     jobs: list[NewJob]
@@ -51,7 +51,7 @@ class Admitted(NamedTuple):
 
 
 def scope_of(job: NewJob) -> tuple[str, int | None] | None:
-    """Return the tenant and run group that a job's links are checked in; None if there is nothing to check."""
+    """Return the tenant and run group that a job's links are checked in, or ``None`` if there is nothing to check."""
     links = job.links
     if links is None or not (links.edges or links.group_id or job.follows is not None):
         return None
@@ -59,10 +59,10 @@ def scope_of(job: NewJob) -> tuple[str, int | None] | None:
 
 
 def admit(gateway: CallerGateway, batch: Sequence[NewJob]) -> Admitted:
-    """Admit jobs that share one scope. The locks keep the checks valid until the caller's transaction ends.
+    """Check jobs that share one scope. The locks keep the checks valid until the caller's transaction ends.
 
     Raises:
-        DependencyRefused: a dependency or the run group does not exist or refuses a job.
+        DependencyRefused: A dependency or the run group does not exist or rejects a job.
     """
     admitted = Admitted(list(batch), [[] for _ in batch], set())
     linked = {position: job for position, job in enumerate(batch) if scope_of(job)}
@@ -166,7 +166,7 @@ def _resolve(edge: Edge, known: Mapping[Target, Target], tenant: str, group_id: 
 
 
 def _read_meanings(target: Target, group_id: int | None) -> Iterable[Target]:
-    """What a name may stand for; nothing for what is no name."""
+    """Yield the targets that a name can refer to. Yield nothing for a target that is not a name."""
     if target.kind in _NAMED:
         yield target
     elif target.kind is TargetKind.TEXT:
@@ -234,7 +234,7 @@ def _check_parent(edge: Edge, parents: dict[Target, FoundParent], tenant: str) -
 
 
 def _check_cycle(gateway: CallerGateway, own: HeldGroup, parents: Iterable[FoundParent]) -> None:
-    """Edges on jobs lead to lower ids, so that a cycle needs a group: one whose member waits for what waits for it."""
+    """Reject a dependency cycle. Edges between jobs always lead to lower IDs, so a cycle must include a group."""
     outside = {Target(each.kind, each.id): each for each in parents if each.run_group_id != own.id}
     if not outside:
         return
@@ -264,7 +264,7 @@ def _store_edge(
         case TargetKind.JOB:
             return stored._replace(job_id=target.id, is_satisfied=parents[target].is_completed)
         case TargetKind.GROUP:
-            # a callback is told of one ending alone
+            # A callback waits for one specific outcome.
             is_satisfied = edge.callback is None and parents[target].is_completed
             return stored._replace(group_id=target.id, is_satisfied=is_satisfied)
         case TargetKind.SIGNAL:
@@ -279,7 +279,7 @@ def _store_edge(
 
 
 def explain_taken_name(gateway: CallerGateway, constraint: str | None, jobs: Sequence[NewJob]) -> PgbrokerError | None:
-    """Return the error for a violated constraint on names or keys; None for any other constraint."""
+    """Return the error for a violated constraint on names or keys, or ``None`` for any other constraint."""
     if constraint not in ("job_name_member", "job_name_key"):
         return None
     is_key = constraint == "job_name_key"

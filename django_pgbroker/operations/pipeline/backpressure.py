@@ -1,4 +1,4 @@
-"""Refuse new jobs that would exceed a queue's ``max_pending`` or a tenant's quotas."""
+"""Reject new jobs that would exceed a queue's ``max_pending`` or a tenant's quotas."""
 
 import json
 from collections import Counter, defaultdict
@@ -15,7 +15,7 @@ from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits.quotas import find_enqueue_delay, measure, record_enqueues
 
-#: Up to this many jobs, a limit is measured for every enqueue, unless that is slow, and before every refusal.
+#: Up to this many jobs, a limit is measured for every enqueue, unless that is slow, and before every rejection.
 EXACT_JOBS = 1_000
 #: Assumed size of a job, to compare ``max_bytes`` with ``EXACT_JOBS``.
 _BYTES_PER_JOB = 100

@@ -39,10 +39,10 @@ from django_pgbroker.store.limits.deduplication import Holder, take_keys
 class Stored(NamedTuple):
     """The result of an enqueue.
 
-    Args:
-        ids: of each job, or of the job that it duplicates.
-        duplicates: the positions of the duplicates.
-        changed_queues: the queues of existing jobs whose arguments were replaced.
+    Attributes:
+        ids: The ID of each job, or of the job that it duplicates.
+        duplicates: The positions of the duplicates.
+        changed_queues: The queues of existing jobs whose arguments were replaced.
     """
 
     ids: list[int]
@@ -54,10 +54,10 @@ class Stored(NamedTuple):
 class _Target:
     """An existing job, or else the job at ``position`` in the list of new jobs.
 
-    Args:
-        status: of an existing job, unless it has finished.
-        newest: the call whose arguments and options the job has, if that is one of these calls.
-        expiry: a later expiry and deadline that its duplicates need, in seconds from now.
+    Attributes:
+        status: The status of an existing job, unless it has finished.
+        newest: The call whose arguments and options the job has, if that call is in this batch.
+        expiry: A later expiry and deadline that its duplicates need, in seconds from now.
     """
 
     job_id: int | None = None
@@ -76,7 +76,7 @@ class _Held(NamedTuple):
 
 
 class _Clock:
-    """Converts the times of a call to seconds from now. It only asks the database if a call has an absolute time."""
+    """Converts the times of a call to seconds from now. It only queries the database for an absolute time."""
 
     def __init__(self, gateway: CallerGateway) -> None:
         self._gateway = gateway
@@ -270,7 +270,7 @@ class Deduplicator:
 
 
 def accept_duplicate(gateway: CallerGateway, job: NewJob, holder: Holder) -> bool:
-    """Settle a call with one key without locking anything. Return ``False`` if that takes a ``Deduplicator``."""
+    """Handle a duplicate with one key without locking. Return ``False`` if it needs a ``Deduplicator``."""
     [key] = job.keys
     if key.request is not None:
         check_request(gateway, job, key, holder.job_id, holder.request)
@@ -296,7 +296,7 @@ def _has_other_names(target: _Target) -> bool:
 
 
 def _delay(job: NewJob, seconds: float) -> NewJob:
-    """Return a job that starts no sooner than this."""
+    """Return a copy of the job that starts no sooner than ``seconds`` from now."""
     start = job.spec.available
     if seconds <= (start.seconds or 0):
         return job

@@ -57,10 +57,10 @@ def prepare_job(
     """Return a job that is ready to be stored.
 
     Args:
-        arguments: already bound to the handler's signature.
-        links: replaces the dependencies, run group and names in ``options``.
-        own_headers: headers that django_pgbroker adds itself.
-        item: its position in ``enqueue_many()``.
+        arguments: Already bound to the handler's signature.
+        links: Replaces the dependencies, run group and names in ``options``.
+        own_headers: Headers that django_pgbroker adds itself.
+        item: The job's position in ``enqueue_many()``.
     """
     settings = get_settings()
     if links is None and options is not NO_OPTIONS:

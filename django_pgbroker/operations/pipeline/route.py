@@ -34,7 +34,10 @@ def choose_workflow_connection(target: str, subject: str) -> str:
 
 
 def can_share_connection(*jobs: NewJob) -> bool:
-    """Outside a transaction, jobs for several databases can go through ``DATABASE``, so that all or none are stored."""
+    """Return whether jobs for several databases can go through ``DATABASE``, so that all or none are stored.
+
+    This is only possible outside a transaction.
+    """
     return all(job.using in get_settings().databases for job in jobs) and not list_open_transactions()
 
 

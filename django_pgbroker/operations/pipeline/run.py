@@ -41,7 +41,7 @@ def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
     settings = get_settings()
     has_keys, has_tags = any(job.keys for job in jobs), any(job.tags for job in jobs)
 
-    # 1. Set aside arguments that are too large for the database.
+    # 1. Replace arguments that are too large for the database with placeholders.
     jobs, files = replace_oversize(jobs) if settings.payload_storage else (jobs, [])
     demands = list(list_demands(jobs, settings)) if settings.has_quotas else []
 
@@ -90,7 +90,7 @@ def store_as_tenants(jobs: Sequence[NewJob]) -> Stored:
     """Call ``store_jobs()`` with the jobs' tenants active, then ``notify()``. The jobs keep their trace context."""
     settings = get_settings()
     tenants = tuple(sorted({job.spec.tenant for job in jobs})) if settings.tenancy else ()
-    # Code that knows nothing about tenants, such as a third-party app, must still be able to enqueue.
+    # Code that is unaware of tenants, such as a third-party app, must still be able to enqueue.
     with unless_active(Scope(tenants)) if tenants else _NO_CONTEXT:
         for name in tenants:
             require_tenant(name)

@@ -1,1 +1,1 @@
-"""Verbs and reads of schedules, and the tick that makes their occurrences."""
+"""Actions and queries for schedules, and the scheduler tick that creates their occurrences."""

@@ -1,4 +1,8 @@
-"""Turn planned occurrences into jobs and run groups. For the scheduler, for runs by hand and for backfills."""
+"""Create the jobs and run groups for a schedule's occurrences.
+
+A plain occurrence is one job without dependencies, so many can be stored in one statement. A linked occurrence is a run
+group or waits for the previous occurrence, and is stored individually.
+"""
 
 import json
 from collections.abc import Iterable, Sequence
@@ -52,12 +56,12 @@ from django_pgbroker.store.schedules.occurrences import (
 
 _LATER = frozenset({Overlap.QUEUE_BEHIND, Overlap.CANCEL_PREVIOUS})
 
-#: Somebody has asked for these, and wants them now.
+#: An operator requested these occurrences, so they start immediately.
 _BY_HAND = frozenset({Cause.MANUAL, Cause.BACKFILL})
 
 
 class NewOccurrence(NamedTuple):
-    """An occurrence of a plain schedule, and its job."""
+    """An occurrence of a plain schedule and its job, ready to be stored."""
 
     noted: NotedOccurrence
     job: NewJob
@@ -74,26 +78,17 @@ class MadeJob(NamedTuple):
 
 
 def is_plain(spec: ScheduleSpec) -> bool:
-    """Whether its occurrences are jobs without ties, which many schedules can store by one statement."""
+    """Return whether each occurrence is one job without dependencies."""
     return isinstance(spec.target, JobPlan) and spec.overlap not in _LATER
 
 
 def count_jobs(spec: ScheduleSpec) -> int:
-    """How many jobs one of its occurrences has."""
+    """Return the number of jobs in one occurrence."""
     return 1 if isinstance(spec.target, JobPlan) else len(spec.target.jobs) + len(spec.target.callbacks)
 
 
 def check_target(spec: ScheduleSpec, tenant: str, name: str) -> frozenset[str]:
-    """Refuse what could never be made, and answer the queues of the jobs.
-
-    Args:
-        spec: of the schedule.
-        tenant: whose it is.
-        name: of the schedule.
-
-    Raises:
-        UnknownJobType, UnknownQueue, InvalidArguments, InvalidPayload, PayloadTooLarge, InvalidOption: as ``enqueue``.
-    """
+    """Check that the schedule's jobs can be enqueued, and return their queues. Errors are those of ``enqueue()``."""
     settings = get_settings()
     queues = set()
     for plan in _plans_of(spec):
@@ -106,14 +101,14 @@ def check_target(spec: ScheduleSpec, tenant: str, name: str) -> frozenset[str]:
 
 
 def check_entered_target(spec: ScheduleSpec, tenant: str, name: str) -> frozenset[str]:
-    """Like ``check_target()``, but also refuse an argument that cannot be converted to its annotated type."""
+    """Like ``check_target()``, but also reject an argument that cannot be converted to its annotated type."""
     for plan in _plans_of(spec):
         registry.get(plan.job).bind_stored(plan.arguments, warn=False)
     return check_target(spec, tenant, name)
 
 
 def find_queues(spec: ScheduleSpec, tenant: str) -> frozenset[str]:
-    """The queues of the jobs, as far as they can be told: one that has become impossible can still be disabled."""
+    """Return the queues of the schedule's valid jobs. It must remain possible to disable an invalid schedule."""
     settings = get_settings()
     queues = set()
     for plan in _plans_of(spec):
@@ -123,7 +118,7 @@ def find_queues(spec: ScheduleSpec, tenant: str) -> frozenset[str]:
 
 
 def require_local_queues(queues: Iterable[str], alias: str) -> None:
-    """A schedule is stored with its jobs, so that its overlap policy and history can see them."""
+    """Require the queues to be in the schedule's database, so that its overlap policy and history can see the jobs."""
     for queue in sorted(queues):
         if not is_same_database(home := get_settings().database_of(queue, alias), alias):
             raise InvalidOption(
@@ -139,11 +134,7 @@ def _plans_of(spec: ScheduleSpec) -> list[JobPlan]:
 
 
 def describe_new(alias: str, schedule: DueSchedule, spec: ScheduleSpec, planned: Planned) -> NewOccurrence:
-    """A plain occurrence, ready to be stored.
-
-    Raises:
-        UnknownJobType, UnknownQueue, InvalidArguments, InvalidPayload, PayloadTooLarge, InvalidOption: as ``enqueue``.
-    """
+    """Prepare a plain occurrence. Errors are those of ``enqueue()``."""
     return NewOccurrence(describe_noted(schedule.id, planned), _prepare_single(alias, schedule, spec, planned, ()))
 
 
@@ -190,12 +181,7 @@ def _make(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> list[MadeJob]
 def make_tied(
     gateway: CallerGateway, schedule: DueSchedule, spec: ScheduleSpec, planned: Planned
 ) -> JobHandle | RunGroupHandle | None:
-    """Store an occurrence that is a run group, or waits for the one before; None when it is there already.
-
-    Raises:
-        PgbrokerError: as ``enqueue`` and ``run_group`` do.
-        django.db.DatabaseError: as the server answered.
-    """
+    """Store an occurrence that is a run group or waits for the previous one. Return ``None`` if it already exists."""
     if not note(gateway, schedule.id, planned):
         return None
     after = _wait_for_earlier(gateway, schedule, spec.overlap) if spec.overlap in _LATER else ()
@@ -209,16 +195,12 @@ def make_tied(
 
 
 def note(gateway: CallerGateway, schedule_id: int, planned: Planned) -> bool:
-    """Keep an occurrence in the history, without a job; False when it is there already.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Add an occurrence to the history without a job. Return ``False`` if it already exists."""
     return bool(note_occurrences(gateway, [describe_noted(schedule_id, planned)]))
 
 
 def describe_noted(schedule_id: int, planned: Planned) -> NotedOccurrence:
-    """An occurrence without a job, ready to be stored."""
+    """Return the history row for an occurrence."""
     return NotedOccurrence(schedule_id, planned.scheduled_for, planned.state, planned.cause, _describe(planned))
 
 
@@ -231,7 +213,7 @@ def _own_headers(schedule: DueSchedule, planned: Planned) -> dict[str, Any]:
 
 
 def _wait_for_earlier(gateway: CallerGateway, schedule: DueSchedule, overlap: Overlap) -> tuple[Dependency, ...]:
-    """Edges to what has not ended, after it was asked to."""
+    """Return dependencies on the unfinished earlier runs, after cancelling them if the policy requires that."""
     earlier = _find_earlier(gateway, schedule)
     if earlier and overlap is Overlap.CANCEL_PREVIOUS:
         for each in earlier:
@@ -251,7 +233,7 @@ def _find_earlier(gateway: CallerGateway, schedule: DueSchedule) -> list[JobHand
 
 
 def _cancel(earlier: JobHandle | RunGroupHandle, schedule: DueSchedule) -> None:
-    """What has ended meanwhile, or cannot be cancelled now, is waited for."""
+    """Cancel an earlier run. Errors are ignored, because the new run waits for it either way."""
     told: dict[str, Any] = {
         "actor": f"schedule {schedule.name}"[:MAX_TEXT_LENGTH],
         "reason": "the next occurrence is due",
@@ -266,7 +248,7 @@ def _cancel(earlier: JobHandle | RunGroupHandle, schedule: DueSchedule) -> None:
 
 
 def _start_of(schedule: DueSchedule, spec: ScheduleSpec, planned: Planned) -> datetime:
-    """When the jobs of an occurrence may start: the jitter is of the timetable alone."""
+    """Return the start time of an occurrence's jobs. Manual runs and backfills have no jitter."""
     if planned.cause in _BY_HAND:
         return schedule.now
     key = f"{schedule.tenant}:{schedule.name}"
@@ -298,7 +280,7 @@ def _prepare(alias: str, plan: JobPlan, schedule: DueSchedule, planned: Planned,
 
 
 def _link(options: JobOptions) -> Links:
-    """An earlier group is waited for until it has ended: it may be completed while some of its members still run."""
+    """Wait until all members of an earlier group have finished. A group can complete while some still run."""
     links = read_links(options) or NO_LINKS
     edges = (
         edge._replace(callback=Callback.ENDED) if edge.target.kind is TargetKind.GROUP else edge for edge in links.edges
@@ -309,7 +291,7 @@ def _link(options: JobOptions) -> Links:
 def _store_group(
     gateway: CallerGateway, schedule: DueSchedule, spec: ScheduleSpec, planned: Planned, after: tuple[Dependency, ...]
 ) -> RunGroupHandle:
-    """Members that wait for none of the template wait for the occurrence before, where they are to."""
+    """Store an occurrence's run group. Members without dependencies in the template depend on ``after``."""
     template = spec.target
     assert isinstance(template, GroupTemplate)
     read = read_group(

@@ -1,4 +1,4 @@
-"""What the actions on schedules have in common: hold one, see who may, plan it anew, write it down."""
+"""The steps that actions on schedules share: locking, permission checks, rescheduling and auditing."""
 
 import json
 from collections.abc import Callable, Iterator, Mapping
@@ -25,7 +25,7 @@ from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.schedules import schedule_changes as store
 from django_pgbroker.store.schedules.schedule_changes import FoundSchedule, NewSchedule
 
-#: A schedule that somebody holds for longer is left to them.
+#: The maximum wait for the lock on a schedule.
 LOCK_TIMEOUT_MILLISECONDS = 3_000
 
 
@@ -39,14 +39,9 @@ def changing(  # noqa: PLR0917
     tenant: str | None,
     using: str | None,
 ) -> Iterator[tuple[CallerGateway, Actor, FoundSchedule]]:
-    """Hold the schedule that is meant for the block, in a transaction of its own or the caller's.
+    """Find a schedule, check the permission, and lock it for the block in a transaction or savepoint.
 
-    Args:
-        action: what is done to it; the actor must be permitted to.
-        schedule, actor, reason, source, tenant, using: as for ``edit_schedule``.
-
-    Raises:
-        ScheduleNotFound, InvalidOption, InvalidName, NotPermitted, BrokerDatabaseError: as for ``edit_schedule``.
+    Arguments and exceptions are the same as for ``edit_schedule()``.
     """
     acting = read_actor(actor, source, reason)
     require(acting, action)
@@ -63,11 +58,9 @@ def changing(  # noqa: PLR0917
 
 @contextmanager
 def wrapping_errors(action: Action) -> Iterator[None]:
-    """Have errors of the database say what was tried; that a name is given already is left to who knows the name.
+    """Convert database errors to a ``BrokerDatabaseError`` that names the action.
 
-    Raises:
-        BrokerDatabaseError: the database refused.
-        django.db.IntegrityError: of ``schedule_name_key``.
+    The ``IntegrityError`` for a duplicate name is left to the caller, which knows the name.
     """
     try:
         yield
@@ -80,11 +73,7 @@ def wrapping_errors(action: Action) -> Iterator[None]:
 
 
 def plan_next(spec: ScheduleSpec, now: datetime) -> datetime:
-    """The first occurrence after now.
-
-    Raises:
-        InvalidSchedule: there is none.
-    """
+    """Return the first occurrence after ``now``, or raise ``InvalidSchedule`` if there is none."""
     found = spec.recurrence.next_after(now)
     if found is None:
         field = "at" if spec.recurrence.at is not None else "end"
@@ -97,12 +86,12 @@ def plan_next(spec: ScheduleSpec, now: datetime) -> datetime:
 
 
 def write_definition(spec: ScheduleSpec, tenant: str) -> str:
-    """A definition as the table keeps it."""
+    """Return a definition as stored JSON, with its sensitive arguments encrypted."""
     return json.dumps(encrypt_definition(spec.as_json(), tenant), ensure_ascii=False)
 
 
 def find_queues_of(found: FoundSchedule) -> frozenset[str]:
-    """The queues of its jobs, as far as they can be told."""
+    """Return the queues of a stored schedule's jobs, or an empty set if its definition is invalid."""
     try:
         return find_queues(read_stored(found.definition), found.tenant)
     except InvalidSchedule:
@@ -117,18 +106,9 @@ def replace_definition(  # noqa: PLR0917
     action: Action,
     plan: Callable[[ScheduleSpec, datetime], datetime | None] = plan_next,
 ) -> bool:
-    """Give a held schedule another definition; whether that says anything else.
+    """Replace the definition of a locked schedule, and return whether it differed.
 
-    Args:
-        gateway: the caller's, in the transaction that holds it.
-        held: the schedule.
-        spec: the definition.
-        acting, action: for the audit.
-        plan: what is due next by a definition, after an instant.
-
-    Raises:
-        InvalidSchedule: as ``plan`` does.
-        django.db.DatabaseError: as the server answered.
+    If the run times change, ``plan`` computes the next one.
     """
     former = json.loads(held.definition)
     wanted = spec.as_json()
@@ -151,11 +131,7 @@ def note_change(  # noqa: PLR0917
     after: Mapping[str, Any],
     count: int = 1,
 ) -> None:
-    """Write the audit.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Write an audit entry for a schedule, with its sensitive arguments redacted."""
     target = {"schedule": schedule.id, "name": schedule.name}
     before, after = (
         {key: redact_definition(value) if key == "definition" else value for key, value in each.items()}
@@ -165,32 +141,27 @@ def note_change(  # noqa: PLR0917
 
 
 def _is_due_alike(held: FoundSchedule, spec: ScheduleSpec) -> bool:
-    """Whether both are due at the same instants, so that what is due stays so."""
+    """Return whether the new definition has the same run times, so that a due occurrence stays due."""
     try:
         former = read_stored(held.definition).recurrence
     except InvalidSchedule:
         return False
-    # jitter moves the jobs, and not the instants
+    # Jitter delays the jobs but doesn't change the times of the occurrences.
     return replace(former, jitter=timedelta(0)) == replace(spec.recurrence, jitter=timedelta(0))
 
 
 def require_for(acting: Actor, action: Action, tenant: str, queues: frozenset[str]) -> None:
-    """Go on only if the actor may do this to a tenant's schedule with jobs in these queues.
-
-    Raises:
-        NotPermitted: the actor may not.
-    """
+    """Raise ``NotPermitted`` unless the actor may perform the action for this tenant and in each of the queues."""
     require(acting, action, tenant=tenant)
     for queue in sorted(queues):
         require(acting, action, queue=queue, tenant=tenant)
 
 
 def add_schedule(gateway: CallerGateway, new: NewSchedule, acting: Actor, action: Action) -> int:
-    """Store a schedule with its audit, and answer its id.
+    """Store a schedule with its audit entry, and return its ID.
 
     Raises:
-        EnqueueConflict: its tenant has just been created, and is not seen.
-        django.db.DatabaseError: as the server answered.
+        EnqueueConflict: The tenant was created after this transaction took its snapshot.
     """
     stored = store.create_schedule(gateway, new)
     if stored is None:
@@ -210,10 +181,6 @@ def add_schedule(gateway: CallerGateway, new: NewSchedule, acting: Actor, action
 
 
 def read_clock(gateway: CallerGateway) -> datetime:
-    """The database's time.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the database's current time."""
     now: datetime = gateway.fetch("read_clock")[0][0]
     return now

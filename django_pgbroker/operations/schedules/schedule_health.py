@@ -1,4 +1,4 @@
-"""How the schedules of a database fare, in figures. Read by ``pgbroker_status``, the doctor and screens."""
+"""Statistics for all schedules of a database: their statuses, totals and delays."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -14,10 +14,10 @@ from django_pgbroker.models import Schedule, ScheduleRun
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.schedules.schedule_overview import condition_of
 
-#: How far back the occurrences are looked at that say how punctual the scheduler is.
+#: The period in which the scheduler's delay is measured.
 PUNCTUALITY_PERIOD = timedelta(hours=1)
 
-#: How many of them, the latest ones.
+#: The maximum number of recent occurrences to measure.
 MAX_OCCURRENCES = 1_000
 
 _TOTALS = ("made", "missed", "skipped", "conflict", "failed")
@@ -25,13 +25,9 @@ _TOTALS = ("made", "missed", "skipped", "conflict", "failed")
 
 @dataclass(frozen=True, slots=True)
 class Punctuality:
-    """How long after their instants the latest occurrences were made that nobody had missed or asked for.
+    """The delay between the due time and the creation of recent occurrences.
 
-    Args:
-        count: occurrences of the last hour that were looked at, ``MAX_OCCURRENCES`` at most.
-        median_seconds: half of them came within this; None where there is none. The others are alike.
-        p95_seconds: 95 % of them did.
-        longest_seconds: all of them did.
+    Only regular occurrences count, not missed or manual ones. The durations are ``None`` if ``count`` is 0.
     """
 
     count: int
@@ -42,18 +38,17 @@ class Punctuality:
 
 @dataclass(frozen=True, slots=True)
 class ScheduleHealth:
-    """All schedules of a database.
+    """The statistics for all schedules. The totals are counted since each schedule was created.
 
-    Args:
-        standings: how many stand how, by the word; each schedule counts once.
-        late_seconds: for how long the one that is due the longest has been due; 0 where none is.
-        made: occurrences since the schedules were created, by hand and by backfills too. The next four are counted
-            since then as well.
-        missed: occurrences that nobody made in their time.
-        skipped: occurrences that came while the one before had not ended.
-        conflicts: occurrences that were there already.
-        failures: attempts to make occurrences that failed.
-        punctuality: of the last hour.
+    Attributes:
+        standings: The number of schedules in each status. Each schedule is counted once.
+        late_seconds: The delay of the most overdue schedule, or 0.
+        made: Occurrences that were created, including manual runs and backfills.
+        missed: Occurrences that were not created in time.
+        skipped: Occurrences that were due while the previous run was unfinished.
+        conflicts: Occurrences that already existed.
+        failures: Failed attempts to create occurrences.
+        punctuality: The delays in the last hour.
     """
 
     standings: Mapping[str, int]
@@ -67,20 +62,12 @@ class ScheduleHealth:
 
     @property
     def count(self) -> int:
-        """Schedules, however they stand."""
+        """The total number of schedules."""
         return sum(self.standings.values())
 
 
 def read_schedule_health(using: str | None = None) -> ScheduleHealth:
-    """How the schedules fare: one pass over their table, and the latest thousand rows of their history.
-
-    Args:
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-
-    Raises:
-        ConfigurationError: there is no such alias.
-        django.db.DatabaseError: the database is away, or the broker's migrations have not run there.
-    """
+    """Compute the statistics from one scan of the schedules and the latest 1,000 occurrences."""
     database = using or current_database()
     late = ExpressionWrapper(Clock() - F("next_run_at"), output_field=DurationField())
     found = Schedule.objects.using(database).aggregate(
@@ -113,12 +100,12 @@ def _judge_punctuality(database: str) -> Punctuality:
 
 
 def _latest_occurrences(database: str) -> Any:
-    """Which of them count is decided afterwards: a condition here could have the whole history read."""
+    """Return the latest occurrences unfiltered, because a further condition could cause a scan of the whole history."""
     lately = ScheduleRun.objects.using(database).filter(created_at__gt=Clock() - PUNCTUALITY_PERIOD)
     columns = lately.order_by("-created_at").values_list("created_at", "scheduled_for", "state", "cause")
     return columns[:MAX_OCCURRENCES]
 
 
 def _percentile(ordered: list[float], percent: int) -> float:
-    """The smallest value that so many percent do not exceed."""
+    """Return a nearest-rank percentile."""
     return ordered[-(-len(ordered) * percent // 100) - 1]

@@ -1,4 +1,4 @@
-"""What became of the occurrences of schedules: a list, the last of each, a strip of days. For commands and screens."""
+"""Read the past occurrences of schedules and their outcomes, as a list or as a daily heatmap."""
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping
@@ -23,10 +23,10 @@ from django_pgbroker.operations.pages import Page
 from django_pgbroker.store.schedules.schedule_reads import find_last_runs
 from django_pgbroker.store.workflows import group_reads
 
-#: Occurrences that a strip of days looks at.
+#: The maximum number of occurrences that a heatmap counts.
 MAX_IN_STRIP = 5_000
 
-#: Days of a strip: thirteen weeks.
+#: Thirteen weeks.
 STRIP_DAYS = 91
 
 _FAILED_JOBS = frozenset({JobState.DEAD, JobState.CANCELLED, JobState.EXPIRED})
@@ -34,13 +34,7 @@ _FAILED_JOBS = frozenset({JobState.DEAD, JobState.CANCELLED, JobState.EXPIRED})
 
 @dataclass(frozen=True)
 class RunOverview:
-    """One occurrence, and what became of it.
-
-    Args:
-        run: its ``ScheduleRun`` row.
-        job: of its job, as far as history has it.
-        group: of its run group, as far as history has it.
-    """
+    """A ``ScheduleRun`` row with its job or run group, unless retention has deleted that."""
 
     run: Any
     job: JobLabel | None = None
@@ -48,22 +42,19 @@ class RunOverview:
 
     @property
     def pk(self) -> int:
-        """Its id."""
         return int(self.run.pk)
 
     @property
     def state(self) -> OccurrenceState:
-        """What became of it."""
         return OccurrenceState(self.run.state)
 
     @property
     def cause(self) -> Cause:
-        """Why it was made."""
         return Cause(self.run.cause)
 
     @property
     def outcome(self) -> str:
-        """In a word: how its job or run group stands, or why there is none."""
+        """The state of the job or run group, or the reason why there is none."""
         if self.state is not OccurrenceState.MADE:
             return self.state.label
         if self.job is not None:
@@ -72,34 +63,33 @@ class RunOverview:
 
     @property
     def has_failed(self) -> bool:
-        """Whether its job or run group ended otherwise than completed."""
+        """Whether the job or run group finished without completing."""
         if self.job is not None:
             return self.job.state in _FAILED_JOBS
         return self.group is not None and self.group.state is GroupState.FAILED
 
     @property
     def latency(self) -> timedelta:
-        """From its instant to the moment in which it was made."""
+        """The time from when the occurrence was due until it was created."""
         late: timedelta = self.run.created_at - self.run.scheduled_for
         return max(late, timedelta(0))
 
     @property
     def missed(self) -> Missed | None:
-        """Those that it stands for, or that nothing stands for."""
+        """The missed occurrences that this row replaces or records."""
         kept = (self.run.details or {}).get("missed")
         return None if kept is None else read_missed(kept)
 
 
 @dataclass(frozen=True)
 class StripDay:
-    """One day of a strip, by the wall clock of the schedule.
+    """The number of occurrences on one day, in the schedule's time zone.
 
-    Args:
-        day: the date.
-        made: occurrences that got a job or run group.
-        failed: those of them whose job or run group failed.
-        missed: occurrences that nobody made.
-        skipped: occurrences that came while the one before had not ended.
+    Attributes:
+        made: Occurrences that created a job or run group.
+        failed: Those whose job or run group failed.
+        missed: Occurrences that were not created in time.
+        skipped: Occurrences that were due while the previous run was unfinished.
     """
 
     day: date
@@ -110,12 +100,12 @@ class StripDay:
 
     @property
     def worst(self) -> str:
-        """In a word, the worst of the day: ``failed``, ``missed``, ``skipped``, ``made`` or ``none``."""
+        """The day's worst outcome: ``failed``, ``missed``, ``skipped``, ``made`` or ``none``."""
         return next((word for word in ("failed", "missed", "skipped", "made") if getattr(self, word)), "none")
 
     @property
     def sentence(self) -> str:
-        """As ``2026-11-30: 24 created, 1 failed``."""
+        """A summary such as ``2026-11-30: 24 created, 1 failed``."""
         counts = [(self.made, "created"), (self.failed, "failed"), (self.missed, "missed"), (self.skipped, "skipped")]
         told = ", ".join(f"{count:,} {word}" for count, word in counts if count)
         return f"{self.day:%Y-%m-%d}: {told or 'no occurrences'}"
@@ -123,12 +113,12 @@ class StripDay:
 
 @dataclass(frozen=True)
 class HeatStrip:
-    """The last days of a schedule.
+    """The daily outcomes of a schedule.
 
-    Args:
-        days: in order, days without an occurrence too; the last one is today.
-        is_cut: whether there were more occurrences than are counted; then the first days are left out, and today is
-            counted in part where even it had more.
+    Attributes:
+        days: Consecutive days, ending with today.
+        is_truncated: Whether there were too many occurrences to count. The first days are then left out, and even today
+            can be incomplete.
     """
 
     days: tuple[StripDay, ...]
@@ -136,20 +126,7 @@ class HeatStrip:
 
 
 def list_runs(schedule_id: int, *, before: int | None = None, limit: int = 20, using: str | None = None) -> Page:
-    """One page of the occurrences of a schedule, the latest instant first.
-
-    Args:
-        schedule_id: whose.
-        before: id of the last one of the page before.
-        limit: occurrences on a page.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-
-    Returns:
-        ``RunOverview`` rows.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return one page of ``RunOverview`` objects, latest first. ``before`` is the last ID of the previous page."""
     database = using or current_database()
     runs: QuerySet[Any, Any] = ScheduleRun.objects.using(database).filter(schedule_id=schedule_id)
     if before is not None:
@@ -161,11 +138,7 @@ def list_runs(schedule_id: int, *, before: int | None = None, limit: int = 20, u
 
 
 def read_last_outcomes(schedule_ids: Collection[int], using: str | None = None) -> dict[int, RunOverview]:
-    """The last occurrence of each of these schedules, by the schedule's id.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the last occurrence of each schedule, by schedule ID."""
     if not schedule_ids:
         return {}
     database = using or current_database()
@@ -175,11 +148,7 @@ def read_last_outcomes(schedule_ids: Collection[int], using: str | None = None) 
 
 
 def overview_runs(runs: Iterable[Any], using: str | None = None) -> list[RunOverview]:
-    """These ``ScheduleRun`` rows, with how their jobs and run groups stand.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Add the states of their jobs and run groups to ``ScheduleRun`` rows."""
     rows = list(runs)
     gateway = open_caller_gateway(using or current_database())
     job_ids = [row.job_id for row in rows if row.job_id is not None]
@@ -192,23 +161,15 @@ def overview_runs(runs: Iterable[Any], using: str | None = None) -> list[RunOver
 def read_heat_strip(
     schedule_id: int, zone: str, now: datetime, *, days: int = STRIP_DAYS, using: str | None = None
 ) -> HeatStrip:
-    """How the last days of a schedule went, by the wall clock of its zone.
+    """Return the outcomes for the last ``days`` days, including today.
 
-    Args:
-        schedule_id: whose.
-        zone: IANA name.
-        now: the database's time.
-        days: how many, today included.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
+    ``zone`` is the IANA name of the schedule's time zone, and ``now`` is the database's time.
     """
     database = using or current_database()
     place = find_zone(zone)
     today = now.astimezone(place).date()
     first = today - timedelta(days=days - 1)
-    # a day more than asked for, whatever the offset; the rest is left out below
+    # Read an extra day to allow for any UTC offset. The excess is dropped below.
     since = now - timedelta(days=days + 1)
     rows = list(
         ScheduleRun.objects.using(database)
@@ -223,7 +184,7 @@ def read_heat_strip(
 
 
 def _count(runs: Iterable[RunOverview], place: ZoneInfo) -> Mapping[date, Counter[str]]:
-    """What the days of a place had. What a run stands for counts as missed on the day of the last of it."""
+    """Count the outcomes by local date. Missed occurrences that a run replaces count on the day of the last one."""
     counted: dict[date, Counter[str]] = defaultdict(Counter)
     for each in runs:
         day = counted[each.run.scheduled_for.astimezone(place).date()]

@@ -1,4 +1,4 @@
-"""Find the schedule that somebody means: by its id, its name, or ``#id``. For verbs, commands and screens."""
+"""Find a schedule by its ID, its name or ``#id``."""
 
 from contextlib import suppress
 
@@ -30,18 +30,16 @@ def alias_for_schedule(meant: int | str, tenant: str | None, using: str | None) 
 
 
 def resolve_schedule(gateway: CallerGateway, meant: int | str, tenant: str | None = None) -> FoundSchedule:
-    """The schedule of this id or name.
+    """Return the schedule that ``reference`` identifies.
 
     Args:
-        gateway: the caller's.
-        meant: an id; or a name, or, where none is called so, an id in digits; ``#7`` is always the id.
-        tenant: whose; by default there must be one tenant with a schedule of this name.
+        reference: An ID or a name. Digits are an ID if no schedule has that name, and ``#7`` is always an ID.
+        tenant: Required if several tenants have a schedule with this name.
 
     Raises:
-        InvalidOption: no schedule can be called so, or those of several tenants are.
-        InvalidName: no tenant can be called so.
-        ScheduleNotFound: there is none.
-        django.db.DatabaseError: as the server answered.
+        InvalidOption: The name is invalid or ambiguous.
+        InvalidName: The tenant name is invalid.
+        ScheduleNotFound: The schedule does not exist.
     """
     if isinstance(meant, bool) or not isinstance(meant, int | str):
         raise InvalidOption(f"Expected a schedule ID or name, got {show_value(meant)}.")

@@ -1,4 +1,4 @@
-"""Schedules as operators see them: when they are due, how they stand, what came of it. For commands and screens."""
+"""List schedules and read their details: status, next run and recent outcomes."""
 
 import json
 from collections.abc import Iterable, Mapping
@@ -33,17 +33,17 @@ from django_pgbroker.operations.schedules.schedule_lookup import resolve_schedul
 from django_pgbroker.operations.schedules.schedule_preview import SHOWN_INSTANTS, SchedulePreview, preview_spec
 from django_pgbroker.operations.tenants import find_tenant
 
-#: A scheduler that runs makes an occurrence within half a second, or as long as its thread is busy with other duties.
+#: A running scheduler creates an occurrence within half a second, unless its thread is busy with other tasks.
 LATE_AFTER = timedelta(seconds=15)
 
 
 @dataclass(frozen=True)
 class ScheduleOverview:
-    """One schedule in a list.
+    """A schedule in a list.
 
-    Args:
-        schedule: its ``Schedule`` row, with its tenant; ``read_at`` is the database's clock.
-        last: what became of its last occurrence; None where there was none, or it was not asked for.
+    Attributes:
+        schedule: The ``Schedule`` row, read through ``with_overview_fields()``.
+        last: The last occurrence, or ``None`` if there is none or it was not loaded.
     """
 
     schedule: Any
@@ -51,12 +51,11 @@ class ScheduleOverview:
 
     @property
     def pk(self) -> int:
-        """Its id."""
         return int(self.schedule.pk)
 
     @cached_property
     def spec(self) -> ScheduleSpec | None:
-        """What its definition says; None where that cannot be read any more."""
+        """The parsed definition, or ``None`` if it is no longer valid."""
         try:
             return read_definition(json.dumps(self.schedule.definition))
         except InvalidSchedule:
@@ -64,17 +63,16 @@ class ScheduleOverview:
 
     @property
     def words(self) -> str:
-        """When it is due, in a sentence."""
+        """A description of the run times."""
         return describe_when(self.spec.recurrence) if self.spec else "Invalid definition"
 
     @property
     def target(self) -> str:
-        """What an occurrence makes."""
+        """A description of the job or run group that each occurrence creates."""
         return describe_target(self.spec) if self.spec else str(self.schedule.job_type or "a run group")
 
     @property
     def standing(self) -> ScheduleStanding:
-        """How it stands."""
         row = self.schedule
         if row.removed_at is not None:
             return ScheduleStanding.REMOVED
@@ -88,17 +86,17 @@ class ScheduleOverview:
 
     @property
     def is_resting(self) -> bool:
-        """Whether it makes nothing, whatever its timetable says."""
+        """Whether the schedule is disabled or removed."""
         return not self.schedule.is_enabled or self.schedule.removed_at is not None
 
     @property
     def next_run_at(self) -> datetime | None:
-        """When it is due next; None while it rests, and when it has ended."""
+        """The next run time, or ``None`` if the schedule is inactive or has ended."""
         return None if self.is_resting else self.schedule.next_run_at
 
     @property
     def lateness(self) -> timedelta:
-        """For how long its next occurrence has been due by now; none where it is to come."""
+        """The time by which the next occurrence is overdue, or zero."""
         row = self.schedule
         if self.next_run_at is None:
             return timedelta(0)
@@ -107,20 +105,19 @@ class ScheduleOverview:
 
     @property
     def is_owned(self) -> bool:
-        """Whether code declares it, so that it cannot be edited."""
+        """Whether the schedule is declared in code, and therefore cannot be edited."""
         return self.schedule.owner is not None
 
 
 @dataclass(frozen=True)
 class ScheduleDetail:
-    """Everything about one schedule.
+    """The details of one schedule.
 
-    Args:
-        overview: as in a list.
-        preview: when it is due; None where its definition cannot be read any more.
-        runs: its last occurrences, the latest first.
-        past_runs: the occurrences at the preview's past times, by time.
-        strip: the outcomes of the last weeks; None without a preview.
+    Attributes:
+        preview: The run times, or ``None`` if the definition is no longer valid.
+        runs: The latest occurrences, newest first.
+        past_runs: The occurrences at the preview's past times, by time.
+        heatmap: The outcomes of the last weeks, or ``None`` without a preview.
     """
 
     overview: ScheduleOverview
@@ -137,21 +134,10 @@ def list_schedules(
     limit: int = 100,
     using: str | None = None,
 ) -> Page:
-    """One page of schedules, by name.
-
-    Args:
-        chosen: which ones.
-        after: id of the last one of the page before.
-        limit: schedules on a page.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-
-    Returns:
-        ``ScheduleOverview`` rows with their last outcomes; ``next_before`` is the id of the last one where the list
-        goes on.
+    """Return one page of ``ScheduleOverview`` objects by name. ``after`` is the previous page's ``next_before``.
 
     Raises:
-        InvalidOption: no such tenant in this database.
-        django.db.DatabaseError: as the server answered.
+        InvalidOption: The filter's tenant does not exist.
     """
     database = using or current_database()
     wanted = _narrow(describe_rows(Schedule.objects.using(database)), chosen, database)
@@ -164,29 +150,14 @@ def list_schedules(
 
 
 def find_schedule(meant: int | str, *, tenant: str | None = None, using: str | None = None) -> ScheduleDetail:
-    """Everything about one schedule.
-
-    Args:
-        meant: its id, or its name; see ``resolve_schedule``.
-        tenant: whose, where several tenants have a schedule of this name.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-
-    Raises:
-        InvalidOption: no schedule can be called so, or those of several tenants are.
-        ScheduleNotFound: there is none.
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the details of a schedule. See ``resolve_schedule()`` for the arguments and exceptions."""
     database = using or current_database()
     found = resolve_schedule(open_caller_gateway(database), meant, tenant)
     return read_schedule_detail(describe_rows(Schedule.objects.using(database)).get(pk=found.id), database)
 
 
 def read_schedule_detail(schedule: Any, using: str | None = None, count: int = SHOWN_INSTANTS) -> ScheduleDetail:
-    """Everything about one schedule whose row was read by ``describe_rows``.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the details of a schedule that was read through ``with_overview_fields()``."""
     database = using or current_database()
     runs = tuple(list_runs(schedule.pk, using=database).rows)
     overview = ScheduleOverview(schedule, runs[0] if runs else None)
@@ -206,29 +177,24 @@ def read_schedule_detail(schedule: Any, using: str | None = None, count: int = S
 
 
 def describe_rows(schedules: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
-    """With what a ``ScheduleOverview`` needs."""
+    """Add the tenant and the database's time, which a ``ScheduleOverview`` needs."""
     rows: QuerySet[Any, Any] = schedules.select_related("tenant").annotate(read_at=Clock())
     return rows
 
 
 def overview_schedules(schedules: Iterable[Any], using: str | None = None) -> list[ScheduleOverview]:
-    """These rows, which were read by ``describe_rows``, with their last outcomes.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Add their last outcomes to rows that were read through ``with_overview_fields()``."""
     rows = list(schedules)
     last = read_last_outcomes([row.pk for row in rows], using)
     return [ScheduleOverview(row, last.get(row.pk)) for row in rows]
 
 
 def narrow_to_standing(schedules: QuerySet[Any, Any], standing: str) -> QuerySet[Any, Any]:
-    """Only those that stand so."""
     return schedules.filter(condition_of(ScheduleStanding(standing)))
 
 
 def condition_of(standing: ScheduleStanding) -> Q:
-    """What the rows of schedules have in common that stand so; no row fits two."""
+    """Return the condition for the schedules with a status. The statuses are mutually exclusive."""
     active = Q(is_enabled=True, removed_at__isnull=True)
     late = Q(next_run_at__lt=Clock() - LATE_AFTER)
     conditions = {
@@ -255,16 +221,7 @@ def _narrow(schedules: QuerySet[Any, Any], chosen: ScheduleFilter, database: str
 
 
 def list_upcoming(until: datetime, *, limit: int = 100, using: str | None = None) -> list[ScheduleOverview]:
-    """The enabled schedules that are due next, up to a time, the soonest first.
-
-    Args:
-        until: an aware time.
-        limit: schedules at most.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the enabled schedules that are due by ``until``, soonest first."""
     database = using or current_database()
     due = describe_rows(Schedule.objects.using(database)).filter(
         is_enabled=True, removed_at__isnull=True, wake_at__lte=until

@@ -1,4 +1,4 @@
-"""When a definition would be due, before it is stored and after. For projects, the admin and the command."""
+"""Preview the run times of a stored schedule or of a definition."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -17,7 +17,7 @@ from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.schedules.schedule_changes import read_clock
 from django_pgbroker.operations.schedules.schedule_lookup import resolve_schedule
 
-#: Instants shown in each direction.
+#: The number of past times and of future times to show.
 SHOWN_INSTANTS = 10
 
 
@@ -76,7 +76,7 @@ def preview_schedule(
         raise InvalidOption(f"count must be an integer between 1 and {MAX_LISTED:,}, got {show_value(count)}.")
     if now is not None and (not isinstance(now, datetime) or now.utcoffset() is None):
         raise InvalidOption(f"now must be an aware datetime, such as timezone.now(), got {show_value(now)}.")
-    if now is not None and not FIRST_YEAR <= now.year < LAST_YEAR - 1:  # timetables stop within their last year
+    if now is not None and not FIRST_YEAR <= now.year < LAST_YEAR - 1:  # Recurrences stop during LAST_YEAR.
         raise InvalidOption(f"now must be between the years {FIRST_YEAR} and {LAST_YEAR - 2}, got {now.isoformat()}.")
     database = using or current_database()
     given = schedule.words if isinstance(schedule, JobSchedule) else schedule
@@ -88,6 +88,6 @@ def preview_schedule(
 
 
 def preview_spec(spec: ScheduleSpec, now: datetime, count: int = SHOWN_INSTANTS) -> SchedulePreview:
-    """When a schedule is due around ``now``."""
+    """Return the run times before and after ``now``."""
     past, to_come = spec.recurrence.preview(now, count)
     return SchedulePreview(describe_when(spec.recurrence), describe_policies(spec), past, to_come)

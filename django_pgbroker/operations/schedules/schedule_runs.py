@@ -1,4 +1,4 @@
-"""Run a schedule by hand, and make up for a range of the past. For user code, commands and the admin."""
+"""Run a schedule manually, and backfill its past occurrences."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -31,10 +31,10 @@ from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.schedules.occurrences import count_made, keep_live_runs
 from django_pgbroker.store.schedules.schedule_changes import FoundSchedule, find_occurrences
 
-#: Occurrences of one backfill at most.
+#: The maximum number of occurrences in one backfill.
 MAX_BACKFILLED = 1_000
 
-#: Jobs of one backfill at most, those of run groups and their callbacks: they are stored in one transaction.
+#: The maximum number of jobs in one backfill, including run group members and callbacks. They share a transaction.
 MAX_BACKFILLED_JOBS = 2_000
 
 _TICK = timedelta(microseconds=1)
@@ -96,7 +96,7 @@ def run_schedule_now(
         spec = read_stored(held.definition)
         due = _as_due(held)
         _refuse_overlap(gateway, held, spec)
-        # a whole second may be an occurrence of the timetable, whose place this must not take
+        # A whole second could be the time of a regular occurrence, which this run must not displace.
         now = held.now if held.now.microsecond else held.now + _TICK
         handle = _make(gateway, due, spec, Planned(now, cause=Cause.MANUAL))
         count_made(gateway, held.id, 1)
@@ -226,8 +226,8 @@ def _make_all(gateway: CallerGateway, due: DueSchedule, spec: ScheduleSpec, inst
 def _list_past(
     held: FoundSchedule, spec: ScheduleSpec, begin: datetime, end: datetime, most: int
 ) -> tuple[datetime, ...]:
-    """The occurrences of the range that no tick will make any more."""
-    # while the clock of the database was ahead, a schedule may have noted a future to count from
+    """Return the occurrences in the range that the scheduler will no longer create."""
+    # counts_from can be in the future if the database's clock was ahead.
     bound = min(held.counts_from, held.now) if held.is_active else held.now
     if begin > bound:
         raise InvalidOption(

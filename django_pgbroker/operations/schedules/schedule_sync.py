@@ -1,4 +1,4 @@
-"""Bring the schedules that code declares into the database. After migrate, and by ``pgbroker_schedules sync``."""
+"""Sync the schedules declared in code to the database."""
 
 import json
 from collections.abc import Iterable, Sequence
@@ -38,7 +38,7 @@ from django_pgbroker.store.schedules.schedule_changes import (
     restore_schedule,
 )
 
-#: Once something was waited for in vain, each other thing that a sync needs is waited for so long.
+#: The lock timeout for the rest of a sync after one wait has timed out.
 _HASTE_MILLISECONDS = 200
 
 
@@ -66,10 +66,10 @@ class SyncReport:
 
 
 def list_declared(database: str | None = None) -> list[DeclaredSchedule]:
-    """The schedules of ``@job(schedule=…)`` and of ``PGBROKER["SCHEDULES"]``, or those that belong in ``database``.
+    """Return the schedules from ``@job`` and ``PGBROKER["SCHEDULES"]``, optionally only those for ``database``.
 
     Raises:
-        ConfigurationError: two have one name in one tenant.
+        ConfigurationError: A tenant has two schedules with the same name.
     """
     declared = [each for job_type in registry.all() for each in job_type.schedules]
     declared += get_settings().schedules
@@ -141,7 +141,7 @@ def _sync_database(alias: str, acting: Actor) -> SyncReport:
 
 
 def _sync_or_pass_by(gateway: CallerGateway, declared: Sequence[DeclaredSchedule], acting: Actor) -> SyncReport | None:
-    """Sync all; and where something is held for long, all but that."""
+    """Sync all schedules. If a lock times out, try again and skip the locked ones."""
     try:
         return _sync_all(gateway, declared, acting, waits=True)
     except EnqueueConflict as error:
@@ -153,7 +153,7 @@ def _sync_or_pass_by(gateway: CallerGateway, declared: Sequence[DeclaredSchedule
 def _sync_all(
     gateway: CallerGateway, declared: Sequence[DeclaredSchedule], acting: Actor, *, waits: bool
 ) -> SyncReport | None:
-    """None, and nothing done, when somebody has taken one of the names just now: the next time it is seen."""
+    """Sync in one transaction. Roll back and return ``None`` if another transaction has just taken one of the names."""
     report = SyncReport()
     patience = LOCK_TIMEOUT_MILLISECONDS if waits else _HASTE_MILLISECONDS
     try:
@@ -177,7 +177,7 @@ def _sync_all(
 
 
 def _list_former_keys(declared: DeclaredSchedule) -> list[tuple[str, str]]:
-    """A schedule that is named after its job type was named after an alias before."""
+    """Return the keys of a schedule that is named after its job type, under each of that type's names."""
     job_type = registry.find(declared.name)
     is_named_after = job_type is not None and declared in job_type.schedules
     return [(declared.tenant, name) for name in registry.names_of(declared.name)] if is_named_after else []
@@ -201,7 +201,7 @@ def _sync(
     try:
         _check(declared, found, acting, gateway.alias)
         if found is None:
-            # a savepoint for each where one may well fail; a first sync of hundreds does without
+            # Use a savepoint only when a lock timeout is likely. A first sync can create hundreds of schedules.
             with nullcontext() if waits else gateway.all_or_nothing():
                 _create(gateway, declared, acting)
             report.created.append(declared.name)
@@ -222,7 +222,7 @@ def _sync(
 
 
 def _find_next(spec: ScheduleSpec, now: datetime) -> datetime | None:
-    """None where nothing is due any more: code may go on declaring what is over, or end a schedule by its ``end``."""
+    """Return the next run time or ``None``. Code may keep declaring a schedule that has ended."""
     return spec.recurrence.next_after(now)
 
 

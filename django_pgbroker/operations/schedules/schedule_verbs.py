@@ -1,4 +1,4 @@
-"""Create, edit, enable, disable and delete schedules, audited and by permission. For code, commands and the admin."""
+"""Create, edit, enable, disable and delete schedules."""
 
 import json
 from collections.abc import Mapping

@@ -1,7 +1,8 @@
-"""One tick of the scheduler: make what is due, and set the schedules to their next occurrences. Called by its duty.
+"""One tick of the scheduler: create the due occurrences and advance their schedules.
 
-Schedules whose occurrences are plain jobs are done together, by a few statements in one transaction. Where that fails,
-small lots of them are, then single ones: one that cannot be made stops no other. All others have a transaction each.
+Plain schedules are processed together in one transaction. If that fails, they are retried in smaller batches and then
+individually, so that one failing schedule doesn't stop the others. Each linked schedule has its own transaction. See
+``occurrences`` for the two kinds.
 """
 
 import itertools
@@ -27,28 +28,25 @@ from django_pgbroker.store.schedules.occurrences import (
     try_scheduler_lock,
 )
 
-#: So long a tick goes on with lots of plain schedules, and as long with those that have ties; the other duties of the
-#: thread have to have their turn.
+#: The time that a tick spends on batches of plain schedules, and again on linked schedules, before it lets the thread's
+#: other maintenance tasks run.
 LOTS_SECONDS = 1.0
 
-#: A lock that somebody holds for longer is left to them: the scheduler comes again.
+#: The maximum wait for a lock. The next tick tries again.
 PATIENCE_MILLISECONDS = 500
 
-#: Once a tick has waited for a lock in vain, the rest of it waits so long for each.
+#: The lock timeout for the rest of a tick after one wait has timed out.
 _HASTE_MILLISECONDS = 25
 
 
 def make_due_occurrences(alias: str, batch: int) -> ScheduleTick | None:
-    """Make the occurrences of up to ``batch`` schedules of each kind that are due; None while another process is at it.
+    """Create the due occurrences of up to ``batch`` plain and ``batch`` linked schedules.
 
-    Those with ties come second, and have their own time: neither kind holds up the other.
-
-    Args:
-        alias: a key of ``settings.DATABASES``.
-        batch: of schedules.
+    Linked schedules come second and have their own time limit, so neither kind delays the other. Return ``None`` if
+    another process holds the scheduler lock.
 
     Raises:
-        django.db.DatabaseError: the database is away, or refuses more than single schedules.
+        django.db.DatabaseError: The database is unreachable, or an error is not specific to one schedule.
     """
     tick = _Tick(open_caller_gateway(alias))
     left = tick.make_together(batch)
@@ -68,11 +66,11 @@ def retry_failed_schedules(alias: str, ids: Iterable[int]) -> ScheduleTick:
 
 
 class _Left(NamedTuple):
-    """What the first transaction of a tick leaves to others, as lots of ids.
+    """The batches of schedule IDs that remain after the first transaction of a tick.
 
-    Args:
-        plain: schedules whose occurrences could not be stored together, or need names that have no rows yet.
-        tied: schedules whose occurrences have ties, each by itself.
+    Attributes:
+        plain: Schedules that could not be stored together, or whose queue, job type or tenant has no row yet.
+        linked: Linked schedules, one per batch.
     """
 
     plain: list[list[int]]
@@ -80,12 +78,7 @@ class _Left(NamedTuple):
 
 
 class _Tick:
-    """One tick under way.
-
-    Args:
-        gateway: the caller's.
-        ends_delays: whether failed schedules are due before their retry delay is over.
-    """
+    """A tick in progress. With ``ends_delays``, failed schedules are due before their retry delay is over."""
 
     def __init__(self, gateway: CallerGateway, *, ends_delays: bool = False) -> None:
         self._gateway = gateway
@@ -94,7 +87,7 @@ class _Tick:
         self.done = ScheduleTick()
 
     def make_together(self, batch: int) -> _Left | None:
-        """One transaction for all plain schedules; None while another process is at it."""
+        """Process all plain schedules in one transaction. Return ``None`` if another process holds the lock."""
         due = DueSchedules([], [])
         tied: list[int] = []
         plain: list[list[int]] = []
@@ -117,9 +110,9 @@ class _Tick:
         return _Left(plain, [[each] for each in (*tied, *due.tied)])
 
     def make_in_lots(self, lots: Iterable[list[int]]) -> None:
-        """A transaction for each lot; the schedules of one that fails have one each, by turns with the other lots.
+        """Process each batch in its own transaction, and retry the schedules of a failed batch individually.
 
-        So what fails is found in any case, and what is healthy does not wait for it.
+        Retries alternate with the remaining batches, so failing schedules are found without delaying healthy ones.
         """
         untried, singles = deque(lots), deque[list[int]]()
         until = time.monotonic() + LOTS_SECONDS
@@ -133,7 +126,7 @@ class _Tick:
                 singles += [[each] for each in lot]
 
     def _make(self, lot: list[int]) -> bool:
-        """Whether it is done with: it is made, or it is noted at the only schedule that it cannot be."""
+        """Process a batch, or record the failure of a single schedule. Return ``False`` if the batch must be split."""
         held: list[DueSchedule] = []
         work = TickWork(self._gateway)
         try:
@@ -146,7 +139,7 @@ class _Tick:
                 else:
                     work.add_all(held)
                 work.store()
-        except Exception as error:  # whatever a definition, a handler's signature or a middleware raises is its own
+        except Exception as error:  # A definition, a handler's signature or a middleware can raise anything.
             if not held:
                 raise
             self._hurry_after(error)
@@ -157,7 +150,7 @@ class _Tick:
         return True
 
     def _note_failure(self, schedule: DueSchedule, error: Exception) -> TickWork:
-        """In another transaction; where the database is away, that raises too."""
+        """Record a failure in a new transaction. This raises an error too if the database is unreachable."""
         work = TickWork(self._gateway)
         with self._transaction():
             work.fail(schedule, error)
@@ -166,7 +159,7 @@ class _Tick:
 
     @contextmanager
     def _transaction(self) -> Iterator[None]:
-        """A transaction whose locks are released if this process freezes."""
+        """Open a transaction whose locks are released if this process freezes."""
         is_own = not self._gateway.is_in_transaction
         with self._gateway.all_or_nothing(self._patience_milliseconds):
             if is_own:
@@ -179,5 +172,5 @@ class _Tick:
 
 
 def _cut(ids: list[int]) -> list[list[int]]:
-    """As many lots as each has schedules: the least work where one of them all cannot be made."""
+    """Split n IDs into batches of √n, which minimizes the work if one schedule fails."""
     return [list(lot) for lot in itertools.batched(ids, max(math.isqrt(len(ids)), 1))]

@@ -1,4 +1,4 @@
-"""What one tick of the scheduler tells of what it did. Made by ``scheduling``, told by its duty."""
+"""The result of a scheduler tick."""
 
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -7,15 +7,7 @@ from django_pgbroker.domain.schedules.misfire import Missed
 
 
 class FailedSchedule(NamedTuple):
-    """A schedule whose occurrences could not be made.
-
-    Args:
-        id: of the schedule.
-        name: of the schedule.
-        tenant: whose it is.
-        reason: what was wrong.
-        failures: how often in a row by now.
-    """
+    """A schedule whose occurrences could not be created. ``failures`` counts consecutive failures."""
 
     id: int
     name: str
@@ -25,14 +17,7 @@ class FailedSchedule(NamedTuple):
 
 
 class MissedOccurrences(NamedTuple):
-    """Occurrences of a schedule that nobody made in time.
-
-    Args:
-        name: of the schedule.
-        tenant: whose it is.
-        missed: which.
-        is_made_up_for: whether a run stands for them.
-    """
+    """Occurrences of a schedule that were not created in time, and whether one run replaces them."""
 
     name: str
     tenant: str
@@ -42,14 +27,12 @@ class MissedOccurrences(NamedTuple):
 
 @dataclass
 class ScheduleTick:
-    """What one tick did; all of it is committed.
+    """The committed results of one tick.
 
-    Args:
-        made: jobs and run groups of occurrences.
-        woken_queues: names of queues with new pending jobs.
-        failed: schedules whose occurrences could not be made.
-        missed: what was missed.
-        has_more: whether more is due already.
+    Attributes:
+        created: The number of jobs and run groups that were created.
+        woken_queues: The names of queues with new pending jobs.
+        has_more: Whether more occurrences are already due.
     """
 
     made: int = 0

@@ -1,7 +1,4 @@
-"""What one transaction of a tick stores: occurrences, what became of others, and the schedules' next instants.
-
-Filled and stored by ``scheduling``.
-"""
+"""Collect and store the occurrences, failures and next run times for one transaction of a scheduler tick."""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -33,21 +30,17 @@ from django_pgbroker.store.schedules.occurrences import (
     note_occurrences,
 )
 
-#: Occurrences of one transaction; the rest of a batch comes in the next tick.
+#: The maximum number of occurrences in one transaction. The next tick creates the rest.
 MAX_TOGETHER = 1_000
 
-#: Jobs with ties, which are stored one by one, of one transaction; one occurrence may have more.
+#: The maximum number of linked jobs, which are stored one by one, in one transaction. One occurrence can exceed it.
 MAX_TIED = 200
 
 _MAX_REASON_LENGTH = 1_000
 
 
 class TickWork:
-    """What one transaction of a tick stores.
-
-    Args:
-        gateway: the caller's.
-    """
+    """The writes of one transaction of a tick. Add schedules, call ``store()``, and report after the commit."""
 
     def __init__(self, gateway: CallerGateway) -> None:
         self._gateway = gateway
@@ -55,7 +48,7 @@ class TickWork:
         self._new: list[NewOccurrence] = []
         self._failures: list[tuple[DueSchedule, str]] = []
         self._made: list[MadeJob] = []
-        #: By schedule: what was made, and what was there already, of the occurrences with ties.
+        #: For each linked schedule, whether each occurrence was created or already existed.
         self._tied: dict[int, list[bool]] = {}
         #: The occurrences whose unique key was held.
         self._duplicates: set[tuple[int, datetime]] = set()
@@ -63,10 +56,7 @@ class TickWork:
         self._is_cut = False
 
     def add_all(self, schedules: Iterable[DueSchedule]) -> list[int]:
-        """Have the occurrences of plain schedules made, up to the size of a transaction, or noted that they cannot be.
-
-        Answers the ids of those with ties.
-        """
+        """Add plain schedules or their failures, up to ``MAX_TOGETHER``. Return the IDs of the linked schedules."""
         tied: list[int] = []
         for schedule in schedules:
             if len(self._new) >= MAX_TOGETHER:
@@ -78,12 +68,12 @@ class TickWork:
                     self._add(plan)
                 else:
                     tied.append(schedule.id)
-            except Exception as error:  # a definition's, a signature's or a middleware's own
+            except Exception as error:  # A definition, a signature or a middleware can raise anything.
                 self.fail(schedule, error)
         return tied
 
     def add_alone(self, schedules: Iterable[DueSchedule]) -> None:
-        """Have the occurrences of a schedule made, or make them, if it has ties; raises whatever is wrong with it."""
+        """Add a plain schedule, or create the occurrences of a linked one. Errors are raised instead of recorded."""
         for schedule in schedules:
             plan = plan_schedule(schedule)
             if is_plain(plan.spec):
@@ -92,7 +82,7 @@ class TickWork:
                 self._make_tied(plan.cut(max(MAX_TIED // count_jobs(plan.spec), 1)))
 
     def _add(self, plan: SchedulePlan) -> None:
-        """Raises as ``describe_new`` does, and then adds nothing."""
+        """Add all of a plan's occurrences, or none if one cannot be prepared."""
         self._new += [
             describe_new(self._gateway.alias, plan.schedule, plan.spec, planned)
             for planned in plan.occurrences
@@ -111,16 +101,13 @@ class TickWork:
         self._plans.append(plan)
 
     def fail(self, schedule: DueSchedule, error: Exception) -> None:
-        """Have it noted that a schedule's occurrences could not be made."""
+        """Add a schedule's failure, to be recorded by ``store()``."""
         self._failures.append((schedule, describe_failure(error)))
 
     def store_named(self) -> list[int]:
-        """Write all that was added, but for schedules whose jobs need names that have no rows yet; answers their ids.
+        """Like ``store()``, but skip schedules whose queue, job type or tenant has no row yet. Return their IDs.
 
-        Names may be about to be stored by somebody else, and nobody is to wait for those of others.
-
-        Raises:
-            django.db.DatabaseError: as the server answered.
+        Another transaction may be creating those rows, and the other schedules must not wait for it.
         """
         self._made, nameless = make_named(self._gateway, self._new) if self._new else ([], [])
         left = dict.fromkeys(each.noted.schedule_id for each in nameless)
@@ -129,11 +116,10 @@ class TickWork:
         return list(left)
 
     def store(self) -> None:
-        """Write all that was added.
+        """Write everything that was added.
 
         Raises:
-            EnqueueConflict: a name that has just been created is not seen.
-            django.db.DatabaseError: as the server answered.
+            EnqueueConflict: A queue, job type or tenant was created after this transaction took its snapshot.
         """
         if self._new:
             self._made = make_plain(self._gateway, self._new)
@@ -184,7 +170,7 @@ class TickWork:
         return plain[schedule_id] if tied is None else sum(tied)
 
     def tell(self, tick: ScheduleTick) -> None:
-        """Add what is committed by now to the answer of the tick."""
+        """Add the committed results to ``tick``, and send ``job_enqueued``."""
         tick.has_more |= self._is_cut or any(plan.is_due_again for plan in self._plans)
         tick.made += len(self._made) + sum(sum(each) for each in self._tied.values())
         tick.woken_queues |= {each.job.spec.queue for each in self._made}
@@ -214,10 +200,10 @@ def _advance(plan: SchedulePlan, made: int) -> Advance:
 
 
 def describe_failure(error: Exception) -> str:
-    """What was wrong, in a line, whatever the error's own text does."""
+    """Return a one-line description of an exception."""
     try:
         lines = str(error).strip().splitlines()
-    except Exception:  # somebody else's __str__
+    except Exception:  # A custom __str__ can fail.
         lines = []
     name = "" if isinstance(error, PgbrokerError) else f"{type(error).__name__}: "
     return sanitise_text(f"{name}{lines[0] if lines else 'no message'}", _MAX_REASON_LENGTH)

@@ -1,1 +1,1 @@
-"""Verbs and reads of dependencies, run groups and signals."""
+"""Actions and queries for dependencies, run groups and signals."""

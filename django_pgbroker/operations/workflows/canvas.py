@@ -1,4 +1,4 @@
-"""``chain``, ``group`` and ``chord``: the usual shapes of a workflow, stored at once as jobs with dependencies."""
+"""``chain()``, ``group()`` and ``chord()``, which build workflows and store them as jobs with dependencies."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -25,10 +25,10 @@ from django_pgbroker.tenancy import choose_tenant
 
 type Step = Signature | Chain | Group | Chord
 
-#: What the next step waits for: a job, or all the jobs of a group.
+#: The job or run group that the next step depends on.
 type Tail = JobHandle | RunGroupHandle
 
-#: What a group(...) takes of the arguments of run_group(...).
+#: The arguments of ``run_group()`` that ``group()`` accepts.
 _CALLBACKS = ("on_completed", "on_failed", "on_ended")
 _GROUP_OPTIONS = ("completion", "parent", "fails_when_empty", "tenant", "created_by")
 
@@ -240,7 +240,7 @@ def chord(
 
 
 def join_steps(first: Step, then: Step) -> Chain:
-    """``first | then``; a chain goes on."""
+    """Implement ``first | then``. If ``first`` is a chain, it is extended."""
     steps = first.steps if isinstance(first, Chain) else (first,)
     return chain(*steps, then, on_failure=first.on_failure if isinstance(first, Chain) else "cancel")
 
@@ -286,7 +286,7 @@ def _tenant_of(step: Step) -> str | None:
 
 
 def _choose_database(step: Step) -> str:
-    """A workflow is stored in the database of its first job."""
+    """Return the database of the workflow's first job."""
     settings = get_settings()
     queue = next(_list_queues(step, None), None) if settings.has_several_databases else settings.default_queue
     alias = settings.database_of(queue) if queue else alias_for_tenant(choose_tenant(_tenant_of(step)))
@@ -301,24 +301,16 @@ def _store_all(step: Step, using: str | None) -> Tail:
 
 @dataclass(frozen=True)
 class _Storing:
-    """Stores one workflow in the transaction that is open.
+    """Stores one workflow in the open transaction.
 
-    Args:
-        alias: of the database.
-        tenant: The default for steps that are part of a group without being members of it.
+    ``tenant`` is the default for steps that are part of a group without being members of it.
     """
 
     alias: str
     tenant: str | None = None
 
     def store(self, step: Step, after: tuple[Dependency, ...] = (), within: RunGroupHandle | None = None) -> Tail:
-        """Store one step.
-
-        Args:
-            step: with all that is in it.
-            after: what its first jobs wait for.
-            within: the group that it is a member of.
-        """
+        """Store a step recursively. Its first jobs depend on ``after``, and it becomes a member of ``within``."""
         match step:
             case Chain():
                 return self._store_chain(step.steps, step.on_failure, after, within)
@@ -406,7 +398,7 @@ def _join_signatures(steps: Iterable[Step]) -> Iterator[list[Signature] | Step]:
 
 
 def _read_own(depends_on: Any) -> tuple[Any, ...]:
-    """What the signature itself waits for."""
+    """Return a signature's own ``depends_on`` as a tuple."""
     if depends_on is None:
         return ()
     return tuple(depends_on) if isinstance(depends_on, list | tuple | set | frozenset) else (depends_on,)

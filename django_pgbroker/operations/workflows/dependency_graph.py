@@ -1,4 +1,4 @@
-"""Read the graph around a run group or a job: who waits for whom, and how that stands. For commands."""
+"""Read the dependency graph around a run group or a job."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -22,10 +22,10 @@ from django_pgbroker.operations.workflows.group_lookup import resolve_group
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows import group_reads
 
-#: So many nodes are read.
+#: The default maximum number of nodes.
 MAX_NODES = 200
 
-#: So many groups within the one that is drawn, and dead members of each; these among the first that have ended.
+#: The maximum numbers of nested groups, of dead members per group, and of finished members to search for those.
 MAX_NESTED = 50
 DEAD_OF_GROUP = 5
 LOOKED_AT = 500
@@ -34,25 +34,16 @@ LOOKED_AT = 500
 def read_group_graph(
     meant: int | str, *, most: int = MAX_NODES, tenant: str | None = None, using: str | None = None
 ) -> Graph:
-    """The members of a run group, what they wait for and what waits for them, also in other groups.
+    """Return a run group's members with their dependencies and dependents, including those in other groups.
 
-    Args:
-        meant: its id, or its name; see ``resolve_group``.
-        most: nodes at most.
-        tenant: whose, where several tenants have a group of this name.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-
-    Raises:
-        InvalidOption: no group can be called so, or groups of several tenants are.
-        GroupNotFound: there is none.
-        django.db.DatabaseError: as the server answered.
+    See ``resolve_group()`` for ``reference``, ``tenant`` and the exceptions.
     """
     gateway = open_caller_gateway(using or current_database())
     group = resolve_group(gateway, meant, tenant)
     within = group_reads.find_nested_groups(gateway, group.id, min(MAX_NESTED, most // 2) + 1)
     counts = group_reads.count_group_members(gateway, {group.id, *within}, most)
     dead = _find_dead(gateway, [each for each in within if each != group.id and counts[each].failed], most // 4)
-    # the group is a node too, where something waits for it or is within it
+    # The group is a node too, if it has dependents or nested groups.
     room = most - len({group.id, *within}) - len(dead)
     members = group_reads.find_first_members(gateway, group.id, room)
     walk = _Walk(gateway, most, counts)
@@ -63,12 +54,7 @@ def read_group_graph(
 
 
 def read_job_graph(job_id: int, *, most: int = MAX_NODES, using: str | None = None) -> Graph:
-    """All that a job waits for and all that waits for it, however far.
-
-    Raises:
-        JobNotFound: there is no such job.
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return a job's transitive dependencies and dependents, or raise ``JobNotFound``."""
     database = using or current_database()
     gateway = open_caller_gateway(database)
     if job_id not in group_reads.describe_jobs(gateway, [job_id]):
@@ -82,7 +68,7 @@ def read_job_graph(job_id: int, *, most: int = MAX_NODES, using: str | None = No
 
 
 def _find_dead(gateway: CallerGateway, group_ids: Iterable[int], most: int) -> dict[int, int]:
-    """Dead letters among the first members of these groups that have ended, by id, with their groups."""
+    """Return the dead letters among the first finished members of the groups, as a map from job ID to group ID."""
     found: dict[int, int] = {}
     for group_id in group_ids:
         ids = group_reads.find_failed_members(gateway, group_id, after=0, rows=LOOKED_AT).ids[:LOOKED_AT]
@@ -97,7 +83,7 @@ _NO_MEMBERS: Mapping[int, int] = {}
 
 
 class _Walk:
-    """Goes along edges, in steps of all nodes that are new, until there are too many."""
+    """A breadth-first traversal of the dependency edges, up to ``max_nodes`` nodes."""
 
     def __init__(self, gateway: CallerGateway, most: int, counts: Mapping[int, GroupCounts] = _NO_COUNTS) -> None:
         self._gateway, self._most, self._counts = gateway, most, counts
@@ -106,7 +92,7 @@ class _Walk:
         self._beyond: set[str] = set()
 
     def visit(self, *, jobs: Iterable[int], groups: Iterable[int]) -> None:
-        """Take these in, and whatever hangs on them."""
+        """Add the jobs and groups, and all nodes that are connected to them."""
         fresh = [key for key in [*map(group_key, groups), *map(job_key, jobs)] if self._admit(key)]
         while fresh:
             edges = group_reads.read_edges(self._gateway, _ids(fresh, "job"), _ids(fresh, "group"), self._most)
@@ -116,7 +102,7 @@ class _Walk:
                 fresh += [key for key in (edge.parent, job_key(edge.job_id)) if self._admit(key)]
 
     def finish(self, standing_alone: Iterable[str] = (), dead: Mapping[int, int] = _NO_MEMBERS) -> Graph:
-        """The graph; of the nodes named, only those on which an edge hangs. Dead members hang on their groups."""
+        """Return the graph. ``optional`` nodes are left out if they have no children. Dead members link to groups."""
         jobs = group_reads.describe_jobs(self._gateway, _ids(self._keys, "job"))
         edges = [edge.beside(jobs) for edge in sorted(self._edges.values(), key=lambda edge: edge.job_id)]
         links = [Link.of(edge) for edge in edges if edge.parent in self._keys and job_key(edge.job_id) in self._keys]
@@ -151,7 +137,7 @@ def _ids(keys: Iterable[str], kind: str) -> list[int]:
 
 
 def _order(key: str) -> tuple[int, int, str]:
-    """Jobs by id, then groups, then what comes from outside: a job is drawn below another one, where it can be."""
+    """Sort jobs by ID, then groups, then signals and deferred names, so that a job is drawn below another job."""
     kind, _, rest = key.partition(":")
     number = int(rest) if kind in {"job", "group"} else 0
     return (("job", "group", "signal", "deferred").index(kind), number, key)
@@ -164,7 +150,7 @@ def make_node(
     groups: Mapping[int, GroupLabel],
     counts: Mapping[int, GroupCounts],
 ) -> Node:
-    """Return the node for a key. ``hanging`` are the edges that wait for it."""
+    """Return the node for a key. ``dependents`` are the edges that wait for it."""
     kind, _, rest = key.partition(":")
     if kind == NodeKind.JOB:
         job = jobs.get(int(rest))
@@ -189,7 +175,7 @@ def _count(counts: Mapping[int, GroupCounts], group_id: int) -> str:
 
 
 def _describe_signal(hanging: Sequence[Edge]) -> str:
-    """Where it was not sent, somebody may still wait for it, or all edges on it were released or given up."""
+    """Return a signal's state. An unsent signal is only ``awaited`` if an edge is still waiting or held."""
     if any(edge.sent_at is not None for edge in hanging):
         return "sent"
     is_awaited = any(edge.standing in {Standing.WAITING, Standing.HELD} for edge in hanging)

@@ -1,4 +1,4 @@
-"""What one job waits for and what waits for it. For its page and ``pgbroker_jobs show``."""
+"""Read the direct dependencies and dependents of one job."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -10,7 +10,7 @@ from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.store.workflows import group_reads
 from django_pgbroker.store.workflows.revive import find_retries
 
-#: So many edges are read in each direction.
+#: The maximum number of a job's edges that are read in each direction.
 SHOWN_EDGES = 50
 
 
@@ -18,12 +18,12 @@ SHOWN_EDGES = 50
 class JobDependencies:
     """The edges of one job, up to ``SHOWN_EDGES`` in each direction.
 
-    Args:
-        waits_for: edges to what it waits for.
-        waited_for_by: edges of jobs that wait for it.
-        labels: of the jobs at their other ends, by id; one whose history is pruned is missing.
-        groups: the run groups at their other ends, by id.
-        retries: for a failed job that it waits for, the job whose retry brings that back, if there is one.
+    Attributes:
+        waits_for: The edges to its dependencies.
+        waited_for_by: The edges from its dependents.
+        labels: The jobs at the other ends, by ID, unless retention has deleted them.
+        groups: The run groups at the other ends, by ID.
+        retries: For each failed dependency, the job to retry in order to restore it, if there is one.
     """
 
     waits_for: tuple[Edge, ...]
@@ -34,11 +34,7 @@ class JobDependencies:
 
 
 def read_dependencies(job_id: int, using: str | None = None) -> JobDependencies:
-    """The edges of one job.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return a job's direct dependencies and dependents."""
     gateway = open_caller_gateway(using or current_database())
     edges = group_reads.read_edges(gateway, [job_id], (), SHOWN_EDGES)
     upward = tuple(edge for edge in edges if edge.job_id == job_id)

@@ -16,7 +16,7 @@ from django_pgbroker.store.workflows import group_reads
 #: Up to this many members are read completely. Beyond it, the first, last and dead members of large groups are read.
 MAX_MEMBERS = 12_000
 MAX_GROUPS = 1_000
-#: In each direction.
+#: The limit applies to each direction.
 MAX_EDGES = 40_000
 #: Jobs outside the group are followed for this many steps, up to this many jobs per step and direction.
 MAX_STEPS, MAX_NEIGHBOURS = 3, 500

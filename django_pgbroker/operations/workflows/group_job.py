@@ -1,4 +1,4 @@
-"""The broker's own job: a verb on a run group with very many members, cancellable, with its progress shown."""
+"""The built-in job that applies an action to a large run group."""
 
 from collections.abc import Mapping
 from datetime import datetime
@@ -17,7 +17,7 @@ from django_pgbroker.operations.workflows.group_members import MEMBER_VERBS, cha
 from django_pgbroker.store.held_jobs import find_cutoff
 from django_pgbroker.store.workflows.group_reads import find_nested_groups
 
-#: Groups within one group, however deep.
+#: The maximum number of groups nested in one group, at any depth.
 MAX_NESTED = 10_000
 
 
@@ -32,7 +32,7 @@ def change_group_in_background(
     using: str,
     ctx: Any,
 ) -> dict[str, int]:
-    """Do what ``leave_group_to_job`` was asked for; another attempt finds only what is left."""
+    """Handle a job from ``enqueue_group_job()``. A later attempt finds only the remaining members."""
     with committing(using):
         change = JobChange(
             get_action(verb),
@@ -57,15 +57,9 @@ def change_group_in_background(
 
 
 def leave_group_to_job(change: JobChange, run_group: int, origin: Mapping[str, Any]) -> VerbReport:
-    """Enqueue the broker's own job that carries a change of a group out; in the caller's transaction.
+    """Enqueue the built-in job that changes a run group's members, in the caller's transaction.
 
-    Args:
-        change: the verb, its options and its actor.
-        run_group: id of the group.
-        origin: what the audit's target says beside the jobs.
-
-    Raises:
-        BrokerDatabaseError: the database refused; nothing is stored.
+    ``origin`` has additional keys for the target of the audit entries.
     """
     arguments = {
         "verb": change.verb.name,

@@ -1,4 +1,4 @@
-"""Find the run group that somebody means: by its id, its name, or ``#id``. For verbs, commands and screens."""
+"""Find a run group by its ID, its name or ``#id``."""
 
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import GroupNotFound, InvalidOption, show_value
@@ -10,17 +10,15 @@ from django_pgbroker.store.workflows.group_reads import FoundGroup, find_run_gro
 
 
 def resolve_group(gateway: CallerGateway, meant: int | str, tenant: str | None = None) -> FoundGroup:
-    """The group of this id or name.
+    """Return the run group that ``reference`` identifies.
 
     Args:
-        gateway: the caller's.
-        meant: an id; or a name, or, where no group is called so, an id in digits; ``#7`` is always the id.
-        tenant: whose; by default there must be one tenant with a group of this name.
+        reference: An ID or a name. Digits are an ID if no group has that name, and ``#7`` is always an ID.
+        tenant: Required if several tenants have a run group with this name.
 
     Raises:
-        InvalidOption: no group can be called so, or groups of several tenants are.
-        GroupNotFound: there is none.
-        django.db.DatabaseError: as the server answered.
+        InvalidOption: The name is invalid or ambiguous.
+        GroupNotFound: The run group does not exist.
     """
     if isinstance(meant, bool) or not isinstance(meant, int | str):
         raise InvalidOption(f"Expected a run group ID or name, got {show_value(meant)}.")
@@ -48,14 +46,6 @@ def resolve_group(gateway: CallerGateway, meant: int | str, tenant: str | None =
 
 
 def find_called(term: str, using: str | None = None) -> list[int]:
-    """The ids of the groups that a number means: the one with this id, and those with it as their name, a tenant each.
-
-    Args:
-        term: digits, perhaps after ``#``.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the IDs of the groups that have ``term`` as their ID or name. ``term`` is digits, or ``#`` and digits."""
     gateway = open_caller_gateway(using or current_database())
     return [found.id for found in find_run_groups(gateway, group_id=int(term.removeprefix("#")), name=term)]

@@ -1,4 +1,4 @@
-"""Carry out a verb on all members of a run group and of the groups within it, batch by batch. For ``group_verbs``."""
+"""Cancel or redrive the members of a run group and its nested groups, in batches."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
@@ -12,13 +12,13 @@ from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.group_fold import fold_groups
 from django_pgbroker.store.workflows.group_reads import count_group_members, find_failed_members, find_live_members
 
-#: What the audit calls a batch of members: the group has one entry of its own.
+#: The action to record for each batch of members. The group has its own audit entry.
 MEMBER_VERBS = {CANCEL_GROUP.name: CANCEL_JOB, REDRIVE_GROUP.name: REDRIVE_JOB}
 
-#: Finished members looked at in one step, for those that can be redriven.
+#: The number of finished members that one step scans for jobs to redrive.
 LOOKED_AT = 5_000
 
-#: Changes of each group that are not folded yet and are counted with it.
+#: The maximum number of unaggregated deltas that are added to each group's counts.
 _MAX_UNFOLDED = 10_000
 
 
@@ -29,16 +29,14 @@ def change_members(
     finished_before: datetime | None = None,
     on_step: Callable[[VerbReport], None] = lambda _report: None,
 ) -> VerbReport:
-    """Cancel the members that wait or run, or redrive those that ended badly, lower ids of each group first.
+    """Cancel the live members or redrive the failed members, in ID order within each group.
+
+    After an error, earlier batches stay committed.
 
     Args:
-        change: the verb, ``CANCEL_GROUP`` or ``REDRIVE_GROUP``, and its actor.
-        group_ids: of which groups.
-        finished_before: leave those alone that ended later, so that none is redriven twice.
-        on_step: told, between two transactions, what has been done so far; may raise to stop.
-
-    Raises:
-        django.db.DatabaseError: as the server answered; the batches before stay done.
+        change: Its action is ``CANCEL_GROUP`` or ``REDRIVE_GROUP``.
+        finished_before: Skip members that finished later, so that none is redriven twice.
+        on_step: Receives the report so far between transactions. It can raise an exception to stop.
     """
     if change.verb is not CANCEL_GROUP:
         return _redrive_members(change, group_ids, finished_before, on_step)
@@ -53,7 +51,7 @@ def change_members(
 def _redrive_members(
     change: JobChange, group_ids: Sequence[int], finished_before: datetime | None, on_step: Callable[[VerbReport], None]
 ) -> VerbReport:
-    """Round by round: a member that waits for another of these groups is refused until that one is open again."""
+    """Redrive in rounds, because a member that depends on another of the groups is refused until that reopens."""
     report = VerbReport(change.verb.name)
     batches: Iterable[Sequence[int]] = (
         ids for group_id in group_ids for ids in _walk_failed(change.gateway, group_id, finished_before)
@@ -76,11 +74,7 @@ def _redrive_members(
 
 
 def estimate_members(change: JobChange, group_ids: Sequence[int]) -> tuple[int, bool]:
-    """How many members that would be by the counters of the groups, and whether these are complete.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the number of members to change according to the groups' counters, and whether it is exact."""
     counts = count_group_members(change.gateway, group_ids, _MAX_UNFOLDED).values()
     found = sum(each.open if change.verb is CANCEL_GROUP else each.ended - each.completed for each in counts)
     return found, all(each.is_exact for each in counts)
@@ -103,7 +97,7 @@ def _walk_failed(gateway: CallerGateway, group_id: int, finished_before: datetim
 
 
 def _leave_out_ended(report: VerbReport) -> VerbReport:
-    """A member that went on between the look and the lock was meant no more, and is no refusal."""
+    """Drop the refusals of members whose state changed between the query and the lock."""
     gone = {RefusalKind.FINISHED, RefusalKind.WRONG_STATE, RefusalKind.NOT_FOUND}
     stays = tuple(refusal for refusal in report.refusals if refusal.kind not in gone)
     return VerbReport(report.verb, report.changed, report.requested, report.ids, refused=len(stays), refusals=stays)

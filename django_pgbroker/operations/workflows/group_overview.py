@@ -1,4 +1,4 @@
-"""Run groups as operators see them: how far they are, what failed, what waits. For commands and screens."""
+"""List run groups and read their details: progress, failed members and dependents."""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
@@ -24,23 +24,23 @@ from django_pgbroker.operations.workflows.group_lookup import resolve_group
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows import group_reads
 
-#: Of one group so many members of a kind, nested groups and waiting jobs are read.
+#: The maximum numbers of members of each kind, nested groups and dependents that are read for one group.
 SHOWN_ROWS = 20
 
-#: Open members are counted by state up to here.
+#: The limit for counting unfinished members by state.
 MAX_COUNTED = 10_000
 
-#: So many changes that are not folded yet are added to the counters of each group.
+#: The maximum number of unaggregated deltas that are added to each group's counts.
 MAX_UNFOLDED = 10_000
 
 
 @dataclass(frozen=True, slots=True)
 class GroupOverview:
-    """One run group in a list.
+    """A run group in a list.
 
-    Args:
-        group: its ``RunGroup`` row, with its tenant; ``read_at`` is the database's clock.
-        counts: of its members, to the latest commit.
+    Attributes:
+        group: The ``RunGroup`` row, with its tenant and the database's time as ``read_at``.
+        counts: The member counts, as of the latest commit.
     """
 
     group: Any
@@ -48,40 +48,39 @@ class GroupOverview:
 
     @property
     def pk(self) -> int:
-        """Its id, which lists page by."""
         return int(self.group.pk)
 
     @property
     def state(self) -> GroupState:
-        """Where it stands, as far as it was judged: that is done when changes are folded, seconds later."""
+        """The stored state. It is updated when the deltas are aggregated, so it can lag by a few seconds."""
         return GroupState(self.group.state)
 
     @property
     def need(self) -> str:
-        """What completes it, in words."""
+        """A description of the completion policy."""
         policy = CompletionPolicy(self.group.completion_policy)
         return describe_need(policy, self.group.threshold, self.counts.members)
 
     @property
     def sentence(self) -> str:
-        """As ``3 of 5 completed, needs all``."""
+        """A summary such as ``3 of 5 completed, needs all``."""
         at_least = "" if self.counts.is_exact else "at least "
         return f"{at_least}{self.counts.sentence}, {self.need}"
 
     @property
     def is_unsealed(self) -> bool:
-        """Whether it still takes members."""
+        """Whether the group still accepts members."""
         return self.group.sealed_at is None
 
     @property
     def is_overdue(self) -> bool:
-        """Whether it should have been sealed by now."""
+        """Whether the group is unsealed after its ``seal_by`` time."""
         seal_by: datetime | None = self.group.seal_by
         return self.is_unsealed and seal_by is not None and seal_by < self.group.read_at
 
     @property
     def marks(self) -> tuple[str, ...]:
-        """What is to be noticed, in words."""
+        """The flags to show next to the state."""
         if self.is_overdue:
             return ("overdue",)
         return ("unsealed",) if self.is_unsealed else ()
@@ -89,17 +88,16 @@ class GroupOverview:
 
 @dataclass(frozen=True, slots=True)
 class GroupDetail:
-    """Everything about one run group; each tuple has the first ``SHOWN_ROWS`` and may have more.
+    """The details of one run group. Each tuple is limited to ``SHOWN_ROWS`` items.
 
-    Args:
-        overview: as in a list.
-        open_by_state: live members by state, among the first ``MAX_COUNTED``.
-        open_members: the newest ``Job`` rows, with their names.
-        dead_members: the newest dead letters among its members, as ``ArchivedJob`` rows with their names.
-        nested: the groups within it, which count as one member each, the newest first.
-        callbacks: edges of jobs that wait for one ending of it.
-        waiting: edges of other jobs that wait for it.
-        labels: of the jobs of those edges, by id.
+    Attributes:
+        open_by_state: The number of live members in each state, among the first ``MAX_COUNTED``.
+        open_members: The newest ``Job`` rows.
+        dead_members: The newest dead letters, as ``ArchivedJob`` rows.
+        nested: The nested groups, newest first. Each counts as one member.
+        callbacks: The edges of jobs that wait for a specific outcome of the group.
+        waiting: The edges of its other dependents.
+        labels: The jobs of those edges, by ID.
     """
 
     overview: GroupOverview
@@ -120,21 +118,12 @@ class GroupDetail:
 def list_groups(
     chosen: GroupFilter = EVERY_GROUP, *, before: int | None = None, limit: int = 100, using: str | None = None
 ) -> Page:
-    """One page of run groups, the newest first.
+    """Return one page of ``GroupOverview`` objects, newest first.
 
-    Args:
-        chosen: which groups.
-        before: only groups with a lower id, as ``next_before`` of the page before.
-        limit: groups on a page.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-
-    Returns:
-        ``GroupOverview`` rows. Behind a filter a page looks at a bounded number of groups, and may be short although
-        the list goes on.
+    A filtered page scans a bounded number of groups, so it can be short even if more groups match.
 
     Raises:
-        InvalidOption: no such tenant in this database.
-        django.db.DatabaseError: as the server answered.
+        InvalidOption: The filter's tenant does not exist.
     """
     database = using or current_database()
     everything = RunGroup.objects.using(database)
@@ -144,29 +133,14 @@ def list_groups(
 
 
 def find_group(meant: int | str, *, tenant: str | None = None, using: str | None = None) -> GroupDetail:
-    """Everything about one run group.
-
-    Args:
-        meant: its id, or its name; see ``resolve_group``.
-        tenant: whose, where several tenants have a group of this name.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-
-    Raises:
-        InvalidOption: no group can be called so, or groups of several tenants are.
-        GroupNotFound: there is none.
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the details of a run group. See ``resolve_group()`` for the arguments and exceptions."""
     database = using or current_database()
     found = resolve_group(open_caller_gateway(database), meant, tenant)
     return read_group(_describe(RunGroup.objects.using(database)).get(pk=found.id), database)
 
 
 def read_group(group: Any, using: str | None = None) -> GroupDetail:
-    """Everything about one run group whose row was read with its clock, as the screen does.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the details of a ``RunGroup`` row that is annotated with ``read_at``."""
     database = using or current_database()
     gateway = open_caller_gateway(database)
     nested = _describe(RunGroup.objects.using(database)).filter(parent_id=group.pk).order_by("-pk")[:SHOWN_ROWS]
@@ -193,27 +167,23 @@ def read_group(group: Any, using: str | None = None) -> GroupDetail:
 
 
 def _is_callback(edge: Edge) -> bool:
-    """The next occurrence of a schedule waits for an ending too, but is never cancelled for it."""
+    """Exclude a schedule's next occurrence, which also waits for an outcome but is never cancelled by it."""
     return edge.callback is not None and edge.on_failure is OnFailure.CANCEL
 
 
 def overview_groups(groups: Iterable[Any], using: str | None = None) -> list[GroupOverview]:
-    """These ``RunGroup`` rows, which have ``read_at``, with their counters.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Add the member counts to ``RunGroup`` rows that are annotated with ``read_at``."""
     rows = list(groups)
     if not rows:
         return []
     gateway = open_caller_gateway(using or current_database())
     counts = group_reads.count_group_members(gateway, [row.pk for row in rows], MAX_UNFOLDED)
-    # one that was deleted since has no counters any more
+    # A group that was deleted in the meantime has no counts.
     return [GroupOverview(row, counts.get(row.pk, GroupCounts())) for row in rows]
 
 
 def _describe(groups: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
-    # apart: where the statistics were taken while a table was empty, a join goes through all of it for each row
+    # Prefetch, because with statistics taken while a table was empty, a join scans that table for each row.
     rows: QuerySet[Any, Any] = groups.prefetch_related("tenant", "parent").annotate(read_at=Clock())
     return rows
 
@@ -224,7 +194,7 @@ def _read_members(jobs: QuerySet[Any, Any], group_id: int) -> tuple[Any, ...]:
 
 
 def _count_open(gateway: CallerGateway, group_id: int, shown: tuple[Any, ...]) -> dict[JobState, int]:
-    """A few were all read; more are counted."""
+    """Count the live members by state. No query is needed if ``shown`` has all of them."""
     if len(shown) == SHOWN_ROWS:
         return group_reads.count_open_members(gateway, group_id, MAX_COUNTED)
     return dict(sorted(Counter(JobState(job.state) for job in shown).items()))

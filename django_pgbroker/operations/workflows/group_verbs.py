@@ -1,4 +1,4 @@
-"""What operators do to a run group: seal it, cancel or redrive its members. For user code, commands and the admin."""
+"""The public actions on run groups: cancel, redrive and seal."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -22,7 +22,7 @@ from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.group_reads import FoundGroup, find_nested_groups
 from django_pgbroker.store.workflows.run_groups import announce_seal, require_all_members, seal_run_groups
 
-#: A group whose row somebody holds for longer is left to them.
+#: The maximum wait for the lock on a group's row.
 _LOCK_TIMEOUT_MILLISECONDS = 3_000
 
 
@@ -170,10 +170,10 @@ def _begin(  # noqa: PLR0917
 
 
 def _cancel_groups(gateway: CallerGateway, group: FoundGroup, acting: Actor) -> tuple[list[int], bool]:
-    """What a cancel does to the groups themselves; answers all of them, and whether any was changed.
+    """Cancel a group and its nested groups, but not their members. Return their IDs and whether any changed.
 
-    The announcement is committed first, so that the seal waits only for those who are about to add members. It is the
-    whole decision: a producer or the duty may be quicker to seal.
+    The intent to seal is committed first, so that sealing only waits for transactions that are already adding members.
+    That commit records the whole cancellation, because a producer or a maintenance task may seal first.
     """
     reason = ": ".join(filter(None, (f"cancelled by {acting.name}", acting.reason)))
 
@@ -196,9 +196,9 @@ def _cancel_groups(gateway: CallerGateway, group: FoundGroup, acting: Actor) -> 
 
 
 def _seal_all(gateway: CallerGateway, group_id: int, reason: str) -> tuple[list[int], list[int]]:
-    """Seal a group and all within it; answers all of them, and those that were not sealed before.
+    """Seal a group and its nested groups. Return the IDs of all of them, and of those that were newly sealed.
 
-    From the outside in: a group that is being added within one is seen once that one is sealed.
+    Outer groups come first, because a group that is being added only becomes visible once its parent is sealed.
     """
     within, sealed = [group_id], list[int]()
     while True:
@@ -236,7 +236,7 @@ def _write_audit(  # noqa: PLR0917
 
 
 def _note_members(change: JobChange, group: FoundGroup, report: VerbReport) -> None:
-    """The group's own entry, behind those of the batches, which are called as the actions on jobs are."""
+    """Write the group's own audit entry. The batches before it are recorded as actions on jobs."""
     if not (report.changed or report.background_job_id):
         return
     after = {"background_job": report.background_job_id} if report.background_job_id else {"jobs": report.changed}

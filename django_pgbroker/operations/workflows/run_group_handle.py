@@ -1,4 +1,4 @@
-"""One run group: add members, seal it, see how far it is. Returned by ``run_group`` and the like."""
+"""``RunGroupHandle``: add members to a run group, seal it, and read its progress and results."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -31,10 +31,10 @@ from django_pgbroker.store.workflows.group_reads import count_group_members, fin
 from django_pgbroker.store.workflows.parent_results import find_parent_results
 from django_pgbroker.store.workflows.run_groups import announce_seal, find_run_group, seal_run_groups
 
-#: So many changes that are not folded yet are added to the counters of a group.
+#: The maximum number of unaggregated deltas that are added to a group's counts.
 MAX_UNFOLDED = 10_000
 
-#: The longest wait of a seal for those who are adding members, outside of a transaction of the caller.
+#: How long sealing waits for transactions that are adding members, unless the caller has a transaction.
 SEAL_TIMEOUT_MILLISECONDS = 3_000
 
 
@@ -49,7 +49,7 @@ class RunGroupHandle:
         using: The database alias. Defaults to the database that issued the ID.
     """
 
-    #: What it stands for in ``depends_on``.
+    #: The kind of dependency that the handle becomes in ``depends_on``.
     dependency_kind: ClassVar[TargetKind] = TargetKind.GROUP
 
     id: int

@@ -1,4 +1,4 @@
-"""Make run groups, add members to them and seal them. For user code: ``run_group``, ``open_group``, ``find_group``."""
+"""Create and find run groups: ``run_group()``, ``open_group()`` and ``find_group()``."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -33,7 +33,7 @@ from django_pgbroker.store.workflows.linked_jobs import lock_parents
 from django_pgbroker.store.workflows.run_groups import GroupSpec, create_run_group, find_run_group
 from django_pgbroker.tenancy import choose_tenant, require_tenant
 
-#: How long a group that ``open_group`` made may stay unsealed.
+#: The default time for which a group from ``open_group()`` can stay unsealed.
 SEAL_WITHIN = timedelta(days=1)
 
 
@@ -99,7 +99,7 @@ def run_group(
 def fill_group(
     spec: GroupSpec, callbacks: Mapping[Callback, Signature], using: str | None, parent: RunGroupHandle | None
 ) -> Iterator[RunGroupHandle]:
-    """``run_group`` for a group that ``read_group`` has read."""
+    """Like ``run_group()``, for options that ``read_group()`` has already validated."""
     gateway = _open(using, parent, spec.tenant)
     with gateway.all_or_nothing():
         group = _create(gateway, spec, callbacks)
@@ -178,11 +178,7 @@ def read_group(  # noqa: PLR0917
     tenant: str | None = None,
     created_by: str | None = None,
 ) -> GroupSpec:
-    """A run group as it is described; the arguments are those of ``run_group``.
-
-    Raises:
-        InvalidOption, InvalidName: one of them cannot be.
-    """
+    """Validate the arguments of ``run_group()``, or raise ``InvalidOption`` or ``InvalidName``."""
     if parent is not None and not isinstance(parent, RunGroupHandle):
         raise InvalidOption(f"parent must be a RunGroupHandle, got {show_value(parent)}.")
     if tenant is None and parent:
@@ -210,11 +206,7 @@ def _read_at_deadline(given: object) -> AtDeadline:
 def read_callbacks(
     on_completed: Signature | None = None, on_failed: Signature | None = None, on_ended: Signature | None = None
 ) -> dict[Callback, Signature]:
-    """The callbacks of a run group that are given.
-
-    Raises:
-        InvalidOption: one is no signature, or a member of a group.
-    """
+    """Validate a run group's callbacks, and return those that are set."""
     given = {Callback.COMPLETED: on_completed, Callback.FAILED: on_failed, Callback.ENDED: on_ended}
     for ending, signature in given.items():
         option = f"on_{ending.name.lower()}"
@@ -291,17 +283,7 @@ def _hold_parent(gateway: CallerGateway, spec: GroupSpec, parent_id: int) -> Non
 def store_callback(
     group: RunGroupHandle, ending: Callback, signature: Signature, own_headers: Mapping[str, Any] = NO_ARGUMENTS
 ) -> None:
-    """Store a job that waits for an ending of a group.
-
-    Args:
-        group: open, and made in this transaction.
-        ending: what the job waits for.
-        signature: of the job.
-        own_headers: headers of the broker itself.
-
-    Raises:
-        PgbrokerError: as ``enqueue`` does.
-    """
+    """Enqueue a job that waits for one outcome of an open group that was created in this transaction."""
     links = read_links(signature.options) or NO_LINKS
     edge = Edge(Target(TargetKind.GROUP, group.id), callback=ending)
     links = links._replace(edges=(*links.edges, edge), tenant=group.tenant, using=group.using)

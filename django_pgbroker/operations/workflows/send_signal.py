@@ -1,4 +1,4 @@
-"""Send a signal to the jobs that wait for it, and to those that will. For user code, a command and the admin."""
+"""Send a workflow signal, which unblocks current and future jobs that depend on it."""
 
 from asgiref.sync import sync_to_async
 from django.db import DatabaseError, InterfaceError
@@ -20,7 +20,7 @@ from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.signals import add_signal, find_signal_edges, satisfy_edges
 from django_pgbroker.tenancy import require_tenant
 
-#: Jobs that go on with the signal itself; a duty brings the others.
+#: The number of jobs that sending unblocks immediately. A maintenance task unblocks the rest.
 _BATCH = 1_000
 
 
@@ -111,7 +111,7 @@ async def asend_signal(
 def _send(
     gateway: CallerGateway, tenant: str, name: str, payload: str | None, acting: Actor | None
 ) -> frozenset[str] | None:
-    """The queues that have new pending jobs; None when the signal had been sent before."""
+    """Return the queues that have new pending jobs, or ``None`` if the signal was already sent."""
     sent_by = acting.name if acting else None
     lock_signals(gateway, tenant, [name], is_sending=True)
     added = add_signal(gateway, tenant, name, payload, sent_by)

@@ -1,4 +1,4 @@
-"""Signals as operators see them: those that jobs wait for, and those that were sent. For commands and screens."""
+"""List awaited and sent workflow signals, and send one on behalf of an operator."""
 
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -14,23 +14,16 @@ from django_pgbroker.operations.pages import Page, read_page
 from django_pgbroker.operations.workflows.send_signal import send_signal
 from django_pgbroker.store.workflows.signals import find_awaited_signals
 
-#: Jobs that wait for one signal are counted up to here.
+#: The limit for counting the jobs that wait for one signal.
 MAX_COUNTED = 1_000
 
-#: So many awaited signals are read.
+#: The maximum number of awaited signals to list.
 MAX_AWAITED = 100
 
 
 @dataclass(frozen=True, slots=True)
 class Awaited:
-    """A signal that jobs wait for.
-
-    Args:
-        name: of the signal.
-        tenant: whose jobs.
-        jobs: how many wait, up to ``MAX_COUNTED``.
-        deadline_at: the nearest one among them.
-    """
+    """A signal that jobs are waiting for, with their number (up to ``MAX_COUNTED``) and their earliest deadline."""
 
     name: str
     tenant: str
@@ -39,24 +32,19 @@ class Awaited:
 
     @property
     def count(self) -> str:
-        """How many wait, in words."""
+        """The formatted number of jobs."""
         return f"{self.jobs:,}{'+' if self.jobs == MAX_COUNTED else ''}"
 
 
 @dataclass(frozen=True, slots=True)
 class AwaitedSignals:
-    """The first ``MAX_AWAITED`` of them by tenant and name, and whether there are more."""
+    """The first ``MAX_AWAITED`` awaited signals, ordered by tenant and name."""
 
     signals: tuple[Awaited, ...]
     has_more: bool
 
 
 def list_awaited_signals(using: str | None = None) -> AwaitedSignals:
-    """The signals that jobs wait for.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
     gateway = open_caller_gateway(using or current_database())
     found = find_awaited_signals(gateway, MAX_AWAITED + 1, MAX_COUNTED)
     shown = tuple(Awaited(each.name, each.tenant, each.jobs, each.deadline_at) for each in found[:MAX_AWAITED])
@@ -64,38 +52,19 @@ def list_awaited_signals(using: str | None = None) -> AwaitedSignals:
 
 
 def is_awaited(name: str, tenant: str, using: str) -> bool:
-    """Whether a job of this tenant waits for the signal.
-
-    Raises:
-        InvalidOption: no signal can be called so.
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return whether any job of the tenant is waiting for the signal."""
     waiting = JobDependency.objects.using(using).filter(satisfied=False, failed_at__isnull=True)
     return waiting.filter(tenant__name=tenant, signal=read_required_text("The signal name", name)).exists()
 
 
 def list_sent_signals(*, before: int | None = None, limit: int = 100, using: str | None = None) -> Page:
-    """One page of the signals that were sent, the latest first: ``Signal`` rows with their tenants.
-
-    Args:
-        before: only signals with a lower id, as ``next_before`` of the page before.
-        limit: signals on a page.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return one page of ``Signal`` rows, newest first."""
     signals = Signal.objects.using(using or current_database())
     return read_page(signals, signals.select_related("tenant"), before=before, limit=limit, is_served=True)
 
 
 def check_tenant(name: str, using: str | None = None) -> str:
-    """A tenant that exists: to send a signal to another one would make it.
-
-    Raises:
-        InvalidOption: there is none of this name.
-        django.db.DatabaseError: as the server answered.
-    """
+    """Raise ``InvalidOption`` for an unknown tenant, which sending a signal would otherwise create."""
     names = Tenant.objects.using(using or current_database())
     if name != DEFAULT_TENANT and not names.filter(name=name).exists():
         near = suggest(name, names.values_list("name", flat=True))
