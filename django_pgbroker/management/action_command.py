@@ -93,8 +93,10 @@ class ActionCommand(BrokerCommand):
         for action in actions_on(self.subject):
             if action.help:
                 name = action.command or action.slug.replace("_", "-")
-                own = self.add_subcommand(parser, name, self.run, action.help, self._examples(name, action.examples))
-                self.add_action_arguments(own, action)
+                subparser = self.add_subcommand(
+                    parser, name, self.run, action.help, self._examples(name, action.examples)
+                )
+                self.add_action_arguments(subparser, action)
 
     def add_parameters(self, parser: CommandParser, action: Action) -> None:
         """Add the target and the action's parameters."""
@@ -158,7 +160,7 @@ class ActionCommand(BrokerCommand):
 
     def change_one(self, options: Namespace, call: Call) -> None:
         """Apply an action to the single object in ``options.target``."""
-        self.carry_out(options, call, ResultText(options.action, self.describe_target(options)))
+        self.run_action(options, call, ResultText(options.action, self.describe_target(options)))
 
     def change_jobs(self, options: Namespace, call: Call) -> None:
         """Apply an action to the IDs or the filter that ``add_selection()`` declares."""
@@ -166,7 +168,7 @@ class ActionCommand(BrokerCommand):
         if isinstance(selection, JobFilter):
             self.change_many(options, partial(call, selection), selection)
         else:
-            self.carry_out(options, partial(call, selection), ResultText(options.action), is_many=len(selection) > 1)
+            self.run_action(options, partial(call, selection), ResultText(options.action), is_many=len(selection) > 1)
 
     def change_many(self, options: Namespace, call: Call, matches: JobFilter | Matches, target: str = "") -> None:
         """Apply an action that may run in the background. ``matches`` counts its jobs for the preview."""
@@ -180,9 +182,9 @@ class ActionCommand(BrokerCommand):
 
         # The preview never runs in the foreground, where it would hold all matching jobs until it is rolled back.
         change = partial(call, in_background=False) if options.foreground else call
-        self.carry_out(options, change, ResultText(options.action, target), is_many=True, preview=call, count=count)
+        self.run_action(options, change, ResultText(options.action, target), is_many=True, preview=call, count=count)
 
-    def carry_out(
+    def run_action(
         self,
         options: Namespace,
         call: Call,
@@ -212,10 +214,10 @@ class ActionCommand(BrokerCommand):
                 raise VerbRefused(text.describe(result)[0].text)
             return text.to_report(result)
 
-        asks = is_many and not options.yes and not options.dry_run
-        if asks:
+        needs_confirmation = is_many and not options.yes and not options.dry_run
+        if needs_confirmation:
             require_terminal()
-        if asks or options.dry_run:
+        if needs_confirmation or options.dry_run:
             with rolling_back(options.database, self.find_ids(options) if options.action.subject == "job" else ()):
                 report = run(preview or call)
             text.is_dry_run = True

@@ -58,16 +58,16 @@ class BrokerCommand(DatabaseCommand):
             parser.pgbroker_subcommands = parser.add_subparsers(  # type: ignore[attr-defined]
                 title="subcommands", metavar="SUBCOMMAND", required=True, parser_class=PrintableParser
             )
-        own: CommandParser = parser.pgbroker_subcommands.add_parser(  # type: ignore[attr-defined]
+        subparser: CommandParser = parser.pgbroker_subcommands.add_parser(  # type: ignore[attr-defined]
             name,
             help=purpose,
             description=fill(purpose),
             epilog=_write_epilog(examples),
             formatter_class=RawDescriptionHelpFormatter,
         )
-        own.set_defaults(run=run)
-        _add_common_options(own)
-        return own
+        subparser.set_defaults(run=run)
+        _add_common_options(subparser)
+        return subparser
 
     def add_read_options(self, parser: CommandParser) -> None:
         """Add ``--json`` and ``--database``."""

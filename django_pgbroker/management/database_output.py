@@ -30,10 +30,10 @@ class DatabaseOutput(OutputWrapper):
         self._last_alias = self.alias
         self._target.write(msg, *args, **kwargs)
 
-    def write_piped_table(self, head: str, rows: Sequence[str]) -> None:
+    def write_piped_table(self, header: str, rows: Sequence[str]) -> None:
         """Scripts get a single table, with the database in the last column."""
         if not self._last_alias:
-            self._target.write(f"{head}\tdatabase")
+            self._target.write(f"{header}\tdatabase")
         self._last_alias = self.alias
         for row in rows:
             self._target.write(f"{row}\t{self.alias}")

@@ -16,17 +16,20 @@ _UNMIGRATED = (
 
 def tell_refusal(alias: str, error: Error) -> str:
     """Return a message with the cause of a database error and a suggested fix."""
-    told, migrate = write_lines(error), f"manage.py migrate --database {alias}"
+    message, migrate = write_lines(error), f"manage.py migrate --database {alias}"
     if isinstance(error.__cause__, _UNMIGRATED):
         return (
-            f"Database {alias!r} is missing pgbroker tables or columns ({told.splitlines()[0]}). Run `{migrate}` first."
+            f"Database {alias!r} is missing pgbroker tables or columns ({message.splitlines()[0]}). Run `{migrate}` "
+            "first."
         )
     if isinstance(error.__cause__, psycopg.errors.InsufficientPrivilege):
         return (
-            f"The login for database {alias!r} lacks a privilege ({told.splitlines()[0]}). Use a login with the "
+            f"The login for database {alias!r} lacks a privilege ({message.splitlines()[0]}). Use a login with the "
             "operator role, or run `manage.py pgbroker_dbroles check`."
         )
-    return f"Could not query database {alias!r} ({told}). Check that it is running and that you have run `{migrate}`."
+    return (
+        f"Could not query database {alias!r} ({message}). Check that it is running and that you have run `{migrate}`."
+    )
 
 
 def write_lines(error: Exception) -> str:

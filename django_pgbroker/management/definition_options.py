@@ -49,10 +49,10 @@ def collect_words(options: Namespace) -> dict[str, Any]:
     return {**(options.definition or {}), **given}
 
 
-def merge_words(former: Mapping[str, Any], words: Mapping[str, Any]) -> dict[str, Any]:
+def merge_words(former: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
     """Apply changes to a definition, and remove the existing keys that conflict with them."""
-    strangers = set().union(*(_STRANGERS.get(word, set()) for word in words))
-    return {**{word: value for word, value in former.items() if word not in strangers}, **words}
+    conflicting = set().union(*(_STRANGERS.get(key, set()) for key in changes))
+    return {**{key: value for key, value in former.items() if key not in conflicting}, **changes}
 
 
 def read_object(text: str) -> dict[str, Any]:
@@ -68,10 +68,10 @@ def read_object(text: str) -> dict[str, Any]:
 
 def read_instant(text: str) -> datetime:
     """Parse an option that is a time with a time zone."""
-    moment = read_moment(text)
-    if not isinstance(moment, datetime):
+    value = read_moment(text)
+    if not isinstance(value, datetime):
         raise ArgumentTypeError(f"{text!r} is not a time. Use a time with a time zone, such as 2026-03-07T00:00Z.")
-    return moment
+    return value
 
 
 def read_count(text: str) -> int:

@@ -25,12 +25,12 @@ def name_parent(edge: Edge, found: JobDependencies) -> str:
     """Return the name of a dependency, such as ``load (job 7)``, ``group daily (#3), failed`` or ``signal paid``."""
     if edge.depends_on_job_id is not None:
         label = found.labels.get(edge.depends_on_job_id)
-        called = (label.name or label.key) if label else None
-        return f"{called} (job {edge.depends_on_job_id})" if called else f"job {edge.depends_on_job_id}"
+        name = (label.name or label.key) if label else None
+        return f"{name} (job {edge.depends_on_job_id})" if name else f"job {edge.depends_on_job_id}"
     if edge.depends_on_group_id is not None:
         group = found.groups.get(edge.depends_on_group_id)
-        called = f"group {group.name} (#{group.id})" if group else f"group #{edge.depends_on_group_id}"
-        return called if edge.callback is None else f"{called}, {edge.callback.name.lower()}"
+        name = f"group {group.name} (#{group.id})" if group else f"group #{edge.depends_on_group_id}"
+        return name if edge.callback is None else f"{name}, {edge.callback.name.lower()}"
     return f"signal {edge.signal}" if edge.signal is not None else describe_wanted(edge.wanted or {})
 
 

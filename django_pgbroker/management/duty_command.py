@@ -34,8 +34,8 @@ class DutyCommand(PrintableCommand):
         add_health_arguments(parser)
 
     def handle(self, *, database: str | None, once: bool, **options: Any) -> None:
-        place = read_health_place(1, **options)
-        if place and once:
+        address = read_health_place(1, **options)
+        if address and once:
             raise CommandError("--health-port cannot be combined with --once. Remove one of them.")
         if not database and get_settings().has_several_databases:
             raise CommandError(
@@ -48,7 +48,7 @@ class DutyCommand(PrintableCommand):
             if once:
                 self._run_once(alias, stopping.drain)
             else:
-                self._run_until_stopped(alias, stopping.drain, place)
+                self._run_until_stopped(alias, stopping.drain, address)
 
     def _run_once(self, alias: str, stopping: threading.Event) -> None:
         try:
@@ -59,13 +59,13 @@ class DutyCommand(PrintableCommand):
             done = "skipped, running in another process" if report.moved is None else f"{report.moved} processed"
             self.stdout.write(f"{report.name}: {done}")
 
-    def _run_until_stopped(self, alias: str, stopping: threading.Event, place: HealthPlace | None) -> None:
-        names = ", ".join(duty.name for duty in self.duties)
+    def _run_until_stopped(self, alias: str, stopping: threading.Event, address: HealthPlace | None) -> None:
+        names = ", ".join(task.name for task in self.duties)
         self.stdout.write(
             f"pgbroker {self.label} is running on database {alias!r}: {names}. Stop it with Ctrl-C or SIGTERM."
         )
         self.stdout.flush()
         runner = MaintenanceRunner(alias, self.duties, stopping, label=self.label)
-        with answering(place, runner, Exporter(alias, elects=True, runner=runner), self.stdout):
+        with answering(address, runner, Exporter(alias, elects=True, runner=runner), self.stdout):
             runner.run_in_foreground()
         self.stdout.write(f"pgbroker {self.label} stopped.")

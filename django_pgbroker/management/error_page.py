@@ -14,7 +14,7 @@ from django_pgbroker.operations.failures.error_groups import ErrorDetail
 from django_pgbroker.presenters.error_groups import error_group_sections
 
 
-def encode_error_detail(detail: ErrorDetail, acts: Sequence[Any]) -> dict[str, Any]:
+def encode_error_detail(detail: ErrorDetail, history: Sequence[Any]) -> dict[str, Any]:
     """Return the documented JSON object for ``show``."""
     return {
         **encode_error(detail.group),
@@ -42,12 +42,12 @@ def encode_error_detail(detail: ErrorDetail, acts: Sequence[Any]) -> dict[str, A
             }
             for job in detail.dead_letters
         ],
-        "audit": [encode_entry(entry) for entry in acts],
+        "audit": [encode_entry(entry) for entry in history],
     }
 
 
-def write_error_detail(out: OutputWrapper, detail: ErrorDetail, acts: Sequence[Any]) -> None:
-    write_page(out, partial(error_group_sections, detail), history=acts, next_steps=_next_steps(detail.group))
+def write_error_detail(out: OutputWrapper, detail: ErrorDetail, history: Sequence[Any]) -> None:
+    write_page(out, partial(error_group_sections, detail), history=history, next_steps=_next_steps(detail.group))
 
 
 def _next_steps(group: Any) -> list[str]:

@@ -40,8 +40,8 @@ def error_row(group: Any) -> tuple[str, ...]:
 
 def flags_of(group: Any) -> list[str]:
     """Return the flags that operators have set on an error group."""
-    decided = {"muted": group.muted_at, "quarantined": group.quarantined_at, "noted": group.note}
-    return [word for word, value in decided.items() if value]
+    flags = {"muted": group.muted_at, "quarantined": group.quarantined_at, "noted": group.note}
+    return [flag for flag, value in flags.items() if value]
 
 
 def encode_error(group: Any) -> dict[str, Any]:

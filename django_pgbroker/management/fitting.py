@@ -24,56 +24,56 @@ _WHOLE = re.compile(r"[0-9a-f]{16}|\d\d-\d\d \d\d:\d\dZ|")
 
 
 def fit(
-    head: Sequence[str], rows: Sequence[Sequence[str]], width: int, spare: Sequence[str] = ()
+    header: Sequence[str], rows: Sequence[Sequence[str]], width: int, optional_columns: Sequence[str] = ()
 ) -> tuple[Sequence[str], Sequence[Sequence[str]]]:
     """Fit a table into ``width`` characters if possible. Headers are never truncated.
 
     This drops empty columns, shortens times, drops the ``optional_columns`` in order, and then truncates long cells.
     """
     table = [[make_printable(cell) for cell in row] for row in rows]
-    if _measure(head, table) > width:
-        head, table = _leave_out_empty(head, table)
-    if _measure(head, table) > width:
+    if _measure(header, table) > width:
+        header, table = _leave_out_empty(header, table)
+    if _measure(header, table) > width:
         table = [[_MOMENT.sub(r"\1 \2Z", cell) for cell in row] for row in table]
-    for name in spare:
-        if _measure(head, table, _READABLE) > width:
-            head, table = _keep(head, table, [number for number, each in enumerate(head) if each != name])
-    widths = _choose_widths(head, table, width)
-    return head, [[_shorten(cell, length) for cell, length in zip(row, widths, strict=True)] for row in table]
+    for name in optional_columns:
+        if _measure(header, table, _READABLE) > width:
+            header, table = _keep(header, table, [index for index, each in enumerate(header) if each != name])
+    widths = _choose_widths(header, table, width)
+    return header, [[_shorten(cell, length) for cell, length in zip(row, widths, strict=True)] for row in table]
 
 
-def _measure(head: Sequence[str], table: Sequence[Sequence[str]], widest: int = WIDEST_CELL) -> int:
+def _measure(header: Sequence[str], table: Sequence[Sequence[str]], widest: int = WIDEST_CELL) -> int:
     """Return the width of the table's lines."""
-    longest = [max(len(name), *lengths) for name, lengths in zip(head, _list_lengths(table), strict=True)]
-    return sum(min(length, widest) for length in longest) + _GAP * (len(head) - 1)
+    longest = [max(len(name), *lengths) for name, lengths in zip(header, _list_lengths(table), strict=True)]
+    return sum(min(length, widest) for length in longest) + _GAP * (len(header) - 1)
 
 
 def _list_lengths(table: Sequence[Sequence[str]]) -> list[list[int]]:
     return [[len(cell) for cell in column] for column in zip(*table, strict=True)]
 
 
-def _leave_out_empty(head: Sequence[str], table: Sequence[Sequence[str]]) -> tuple[list[str], list[list[str]]]:
+def _leave_out_empty(header: Sequence[str], table: Sequence[Sequence[str]]) -> tuple[list[str], list[list[str]]]:
     """Drop empty columns, and the tenant column if it only has the default tenant."""
-    says_nothing = {"tenant": {"", DEFAULT_TENANT}}
-    kept = [number for number, name in enumerate(head) if {row[number] for row in table} - says_nothing.get(name, {""})]
-    return _keep(head, table, kept)
+    empty_values = {"tenant": {"", DEFAULT_TENANT}}
+    kept = [index for index, name in enumerate(header) if {row[index] for row in table} - empty_values.get(name, {""})]
+    return _keep(header, table, kept)
 
 
-def _keep(head: Sequence[str], table: Sequence[Sequence[str]], kept: list[int]) -> tuple[list[str], list[list[str]]]:
-    return [head[number] for number in kept], [[row[number] for number in kept] for row in table]
+def _keep(header: Sequence[str], table: Sequence[Sequence[str]], kept: list[int]) -> tuple[list[str], list[list[str]]]:
+    return [header[index] for index in kept], [[row[index] for index in kept] for row in table]
 
 
-def _choose_widths(head: Sequence[str], table: Sequence[Sequence[str]], width: int) -> list[int]:
+def _choose_widths(header: Sequence[str], table: Sequence[Sequence[str]], width: int) -> list[int]:
     """Return the column widths, shrinking the widest columns first."""
     widths = [min(max(lengths), WIDEST_CELL) for lengths in _list_lengths(table)]
-    floors = [
+    min_widths = [
         max(each, len(name)) if all(map(_WHOLE.fullmatch, column)) else max(_NARROWEST, len(name))
-        for name, each, column in zip(head, widths, zip(*table, strict=True), strict=True)
+        for name, each, column in zip(header, widths, zip(*table, strict=True), strict=True)
     ]
-    room = width - _GAP * (len(head) - 1)
-    while sum(map(max, widths, map(len, head))) > room:
-        widest = max(range(len(head)), key=lambda number: widths[number] - floors[number])
-        if widths[widest] <= floors[widest]:
+    room = width - _GAP * (len(header) - 1)
+    while sum(map(max, widths, map(len, header))) > room:
+        widest = max(range(len(header)), key=lambda index: widths[index] - min_widths[index])
+        if widths[widest] <= min_widths[widest]:
             break
         widths[widest] -= 1
     return widths

@@ -50,7 +50,7 @@ def encode_graph(graph: Graph) -> dict[str, Any]:
 def _write_line(line: Line, glyphs: tuple[str, ...], home: int | None, paint: Paint) -> str:
     branch, last, trunk, chain, above = glyphs
     columns = line.trunk if line.is_chained else line.trunk[:-1]
-    prefix = "".join(trunk if goes_on else " " * len(trunk) for goes_on in columns)
+    prefix = "".join(trunk if continues else " " * len(trunk) for continues in columns)
     if line.is_chained:
         prefix += chain
     elif line.trunk:
@@ -81,8 +81,8 @@ def _describe(node: Node, home: int | None) -> str:
         parts = []
     if node.run_group_id is not None and node.run_group_id != home:
         parts.append(f"group #{node.run_group_id}")
-    told = ", ".join(filter(None, parts))
-    return f" ({told})" if told else ""
+    details = ", ".join(filter(None, parts))
+    return f" ({details})" if details else ""
 
 
 def _encode_node(node: Node) -> dict[str, Any]:

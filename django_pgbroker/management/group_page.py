@@ -15,7 +15,7 @@ from django_pgbroker.operations.workflows.group_overview import GroupDetail
 from django_pgbroker.presenters.run_groups import run_group_sections
 
 
-def encode_group_detail(detail: GroupDetail, acts: Sequence[Any]) -> dict[str, Any]:
+def encode_group_detail(detail: GroupDetail, history: Sequence[Any]) -> dict[str, Any]:
     """Return the documented JSON object for ``show``."""
     return {
         **encode_group(detail.overview),
@@ -26,14 +26,14 @@ def encode_group_detail(detail: GroupDetail, acts: Sequence[Any]) -> dict[str, A
         "nested": [encode_group(each) for each in detail.nested],
         "callbacks": [_encode_edge(edge, detail.labels) for edge in detail.callbacks],
         "waiting": [_encode_edge(edge, detail.labels) for edge in detail.waiting],
-        "audit": [encode_entry(entry) for entry in acts],
+        "audit": [encode_entry(entry) for entry in history],
     }
 
 
-def write_group_detail(out: OutputWrapper, detail: GroupDetail, acts: Sequence[Any]) -> None:
+def write_group_detail(out: OutputWrapper, detail: GroupDetail, history: Sequence[Any]) -> None:
     identity = [("group", f"{detail.overview.group.name} (#{detail.overview.pk})")]
     write_page(
-        out, partial(run_group_sections, detail), identity=identity, history=acts, next_steps=_next_steps(detail)
+        out, partial(run_group_sections, detail), identity=identity, history=history, next_steps=_next_steps(detail)
     )
 
 

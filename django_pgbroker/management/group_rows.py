@@ -9,32 +9,32 @@ from django_pgbroker.operations.workflows.group_overview import GroupOverview
 GROUP_HEAD = ("id", "group", "tenant", "state", "done", "members", "created", "marks", "culprit")
 
 
-def group_row(each: GroupOverview) -> tuple[str, ...]:
+def group_row(overview: GroupOverview) -> tuple[str, ...]:
     """Return the cells for ``GROUP_COLUMNS``."""
     return (
-        str(each.pk),
-        each.group.name,
-        each.group.tenant.name,
-        each.state.label,
-        f"{int(each.counts.percent)}%",
-        each.sentence,
-        write_moment(each.group.created_at),
-        ", ".join(each.marks),
-        f"job {each.counts.culprit_id}" if each.counts.culprit_id else "",
+        str(overview.pk),
+        overview.group.name,
+        overview.group.tenant.name,
+        overview.state.label,
+        f"{int(overview.counts.percent)}%",
+        overview.sentence,
+        write_moment(overview.group.created_at),
+        ", ".join(overview.marks),
+        f"job {overview.counts.culprit_id}" if overview.counts.culprit_id else "",
     )
 
 
-def encode_group(each: GroupOverview) -> dict[str, Any]:
+def encode_group(overview: GroupOverview) -> dict[str, Any]:
     """Return the documented JSON object for a run group."""
-    group, counts = each.group, each.counts
+    group, counts = overview.group, overview.counts
     return {
-        "id": each.pk,
+        "id": overview.pk,
         "name": group.name,
         "tenant": group.tenant.name,
-        "state": each.state.label,
+        "state": overview.state.label,
         "policy": CompletionPolicy(group.completion_policy).label,
         "threshold": group.threshold,
-        "needs": each.need,
+        "needs": overview.need,
         "members": counts.members,
         "open": counts.open,
         "completed": counts.completed,
@@ -42,8 +42,8 @@ def encode_group(each: GroupOverview) -> dict[str, Any]:
         "cancelled": counts.cancelled,
         "expired": counts.expired,
         "is_counted": counts.is_exact,
-        "is_unsealed": each.is_unsealed,
-        "is_overdue": each.is_overdue,
+        "is_unsealed": overview.is_unsealed,
+        "is_overdue": overview.is_overdue,
         "parent": group.parent_id,
         "culprit": counts.culprit_id,
         "reason": group.reason,

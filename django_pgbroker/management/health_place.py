@@ -57,15 +57,15 @@ def read_health_place(number: int, *, health_port: int | None, health_host: str,
 
 
 @contextmanager
-def answering(place: HealthPlace | None, health: Health, exporter: Exporter, stdout: OutputWrapper) -> Iterator[None]:
+def answering(address: HealthPlace | None, health: Health, exporter: Exporter, stdout: OutputWrapper) -> Iterator[None]:
     """Run the health server during the block, if there is an address. Raise ``CommandError`` if the port is taken."""
-    if place is None:
+    if address is None:
         yield
         return
-    with _refusing(*place):
-        server = HealthServer(health, *place, {"/metrics": exporter.metrics, "/backlog": exporter.backlog})
+    with _refusing(*address):
+        server = HealthServer(health, *address, {"/metrics": exporter.metrics, "/backlog": exporter.backlog})
     server.start()
-    host = f"[{place.host}]" if ":" in place.host else place.host
+    host = f"[{address.host}]" if ":" in address.host else address.host
     stdout.write(f"pgbroker health: http://{host}:{server.port}/livez and /readyz (also /metrics and /backlog)")
     stdout.flush()
     try:

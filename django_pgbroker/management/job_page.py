@@ -20,9 +20,9 @@ from django_pgbroker.operations.limits.overview import LimitWait
 from django_pgbroker.presenters.jobs import job_sections
 
 
-def encode_detail(detail: JobDetail, acts: Sequence[Any]) -> dict[str, Any]:
+def encode_detail(detail: JobDetail, history: Sequence[Any]) -> dict[str, Any]:
     """Return the documented JSON object for ``show``."""
-    job, carrier, is_live = detail.job, detail.carrier, detail.is_live
+    job, payload_row, is_live = detail.job, detail.payload_row, detail.is_live
     return {
         **encode_job(job),
         "expires_at": job.expires_at if is_live else None,
@@ -38,7 +38,7 @@ def encode_detail(detail: JobDetail, acts: Sequence[Any]) -> dict[str, Any]:
         "tags": list(detail.tags),
         "is_prefetched": detail.is_prefetched,
         "run_group_id": job.run_group_id,
-        **{field.name: getattr(carrier, field.name, None) for field in PayloadFields._meta.fields},
+        **{field.name: getattr(payload_row, field.name, None) for field in PayloadFields._meta.fields},
         "arguments": detail.arguments,
         "cancel_requested_by": job.cancel_requested_by if is_live else None,
         "cancel_reason": job.cancel_reason if is_live else None,
@@ -48,29 +48,29 @@ def encode_detail(detail: JobDetail, acts: Sequence[Any]) -> dict[str, Any]:
         "steps": [{"name": step.name, "finished_at": step.finished_at, "result": step.result} for step in detail.steps],
         "executions": [_encode_execution(execution) for execution in detail.executions],
         **encode_dependencies(detail.dependencies),
-        "audit": [encode_entry(entry) for entry in acts],
+        "audit": [encode_entry(entry) for entry in history],
     }
 
 
-def write_detail(out: OutputWrapper, detail: JobDetail, acts: Sequence[Any]) -> None:
+def write_detail(out: OutputWrapper, detail: JobDetail, history: Sequence[Any]) -> None:
     found = detail.dependencies
     steps = [*(step for _name, step in _list_bars(detail)), *(next_step(edge, found) for edge in found.waits_for)]
     steps += [_next_step(wait) for wait in detail.limit_waits]
     identity = [("job", str(detail.job.pk))]
-    write_page(out, partial(job_sections, detail), identity=identity, history=acts, next_steps=filter(None, steps))
+    write_page(out, partial(job_sections, detail), identity=identity, history=history, next_steps=filter(None, steps))
 
 
 def _list_bars(detail: JobDetail) -> list[tuple[str, str]]:
     """Return each breaker and quarantine that keeps the job parked, with the command to run next."""
-    bars = []
+    blockers = []
     for model, _pk, name in detail.blockers:
         kind, command = {
             "breaker": ("breaker", f"pgbroker_breakers show {quote(name)}"),
             "jobtype": ("job type", f"pgbroker_types release {quote(name)}"),
             "errorgroup": ("error", f"pgbroker_jobs release {detail.job.pk}"),
         }[model]
-        bars.append((f"{kind} {name}", f"manage.py {command}"))
-    return bars
+        blockers.append((f"{kind} {name}", f"manage.py {command}"))
+    return blockers
 
 
 def _next_step(wait: LimitWait) -> str:

@@ -39,8 +39,8 @@ def add_filter_options(parser: CommandParser) -> None:
     group.add_argument("--fingerprint", type=read_fingerprint_word, metavar="FINGERPRINT", help=text)
     for name in _TIMES:
         event, _, side = name.partition("_")
-        words = f"Match jobs {event} {'at or after' if side == 'after' else 'before'} this time."
-        group.add_argument(f"--{name.replace('_', '-')}", type=read_moment, metavar="WHEN", help=words)
+        help_text = f"Match jobs {event} {'at or after' if side == 'after' else 'before'} this time."
+        group.add_argument(f"--{name.replace('_', '-')}", type=read_moment, metavar="WHEN", help=help_text)
 
 
 def add_selection(parser: CommandParser) -> None:

@@ -27,12 +27,12 @@ _TERMINAL_LABELS = {
 
 def write_rows(
     out: OutputWrapper,
-    head: Sequence[str],
+    header: Sequence[str],
     rows: Sequence[Sequence[str]],
     empty: str = "",
     *,
     is_whole: bool = False,
-    spare: Sequence[str] = (),
+    optional_columns: Sequence[str] = (),
 ) -> None:
     """Print a table with a header line. Cells are aligned on a terminal, and otherwise separated by tabs.
 
@@ -42,13 +42,15 @@ def write_rows(
         optional_columns: The columns to drop on a narrow terminal, least important first.
     """
     if not out.isatty():
-        lines = ["\t".join(map(make_printable, row)) for row in [head, *rows]]
+        lines = ["\t".join(map(make_printable, row)) for row in [header, *rows]]
         if isinstance(out, DatabaseOutput):
             out.write_piped_table(lines[0], lines[1:])
             return
     elif rows:
-        head = [_TERMINAL_LABELS.get(name, name) for name in head]
-        lines = align_columns(*((head, rows) if is_whole else fit(head, rows, get_terminal_size().columns, spare)))
+        header = [_TERMINAL_LABELS.get(name, name) for name in header]
+        lines = align_columns(
+            *((header, rows) if is_whole else fit(header, rows, get_terminal_size().columns, optional_columns))
+        )
     else:
         lines = [empty] if empty else []
     if lines:

@@ -30,14 +30,14 @@ def read_moment(text: str) -> datetime | timedelta:
     if _SPAN.fullmatch(text.strip()):
         return read_span(text)
     try:
-        moment = datetime.fromisoformat(text.strip())
+        value = datetime.fromisoformat(text.strip())
     except ValueError:
         raise ArgumentTypeError(f"{text!r} is not a valid time or duration. Use {MOMENT_HELP}.") from None
-    if moment.utcoffset() is None:
+    if value.utcoffset() is None:
         raise ArgumentTypeError(f"{text!r} has no time zone. Append Z for UTC, or an offset such as +01:00.")
-    return moment
+    return value
 
 
-def place_in_past(moment: datetime | timedelta | None, database: str) -> datetime | None:
+def place_in_past(value: datetime | timedelta | None, database: str) -> datetime | None:
     """Convert a duration to that long ago, by the database's clock. Return a time or ``None`` unchanged."""
-    return read_clock(database) - moment if isinstance(moment, timedelta) else moment
+    return read_clock(database) - value if isinstance(value, timedelta) else value

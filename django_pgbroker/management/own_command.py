@@ -14,8 +14,8 @@ def repeat_command(argv: Sequence[str] | None) -> list[str]:
     Raises:
         CommandError: The process was started for another purpose, so its command line must not be repeated.
     """
-    own = list(argv or [])[1:]
-    if not own or sys.orig_argv[-len(own) :] != own:
+    arguments = list(argv or [])[1:]
+    if not arguments or sys.orig_argv[-len(arguments) :] != arguments:
         raise CommandError(
             "Worker subprocesses cannot be started from call_command(). Run `manage.py pgbroker_worker` from the "
             "command line to use --processes or --reload. With QUEUE_DATABASES, pass --database to serve one database."

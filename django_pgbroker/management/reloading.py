@@ -38,7 +38,7 @@ class ReloadingSupervisor:
     def run(self) -> int:
         """Run until stopped and return the exit status. After a code change, re-execute instead of returning."""
         # A receiver that returns True keeps Django's reloader from exiting this process.
-        receiver(autoreload.file_changed, dispatch_uid="pgbroker-reload", weak=False)(self._note_change)
+        receiver(autoreload.file_changed, dispatch_uid="pgbroker-reload", weak=False)(self._on_file_changed)
         threading.Thread(
             target=self._watch, args=(threading.main_thread(),), name="pgbroker-reload", daemon=True
         ).start()
@@ -58,7 +58,7 @@ class ReloadingSupervisor:
                 reloader.watch_dir(path, "**/*.py")
         reloader.run(main_thread)
 
-    def _note_change(self, file_path: Path, **_: Any) -> bool:
+    def _on_file_changed(self, file_path: Path, **_: Any) -> bool:
         if self._supervisor.stopping.drain.is_set():
             return True
         _say(f"{file_path} changed.")

@@ -19,9 +19,9 @@ from django_pgbroker.presenters.schedules import run_time_sections, schedule_sec
 from django_pgbroker.runtime.schedule_secrets import redact_definition
 
 
-def encode_schedule_detail(detail: ScheduleDetail, acts: Sequence[Any]) -> dict[str, Any]:
+def encode_schedule_detail(detail: ScheduleDetail, history: Sequence[Any]) -> dict[str, Any]:
     """Return the documented JSON object for ``show``."""
-    days = detail.strip.days if detail.strip else ()
+    days = detail.heatmap.days if detail.heatmap else ()
     return {
         **encode_schedule(detail.overview),
         "preview": encode_preview(detail.preview) if detail.preview else None,
@@ -30,20 +30,20 @@ def encode_schedule_detail(detail: ScheduleDetail, acts: Sequence[Any]) -> dict[
             {"day": day.day, "made": day.made, "failed": day.failed, "missed": day.missed, "skipped": day.skipped}
             for day in days
         ],
-        "audit": [encode_entry(entry) for entry in acts],
+        "audit": [encode_entry(entry) for entry in history],
     }
 
 
-def write_schedule_detail(out: OutputWrapper, detail: ScheduleDetail, acts: Sequence[Any]) -> None:
+def write_schedule_detail(out: OutputWrapper, detail: ScheduleDetail, history: Sequence[Any]) -> None:
     row = detail.overview.schedule
-    if detail.preview and detail.overview.is_resting:
+    if detail.preview and detail.overview.is_inactive:
         detail = replace(detail, preview=replace(detail.preview, to_come=[]))
     identity = [
         ("schedule", f"{row.name} (#{row.pk})"),
         ("definition", json.dumps(redact_definition(row.definition), ensure_ascii=False, sort_keys=True)),
     ]
     present = partial(schedule_sections, detail)
-    write_page(out, present, identity=identity, now=row.read_at, history=acts, next_steps=_next_steps(detail))
+    write_page(out, present, identity=identity, now=row.read_at, history=history, next_steps=_next_steps(detail))
 
 
 def write_preview(out: OutputWrapper, preview: SchedulePreview) -> None:
@@ -56,11 +56,11 @@ def write_preview(out: OutputWrapper, preview: SchedulePreview) -> None:
 def _next_steps(detail: ScheduleDetail) -> list[str]:
     command = f"manage.py pgbroker_schedules {{}} '#{detail.overview.pk}'"
     steps = [command.format("run-now") + " --reason 'needed today'"]
-    standing = detail.overview.standing
-    if standing is ScheduleStanding.DISABLED:
+    status = detail.overview.standing
+    if status is ScheduleStanding.DISABLED:
         steps.append(command.format("enable"))
-    elif standing is not ScheduleStanding.REMOVED:
+    elif status is not ScheduleStanding.REMOVED:
         steps.append(command.format("disable") + " --reason 'not needed for now'")
-    if standing is ScheduleStanding.LATE:
+    if status is ScheduleStanding.LATE:
         steps.append("manage.py pgbroker_scheduler  # or start a worker without --no-maintenance")
     return steps

@@ -15,34 +15,34 @@ SCHEDULE_HEAD = ("id", "schedule", "tenant", "runs", "when", "next", "standing",
 UPCOMING_HEAD = ("next", "in", "id", "schedule", "tenant", "runs", "when", "standing")
 
 
-def schedule_row(each: ScheduleOverview) -> tuple[str, ...]:
+def schedule_row(overview: ScheduleOverview) -> tuple[str, ...]:
     """Return the cells for ``SCHEDULE_COLUMNS``."""
-    row = each.schedule
+    row = overview.schedule
     return (
-        str(each.pk),
+        str(overview.pk),
         row.name,
         row.tenant.name,
-        each.target,
-        each.words,
-        write_moment(each.next_run_at),
-        each.standing.value,
-        each.last.outcome if each.last else "",
+        overview.target,
+        overview.words,
+        write_moment(overview.next_run_at),
+        overview.standing.value,
+        overview.last.outcome if overview.last else "",
         row.owner or "",
     )
 
 
-def upcoming_row(each: ScheduleOverview) -> tuple[str, ...]:
+def upcoming_row(overview: ScheduleOverview) -> tuple[str, ...]:
     """Return the cells for ``UPCOMING_COLUMNS``."""
-    row = each.schedule
+    row = overview.schedule
     return (
         write_moment(row.next_run_at),
         tell_wait(row.next_run_at, row.read_at),
-        str(each.pk),
+        str(overview.pk),
         row.name,
         row.tenant.name,
-        each.target,
-        each.words,
-        each.standing.value,
+        overview.target,
+        overview.words,
+        overview.standing.value,
     )
 
 
@@ -52,23 +52,23 @@ def tell_wait(next_run_at: datetime, now: datetime) -> str:
     return describe_wait(seconds) if seconds > 0 else f"due {describe_age(-seconds)}"
 
 
-def encode_schedule(each: ScheduleOverview) -> dict[str, Any]:
+def encode_schedule(overview: ScheduleOverview) -> dict[str, Any]:
     """Return the documented JSON object for a schedule."""
-    row = each.schedule
+    row = overview.schedule
     return {
-        "id": each.pk,
+        "id": overview.pk,
         "name": row.name,
         "tenant": row.tenant.name,
         "job_type": row.job_type,
-        "runs": each.target,
-        "words": each.words,
+        "runs": overview.target,
+        "words": overview.words,
         "time_zone": row.time_zone,
-        "standing": each.standing.value,
-        "next_run_at": each.next_run_at,
+        "standing": overview.standing.value,
+        "next_run_at": overview.next_run_at,
         "last_run_at": row.last_run_at,
         "last_lateness_seconds": None if row.last_lateness is None else row.last_lateness.total_seconds(),
-        "late_seconds": each.lateness.total_seconds(),
-        "last_outcome": each.last.outcome if each.last else None,
+        "late_seconds": overview.lateness.total_seconds(),
+        "last_outcome": overview.last.outcome if overview.last else None,
         "failures": row.failures,
         "failure": row.failure,
         "made": row.made_count,
@@ -87,18 +87,18 @@ def encode_schedule(each: ScheduleOverview) -> dict[str, Any]:
     }
 
 
-def encode_run(each: RunOverview) -> dict[str, Any]:
+def encode_run(overview: RunOverview) -> dict[str, Any]:
     """Return the documented JSON object for an occurrence."""
-    run = each.run
+    run = overview.run
     return {
         "scheduled_for": run.scheduled_for,
-        "state": each.state.label,
-        "cause": each.cause.label,
-        "outcome": each.outcome,
+        "state": overview.state.label,
+        "cause": overview.cause.label,
+        "outcome": overview.outcome,
         "job": run.job_id,
         "run_group": run.run_group_id,
         "made_at": run.created_at,
-        "latency_seconds": each.latency.total_seconds(),
+        "latency_seconds": overview.latency.total_seconds(),
         "missed": (run.details or {}).get("missed"),
     }
 
@@ -113,21 +113,21 @@ def encode_preview(preview: SchedulePreview) -> dict[str, Any]:
     }
 
 
-def _encode_instant(each: Occurrence) -> dict[str, Any]:
-    return {"instant": each.instant, "local": each.local.isoformat(), "note": each.note}
+def _encode_instant(occurrence: Occurrence) -> dict[str, Any]:
+    return {"instant": occurrence.instant, "local": occurrence.local.isoformat(), "note": occurrence.note}
 
 
 _GLYPHS = {"none": "·", "made": "▪", "skipped": "s", "missed": "m", "failed": "X"}
 _PLAIN_GLYPHS = {**_GLYPHS, "none": ".", "made": "o"}
 
 
-def draw_strip(strip: HeatStrip, *, is_plain: bool) -> list[str]:
+def draw_strip(heatmap: HeatStrip, *, is_plain: bool) -> list[str]:
     """Draw one line per week, starting on Monday, with a character for each day's worst outcome."""
     glyphs = _PLAIN_GLYPHS if is_plain else _GLYPHS
     lines: list[str] = []
-    for number, day in enumerate(strip.days):
+    for number, day in enumerate(heatmap.days):
         if number == 0 or day.day.weekday() == 0:
             lines.append(f"{day.day:%Y-%m-%d}  {' ' * day.day.weekday()}")
         lines[-1] += glyphs[day.worst]
-    key = ", ".join(f"{glyph} {'created' if word == 'made' else word}" for word, glyph in glyphs.items())
-    return [*lines, key]
+    legend = ", ".join(f"{glyph} {'created' if outcome == 'made' else outcome}" for outcome, glyph in glyphs.items())
+    return [*lines, legend]

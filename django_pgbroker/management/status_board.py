@@ -112,18 +112,18 @@ class StatusBoard:
 
     def _draw_queues(self, board: Board, lines: int) -> Table:
         queues = board.queues
-        most = max((queue.pending or 0 for queue in queues), default=0)
+        maximum = max((queue.pending or 0 for queue in queues), default=0)
         table = _make_table(
-            "queue", "pending:", "", "trend", "running:", "later:", "oldest:", "done/s:", title_ratio=(0,)
+            "queue", "pending:", "", "trend", "running:", "later:", "oldest:", "done/s:", wide_columns=(0,)
         )
         unserved = name_unserved(queues, board.workers)
         for queue in queues[:lines]:
             mark = "paused" if queue.is_paused else "no worker" if queue.name in unserved else ""
-            table.add_row(*self._queue_cells(queue, most, board.rates.get(queue.name, Rate()), mark))
+            table.add_row(*self._queue_cells(queue, maximum, board.rates.get(queue.name, Rate()), mark))
         _add_rest(table, len(queues) - lines, "No queues yet." if not queues else "")
         return table
 
-    def _queue_cells(self, queue: QueueOverview, most: int, rate: Rate, mark: str) -> list[Text]:
+    def _queue_cells(self, queue: QueueOverview, maximum: int, rate: Rate, mark: str) -> list[Text]:
         oldest = queue.oldest_pending_seconds
         name = Text(make_printable(queue.name))
         if mark:
@@ -134,7 +134,7 @@ class StatusBoard:
         return [
             name,
             Text(describe_count(queue.pending) + ("*" if queue.is_stale else "")),
-            Text(draw_bar(queue.pending or 0, most, _BAR, is_plain=self._is_plain), "cyan"),
+            Text(draw_bar(queue.pending or 0, maximum, _BAR, is_plain=self._is_plain), "cyan"),
             Text(draw_curve(self._depths[queue.name], _CURVE, is_plain=self._is_plain), "cyan"),
             Text(describe_count(queue.running)),
             Text(describe_count(later)),
@@ -144,7 +144,7 @@ class StatusBoard:
 
     def _draw_workers(self, board: Board, lines: int) -> Table:
         workers = board.workers
-        table = _make_table("worker", "status", "running:", "", "heartbeat:", "queues", title_ratio=(0, 5))
+        table = _make_table("worker", "status", "running:", "", "heartbeat:", "queues", wide_columns=(0, 5))
         for worker in workers[:lines]:
             table.add_row(*self._worker_cells(worker))
         _add_rest(table, len(workers) - lines, "No workers are running." if not workers else "")
@@ -161,7 +161,7 @@ class StatusBoard:
         ]
 
     def _draw_dead_letters(self, board: Board, lines: int) -> Table:
-        table = _make_table("dead letter", "failed:", "type", "error", title_ratio=(2, 3))
+        table = _make_table("dead letter", "failed:", "type", "error", wide_columns=(2, 3))
         for dead in board.dead_letters[:lines]:
             table.add_row(
                 Text(str(dead.job_id)),
@@ -174,8 +174,8 @@ class StatusBoard:
 
     def _notices(self, board: Board) -> Iterator[RenderableType]:
         if self._outage:
-            away = describe_seconds(time.monotonic() - self._outage.since)
-            text = f"Database unreachable for {away}; data is stale. {self._outage.error}"
+            duration = describe_seconds(time.monotonic() - self._outage.since)
+            text = f"Database unreachable for {duration}; data is stale. {self._outage.error}"
             yield Text(text, "bold red", no_wrap=True, overflow="ellipsis")
         elif any(queue.is_stale for queue in board.queues):
             text = "Counts marked * are stale. Is a worker or pgbroker_reaper running?"
@@ -193,25 +193,25 @@ def share_lines(total: int, wanted: list[int]) -> list[int]:
     """
     shares = [1] * len(wanted)
     for _ in range(total - len(wanted)):
-        hungry = [index for index, want in enumerate(wanted) if shares[index] < want]
-        if not hungry:
+        unsatisfied = [index for index, want in enumerate(wanted) if shares[index] < want]
+        if not unsatisfied:
             break
-        shares[min(hungry, key=lambda index: (shares[index], index))] += 1
+        shares[min(unsatisfied, key=lambda index: (shares[index], index))] += 1
     return shares
 
 
-def _make_table(*heads: str, title_ratio: tuple[int, ...]) -> Table:
+def _make_table(*headers: str, wide_columns: tuple[int, ...]) -> Table:
     """Return a borderless table. A header that ends with a colon marks a right-aligned column of numbers."""
     table = Table(box=None, expand=True, padding=(0, 1, 0, 0), header_style="bold", pad_edge=False)
-    for index, head in enumerate(heads):
-        is_wide = index in title_ratio
+    for index, header in enumerate(headers):
+        is_wide = index in wide_columns
         table.add_column(
-            head.rstrip(":"),
-            justify="right" if head.endswith(":") else "left",
+            header.rstrip(":"),
+            justify="right" if header.endswith(":") else "left",
             no_wrap=True,
             overflow="ellipsis",
             ratio=1 if is_wide else None,
-            min_width=_CURVE if head == "trend" else _BAR if not head else None,
+            min_width=_CURVE if header == "trend" else _BAR if not header else None,
         )
     return table
 

@@ -53,7 +53,7 @@ def read_actor(actor: Acting, source: str, reason: str | None) -> Actor:
         user, name = actor, str(actor.get_username()) or "anonymous"
     else:
         raise InvalidOption(f"actor must be a Django user or a name, got {show_value(actor)}.")
-    named, placed = read_text("actor", name), read_text("source", source)
-    if named is None or placed is None:
+    checked_name, checked_source = read_text("actor", name), read_text("source", source)
+    if checked_name is None or checked_source is None:
         raise InvalidOption("actor and source are required.")
-    return Actor(named, placed, read_text("reason", reason or None), user)
+    return Actor(checked_name, checked_source, read_text("reason", reason or None), user)

@@ -55,41 +55,41 @@ class AuditQuery:
     @property
     def targets(self) -> list[Q]:
         """The conditions on the JSON in ``target``."""
-        found: list[Q] = []
+        conditions: list[Q] = []
         if self.job_id is not None:
-            found.append(Q(target__contains={"jobs": [self.job_id]}))
+            conditions.append(Q(target__contains={"jobs": [self.job_id]}))
         if self.queue is not None:
-            found.append(Q(target__contains={"queue": self.queue}) | Q(target__contains={"queues": [self.queue]}))
+            conditions.append(Q(target__contains={"queue": self.queue}) | Q(target__contains={"queues": [self.queue]}))
         if self.worker_id is not None:
-            found.append(Q(target__contains={"worker": self.worker_id}))
+            conditions.append(Q(target__contains={"worker": self.worker_id}))
         if self.error is not None:
-            chosen = {"filter": {"fingerprint": self.error}}
-            found.append(Q(target__contains={"error": self.error}) | Q(target__contains=chosen))
+            by_filter = {"filter": {"fingerprint": self.error}}
+            conditions.append(Q(target__contains={"error": self.error}) | Q(target__contains=by_filter))
         if self.job_type is not None:
-            found.append(Q(target__contains={"job_type": self.job_type}))
+            conditions.append(Q(target__contains={"job_type": self.job_type}))
         if self.breaker is not None:
-            found.append(Q(target__contains={"breaker": self.breaker}))
+            conditions.append(Q(target__contains={"breaker": self.breaker}))
         if self.run_group is not None:
-            found.append(Q(target__contains={"run_group": self.run_group}))
+            conditions.append(Q(target__contains={"run_group": self.run_group}))
         if self.signal is not None:
-            found.append(Q(target__contains={"signal": self.signal}))
+            conditions.append(Q(target__contains={"signal": self.signal}))
         if self.schedule is not None:
-            found.append(Q(target__contains={"schedule": self.schedule}))
+            conditions.append(Q(target__contains={"schedule": self.schedule}))
         if self.limit is not None:
-            found.append(Q(target__contains={"limit": self.limit}))
-        return found
+            conditions.append(Q(target__contains={"limit": self.limit}))
+        return conditions
 
     @property
     def columns(self) -> dict[str, Any]:
         """The conditions on the other columns."""
-        given = {
+        lookups = {
             "actor": self.actor,
             "action": self.action,
             "source": self.source,
             "occurred_at__gte": self.since,
             "occurred_at__lt": self.until,
         }
-        return {name: value for name, value in given.items() if value is not None}
+        return {name: value for name, value in lookups.items() if value is not None}
 
 
 EVERYTHING = AuditQuery()
@@ -103,20 +103,20 @@ def read_audit(
     Actor, action, source and time have no index. A page filtered by them scans at most 100,000 entries, so it can be
     short even if more entries match.
     """
-    everything = AuditEntry.objects.using(using or current_database())
-    wanted = everything.select_related("tenant").filter(**query.columns)
+    all_entries = AuditEntry.objects.using(using or current_database())
+    entries = all_entries.select_related("tenant").filter(**query.columns)
     if query.targets:
-        return _read_by_target(wanted, query, before, limit)
-    return read_page(everything, wanted, before=before, limit=limit, is_served=not query.columns)
+        return _read_by_target(entries, query, before, limit)
+    return read_page(all_entries, entries, before=before, limit=limit, is_indexed=not query.columns)
 
 
-def _read_by_target(wanted: QuerySet[Any, Any], query: AuditQuery, before: int | None, limit: int) -> Page:
+def _read_by_target(entries: QuerySet[Any, Any], query: AuditQuery, before: int | None, limit: int) -> Page:
     """Use the index on ``target``. Ordering by ``id + 0`` keeps the planner from scanning the primary key instead."""
     for target in query.targets:
-        wanted = wanted.filter(target)
+        entries = entries.filter(target)
     if before is not None:
-        wanted = wanted.filter(pk__lt=before)
-    rows = list(wanted.order_by((F("id") + 0).desc())[: limit + 1])
+        entries = entries.filter(pk__lt=before)
+    rows = list(entries.order_by((F("id") + 0).desc())[: limit + 1])
     return Page(tuple(rows[:limit]), rows[limit - 1].pk if len(rows) > limit else None)
 
 

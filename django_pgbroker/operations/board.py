@@ -67,9 +67,9 @@ def read_board(using: str) -> Board:
 
 
 def _read_rates(using: str, read_at: datetime) -> dict[str, Rate]:
-    begin = read_at.replace(second=0, microsecond=0) - timedelta(minutes=1)
-    seconds = (read_at - begin).total_seconds()
-    recent = StatMinute.objects.using(using).filter(minute__gte=begin).values_list("queue__name")
+    start = read_at.replace(second=0, microsecond=0) - timedelta(minutes=1)
+    seconds = (read_at - start).total_seconds()
+    recent = StatMinute.objects.using(using).filter(minute__gte=start).values_list("queue__name")
     sums = recent.annotate(
         done=Sum("jobs", filter=Q(outcome=Outcome.COMPLETED), default=0),
         failed=Sum("jobs", filter=Q(outcome__in=FAILURES), default=0),

@@ -26,7 +26,7 @@ class Pace:
         """The number of jobs to change in one transaction."""
         return BATCH if self.per_second is None else max(1, min(BATCH, int(self.per_second)))
 
-    def hold(self, changed: int, began_at: float) -> None:
+    def wait_after(self, changed: int, began_at: float) -> None:
         """Sleep for the rest of the time allotted to ``changed`` jobs. ``began_at`` is from ``time.monotonic()``."""
         if self.per_second is not None:
             self.wait(max(0.0, began_at + changed / self.per_second - time.monotonic()))
@@ -43,37 +43,39 @@ class BulkChange:
     """
 
     change: JobChange
-    chosen: JobFilter
+    job_filter: JobFilter
     cutoff: Cutoff
-    pace: Pace = Pace()
+    throttle: Pace = Pace()
     on_step: Callable[[VerbReport], None] = lambda _report: None
 
     def run(self, after: int = 0) -> VerbReport:
         """Change the jobs with IDs above ``after``. After an error, earlier batches stay committed."""
-        report = VerbReport(self.change.verb.name)
-        chosen, until = self._bound()
+        report = VerbReport(self.change.action.name)
+        job_filter, until = self._apply_cutoff()
         while (
-            edge := find_window(self.change.gateway, chosen, self._states, after=after, until=until, rows=_WINDOW)
+            window_end := find_window(
+                self.change.gateway, job_filter, self._states, after=after, until=until, rows=_WINDOW
+            )
         ) is not None:
-            while after < edge:
+            while after < window_end:
                 self.on_step(report)
                 began_at = time.monotonic()
-                batch = _Batch(self, chosen, after, edge)
-                done = self.change.change_held(batch.lock, reach=batch.tell)
-                report += done
-                after = batch.reached
-                self.pace.hold(done.changed, began_at)
+                batch = _Batch(self, job_filter, after, window_end)
+                batch_report = self.change.change_locked(batch.lock, last_id=batch.get_last_id)
+                report += batch_report
+                after = batch.last_id
+                self.throttle.wait_after(batch_report.changed, began_at)
         return report
 
     @property
     def _states(self) -> frozenset[JobState]:
-        return self.change.origins
+        return self.change.source_states
 
-    def _bound(self) -> tuple[JobFilter, int | None]:
+    def _apply_cutoff(self) -> tuple[JobFilter, int | None]:
         if self._states <= LIVE_STATES:
-            return self.chosen, self.cutoff.job_id
-        before = self.chosen.finished_before
-        return replace(self.chosen, finished_before=min(before, self.cutoff.at) if before else self.cutoff.at), None
+            return self.job_filter, self.cutoff.job_id
+        before = self.job_filter.finished_before
+        return replace(self.job_filter, finished_before=min(before, self.cutoff.at) if before else self.cutoff.at), None
 
 
 @dataclass
@@ -81,22 +83,22 @@ class _Batch:
     """The next batch of jobs in a window of IDs."""
 
     bulk: BulkChange
-    chosen: JobFilter
+    job_filter: JobFilter
     after: int
-    edge: int
-    reached: int = 0
+    window_end: int
+    last_id: int = 0
 
     def lock(self) -> list[HeldJob]:
-        held = lock_matching_jobs(
+        locked = lock_matching_jobs(
             self.bulk.change.gateway,
-            self.chosen,
-            self.bulk.change.origins,
+            self.job_filter,
+            self.bulk.change.source_states,
             after=self.after,
-            until=self.edge,
-            batch=self.bulk.pace.batch,
+            until=self.window_end,
+            batch=self.bulk.throttle.batch,
         )
-        self.reached = held[-1].id if len(held) == self.bulk.pace.batch else self.edge
-        return held
+        self.last_id = locked[-1].id if len(locked) == self.bulk.throttle.batch else self.window_end
+        return locked
 
-    def tell(self) -> int:
-        return self.reached
+    def get_last_id(self) -> int:
+        return self.last_id

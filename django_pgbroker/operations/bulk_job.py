@@ -53,17 +53,17 @@ def change_jobs_in_background(
         return request.run(Cutoff(cutoff["job_id"], datetime.fromisoformat(cutoff["at"])))
 
 
-def leave_to_job(change: JobChange, chosen: JobFilter, cutoff: Cutoff) -> VerbReport:
+def leave_to_job(change: JobChange, job_filter: JobFilter, cutoff: Cutoff) -> VerbReport:
     """Enqueue the built-in job that applies a change, in the caller's transaction."""
     actor = change.actor
     arguments = {
-        "verb": change.verb.name,
-        "chosen": {**chosen.as_json(), "states": sorted(state.label for state in change.origins)},
+        "verb": change.action.name,
+        "chosen": {**job_filter.as_json(), "states": sorted(state.label for state in change.source_states)},
         "options": dict(change.options),
         "actor": write_actor(actor),
         "cutoff": {"job_id": cutoff.job_id, "at": cutoff.at.isoformat()},
     }
-    return run_in_background(BULK_JOB_TYPE, arguments, change.verb, change.actor, change.gateway)
+    return run_in_background(BULK_JOB_TYPE, arguments, change.action, change.actor, change.gateway)
 
 
 class _Request:
@@ -71,8 +71,8 @@ class _Request:
 
     def __init__(
         self,
-        verb: Action,
-        chosen: JobFilter,
+        action: Action,
+        job_filter: JobFilter,
         options: Mapping[str, Any],
         *,
         actor: Actor,
@@ -80,38 +80,40 @@ class _Request:
         ctx: Any,
     ) -> None:
         self._ctx = ctx
-        self._chosen = chosen
+        self._job_filter = job_filter
         self._change = JobChange(
-            verb,
+            action,
             options,
             actor,
             gateway,
-            states=chosen.chosen_states,
-            origin={"filter": chosen.as_json(), "bulk": ctx.id},
+            states=job_filter.chosen_states,
+            audit_target={"filter": job_filter.as_json(), "bulk": ctx.id},
         )
 
     def run(self, cutoff: Cutoff) -> dict[str, int]:
-        if not is_allowed(self._change.actor, self._change.verb):
+        if not is_allowed(self._change.actor, self._change.action):
             raise Cancel(f"{self._change.actor.name} no longer has permission for this action")
-        reached, changed = find_bulk_progress(self._change.gateway, json.dumps({"bulk": self._ctx.id}))
-        left, _ = count_matching(self._change.gateway, self._chosen, self._change.origins, most=_COUNTED, rows=_COUNTED)
-        total = changed + left
+        last_id, changed = find_bulk_progress(self._change.gateway, json.dumps({"bulk": self._ctx.id}))
+        remaining, _ = count_matching(
+            self._change.gateway, self._job_filter, self._change.source_states, most=_COUNTED, rows=_COUNTED
+        )
+        total = changed + remaining
 
-        def show(report: VerbReport) -> None:
+        def report_progress(report: VerbReport) -> None:
             self._ctx.raise_if_stopped()
             done = changed + report.changed
-            self._ctx.progress(done, max(total, done) or None, self._change.verb.done)
+            self._ctx.progress(done, max(total, done) or None, self._change.action.done)
 
-        pace = Pace(self._change.options.get("per_second"), wait=self._wait)
-        report = BulkChange(self._change, self._chosen, cutoff, pace, show).run(after=reached)
-        show(report)
+        throttle = Pace(self._change.options.get("per_second"), wait=self._wait)
+        report = BulkChange(self._change, self._job_filter, cutoff, throttle, report_progress).run(after=last_id)
+        report_progress(report)
         return {"changed": changed + report.changed, "refused": report.refused}
 
     def _wait(self, seconds: float) -> None:
         until = time.monotonic() + seconds
-        while (left := until - time.monotonic()) > 0:
+        while (remaining := until - time.monotonic()) > 0:
             self._ctx.raise_if_stopped()
-            time.sleep(min(left, _GLANCE_SECONDS))
+            time.sleep(min(remaining, _GLANCE_SECONDS))
 
 
 def write_actor(actor: Actor) -> dict[str, Any]:

@@ -54,9 +54,9 @@ def check_stored(alias: str, *, dead_letters: bool = False) -> CheckReport:
     for job_id, name, version, text, tenant in _read_jobs(alias, dead_letters):
         report.jobs += 1
         for level, message in _check_job(name, version, text, tenant):
-            known = groups.setdefault((level, name), {})
-            shown = message if message in known or len(known) < _MAX_MESSAGES else "Other problems."
-            problem = known.setdefault(shown, Problem(level, shown, job_type=name))
+            by_message = groups.setdefault((level, name), {})
+            text_shown = message if message in by_message or len(by_message) < _MAX_MESSAGES else "Other problems."
+            problem = by_message.setdefault(text_shown, Problem(level, text_shown, job_type=name))
             problem.count += 1
             problem.job_ids = [*problem.job_ids, job_id][:_EXAMPLES]
     report.problems = [problem for key in sorted(groups) for problem in groups[key].values()]

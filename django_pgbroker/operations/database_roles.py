@@ -74,13 +74,13 @@ def apply_roles(alias: str, prefix: str | None = None, *, rls: bool | None = Non
             for statement in write_statements(differences):
                 gateway.run_sql(statement)
             # Without the privilege for it, GRANT only warns.
-            left = compare_roles(alias, prefix, rls=rls).list_differences()
+            remaining = compare_roles(alias, prefix, rls=rls).list_differences()
     except DatabaseError as error:
         if next_step := _NEXT_STEPS.get(find_sqlstate(error) or ""):
             cause = str(error).splitlines()[0]
             raise ConfigurationError(f"The database roles were not applied: {cause}. {next_step}") from error
         raise
-    return [each for each in differences if each.statements and each not in left]
+    return [each for each in differences if each.statements and each not in remaining]
 
 
 def write_script(differences: list[Difference]) -> str:

@@ -65,9 +65,9 @@ def alias_for_queue(queue: str | None, using: str | None) -> str:
 
 def on_each_database[T](using: str | None, run: Callable[[str], T]) -> list[T]:
     """Run an operation that names no queue or ID. A name that only some databases know is not an error."""
-    chosen = using or selected_database.get()
+    selected = using or selected_database.get()
     results, errors = [], []
-    for alias in [chosen] if chosen else get_settings().databases:
+    for alias in [selected] if selected else get_settings().databases:
         try:
             results.append(run(alias))
         except (UnknownJobType, UnknownQueue, InvalidOption) as error:
@@ -104,7 +104,7 @@ def is_same_database(alias: str, other: str) -> bool:
 
 
 def _place_of(alias: str) -> tuple[str, ...]:
-    given = connections[alias].settings_dict
-    options = given["OPTIONS"]
-    named = [given.get(key) or options.get(option) for key, option in _PLACE.items()]
-    return tuple(str(value or "") for value in (*named, options.get("hostaddr"), options.get("service")))
+    config = connections[alias].settings_dict
+    options = config["OPTIONS"]
+    values = [config.get(key) or options.get(option) for key, option in _PLACE.items()]
+    return tuple(str(value or "") for value in (*values, options.get("hostaddr"), options.get("service")))

@@ -45,8 +45,8 @@ class Producer[**P, R]:
         """
         from django_pgbroker.domain.workflows.dependencies import read_links
 
-        for word in options.keys() - {*OPTION_NAMES}:
-            raise InvalidOption(_describe_misplaced(word))
+        for option in options.keys() - {*OPTION_NAMES}:
+            raise InvalidOption(_describe_misplaced(option))
         merged = replace(self.options, **options)
         read_links(merged)  # Report invalid dependencies here, not at enqueue().
         return Producer(self.job_type, merged, using or self.alias)
@@ -190,14 +190,14 @@ class DeclaredJob[**P, R](JobType):
         return producer.enqueue(*(args or ()), **(kwargs or {}))
 
 
-def _describe_misplaced(word: str) -> str:
+def _describe_misplaced(option: str) -> str:
     """Return the error message for a keyword that ``using()`` does not accept."""
-    if word == "on_failure":
+    if option == "on_failure":
         return (
             "'on_failure' is not an option of a single job. To handle a failed dependency, use "
             "depends_on=Dependency(other, on_failure=...). To call a function when the job fails, use "
             "@job(on_failure=...)."
         )
-    if word in import_string("django_pgbroker.operations.job_types.DECLARED_OPTIONS"):
-        return f"{word!r} is an option of the job type, not of a single job. Use @job({word}=...)."
-    return describe_unknown_job_option(word, "to enqueue()")
+    if option in import_string("django_pgbroker.operations.job_types.DECLARED_OPTIONS"):
+        return f"{option!r} is an option of the job type, not of a single job. Use @job({option}=...)."
+    return describe_unknown_job_option(option, "to enqueue()")

@@ -89,9 +89,9 @@ def enqueue(
     for name in options:
         if name not in OPTION_NAMES:
             raise InvalidOption(describe_unknown_job_option(name, "in the arguments dict"))
-    given = JobOptions(**options) if options else NO_OPTIONS
-    known = job_type if isinstance(job_type, JobType) else registry.get(job_type)
-    return store_job(known, bind_dict(known, arguments), given, using)
+    job_options = JobOptions(**options) if options else NO_OPTIONS
+    declared = job_type if isinstance(job_type, JobType) else registry.get(job_type)
+    return store_job(declared, bind_dict(declared, arguments), job_options, using)
 
 
 async def aenqueue(

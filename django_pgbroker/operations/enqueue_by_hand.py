@@ -42,32 +42,34 @@ def enqueue_by_name(
         NotPermitted: The user may not enqueue jobs manually, or not in this queue or for this tenant.
         InvalidOption: An option is unknown or invalid, or the job type is internal.
     """
-    who = read_actor(actor, source, reason)
+    requester = read_actor(actor, source, reason)
     for name in options:
         if name not in OPTIONS_BY_HAND:
             raise InvalidOption(describe_unknown(name, OPTIONS_BY_HAND))
     require_dict(arguments)
     settings = get_settings()
     # Check the permission before an error can reveal which job types exist.
-    require(who, ENQUEUE_JOB)
-    known = registry.get(job_type)
-    if not is_for_hands(known):
-        raise InvalidOption(f"Job type {known.name!r} is internal and cannot be enqueued manually.")
-    asked = JobOptions(**options, created_by=who.name)
-    spec = decide(known, asked, settings)
-    require(who, ENQUEUE_JOB, queue=spec.queue, tenant=spec.tenant)
-    bound = known.bind_stored(arguments)
+    require(requester, ENQUEUE_JOB)
+    declared = registry.get(job_type)
+    if not is_for_hands(declared):
+        raise InvalidOption(f"Job type {declared.name!r} is internal and cannot be enqueued manually.")
+    job_options = JobOptions(**options, created_by=requester.name)
+    spec = decide(declared, job_options, settings)
+    require(requester, ENQUEUE_JOB, queue=spec.queue, tenant=spec.tenant)
+    bound = declared.bind_stored(arguments)
     gateway = open_caller_gateway(alias_for_queue(spec.queue, using))
     try:
         with gateway.all_or_nothing():
-            [handle] = enqueue_jobs([prepare_job(known, bound, asked, gateway.alias)._replace(is_audited=True)])
+            [handle] = enqueue_jobs(
+                [prepare_job(declared, bound, job_options, gateway.alias)._replace(is_audited=True)]
+            )
             write_audit(
                 gateway,
-                actor=who.name,
-                source=who.source,
+                actor=requester.name,
+                source=requester.source,
                 action=ENQUEUE_JOB.name,
                 target={"jobs": [handle.id], "queues": [spec.queue]},
-                reason=who.reason,
+                reason=requester.reason,
                 tenant=spec.tenant,
                 after={
                     "job_type": spec.job_type,

@@ -82,11 +82,11 @@ def list_fields(job_type: JobType, stored: Mapping[str, Any] | None = None) -> t
     unnamed = sorted({*job_type.sensitive} - {*job_type.signature.names})
     parameters = [*job_type.signature.parameters, *(Parameter(name, False, Any) for name in unnamed)]
     if stored is None:
-        found = [_begin(_describe(job_type, each), each.default) for each in parameters]
+        fields = [_begin(_describe(job_type, each), each.default) for each in parameters]
         stored = {}
     else:
-        found = [_describe(job_type, each) for each in parameters]
-    filled = [_fill(field, stored[field.name]) if field.name in stored else field for field in found]
+        fields = [_describe(job_type, each) for each in parameters]
+    filled = [_fill(field, stored[field.name]) if field.name in stored else field for field in fields]
     others = {name: value for name, value in stored.items() if name not in (*job_type.signature.names, *unnamed)}
     if others or job_type.signature.is_open:
         hint = "Additional arguments as a JSON object."
@@ -97,13 +97,13 @@ def list_fields(job_type: JobType, stored: Mapping[str, Any] | None = None) -> t
     return tuple(filled)
 
 
-def read_arguments(fields: tuple[ArgumentField, ...], given: Mapping[str, str]) -> dict[str, Any]:
+def read_arguments(fields: tuple[ArgumentField, ...], texts: Mapping[str, str]) -> dict[str, Any]:
     """Convert the text of each field, given by name, to arguments. Empty fields are left out.
 
     Raises:
         InvalidArguments: A text is invalid. The exception's ``argument`` is the name of the field.
     """
-    return dict(_read_each(fields, given))
+    return dict(_read_each(fields, texts))
 
 
 def read_argument(field: ArgumentField, text: str) -> Any:
@@ -136,9 +136,9 @@ def text_of(choice: Any) -> str:
     return choice if isinstance(choice, str) else _write_json(choice)
 
 
-def _read_each(fields: tuple[ArgumentField, ...], given: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
+def _read_each(fields: tuple[ArgumentField, ...], texts: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
     for field in fields:
-        text = given.get(field.name, "")
+        text = texts.get(field.name, "")
         if not text:
             if field.keeps_secret:
                 yield field.name, REDACTED
@@ -175,8 +175,8 @@ def _judge(annotation: Any) -> tuple[FieldKind, str, tuple[Any, ...]]:
     origin, parts = split(annotation)
     choices = tuple(origin) if isinstance(origin, EnumType) else parts
     if origin in (Union, types.UnionType):
-        given = [part for part in parts if part is not type(None)]
-        return _judge(given[0]) if len(given) == 1 else (FieldKind.JSON, "JSON.", ())
+        members = [part for part in parts if part is not type(None)]
+        return _judge(members[0]) if len(members) == 1 else (FieldKind.JSON, "JSON.", ())
     if origin is Literal or isinstance(origin, EnumType):
         with suppress(InvalidPayload):
             return FieldKind.CHOICE, "", tuple(map(without_types, choices))

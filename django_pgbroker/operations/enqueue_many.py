@@ -52,7 +52,7 @@ def enqueue_dicts(
 ) -> list[JobHandle]:
     """Enqueue a job of one type for each dict of arguments."""
     return enqueue_each(
-        arguments, lambda index, given: prepare_job(job_type, bind_dict(job_type, given), options, using, item=index)
+        arguments, lambda index, values: prepare_job(job_type, bind_dict(job_type, values), options, using, item=index)
     )
 
 

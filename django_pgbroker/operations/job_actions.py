@@ -84,32 +84,34 @@ def find_step(action: Action) -> Step:
     return _STEPS[action]
 
 
-def _cancel(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options, actor: Actor) -> Outcome:
-    running = [job for job in held if job.state is JobState.RUNNING]
-    waiting = [job for job in held if job.state is not JobState.RUNNING]
-    ended = store.change(gateway, "cancel_jobs", waiting, actor=actor.name, reason=actor.reason) if waiting else []
-    asked = store.change(gateway, "request_cancels", running, actor=actor.name, reason=actor.reason) if running else []
+def _cancel(gateway: CallerGateway, jobs: Sequence[HeldJob], _options: Options, actor: Actor) -> Outcome:
+    running = [job for job in jobs if job.state is JobState.RUNNING]
+    waiting = [job for job in jobs if job.state is not JobState.RUNNING]
+    cancelled = store.change(gateway, "cancel_jobs", waiting, actor=actor.name, reason=actor.reason) if waiting else []
+    requested = (
+        store.change(gateway, "request_cancels", running, actor=actor.name, reason=actor.reason) if running else []
+    )
     after: dict[str, Any] = {}
-    if ended:
+    if cancelled:
         after["state"] = JobState.CANCELLED.label
-    if asked:
-        after["cancel_requested"] = len(asked)
+    if requested:
+        after["cancel_requested"] = len(requested)
     unchanged = "cancellation already requested, still running"
-    return Outcome(sorted(ended + asked), after, requested=[job.id for job in running], unchanged=unchanged)
+    return Outcome(sorted(cancelled + requested), after, requested=[job.id for job in running], unchanged=unchanged)
 
 
-def _run_now(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options, _actor: Actor) -> Outcome:
-    changed = store.change(gateway, "run_jobs_now", held)
-    return Outcome(changed, {"state": JobState.PENDING.label}, woken=_queues_of(held))
+def _run_now(gateway: CallerGateway, jobs: Sequence[HeldJob], _options: Options, _actor: Actor) -> Outcome:
+    changed = store.change(gateway, "run_jobs_now", jobs)
+    return Outcome(changed, {"state": JobState.PENDING.label}, woken=_queues_of(jobs))
 
 
-def _retry(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options, actor: Actor) -> Outcome:
-    scheduled = [job for job in held if not job.state.is_finished]
-    finished = [job for job in held if job.state.is_finished]
+def _retry(gateway: CallerGateway, jobs: Sequence[HeldJob], _options: Options, actor: Actor) -> Outcome:
+    scheduled = [job for job in jobs if not job.state.is_finished]
+    finished = [job for job in jobs if job.state.is_finished]
     due = list(_run_now(gateway, scheduled, {}, actor).changed) if scheduled else []
     after: dict[str, Any] = {"state": JobState.PENDING.label}
     if not finished:
-        return Outcome(sorted(due), after, woken=_queues_of(held))
+        return Outcome(sorted(due), after, woken=_queues_of(jobs))
     redriven = _redrive(gateway, finished, {"keep_attempts": False}, actor)
     if blocked := redriven.after.get("blocked"):
         after["blocked"] = blocked
@@ -121,15 +123,15 @@ def _retry(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options, a
     )
 
 
-def _redrive(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
+def _redrive(gateway: CallerGateway, jobs: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
     """Restore the jobs and the dependents they cancelled. Skip jobs whose dependencies can never be met."""
     keep_attempts = bool(options.get("keep_attempts"))
-    keys = RedriveKeys(gateway, held)
-    ids = [job.id for job in held if job.id not in keys.refused]
-    hopeless = find_hopeless(ids, hold_open_parents(gateway, ids))
+    keys = RedriveKeys(gateway, jobs)
+    ids = [job.id for job in jobs if job.id not in keys.refused]
+    unsatisfiable = find_hopeless(ids, hold_open_parents(gateway, ids))
     redriven = store.redrive_jobs(
         gateway,
-        [job_id for job_id in ids if job_id not in hopeless],
+        [job_id for job_id in ids if job_id not in unsatisfiable],
         keep_attempts=keep_attempts,
         timeout_seconds=get_settings().default_timeout_seconds,
     )
@@ -139,106 +141,109 @@ def _redrive(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, 
     if blocked:
         recount_unmet(gateway, blocked)
         note_endings_again(gateway, blocked)
-    settled = settle_through(gateway, _SETTLED_AT_ONCE, _ROUNDS_AT_ONCE, changed)
+    updated = settle_through(gateway, _SETTLED_AT_ONCE, _ROUNDS_AT_ONCE, changed)
     after: dict[str, Any] = {"state": JobState.PENDING.label, "attempts": "kept" if keep_attempts else "reset"}
     if blocked:
         after["blocked"] = len(blocked)
     return Outcome(
         changed,
         after,
-        woken=frozenset(job.queue for job in redriven) | settled.woken_queues,
-        reasons=hopeless | keys.refused,
+        woken=frozenset(job.queue for job in redriven) | updated.woken_queues,
+        reasons=unsatisfiable | keys.refused,
     )
 
 
-def _discard(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options, actor: Actor) -> Outcome:
+def _discard(gateway: CallerGateway, jobs: Sequence[HeldJob], _options: Options, actor: Actor) -> Outcome:
     protected = {hold.tenant for hold in lock_holds(gateway)}
-    refused = {job.id: "its tenant is under a legal hold" for job in held if job.tenant in protected}
-    free = [job for job in held if job.id not in refused]
+    refused = {job.id: "its tenant is under a legal hold" for job in jobs if job.tenant in protected}
+    free = [job for job in jobs if job.id not in refused]
     changed = store.change(gateway, "discard_jobs", free, actor=actor.name, reason=actor.reason)
     return Outcome(changed, {"state": JobState.CANCELLED.label}, reasons=refused)
 
 
-def _postpone(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
-    changed = store.change(gateway, "postpone_jobs", held, run_at=datetime.fromisoformat(options["run_at"]))
+def _postpone(gateway: CallerGateway, jobs: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
+    changed = store.change(gateway, "postpone_jobs", jobs, run_at=datetime.fromisoformat(options["run_at"]))
     after = {"state": JobState.SCHEDULED.label, "available_at": options["run_at"]}
     return Outcome(changed, after, unchanged="would expire before the new start time")
 
 
-def _set_priority(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
+def _set_priority(gateway: CallerGateway, jobs: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
     priority = options["priority"]
-    changed = store.change(gateway, "set_job_priorities", held, priority=priority)
-    return Outcome(changed, {"priority": priority}, woken=_queues_of(held), unchanged=f"priority is already {priority}")
+    changed = store.change(gateway, "set_job_priorities", jobs, priority=priority)
+    return Outcome(changed, {"priority": priority}, woken=_queues_of(jobs), unchanged=f"priority is already {priority}")
 
 
-def _move(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
+def _move(gateway: CallerGateway, jobs: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
     queue = options["queue"]
-    changed = store.change(gateway, "move_jobs", held, queue=queue)
+    changed = store.change(gateway, "move_jobs", jobs, queue=queue)
     return Outcome(changed, {"queue": queue}, woken=frozenset({queue}), unchanged=f"already in queue {queue!r}")
 
 
-def _release(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options, actor: Actor) -> Outcome:
-    parked = [job for job in held if job.state is JobState.PARKED]
-    blocked = [job for job in held if job.state is JobState.BLOCKED]
+def _release(gateway: CallerGateway, jobs: Sequence[HeldJob], _options: Options, actor: Actor) -> Outcome:
+    parked = [job for job in jobs if job.state is JobState.PARKED]
+    blocked = [job for job in jobs if job.state is JobState.BLOCKED]
     changed = store.change(gateway, "release_jobs", parked) if parked else []
     if blocked:
         changed = sorted([*changed, *store.release_blocked_jobs(gateway, blocked, actor.name, actor.reason)])
-    return Outcome(changed, {"state": JobState.PENDING.label}, woken=_queues_of(held))
+    return Outcome(changed, {"state": JobState.PENDING.label}, woken=_queues_of(jobs))
 
 
-def _edit(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
-    [job] = held
-    known = registry.get(job.job_type)
+def _edit(gateway: CallerGateway, jobs: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
+    [job] = jobs
+    declared = registry.get(job.job_type)
     stored = store.find_job_to_clone(gateway, job, get_settings().default_timeout_seconds)
     if stored is None:
         return Outcome([], {}, unchanged="payload no longer exists")
-    if reason := _check_version(known, stored):
+    if reason := _check_version(declared, stored):
         return Outcome([], {}, unchanged=reason)
-    arguments = _encode(known, stored, options["arguments"])
-    payloads = (stored.arguments, stored.spec.version), (arguments, known.version)
-    if reason := _check_sequence(known, stored, arguments) or exchange_key(gateway, job, *payloads):
+    arguments = _encode(declared, stored, options["arguments"])
+    payloads = (stored.arguments, stored.spec.version), (arguments, declared.version)
+    if reason := _check_sequence(declared, stored, arguments) or exchange_key(gateway, job, *payloads):
         return Outcome([], {}, unchanged=reason)
     after: dict[str, Any] = {}
-    if find_steps(gateway, job.id) and not has_same_arguments(known, job.tenant, *payloads):
+    if find_steps(gateway, job.id) and not has_same_arguments(declared, job.tenant, *payloads):
         after["deleted_steps"] = delete_steps(gateway, job.id)
     arguments = offload(gateway, job.id, job.job_type, arguments)
-    store.edit_job(gateway, job.id, arguments, known.version, is_dead_letter=job.state.is_finished)
+    store.edit_job(gateway, job.id, arguments, declared.version, is_dead_letter=job.state.is_finished)
     old, new = (
         {"arguments": redact_arguments(json.loads(text), job.job_type)} for text in (stored.arguments, arguments)
     )
-    return Outcome([job.id], new | after, before=old, woken=_queues_of(held))
+    return Outcome([job.id], new | after, before=old, woken=_queues_of(jobs))
 
 
-def _check_version(known: JobType, stored: NewJob) -> str | None:
+def _check_version(job_type: JobType, stored: NewJob) -> str | None:
     """Refuse arguments of a newer version, which would be stored as the older one and then be upcast twice."""
-    if stored.spec.version <= known.version:
+    if stored.spec.version <= job_type.version:
         return None
     return f"its arguments have version {stored.spec.version}, use a process with that version of the code"
 
 
-def _check_sequence(known: JobType, stored: NewJob, arguments: str) -> str | None:
+def _check_sequence(job_type: JobType, stored: NewJob, arguments: str) -> str | None:
     """Refuse a different sequence key. Sequences are ordered by ID, so the job would overtake others."""
-    if known.sequence is None:
+    if job_type.sequence is None:
         return None
-    old = load_key_arguments(known, stored.arguments, stored.spec.version, stored.spec.tenant)
-    allowed = (json.loads(stored.headers or "{}").get(SEQUENCE_HEADER), known.sequence.render(old, known.signature))
-    if known.sequence.render(load_key_arguments(known, arguments), known.signature) in allowed:
+    old = load_key_arguments(job_type, stored.arguments, stored.spec.version, stored.spec.tenant)
+    allowed = (
+        json.loads(stored.headers or "{}").get(SEQUENCE_HEADER),
+        job_type.sequence.render(old, job_type.signature),
+    )
+    if job_type.sequence.render(load_key_arguments(job_type, arguments), job_type.signature) in allowed:
         return None
     return "the new arguments have a different sequence key, clone the job instead"
 
 
-def _clone(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, actor: Actor) -> Outcome:
-    [job] = held
+def _clone(gateway: CallerGateway, jobs: Sequence[HeldJob], options: Options, actor: Actor) -> Outcome:
+    [job] = jobs
     clone = store.find_job_to_clone(gateway, job, get_settings().default_timeout_seconds)
     if clone is None:
         return Outcome([], {}, unchanged="payload no longer exists")
     changes = {name: options[name] for name in ("queue", "priority") if options.get(name) is not None}
     spec = clone.spec._replace(created_by=actor.name, **changes)
     if "arguments" in options:
-        known = registry.get(job.job_type)
-        if reason := _check_version(known, clone):
+        declared = registry.get(job.job_type)
+        if reason := _check_version(declared, clone):
             return Outcome([], {}, unchanged=reason)
-        arguments, spec = _encode(known, clone, options["arguments"]), spec._replace(version=known.version)
+        arguments, spec = _encode(declared, clone, options["arguments"]), spec._replace(version=declared.version)
         clone = clone._replace(headers=_with_sequence(clone.headers, job.job_type, arguments))
     else:
         arguments = encrypt_payload(job.job_type, read_payload(clone.arguments), job.tenant)
@@ -252,28 +257,28 @@ def _clone(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, ac
 
 def _with_sequence(headers: str | None, job_type: str, arguments: str) -> str | None:
     """Return headers, as JSON text, with the sequence key of these arguments."""
-    known = registry.get(job_type)
-    if known.sequence is None:
+    declared = registry.get(job_type)
+    if declared.sequence is None:
         return headers
-    sequence = known.sequence.render(load_key_arguments(known, arguments), known.signature)
+    sequence = declared.sequence.render(load_key_arguments(declared, arguments), declared.signature)
     return write_json({**json.loads(headers or "{}"), SEQUENCE_HEADER: sequence})
 
 
-def _encode(known: JobType, stored: NewJob, arguments: Mapping[str, object]) -> str:
+def _encode(job_type: JobType, stored: NewJob, arguments: Mapping[str, object]) -> str:
     """Check new arguments for a job against its handler, and return them as JSON text."""
     tenant = stored.spec.tenant
-    keeps = any(isinstance(value, str) and value == REDACTED for value in arguments.values())
-    if keeps and has_secrets(known, stored.arguments):
-        former = load_for_editing(known, stored.arguments, stored.spec.version, tenant)
-        arguments = keep_secrets(arguments, former, known.sensitive)
-    bound = known.bind_stored(arguments)
-    if known.check_change:
-        known.check_change(load_key_arguments(known, stored.arguments), bound)
-    return dump_arguments(known, bound, get_settings(), tenant)
+    has_redacted = any(isinstance(value, str) and value == REDACTED for value in arguments.values())
+    if has_redacted and has_secrets(job_type, stored.arguments):
+        former = load_for_editing(job_type, stored.arguments, stored.spec.version, tenant)
+        arguments = keep_secrets(arguments, former, job_type.sensitive)
+    bound = job_type.bind_stored(arguments)
+    if job_type.check_change:
+        job_type.check_change(load_key_arguments(job_type, stored.arguments), bound)
+    return dump_arguments(job_type, bound, get_settings(), tenant)
 
 
-def _queues_of(held: Sequence[HeldJob]) -> frozenset[str]:
-    return frozenset(job.queue for job in held)
+def _queues_of(jobs: Sequence[HeldJob]) -> frozenset[str]:
+    return frozenset(job.queue for job in jobs)
 
 
 _STEPS: dict[Action, Step] = {

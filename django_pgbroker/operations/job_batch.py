@@ -55,57 +55,59 @@ class JobChange:
         audit_action: The action to record for each batch, if the whole change has its own audit entry.
     """
 
-    verb: Action
+    action: Action
     options: Mapping[str, Any]
     actor: Actor
     gateway: CallerGateway
     states: frozenset[JobState] = frozenset()
-    origin: Mapping[str, Any] = field(default_factory=dict)
-    noted_as: Action | None = None
+    audit_target: Mapping[str, Any] = field(default_factory=dict)
+    audit_action: Action | None = None
     _permitted: dict[tuple[str, str], bool] = field(default_factory=dict)
 
     def change_by_id(self, ids: Sequence[int]) -> VerbReport:
         """Change up to ``BATCH`` jobs. Each is either changed or refused with a reason."""
-        report, left = VerbReport(self.verb.name), list(ids)
+        report, remaining = VerbReport(self.action.name), list(ids)
         for _ in range(_MAX_LOOKS):
             moved: list[int] = []
-            report += self.change_held(partial(self._lock, left, moved), partial(_without, left, moved))
+            report += self.change_locked(partial(self._lock, remaining, moved), partial(_without, remaining, moved))
             if not moved:
                 return report
-            left = moved
-        refusals = tuple(Refusal(job_id, RefusalKind.UNCHANGED, "state kept changing, try again") for job_id in left)
-        return report + VerbReport(self.verb.name, refused=len(refusals), refusals=refusals)
+            remaining = moved
+        refusals = tuple(
+            Refusal(job_id, RefusalKind.UNCHANGED, "state kept changing, try again") for job_id in remaining
+        )
+        return report + VerbReport(self.action.name, refused=len(refusals), refusals=refusals)
 
-    def change_held(
+    def change_locked(
         self,
         lock: Callable[[], Sequence[HeldJob]],
-        named: Callable[[], Iterable[int]] = tuple,
-        reach: Callable[[], int] | None = None,
+        requested_ids: Callable[[], Iterable[int]] = tuple,
+        last_id: Callable[[], int] | None = None,
     ) -> VerbReport:
         """Change the jobs that ``lock`` locks and returns.
 
         Args:
             lock: Called inside the transaction.
             requested_ids: Called after ``lock``. Any of these IDs that ``lock`` did not find are refused.
-            reach: Called after ``lock``. Returns the last ID that a filter has covered, for the audit entry.
+            last_id: Called after ``lock``. Returns the last ID that a filter has covered, for the audit entry.
         """
         for attempt in count(1):
             try:
                 with self.gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
-                    fit, refusals, outcome = self._change_locked(lock(), named, reach)
+                    eligible, refusals, outcome = self._apply(lock(), requested_ids, last_id)
                 break
             except OperationalError as error:
                 if attempt >= _MAX_ATTEMPTS or not is_passing(error) or self.gateway.is_in_transaction:
                     raise
-        settled = {*outcome.changed, *outcome.requested}
+        handled = {*outcome.changed, *outcome.requested}
         refusals += [
             Refusal(job.id, RefusalKind.UNCHANGED, outcome.reasons.get(job.id, outcome.unchanged))
-            for job in fit
-            if job.id not in settled
+            for job in eligible
+            if job.id not in handled
         ]
-        self._announce(outcome)
+        self._notify(outcome)
         return VerbReport(
-            self.verb.name,
+            self.action.name,
             changed=len(outcome.changed),
             requested=len(outcome.requested),
             ids=tuple(outcome.changed),
@@ -114,63 +116,65 @@ class JobChange:
             refusals=tuple(sorted(refusals, key=lambda refusal: refusal.job_id)[:MAX_NAMED]),
         )
 
-    def _change_locked(
-        self, held: Sequence[HeldJob], named: Callable[[], Iterable[int]], reach: Callable[[], int] | None
+    def _apply(
+        self, locked: Sequence[HeldJob], requested_ids: Callable[[], Iterable[int]], last_id: Callable[[], int] | None
     ) -> tuple[list[HeldJob], list[Refusal], Outcome]:
-        fit, refusals = self._sort_out(held, named())
-        outcome = find_step(self.verb)(self.gateway, fit, self.options, self.actor) if fit else Outcome([], {})
+        eligible, refusals = self._split_eligible(locked, requested_ids())
+        outcome = (
+            find_step(self.action)(self.gateway, eligible, self.options, self.actor) if eligible else Outcome([], {})
+        )
         if outcome.changed:
-            done = set(outcome.changed)
-            reached = {} if reach is None else {"reached": reach()}
-            for changed in _split_by_tenant([job for job in fit if job.id in done]):
+            changed_ids = set(outcome.changed)
+            reached = {} if last_id is None else {"reached": last_id()}
+            for changed in _split_by_tenant([job for job in eligible if job.id in changed_ids]):
                 self._write_audit(changed, outcome, reached)
-        return fit, refusals, outcome
+        return eligible, refusals, outcome
 
     @property
-    def origins(self) -> frozenset[JobState]:
+    def source_states(self) -> frozenset[JobState]:
         """The states of the jobs to change."""
-        return self.states or self.verb.states
+        return self.states or self.action.states
 
     def _lock(self, ids: Sequence[int], moved: list[int]) -> list[HeldJob]:
         """Lock the jobs. A job that was redriven between the two queries is left for the next transaction.
 
         Locking it now would break the lock order and could deadlock.
         """
-        held = lock_jobs(self.gateway, ids)
-        missing = set(ids) - {job.id for job in held}
+        locked = lock_jobs(self.gateway, ids)
+        missing = set(ids) - {job.id for job in locked}
         moved[:] = find_existing(self.gateway, missing) if missing else []
-        return held
+        return locked
 
-    def _sort_out(self, held: Sequence[HeldJob], ids: Iterable[int]) -> tuple[list[HeldJob], list[Refusal]]:
-        known = {job.id for job in held}
+    def _split_eligible(self, locked: Sequence[HeldJob], ids: Iterable[int]) -> tuple[list[HeldJob], list[Refusal]]:
+        found_ids = {job.id for job in locked}
         refusals = [
             Refusal(job_id, RefusalKind.NOT_FOUND, "does not exist (never committed, or deleted by retention)")
             for job_id in ids
-            if job_id not in known
+            if job_id not in found_ids
         ]
-        fit = []
-        for job in held:
+        eligible = []
+        for job in locked:
             if not self._is_permitted(job):
-                why = f"no permission for queue {job.queue!r} of tenant {job.tenant!r}"
-                refusals.append(Refusal(job.id, RefusalKind.NOT_PERMITTED, why))
-            elif self._is_out_of_reach(job):
-                why = "internal job, repeat the original action instead"
-                refusals.append(Refusal(job.id, RefusalKind.WRONG_STATE, why))
-            elif self.verb in _NOT_ON_FORWARDING_JOBS and (target := forwarding_target(job.job_type)):
-                why = f"forwarding job, change the job that it creates in database {target!r} instead"
-                refusals.append(Refusal(job.id, RefusalKind.WRONG_STATE, why))
+                reason = f"no permission for queue {job.queue!r} of tenant {job.tenant!r}"
+                refusals.append(Refusal(job.id, RefusalKind.NOT_PERMITTED, reason))
+            elif self._restores_internal_job(job):
+                reason = "internal job, repeat the original action instead"
+                refusals.append(Refusal(job.id, RefusalKind.WRONG_STATE, reason))
+            elif self.action in _NOT_ON_FORWARDING_JOBS and (target := forwarding_target(job.job_type)):
+                reason = f"forwarding job, change the job that it creates in database {target!r} instead"
+                refusals.append(Refusal(job.id, RefusalKind.WRONG_STATE, reason))
             elif self.options.get("queue") not in (None, OUTBOX_QUEUE) and is_delivery(job.job_type):
                 refusals.append(Refusal(job.id, RefusalKind.WRONG_STATE, f"only runs in queue {OUTBOX_QUEUE!r}"))
-            elif job.state not in self.origins:
+            elif job.state not in self.source_states:
                 kind = RefusalKind.FINISHED if job.state.is_finished else RefusalKind.WRONG_STATE
-                refusals.append(Refusal(job.id, kind, describe_wrong_state(self.verb, job.state)))
+                refusals.append(Refusal(job.id, kind, describe_wrong_state(self.action, job.state)))
             else:
-                fit.append(job)
-        return fit, refusals
+                eligible.append(job)
+        return eligible, refusals
 
-    def _is_out_of_reach(self, job: HeldJob) -> bool:
-        returns = self.verb in _NOT_ON_OWN_JOBS or (self.verb == RETRY_JOB and job.state.is_finished)
-        return returns and job.job_type in OWN_JOB_TYPES
+    def _restores_internal_job(self, job: HeldJob) -> bool:
+        restores = self.action in _NOT_ON_OWN_JOBS or (self.action == RETRY_JOB and job.state.is_finished)
+        return restores and job.job_type in OWN_JOB_TYPES
 
     def _is_permitted(self, job: HeldJob) -> bool:
         """Return whether the actor has permission for the job's tenant, its queue and the destination queue."""
@@ -179,21 +183,21 @@ class JobChange:
         )
 
     def _is_permitted_in(self, queue: str, tenant: str) -> bool:
-        place = (queue, tenant)
-        if place not in self._permitted:
-            self._permitted[place] = is_allowed(self.actor, self.verb, queue=queue, tenant=tenant)
-        return self._permitted[place]
+        key = (queue, tenant)
+        if key not in self._permitted:
+            self._permitted[key] = is_allowed(self.actor, self.action, queue=queue, tenant=tenant)
+        return self._permitted[key]
 
     def _write_audit(self, changed: Sequence[HeldJob], outcome: Outcome, reached: Mapping[str, int]) -> None:
         before: dict[str, Any] = {"states": dict(Counter(job.state.label for job in changed))}
         if len(changed) == 1:
             [job] = changed
             before = {"state": job.state.label, "queue": job.queue, "priority": job.priority}
-        ActionRun(self.noted_as or self.verb, self.actor, self.gateway).audit(
+        ActionRun(self.audit_action or self.action, self.actor, self.gateway).audit(
             target={
                 "jobs": [job.id for job in changed],
                 "queues": sorted({job.queue for job in changed}),
-                **self.origin,
+                **self.audit_target,
             },
             before={**before, **(outcome.before or {})},
             after={**outcome.after, **reached},
@@ -201,7 +205,7 @@ class JobChange:
             tenant=changed[0].tenant if len({job.tenant for job in changed}) == 1 else None,
         )
 
-    def _announce(self, outcome: Outcome) -> None:
+    def _notify(self, outcome: Outcome) -> None:
         if not get_settings().listen:
             return
         for queue in sorted(outcome.woken) if outcome.changed else ():
@@ -221,9 +225,9 @@ def _without(ids: Sequence[int], moved: Sequence[int]) -> list[int]:
     return sorted(set(ids) - set(moved))
 
 
-def describe_wrong_state(verb: Action, state: JobState) -> str:
+def describe_wrong_state(action: Action, state: JobState) -> str:
     """Return the refusal reason for a job in ``state``, including the states that the action accepts."""
-    *others, last = sorted(each.label for each in verb.states)
+    *others, last = sorted(each.label for each in action.states)
     possible = f"{', '.join(others)} or {last}" if others else last
     when = "already" if state.is_finished else "currently"
     return f"{when} {state.label} (this action applies to {possible} jobs)"

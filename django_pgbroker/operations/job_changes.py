@@ -74,7 +74,7 @@ class Matches:
 
 
 def change_jobs(
-    verb: Action,
+    action: Action,
     selection: Selection,
     options: Mapping[str, Any],
     *,
@@ -86,29 +86,29 @@ def change_jobs(
 ) -> VerbReport:
     """Apply an action to jobs. See ``cancel_jobs()`` for the arguments, result and exceptions."""
     if actor is None:
-        raise InvalidOption(f"{verb.name} requires actor=, either a Django user or a name for the audit log.")
-    asked = read_actor(actor, source, reason)
-    require(asked, verb)
-    chosen = selection if isinstance(selection, JobFilter) else read_ids(selection)
+        raise InvalidOption(f"{action.name} requires actor=, either a Django user or a name for the audit log.")
+    requester = read_actor(actor, source, reason)
+    require(requester, action)
+    selected = selection if isinstance(selection, JobFilter) else read_ids(selection)
 
     def prepare(gateway: CallerGateway) -> JobChange:
-        check_names(gateway, chosen, options.get("queue"))
+        check_names(gateway, selected, options.get("queue"))
         if options.get("queue"):
-            require(asked, verb, queue=options["queue"])
-        return JobChange(verb, _settle_times(gateway, options), asked, gateway)
+            require(requester, action, queue=options["queue"])
+        return JobChange(action, _settle_times(gateway, options), requester, gateway)
 
-    with wrapping_errors(verb):
-        if isinstance(chosen, JobFilter):
-            queue = chosen.queue or options.get("queue")
+    with wrapping_errors(action):
+        if isinstance(selected, JobFilter):
+            queue = selected.queue or options.get("queue")
             changes = on_each_database(
                 alias_for_queue(queue, using) if queue else using, lambda alias: prepare(open_caller_gateway(alias))
             )
-            return reduce(add, [_change_matching(change, chosen, in_background) for change in changes])
+            return reduce(add, [_change_matching(change, selected, in_background) for change in changes])
         if in_background:
             raise InvalidOption(
                 "in_background requires a JobFilter. Jobs selected by ID are always changed immediately."
             )
-        return perform_by_id(verb, chosen, using, lambda gateway, ids: change_named(prepare(gateway), ids))
+        return perform_by_id(action, selected, using, lambda gateway, ids: change_named(prepare(gateway), ids))
 
 
 def count_matching(
@@ -137,24 +137,26 @@ def count_matching(
         return _count(gateway, _narrow(verb, chosen), read_states(verb, chosen), most, rows)
 
 
-def read_states(verb: Action, chosen: JobFilter) -> frozenset[JobState]:
+def read_states(action: Action, job_filter: JobFilter) -> frozenset[JobState]:
     """Return the states that a filter selects for an action. They are either all live or all finished.
 
     Raises:
         InvalidOption: The action does not apply to one of the states, or they mix live and finished.
     """
-    states = chosen.chosen_states or verb.matched_states
-    if not verb.filter_states:
-        raise InvalidOption(f"{verb.name} requires a single job ID and does not accept a filter.")
-    if not chosen.as_json():
-        words = ", ".join(repr(state.label) for state in sorted(states))
-        raise InvalidOption(f"An empty filter would match every job. If you intend that, pass states=({words},).")
-    for state in sorted(states - verb.filter_states):
-        possible = ", ".join(sorted(each.label for each in verb.filter_states))
-        raise InvalidOption(f"{verb.name} cannot select {state.label} jobs with a filter. Allowed states: {possible}.")
+    states = job_filter.chosen_states or action.matched_states
+    if not action.filter_states:
+        raise InvalidOption(f"{action.name} requires a single job ID and does not accept a filter.")
+    if not job_filter.as_json():
+        labels = ", ".join(repr(state.label) for state in sorted(states))
+        raise InvalidOption(f"An empty filter would match every job. If you intend that, pass states=({labels},).")
+    for state in sorted(states - action.filter_states):
+        possible = ", ".join(sorted(each.label for each in action.filter_states))
+        raise InvalidOption(
+            f"{action.name} cannot select {state.label} jobs with a filter. Allowed states: {possible}."
+        )
     if states & LIVE_STATES and states & FINISHED_STATES:
         raise InvalidOption("A filter cannot mix finished and unfinished states. Use a separate filter for each.")
-    if states <= LIVE_STATES and chosen.is_about_the_end:
+    if states <= LIVE_STATES and job_filter.is_about_the_end:
         raise InvalidOption(
             "error, error_class, fingerprint, finished_after and finished_before only apply to finished jobs. Remove "
             "them or choose finished states."
@@ -162,55 +164,57 @@ def read_states(verb: Action, chosen: JobFilter) -> frozenset[JobState]:
     return states
 
 
-def _change_matching(change: JobChange, chosen: JobFilter, in_background: bool | None) -> VerbReport:
-    change.states = read_states(change.verb, chosen)
-    chosen = _narrow(change.verb, chosen)
-    change.origin = {"filter": chosen.as_json()}
-    pace = Pace(change.options.get("per_second"))
+def _change_matching(change: JobChange, job_filter: JobFilter, in_background: bool | None) -> VerbReport:
+    change.states = read_states(change.action, job_filter)
+    job_filter = _narrow(change.action, job_filter)
+    change.audit_target = {"filter": job_filter.as_json()}
+    throttle = Pace(change.options.get("per_second"))
     if in_background is None:
-        in_background = pace.per_second is not None or not _is_small(change, chosen)
+        in_background = throttle.per_second is not None or not _is_small(change, job_filter)
     cutoff = held_jobs.find_cutoff(change.gateway)
     if in_background:
-        return leave_to_job(change, chosen, cutoff)
-    return BulkChange(change, chosen, cutoff, pace).run()
+        return leave_to_job(change, job_filter, cutoff)
+    return BulkChange(change, job_filter, cutoff, throttle).run()
 
 
-def _narrow(verb: Action, chosen: JobFilter) -> JobFilter:
+def _narrow(action: Action, job_filter: JobFilter) -> JobFilter:
     """Only jobs with at least one attempt can be retried."""
-    return replace(chosen, tried=True) if verb is RETRY_JOB else chosen
+    return replace(job_filter, tried=True) if action is RETRY_JOB else job_filter
 
 
-def _is_small(change: JobChange, chosen: JobFilter) -> bool:
-    return _count(change.gateway, chosen, change.states, MAX_AT_ONCE, MAX_COUNTED_ROWS).is_exact
+def _is_small(change: JobChange, job_filter: JobFilter) -> bool:
+    return _count(change.gateway, job_filter, change.states, MAX_AT_ONCE, MAX_COUNTED_ROWS).is_exact
 
 
-def _count(gateway: CallerGateway, chosen: JobFilter, states: frozenset[JobState], most: int, rows: int) -> Matches:
-    found, is_complete = held_jobs.count_matching(gateway, chosen, states, most=most, rows=rows)
-    return Matches(found, is_complete and found <= most)
+def _count(
+    gateway: CallerGateway, job_filter: JobFilter, states: frozenset[JobState], limit: int, rows: int
+) -> Matches:
+    found, is_complete = held_jobs.count_matching(gateway, job_filter, states, most=limit, rows=rows)
+    return Matches(found, is_complete and found <= limit)
 
 
-def check_names(gateway: CallerGateway, chosen: JobFilter | list[int], target: str | None = None) -> None:
+def check_names(gateway: CallerGateway, selected: JobFilter | list[int], target: str | None = None) -> None:
     """Reject a queue, job type or tenant that is not in the database, because the name is probably a typo.
 
     Raises:
         UnknownQueue, UnknownJobType, InvalidOption: The name does not exist.
     """
-    home = get_settings().database_of(target, gateway.alias) if target else gateway.alias
-    if not is_same_database(home, gateway.alias):
+    queue_alias = get_settings().database_of(target, gateway.alias) if target else gateway.alias
+    if not is_same_database(queue_alias, gateway.alias):
         raise InvalidOption(
-            f"Queue {target!r} is in database {home!r}. Choose a queue in {gateway.alias!r}, where the jobs are."
+            f"Queue {target!r} is in database {queue_alias!r}. Choose a queue in {gateway.alias!r}, where the jobs are."
         )
-    queues = {target, chosen.queue if isinstance(chosen, JobFilter) else None} - {None}
+    queues = {target, selected.queue if isinstance(selected, JobFilter) else None} - {None}
     known = find_queue_names(gateway) if queues else []
     for queue in sorted(filter(None, queues)):
         if queue not in known:
             raise UnknownQueue(f"Unknown queue {queue!r}. {suggest(queue, known)}".rstrip())
-    if isinstance(chosen, JobFilter) and (chosen.job_type or chosen.tenant):
-        missing = find_missing_names(gateway, Names({}, [chosen.job_type or ""], [chosen.tenant or ""]))
-        if chosen.job_type and missing.job_types:
-            raise UnknownJobType(f"Job type {chosen.job_type!r} does not exist in the database.")
-        if chosen.tenant and missing.tenants:
-            raise InvalidOption(f"Unknown tenant {chosen.tenant!r}.")
+    if isinstance(selected, JobFilter) and (selected.job_type or selected.tenant):
+        missing = find_missing_names(gateway, Names({}, [selected.job_type or ""], [selected.tenant or ""]))
+        if selected.job_type and missing.job_types:
+            raise UnknownJobType(f"Job type {selected.job_type!r} does not exist in the database.")
+        if selected.tenant and missing.tenants:
+            raise InvalidOption(f"Unknown tenant {selected.tenant!r}.")
 
 
 def _settle_times(gateway: CallerGateway, options: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -51,7 +51,7 @@ class JobDetail:
     """
 
     job: Any
-    carrier: Any
+    payload_row: Any
     progress: Mapping[str, Any] | None
     progress_at: datetime | None
     executions: tuple[Any, ...]
@@ -80,7 +80,7 @@ class JobDetail:
     @property
     def arguments(self) -> Any:
         """The stored arguments, with sensitive values redacted."""
-        return redact_arguments(getattr(self.carrier, "arguments", None), self.job.job_type.name)
+        return redact_arguments(getattr(self.payload_row, "arguments", None), self.job.job_type.name)
 
     @property
     def missing_key(self) -> str | None:
@@ -120,7 +120,7 @@ def read_job(job_id: int, *, using: str | None = None) -> JobDetail:
 def read_job_detail(job: Any, using: str | None = None) -> JobDetail:
     """Return the details of a job that was read through ``with_job_names()``."""
     database = using or current_database()
-    carrier, progress, progress_at = find_payload(job), getattr(job, "progress", None), None
+    payload_row, progress, progress_at = find_payload(job), getattr(job, "progress", None), None
     if isinstance(job, Job) and progress is not None:
         progress, progress_at = progress.told._asdict(), progress.updated_at
     history = Execution.objects.using(database).for_job(job.pk).order_by("-lease_token")
@@ -128,11 +128,11 @@ def read_job_detail(job: Any, using: str | None = None) -> JobDetail:
     last_failure = next((each for each in executions if each.traceback), None)
     if last_failure is None and len(executions) == SHOWN_ROWS:
         last_failure = history.filter(traceback__isnull=False).first()
-    occurrence = read_occurrence(json.dumps(carrier.headers)) if carrier and carrier.headers else None
+    occurrence = read_occurrence(json.dumps(payload_row.headers)) if payload_row and payload_row.headers else None
     schedules = Schedule.objects.using(database).filter(tenant_id=job.tenant_id).values_list("pk", flat=True)
     return JobDetail(
         job=job,
-        carrier=carrier,
+        payload_row=payload_row,
         progress=progress,
         progress_at=progress_at,
         executions=executions,
@@ -141,7 +141,7 @@ def read_job_detail(job: Any, using: str | None = None) -> JobDetail:
         dependencies=read_dependencies(job.pk, database),
         blockers=_read_blockers(job, database) if job.state == JobState.PARKED else (),
         limit_waits=read_limit_waits(job, database),
-        retries=foresee_retries(job, carrier),
+        retries=foresee_retries(job, payload_row),
         occurrence=occurrence,
         schedule_id=schedules.filter(name=occurrence.schedule).first() if occurrence else None,
         tags=tuple(sorted(JobTag.objects.using(database).filter(job_id=job.pk).values_list("tag", flat=True))),

@@ -200,8 +200,8 @@ def job(
         raise ConfigurationError(
             f'The first argument of @job must be a name, such as @job("shop.send_receipt"), got {name!r}.'
         )
-    for word in unknown:
-        raise ConfigurationError(f"Job type {name!r}: {describe_unknown(word, DECLARED_OPTIONS)}")
+    for unknown_option in unknown:
+        raise ConfigurationError(f"Job type {name!r}: {describe_unknown(unknown_option, DECLARED_OPTIONS)}")
     _check_defaults(name, queue, priority)
     for option, value, low, high in (
         ("max_attempts", max_attempts, 1, MAX_ATTEMPTS),

@@ -24,7 +24,7 @@ from django_pgbroker.operations.named_changes import raise_refusal, read_job_id
 _FASTEST_PER_SECOND = 100_000.0
 
 
-def cancel_jobs(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
+def cancel_jobs(selection: Selection, **kwargs: Unpack[Asking]) -> VerbReport:
     """Cancel jobs and return an `ActionReport`.
 
     Waiting jobs are cancelled immediately. Running jobs are asked to stop, as with `cancel_job()`. Jobs that cannot be
@@ -42,7 +42,7 @@ def cancel_jobs(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
 
     Args:
         selection: A job ID, up to 10,000 job IDs, or a `JobFilter`.
-        **asking: The keyword arguments listed above.
+        **kwargs: The keyword arguments listed above.
 
     Raises:
         NotPermitted: The user does not have permission for this action.
@@ -50,29 +50,29 @@ def cancel_jobs(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
         InvalidName: A queue, job type or tenant name is invalid.
         BrokerDatabaseError: A database error occurred. Batches that were already committed stay changed.
     """
-    return change_jobs(actions.CANCEL_JOB, selection, {}, **asking)
+    return change_jobs(actions.CANCEL_JOB, selection, {}, **kwargs)
 
 
-def run_jobs_now(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
+def run_jobs_now(selection: Selection, **kwargs: Unpack[Asking]) -> VerbReport:
     """Make scheduled jobs due immediately and return an `ActionReport`.
 
     Arguments and exceptions are the same as for `cancel_jobs()`.
     """
-    return change_jobs(actions.RUN_JOB_NOW, selection, {}, **asking)
+    return change_jobs(actions.RUN_JOB_NOW, selection, {}, **kwargs)
 
 
-def retry_jobs(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
+def retry_jobs(selection: Selection, **kwargs: Unpack[Asking]) -> VerbReport:
     """Retry jobs now and return an `ActionReport`.
 
     Scheduled jobs become due immediately. Dead, cancelled and expired jobs are redriven with their attempts reset. A
     filter selects only scheduled retries, so use `redrive_jobs()` to select dead letters with a filter. Arguments and
     exceptions are the same as for `cancel_jobs()`.
     """
-    return change_jobs(actions.RETRY_JOB, selection, {}, **asking)
+    return change_jobs(actions.RETRY_JOB, selection, {}, **kwargs)
 
 
 def postpone_jobs(
-    selection: Selection, *, delay: Duration | None = None, run_at: datetime | None = None, **asking: Unpack[Asking]
+    selection: Selection, *, delay: Duration | None = None, run_at: datetime | None = None, **kwargs: Unpack[Asking]
 ) -> VerbReport:
     """Postpone pending or scheduled jobs and return an `ActionReport`.
 
@@ -83,17 +83,17 @@ def postpone_jobs(
         selection: A job ID, up to 10,000 job IDs, or a `JobFilter`.
         delay: The time from now until the jobs can start, as a timedelta or seconds.
         run_at: The new earliest start, as an aware datetime in the future.
-        **asking: `actor` (required), `reason`, `source`, `using` and `in_background`. See `cancel_jobs()`.
+        **kwargs: `actor` (required), `reason`, `source`, `using` and `in_background`. See `cancel_jobs()`.
     """
     if (delay is None) is (run_at is None):
         raise InvalidOption("Exactly one of delay and run_at is required.")
     if run_at is not None:
         options = {"run_at": read_time("run_at", run_at).isoformat()}
-        return change_jobs(actions.POSTPONE_JOB, selection, options, **asking)
-    return change_jobs(actions.POSTPONE_JOB, selection, {"delay_seconds": read_duration("delay", delay)}, **asking)
+        return change_jobs(actions.POSTPONE_JOB, selection, options, **kwargs)
+    return change_jobs(actions.POSTPONE_JOB, selection, {"delay_seconds": read_duration("delay", delay)}, **kwargs)
 
 
-def set_job_priorities(selection: Selection, priority: int | str, **asking: Unpack[Asking]) -> VerbReport:
+def set_job_priorities(selection: Selection, priority: int | str, **kwargs: Unpack[Asking]) -> VerbReport:
     """Change the priority of waiting jobs and return an `ActionReport`.
 
     Exceptions are the same as for `cancel_jobs()`.
@@ -101,38 +101,38 @@ def set_job_priorities(selection: Selection, priority: int | str, **asking: Unpa
     Args:
         selection: A job ID, up to 10,000 job IDs, or a `JobFilter`.
         priority: An integer from -100 to 100, or a name from `PRIORITY_LEVELS`.
-        **asking: `actor` (required), `reason`, `source`, `using` and `in_background`. See `cancel_jobs()`.
+        **kwargs: `actor` (required), `reason`, `source`, `using` and `in_background`. See `cancel_jobs()`.
     """
     number = resolve_priority(priority, get_settings().priority_levels)
-    return change_jobs(actions.SET_JOB_PRIORITY, selection, {"priority": number}, **asking)
+    return change_jobs(actions.SET_JOB_PRIORITY, selection, {"priority": number}, **kwargs)
 
 
-def move_jobs(selection: Selection, queue: str, **asking: Unpack[Asking]) -> VerbReport:
+def move_jobs(selection: Selection, queue: str, **kwargs: Unpack[Asking]) -> VerbReport:
     """Move waiting jobs to another queue and return an `ActionReport`.
 
     Args:
         selection: A job ID, up to 10,000 job IDs, or a `JobFilter`.
         queue: The name of an existing queue.
-        **asking: `actor` (required), `reason`, `source`, `using` and `in_background`. See `cancel_jobs()`.
+        **kwargs: `actor` (required), `reason`, `source`, `using` and `in_background`. See `cancel_jobs()`.
 
     Raises:
         UnknownQueue: The queue does not exist. See `cancel_jobs()` for other exceptions.
     """
-    return change_jobs(actions.MOVE_JOB, selection, {"queue": check_queue_name(queue)}, **asking)
+    return change_jobs(actions.MOVE_JOB, selection, {"queue": check_queue_name(queue)}, **kwargs)
 
 
-def release_jobs(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
+def release_jobs(selection: Selection, **kwargs: Unpack[Asking]) -> VerbReport:
     """Release parked or blocked jobs and return an `ActionReport`.
 
     A parked job may be parked again if the cause still applies. A blocked job stops waiting for its dependencies. A
     filter selects only parked jobs, so pass blocked jobs by ID. Arguments and exceptions are the same as for
     `cancel_jobs()`.
     """
-    return change_jobs(actions.RELEASE_JOB, selection, {}, **asking)
+    return change_jobs(actions.RELEASE_JOB, selection, {}, **kwargs)
 
 
 def redrive_jobs(
-    selection: Selection, *, keep_attempts: bool = False, per_second: float | None = None, **asking: Unpack[Asking]
+    selection: Selection, *, keep_attempts: bool = False, per_second: float | None = None, **kwargs: Unpack[Asking]
 ) -> VerbReport:
     """Send dead letters back to their queues and return an `ActionReport`.
 
@@ -148,7 +148,7 @@ def redrive_jobs(
         keep_attempts: Allow one more attempt instead of resetting the attempt count.
         per_second: The maximum number of jobs that a filter redrives per second. The action then runs in the background
             unless you pass `in_background=False`.
-        **asking: `actor` (required), `reason`, `source`, `using` and `in_background`. See `cancel_jobs()`.
+        **kwargs: `actor` (required), `reason`, `source`, `using` and `in_background`. See `cancel_jobs()`.
 
     Examples:
         ```python
@@ -158,35 +158,35 @@ def redrive_jobs(
     options: dict[str, Any] = {"keep_attempts": bool(keep_attempts)}
     if per_second is not None:
         options["per_second"] = _read_pace(per_second)
-    return change_jobs(actions.REDRIVE_JOB, selection, options, **asking)
+    return change_jobs(actions.REDRIVE_JOB, selection, options, **kwargs)
 
 
-def discard_jobs(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
+def discard_jobs(selection: Selection, **kwargs: Unpack[Asking]) -> VerbReport:
     """Discard dead letters and return an `ActionReport`.
 
     Discarded jobs become cancelled and are later deleted by retention. Arguments and exceptions are the same as for
     `cancel_jobs()`.
     """
-    return change_jobs(actions.DISCARD_JOB, selection, {}, **asking)
+    return change_jobs(actions.DISCARD_JOB, selection, {}, **kwargs)
 
 
-def purge_queue(queue: str, **asking: Unpack[Asking]) -> VerbReport:
+def purge_queue(queue: str, **kwargs: Unpack[Asking]) -> VerbReport:
     """Cancel all pending jobs in a queue and return an `ActionReport`.
 
     Scheduled, blocked, parked and running jobs are not affected.
 
     Args:
         queue: The name of the queue.
-        **asking: `actor` (required), `reason`, `source`, `using` and `in_background`. See `cancel_jobs()`.
+        **kwargs: `actor` (required), `reason`, `source`, `using` and `in_background`. See `cancel_jobs()`.
 
     Raises:
         UnknownQueue: The queue does not exist. See `cancel_jobs()` for other exceptions.
     """
-    chosen = JobFilter(states=(JobState.PENDING.label,), queue=queue)
-    return change_jobs(actions.PURGE_QUEUE, chosen, {}, **asking)
+    job_filter = JobFilter(states=(JobState.PENDING.label,), queue=queue)
+    return change_jobs(actions.PURGE_QUEUE, job_filter, {}, **kwargs)
 
 
-def edit_job(job_id: int, arguments: Mapping[str, object], **asking: Unpack[Asking]) -> VerbReport:
+def edit_job(job_id: int, arguments: Mapping[str, object], **kwargs: Unpack[Asking]) -> VerbReport:
     """Replace the arguments of a waiting or dead job and return an `ActionReport`.
 
     If the values change, the job's saved steps and cursor are deleted, and it takes the unique or debounce key of the
@@ -195,7 +195,7 @@ def edit_job(job_id: int, arguments: Mapping[str, object], **asking: Unpack[Aski
     Args:
         job_id: The job's ID.
         arguments: All of the handler's arguments by name. Pass `"[redacted]"` to keep a sensitive argument.
-        **asking: `actor` (required), `reason`, `source` and `using`. See `cancel_jobs()`.
+        **kwargs: `actor` (required), `reason`, `source` and `using`. See `cancel_jobs()`.
 
     Raises:
         UnknownJobType: The job type is not registered in this process, so the arguments cannot be checked.
@@ -204,7 +204,7 @@ def edit_job(job_id: int, arguments: Mapping[str, object], **asking: Unpack[Aski
         NotPermitted: The user does not have permission for this action.
     """
     options = {"arguments": require_dict(arguments)}
-    return change_jobs(actions.EDIT_JOB, read_job_id(job_id), options, **asking)
+    return change_jobs(actions.EDIT_JOB, read_job_id(job_id), options, **kwargs)
 
 
 def clone_job(
@@ -213,7 +213,7 @@ def clone_job(
     queue: str | None = None,
     priority: int | str | None = None,
     arguments: Mapping[str, object] | None = None,
-    **asking: Unpack[Asking],
+    **kwargs: Unpack[Asking],
 ) -> JobHandle:
     """Enqueue a copy of a job in any state and return the handle of the copy, which is due immediately.
 
@@ -222,7 +222,7 @@ def clone_job(
         queue: The queue of the copy. Defaults to the original's.
         priority: The priority of the copy. Defaults to the original's.
         arguments: All of the handler's arguments by name, checked as in `edit_job()`. Defaults to the original's.
-        **asking: `actor` (required), `reason`, `source` and `using`. See `cancel_jobs()`.
+        **kwargs: `actor` (required), `reason`, `source` and `using`. See `cancel_jobs()`.
 
     Raises:
         JobNotFound: The job does not exist.
@@ -235,9 +235,9 @@ def clone_job(
         options["queue"] = check_queue_name(queue)
     if priority is not None:
         options["priority"] = resolve_priority(priority, get_settings().priority_levels)
-    report = change_jobs(actions.CLONE_JOB, read_job_id(job_id), options, **asking)
+    report = change_jobs(actions.CLONE_JOB, read_job_id(job_id), options, **kwargs)
     raise_refusal(report)
-    using = asking.get("using") or ""
+    using = kwargs.get("using") or ""
     # The clone of a forwarded job is in another database, which its ID identifies.
     return JobHandle(report.created[0], "" if using in get_settings().databases else using)
 

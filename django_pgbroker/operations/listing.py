@@ -33,7 +33,7 @@ _NAMES: tuple[tuple[str, type[Model], type[PgbrokerError], str], ...] = (
 
 
 def list_jobs(
-    chosen: JobFilter,
+    job_filter: JobFilter,
     *,
     is_finished: bool = False,
     before: int | None = None,
@@ -56,99 +56,99 @@ def list_jobs(
         GroupNotFound, UnknownQueue, UnknownJobType: The name does not exist in this database.
     """
     database = using or current_database()
-    if chosen.fingerprint is not None:
-        chosen = replace(chosen, states=(JobState.DEAD.label,))
-    states = chosen.chosen_states
+    if job_filter.fingerprint is not None:
+        job_filter = replace(job_filter, states=(JobState.DEAD.label,))
+    states = job_filter.chosen_states
     finished = {state for state in states if state.is_finished}
     if finished and finished != states:
         raise InvalidOption("Finished and unfinished jobs cannot be listed together. Choose states of one kind.")
     if not (finished or (is_finished and not states)):
-        return _list_live(chosen, database, before, limit, group)
-    everything: QuerySet[Any, Any]
+        return _list_live(job_filter, database, before, limit, group)
+    all_jobs: QuerySet[Any, Any]
     if finished == {JobState.DEAD}:
-        everything = DeadLetter.objects.using(database)
+        all_jobs = DeadLetter.objects.using(database)
     else:
-        everything = ArchivedJob.objects.using(database)
-    wanted = everything.select_related("queue", "job_type", "tenant")
-    wanted = wanted.annotate(read_at=Clock(), error_start=Left("error_message", _ERROR_START))
-    wanted = wanted.defer("arguments", "headers", "result", "error_message", "progress")
+        all_jobs = ArchivedJob.objects.using(database)
+    jobs = all_jobs.select_related("queue", "job_type", "tenant")
+    jobs = jobs.annotate(read_at=Clock(), error_start=Left("error_message", _ERROR_START))
+    jobs = jobs.defer("arguments", "headers", "result", "error_message", "progress")
     if finished and finished != {JobState.DEAD}:
-        wanted = wanted.filter(state__in=finished)
-    is_served = finished <= {JobState.DEAD} and not _is_narrow(chosen)
-    narrowed = _narrow(wanted, chosen, database)
+        jobs = jobs.filter(state__in=finished)
+    is_indexed = finished <= {JobState.DEAD} and not _is_narrow(job_filter)
+    narrowed = _narrow(jobs, job_filter, database)
     if group is not None:
-        return _read_members(everything, narrowed, chosen, (group, database), before, limit)
-    if chosen.fingerprint is not None and is_served:
-        of_error = cast("ArchivedJobQuerySet", wanted).died_of(read_fingerprint(chosen.fingerprint))
+        return _read_members(all_jobs, narrowed, job_filter, (group, database), before, limit)
+    if job_filter.fingerprint is not None and is_indexed:
+        with_error = cast("ArchivedJobQuerySet", jobs).died_of(read_fingerprint(job_filter.fingerprint))
         return read_page(
-            everything, of_error, before=before, limit=limit, is_served=True, order=("-fingerprint", "-pk")
+            all_jobs, with_error, before=before, limit=limit, is_indexed=True, order=("-fingerprint", "-pk")
         )
-    return read_page(everything, narrowed, before=before, limit=limit, is_served=is_served)
+    return read_page(all_jobs, narrowed, before=before, limit=limit, is_indexed=is_indexed)
 
 
 def _read_members(  # noqa: PLR0917
-    everything: QuerySet[Any, Any],
-    wanted: QuerySet[Any, Any],
-    chosen: JobFilter,
-    place: tuple[int | str, str],
+    all_jobs: QuerySet[Any, Any],
+    jobs: QuerySet[Any, Any],
+    job_filter: JobFilter,
+    group_in_database: tuple[int | str, str],
     before: int | None,
     limit: int,
 ) -> Page:
     """List the members of a run group through its index, and apply the other conditions to those rows."""
-    meant, database = place
-    found = resolve_group(open_caller_gateway(database), meant, chosen.tenant)
+    reference, database = group_in_database
+    found = resolve_group(open_caller_gateway(database), reference, job_filter.tenant)
     return read_page(
-        in_group(everything, found.id),
-        in_group(wanted, found.id),
+        in_group(all_jobs, found.id),
+        in_group(jobs, found.id),
         before=before,
         limit=limit,
-        is_served=chosen == JobFilter(),
+        is_indexed=job_filter == JobFilter(),
         order=("-run_group_id", "-pk"),
     )
 
 
-def _list_live(chosen: JobFilter, database: str, before: int | None, limit: int, group: int | str | None) -> Page:
+def _list_live(job_filter: JobFilter, database: str, before: int | None, limit: int, group: int | str | None) -> Page:
     for name in _ERROR_FILTERS:
-        if getattr(chosen, name) is not None:
+        if getattr(job_filter, name) is not None:
             raise InvalidOption(f"{name} only applies to finished jobs. Choose a finished state, such as 'dead'.")
-    everything = Job.objects.using(database)
-    wanted = everything.with_names().prefetch_related("worker").annotate(read_at=Clock())
-    states = chosen.chosen_states
+    all_jobs = Job.objects.using(database)
+    jobs = all_jobs.with_names().prefetch_related("worker").annotate(read_at=Clock())
+    states = job_filter.chosen_states
     if states:
-        wanted = wanted.filter(state__in=states) if len(states) > 1 else wanted.filter(state=min(states))
+        jobs = jobs.filter(state__in=states) if len(states) > 1 else jobs.filter(state=min(states))
     if group is not None:
-        narrowed = _narrow(wanted, chosen, database)
-        return _read_members(everything, narrowed, chosen, (group, database), before, limit)
+        narrowed = _narrow(jobs, job_filter, database)
+        return _read_members(all_jobs, narrowed, job_filter, (group, database), before, limit)
     # Running jobs are few and have their own index.
-    is_served = states == {JobState.RUNNING} or not (states or _is_narrow(chosen))
-    return read_page(everything, _narrow(wanted, chosen, database), before=before, limit=limit, is_served=is_served)
+    is_indexed = states == {JobState.RUNNING} or not (states or _is_narrow(job_filter))
+    return read_page(all_jobs, _narrow(jobs, job_filter, database), before=before, limit=limit, is_indexed=is_indexed)
 
 
-def _is_narrow(chosen: JobFilter) -> bool:
+def _is_narrow(job_filter: JobFilter) -> bool:
     """Return whether the filter has a condition that no index covers."""
-    return replace(chosen, states=(), fingerprint=None) != JobFilter()
+    return replace(job_filter, states=(), fingerprint=None) != JobFilter()
 
 
-def _narrow(wanted: QuerySet[Any, Any], chosen: JobFilter, database: str) -> QuerySet[Any, Any]:
-    for attribute, model, error, words in _NAMES:
-        name = getattr(chosen, attribute)
+def _narrow(jobs: QuerySet[Any, Any], job_filter: JobFilter, database: str) -> QuerySet[Any, Any]:
+    for attribute, model, error, noun in _NAMES:
+        name = getattr(job_filter, attribute)
         if name is not None:
-            wanted = wanted.filter(**{f"{attribute}_id": _find_name(model, name, error, words, database)})
-    given = {
-        "created_at__gte": chosen.created_after,
-        "created_at__lt": chosen.created_before,
-        "finished_at__gte": chosen.finished_after,
-        "finished_at__lt": chosen.finished_before,
-        "error_class": chosen.error_class,
-        "error_message__icontains": chosen.error,
-        "fingerprint": None if chosen.fingerprint is None else read_fingerprint(chosen.fingerprint),
+            jobs = jobs.filter(**{f"{attribute}_id": _find_name(model, name, error, noun, database)})
+    lookups = {
+        "created_at__gte": job_filter.created_after,
+        "created_at__lt": job_filter.created_before,
+        "finished_at__gte": job_filter.finished_after,
+        "finished_at__lt": job_filter.finished_before,
+        "error_class": job_filter.error_class,
+        "error_message__icontains": job_filter.error,
+        "fingerprint": None if job_filter.fingerprint is None else read_fingerprint(job_filter.fingerprint),
     }
-    return wanted.filter(**{name: value for name, value in given.items() if value is not None})
+    return jobs.filter(**{name: value for name, value in lookups.items() if value is not None})
 
 
-def _find_name(model: type[Model], name: str, error: type[PgbrokerError], words: str, database: str) -> int:
+def _find_name(model: type[Model], name: str, error: type[PgbrokerError], noun: str, database: str) -> int:
     names = model._default_manager.using(database)
     found: int | None = names.filter(name=name).values_list("pk", flat=True).first()
     if found is None:
-        raise error(f"Unknown {words} {name!r}. {suggest(name, names.values_list('name', flat=True))}".rstrip())
+        raise error(f"Unknown {noun} {name!r}. {suggest(name, names.values_list('name', flat=True))}".rstrip())
     return found

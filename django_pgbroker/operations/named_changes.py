@@ -28,17 +28,17 @@ MAX_IDS = 10_000
 
 
 def change_job(
-    verb: Action, job_id: int, *, actor: Acting, reason: str | None, source: str, using: str | None
+    action: Action, job_id: int, *, actor: Acting, reason: str | None, source: str, using: str | None
 ) -> VerbReport:
     """Apply an action without options to one job. See ``cancel_jobs()`` for the arguments and exceptions."""
-    asked = read_actor(actor, source, reason)
-    require(asked, verb)
-    with wrapping_errors(verb):
+    requester = read_actor(actor, source, reason)
+    require(requester, action)
+    with wrapping_errors(action):
         return perform_by_id(
-            verb,
+            action,
             [read_job_id(job_id)],
             using,
-            lambda gateway, ids: change_named(JobChange(verb, {}, asked, gateway), ids),
+            lambda gateway, ids: change_named(JobChange(action, {}, requester, gateway), ids),
         )
 
 
@@ -61,7 +61,7 @@ def raise_refusal(report: VerbReport) -> None:
 
 def change_named(change: JobChange, ids: Iterable[int]) -> VerbReport:
     """Apply a change to the jobs in batches. After an error, earlier batches stay committed."""
-    report = VerbReport(change.verb.name)
+    report = VerbReport(change.action.name)
     for batch in batched(ids, BATCH):
         report += change.change_by_id(batch)
     return report
@@ -71,10 +71,10 @@ def read_ids(selection: int | Iterable[int]) -> list[int]:
     """Validate a selection of up to ``MAX_IDS`` IDs, and return them sorted and without duplicates."""
     if isinstance(selection, str | bytes | Mapping) or not isinstance(selection, int | Iterable):
         raise InvalidOption(f"Select jobs with an ID, a list of IDs or a JobFilter, got {show_value(selection)}.")
-    given = [selection] if isinstance(selection, int) else list(islice(selection, MAX_IDS + 1))
-    if len(given) > MAX_IDS:
+    ids = [selection] if isinstance(selection, int) else list(islice(selection, MAX_IDS + 1))
+    if len(ids) > MAX_IDS:
         raise InvalidOption(f"At most {MAX_IDS:,} job IDs are allowed. Use a JobFilter to select more jobs.")
-    return sorted({read_job_id(job_id) for job_id in given})
+    return sorted({read_job_id(job_id) for job_id in ids})
 
 
 def read_job_id(job_id: object) -> int:
@@ -82,9 +82,9 @@ def read_job_id(job_id: object) -> int:
 
 
 @contextmanager
-def wrapping_errors(verb: Action) -> Iterator[None]:
+def wrapping_errors(action: Action) -> Iterator[None]:
     """Convert database errors to a ``BrokerDatabaseError`` that names the action."""
     try:
         yield
     except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"perform the action {verb.name}") from error
+        raise wrap_database_error(error, f"perform the action {action.name}") from error

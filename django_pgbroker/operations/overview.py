@@ -188,8 +188,8 @@ def list_queues(database: str) -> list[QueueOverview]:
 
 def list_workers(database: str) -> list[WorkerOverview]:
     """Return up to ``WORKER_LIMIT`` workers that have not stopped or were recently lost, ordered by ID."""
-    lately_lost = Q(stop_reason=Presence.LOST.value, stopped_at__gt=Clock() - LOST_SHOWN_FOR)
-    shown = Worker.objects.using(database).filter(Q(stopped_at__isnull=True) | lately_lost)
+    recently_lost = Q(stop_reason=Presence.LOST.value, stopped_at__gt=Clock() - LOST_SHOWN_FOR)
+    shown = Worker.objects.using(database).filter(Q(stopped_at__isnull=True) | recently_lost)
     workers = shown.annotate(read_at=Clock()).order_by("id")
     return [
         WorkerOverview(

@@ -26,12 +26,12 @@ class Page:
 
 
 def read_page(
-    everything: QuerySet[Any, Any],
-    wanted: QuerySet[Any, Any],
+    all_rows: QuerySet[Any, Any],
+    matching: QuerySet[Any, Any],
     *,
     before: int | None,
     limit: int,
-    is_served: bool,
+    is_indexed: bool,
     window_rows: int = WINDOW_ROWS,
     order: tuple[str, ...] = ("-pk",),
 ) -> Page:
@@ -46,15 +46,15 @@ def read_page(
         order: Descending ID, preceded by any leading index columns that are the same in all rows.
     """
     if before is not None:
-        everything, wanted = everything.filter(pk__lt=before), wanted.filter(pk__lt=before)
-    edge = None
-    if not is_served:
-        looked_at = everything.select_related(None).order_by(*order).values("pk")[:window_rows]
-        edge = looked_at.aggregate(edge=Min("pk"))["edge"]
-        wanted = wanted.filter(pk__gte=edge) if edge is not None else wanted.none()
-    rows = list(wanted.order_by(*order)[: limit + 1])
+        all_rows, matching = all_rows.filter(pk__lt=before), matching.filter(pk__lt=before)
+    window_end = None
+    if not is_indexed:
+        window = all_rows.select_related(None).order_by(*order).values("pk")[:window_rows]
+        window_end = window.aggregate(edge=Min("pk"))["edge"]
+        matching = matching.filter(pk__gte=window_end) if window_end is not None else matching.none()
+    rows = list(matching.order_by(*order)[: limit + 1])
     if len(rows) > limit:
         return Page(tuple(rows[:limit]), rows[limit - 1].pk)
     # exists() would drop the ordering and scan the table instead of the index.
-    goes_on = edge is not None and bool(everything.filter(pk__lt=edge).order_by(*order).values("pk")[:1])
-    return Page(tuple(rows), edge if goes_on else None)
+    has_more = window_end is not None and bool(all_rows.filter(pk__lt=window_end).order_by(*order).values("pk")[:1])
+    return Page(tuple(rows), window_end if has_more else None)

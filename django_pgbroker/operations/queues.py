@@ -79,8 +79,8 @@ def pause_queue(
     """
     queue, end = plain(queue), _read_end(until)
 
-    def change(gateway: CallerGateway, acting: Actor) -> bool:
-        return pause.pause_queue(gateway, queue, acting.name, acting.source, acting.reason, end)
+    def change(gateway: CallerGateway, requester: Actor) -> bool:
+        return pause.pause_queue(gateway, queue, requester.name, requester.source, requester.reason, end)
 
     return _change(actions.PAUSE_QUEUE, change, queue, read_actor(actor, source, reason), using)
 
@@ -94,8 +94,8 @@ def resume_queue(
     """
     queue = plain(queue)
 
-    def change(gateway: CallerGateway, acting: Actor) -> bool:
-        return pause.resume_queue(gateway, queue, acting.name, acting.source, acting.reason)
+    def change(gateway: CallerGateway, requester: Actor) -> bool:
+        return pause.resume_queue(gateway, queue, requester.name, requester.source, requester.reason)
 
     is_changed = _change(actions.RESUME_QUEUE, change, queue, read_actor(actor, source, reason), using)
     if is_changed:
@@ -134,22 +134,22 @@ def set_queue(
         BrokerDatabaseError: A database error occurred. Batches that were already committed stay changed.
     """
     queue, seconds = plain(queue), read_ageing(ageing_seconds)
-    acting = read_actor(actor, source, reason)
-    is_changed = store_ageing(queue, seconds, acting, using)
-    return QueueChange(is_changed, *apply_ageing(queue, seconds, acting, using))
+    requester = read_actor(actor, source, reason)
+    is_changed = store_ageing(queue, seconds, requester, using)
+    return QueueChange(is_changed, *apply_ageing(queue, seconds, requester, using))
 
 
-def store_ageing(queue: str, seconds: int, acting: Actor, using: str | None) -> bool:
+def store_ageing(queue: str, seconds: int, requester: Actor, using: str | None) -> bool:
     """Change the setting for new jobs, and return whether it was different."""
 
-    def change(gateway: CallerGateway, acting: Actor) -> bool:
-        return set_queue_ageing(gateway, queue, seconds, acting.name, acting.source, acting.reason)
+    def change(gateway: CallerGateway, requester: Actor) -> bool:
+        return set_queue_ageing(gateway, queue, seconds, requester.name, requester.source, requester.reason)
 
-    return _change(actions.SET_QUEUE, change, queue, acting, using)
+    return _change(actions.SET_QUEUE, change, queue, requester, using)
 
 
 def apply_ageing(
-    queue: str, seconds: int, acting: Actor, using: str | None, on_batch: Callable[[int], None] | None = None
+    queue: str, seconds: int, requester: Actor, using: str | None, on_batch: Callable[[int], None] | None = None
 ) -> Reordering:
     """Reorder the existing jobs by the stored setting. ``seconds`` is only for the audit log."""
     gateway = open_caller_gateway(alias_for_queue(queue, using))
@@ -157,7 +157,7 @@ def apply_ageing(
         moved, is_complete = reorder_queue(gateway, queue, on_batch)
         if moved:
             after = {"ageing_seconds": seconds, "reordered": moved}
-            ActionRun(actions.SET_QUEUE, acting, gateway).audit({"queue": queue}, after=after, count=moved)
+            ActionRun(actions.SET_QUEUE, requester, gateway).audit({"queue": queue}, after=after, count=moved)
     except (DatabaseError, InterfaceError) as error:
         raise wrap_database_error(error, f"reorder the jobs in queue {queue!r}") from error
     if moved:
@@ -171,11 +171,11 @@ def read_ageing(value: object) -> int:
 
 
 def _change(
-    action: Action, change: Callable[[CallerGateway, Actor], bool], queue: str, acting: Actor, using: str | None
+    action: Action, change: Callable[[CallerGateway, Actor], bool], queue: str, requester: Actor, using: str | None
 ) -> bool:
     queue = check_queue_name(queue)
-    with performing(action, acting, using, f"change queue {queue!r}", queue=queue) as run:
-        is_changed = change(run.gateway, acting)
+    with performing(action, requester, using, f"change queue {queue!r}", queue=queue) as run:
+        is_changed = change(run.gateway, requester)
         if not is_changed and queue not in (names := find_queue_names(run.gateway)):
             raise UnknownQueue(f"Unknown queue {queue!r}. {suggest(queue, names)}".rstrip())
     return is_changed

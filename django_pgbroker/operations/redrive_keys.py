@@ -64,8 +64,8 @@ def exchange_key(gateway: CallerGateway, job: HeldJob, old: tuple[str, int], new
         return None
     if (owned := lock_keys_of_job(gateway, job.id)) is None:
         return "another transaction is enqueueing a duplicate, try again"
-    if not job.state.is_finished and (rival := _lock(gateway, [(key, job.tenant)]).get(key.id, job.id)) != job.id:
-        return None if is_same else describe_held_key(rival)
+    if not job.state.is_finished and (holder_id := _lock(gateway, [(key, job.tenant)]).get(key.id, job.id)) != job.id:
+        return None if is_same else describe_held_key(holder_id)
     release_keys(gateway, job.id, owned)
     if not job.state.is_finished:
         take_keys(gateway, [(key, job.id, job.tenant)])

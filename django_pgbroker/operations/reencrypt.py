@@ -82,21 +82,21 @@ class Reencryption:
 
     def _change_schedule(self, pk: int) -> None:
         with self._transaction() as run:
-            if (held := hold_schedule(run.gateway, pk)) is None:
+            if (locked := hold_schedule(run.gateway, pk)) is None:
                 return
-            old = json.loads(held.definition)
-            if (new := encrypt_definition(old, held.tenant, rotate=True)) != old:
-                change_schedule(run.gateway, pk, json.dumps(new), held.counts_from, held.next_run_at)
-                run.audit({"schedule": pk, "name": held.name}, tenant_id=held.tenant_id)
+            old = json.loads(locked.definition)
+            if (new := encrypt_definition(old, locked.tenant, rotate=True)) != old:
+                change_schedule(run.gateway, pk, json.dumps(new), locked.counts_from, locked.next_run_at)
+                run.audit({"schedule": pk, "name": locked.name}, tenant_id=locked.tenant_id)
                 self.schedules += 1
 
     def _change_jobs(self, tenant_id: int, ids: Sequence[int]) -> None:
         changed = []
         with self._transaction() as run:
-            held = lock_jobs(run.gateway, ids)
-            if missing := {*ids} - {job.id for job in held}:
+            locked = lock_jobs(run.gateway, ids)
+            if missing := {*ids} - {job.id for job in locked}:
                 self.skipped.update(_BUSY for _ in find_existing(run.gateway, missing))
-            for job in held:
+            for job in locked:
                 with self._skipping_unreadable():
                     if self._change_job(job):
                         changed.append(job.id)

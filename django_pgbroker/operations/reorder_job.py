@@ -19,11 +19,11 @@ def set_queue_in_background(
     queue: str, *, ageing_seconds: int, actor: Acting, reason: str | None, source: str
 ) -> VerbReport:
     """Like ``set_queue()``, but return at once. The setting and the job are committed together."""
-    seconds, acting = read_ageing(ageing_seconds), read_actor(actor, source, reason)
-    with performing(SET_QUEUE, acting, None, f"change queue {queue!r}", queue=queue) as run:
-        store_ageing(queue, seconds, acting, None)
-        arguments = {"queue": queue, "ageing_seconds": seconds, "actor": acting.name, "reason": acting.reason}
-        return run_in_background(REORDER_JOB_TYPE, arguments, SET_QUEUE, acting, run.gateway)
+    seconds, requester = read_ageing(ageing_seconds), read_actor(actor, source, reason)
+    with performing(SET_QUEUE, requester, None, f"change queue {queue!r}", queue=queue) as run:
+        store_ageing(queue, seconds, requester, None)
+        arguments = {"queue": queue, "ageing_seconds": seconds, "actor": requester.name, "reason": requester.reason}
+        return run_in_background(REORDER_JOB_TYPE, arguments, SET_QUEUE, requester, run.gateway)
 
 
 def reorder_in_background(

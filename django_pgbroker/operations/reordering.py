@@ -39,11 +39,11 @@ def reorder_queue(gateway: CallerGateway, queue: str, on_batch: Callable[[int], 
     writers, total = find_job_writers(gateway), 0
     for seconds in _PATIENCE_SECONDS:
         writers = _wait_for(gateway, writers, seconds)
-        moved, left = _pass_over(gateway, queue, on_batch)
+        moved, remaining = _pass_over(gateway, queue, on_batch)
         total += moved
-        if not (writers or left):
+        if not (writers or remaining):
             return Reordering(total, is_complete=True)
-        if left:
+        if remaining:
             writers |= find_job_writers(gateway)
     return Reordering(total, is_complete=False)
 
@@ -58,13 +58,13 @@ def _wait_for(gateway: CallerGateway, writers: frozenset[str], seconds: float) -
 
 def _pass_over(gateway: CallerGateway, queue: str, on_batch: Callable[[int], None] | None) -> tuple[int, int]:
     """Scan all live jobs once. Return the number that moved, and the number that are still out of order."""
-    moved = left = 0
+    moved = remaining = 0
     last_id: int | None = 0
     while last_id is not None:
         batch = reorder_jobs(gateway, queue, last_id, _BATCH)
         moved += batch.moved
-        left += batch.astray - batch.moved
+        remaining += batch.astray - batch.moved
         last_id = batch.last_id
         if on_batch:
             on_batch(batch.moved)
-    return moved, left
+    return moved, remaining

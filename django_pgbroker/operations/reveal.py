@@ -21,12 +21,12 @@ def reveal_job(
     job_id: int, *, actor: Acting, reason: str | None = None, source: str = "code", using: str | None = None
 ) -> dict[str, Any]:
     """Return the sensitive arguments of a live or archived job as plain JSON."""
-    who = read_actor(actor, source, reason)
-    with performing(REVEAL_JOB, who, using, f"reveal the arguments of job {job_id}") as run:
+    requester = read_actor(actor, source, reason)
+    with performing(REVEAL_JOB, requester, using, f"reveal the arguments of job {job_id}") as run:
         job = find_job(job_id, run.gateway.alias)
         if find_payload(job) is None:  # It has just finished.
             job = find_job(job_id, run.gateway.alias)
-        require(who, REVEAL_JOB, queue=job.queue.name, tenant=job.tenant.name)
+        require(requester, REVEAL_JOB, queue=job.queue.name, tenant=job.tenant.name)
         stored = json.loads(read_payload(json.dumps(getattr(find_payload(job), "arguments", {}))))
         if not (names := list_sensitive(stored, find_sensitive(job.job_type.name))):
             raise VerbRefused(f"Job {job.pk} has no sensitive arguments.")

@@ -37,28 +37,28 @@ def list_permissions(role: Role) -> frozenset[str]:
     return frozenset(views | {verb.permission for verb in ACTIONS if verb.role <= role})
 
 
-def create_roles(*, is_trial: bool = False) -> list[RoleReport]:
+def create_roles(*, dry_run: bool = False) -> list[RoleReport]:
     """Create missing groups and add missing permissions, without removing any. Return a report per role, lowest first.
 
     Raises:
         ConfigurationError: The permissions don't exist yet, because ``migrate`` has not run.
     """
     with transaction.atomic(using=router.db_for_write(Group)):
-        return [_complete(role, is_trial=is_trial) for role in Role]
+        return [_complete(role, dry_run=dry_run) for role in Role]
 
 
-def _complete(role: Role, *, is_trial: bool) -> RoleReport:
-    wanted = list_permissions(role)
-    permissions = _find_permissions(wanted)
+def _complete(role: Role, *, dry_run: bool) -> RoleReport:
+    codenames = list_permissions(role)
+    permissions = _find_permissions(codenames)
     group = Group.objects.filter(name=role.group_name).first()
     is_new = group is None
-    had = set(group.permissions.values_list("pk", flat=True)) if group else set()
-    missing = {codename: pk for codename, pk in permissions.items() if pk not in had}
-    if not is_trial:
+    existing = set(group.permissions.values_list("pk", flat=True)) if group else set()
+    missing = {codename: pk for codename, pk in permissions.items() if pk not in existing}
+    if not dry_run:
         # Another process may be creating the group too. Its name is unique.
         group = group or Group.objects.get_or_create(name=role.group_name)[0]
         group.permissions.add(*missing.values())
-    return RoleReport(role.group_name, is_new, tuple(sorted(missing)), len(wanted) - len(missing))
+    return RoleReport(role.group_name, is_new, tuple(sorted(missing)), len(codenames) - len(missing))
 
 
 def _find_permissions(codenames: Iterable[str]) -> dict[str, int]:

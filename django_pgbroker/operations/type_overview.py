@@ -38,14 +38,14 @@ class TypeOverview:
 def list_types(using: str | None = None, *, quarantined_only: bool = False) -> list[TypeOverview]:
     """Return the job types in the database, quarantined types first, then by name."""
     database = using or current_database()
-    guards: dict[int, list[str]] = {}
+    breaker_names: dict[int, list[str]] = {}
     for breaker in Breaker.objects.using(database).order_by("name"):
         for type_id in breaker.job_type_ids:
-            guards.setdefault(type_id, []).append(breaker.name)
+            breaker_names.setdefault(type_id, []).append(breaker.name)
     types = JobType.objects.using(database)
     if quarantined_only:
         types = types.filter(quarantined_at__isnull=False)
-    found = [
+    overviews = [
         TypeOverview(
             id=each.pk,
             name=each.name,
@@ -55,11 +55,11 @@ def list_types(using: str | None = None, *, quarantined_only: bool = False) -> l
             quarantine_reason=each.quarantine_reason,
             deaths=each.death_count,
             deaths_since=each.deaths_since,
-            breakers=tuple(guards.get(each.pk, ())),
+            breakers=tuple(breaker_names.get(each.pk, ())),
         )
         for each in types
     ]
-    return sorted(found, key=lambda each: (not each.is_quarantined, each.name))
+    return sorted(overviews, key=lambda each: (not each.is_quarantined, each.name))
 
 
 def find_type(name: str, using: str | None = None) -> TypeOverview:

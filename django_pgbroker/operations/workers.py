@@ -40,8 +40,8 @@ def drain_worker(
         NotPermitted: The user does not have permission for this action.
         BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
-    acting = read_actor(actor, source, reason)
-    return _order(actions.DRAIN_WORKER, worker_id, lambda now: replace(now, drain=True), acting, using)
+    requester = read_actor(actor, source, reason)
+    return _order(actions.DRAIN_WORKER, worker_id, lambda current: replace(current, drain=True), requester, using)
 
 
 def stop_worker(
@@ -52,8 +52,8 @@ def stop_worker(
     Running jobs are interrupted and run again on another worker without using an attempt. Arguments and exceptions are
     the same as for `drain_worker()`.
     """
-    acting = read_actor(actor, source, reason)
-    return _order(actions.STOP_WORKER, worker_id, lambda now: replace(now, stop=True), acting, using)
+    requester = read_actor(actor, source, reason)
+    return _order(actions.STOP_WORKER, worker_id, lambda current: replace(current, stop=True), requester, using)
 
 
 def resize_worker(
@@ -81,12 +81,12 @@ def resize_worker(
         using: The database alias. Defaults to the `DATABASE` setting.
     """
     size = read_whole("concurrency", concurrency, 1, actions.MAX_CONCURRENCY)
-    acting = read_actor(actor, source, reason)
+    requester = read_actor(actor, source, reason)
 
-    def change(now: Standing) -> Standing:
-        return replace(now, ordered_concurrency=size)
+    def change(current: Standing) -> Standing:
+        return replace(current, ordered_concurrency=size)
 
-    return _order(actions.RESIZE_WORKER, worker_id, change, acting, using)
+    return _order(actions.RESIZE_WORKER, worker_id, change, requester, using)
 
 
 def pause_queue_on_worker(
@@ -115,8 +115,8 @@ def pause_queue_on_worker(
     """
     queue = check_queue_name(queue)
 
-    def change(now: Standing) -> Standing:
-        return replace(_require_served(now, queue), paused_queues=tuple(sorted({*now.paused_queues, queue})))
+    def change(current: Standing) -> Standing:
+        return replace(_require_served(current, queue), paused_queues=tuple(sorted({*current.paused_queues, queue})))
 
     return _order(actions.PAUSE_ON_WORKER, worker_id, change, read_actor(actor, source, reason), using, queue=queue)
 
@@ -136,8 +136,8 @@ def resume_queue_on_worker(
     """
     queue = check_queue_name(queue)
 
-    def change(now: Standing) -> Standing:
-        return replace(_require_served(now, queue), paused_queues=tuple(sorted({*now.paused_queues} - {queue})))
+    def change(current: Standing) -> Standing:
+        return replace(_require_served(current, queue), paused_queues=tuple(sorted({*current.paused_queues} - {queue})))
 
     return _order(actions.RESUME_ON_WORKER, worker_id, change, read_actor(actor, source, reason), using, queue=queue)
 
@@ -146,38 +146,38 @@ def _order(
     action: Action,
     worker_id: int,
     change: Callable[[Standing], Standing],
-    acting: Actor,
+    requester: Actor,
     using: str | None,
     *,
     queue: str | None = None,
 ) -> bool:
     worker_id = read_whole("worker_id", worker_id, 1, MAX_ID)
-    with performing(action, acting, using, f"send a control command to worker {worker_id}", queue=queue) as run:
-        standing = _require_running(hold_worker(run.gateway, worker_id), worker_id)
-        wanted = change(standing)
-        if wanted == standing:
+    with performing(action, requester, using, f"send a control command to worker {worker_id}", queue=queue) as run:
+        current = _require_running(hold_worker(run.gateway, worker_id), worker_id)
+        updated = change(current)
+        if updated == current:
             return False
-        order_worker(run.gateway, worker_id, wanted)
-        before, after = asdict(standing), asdict(wanted)
+        order_worker(run.gateway, worker_id, updated)
+        before, after = asdict(current), asdict(updated)
         changed = [key for key in before if before[key] != after[key]]
-        target = {"worker": worker_id, "name": standing.name}
+        target = {"worker": worker_id, "name": current.name}
         run.audit(target, {key: before[key] for key in changed}, {key: after[key] for key in changed})
     return True
 
 
-def _require_running(standing: Standing | None, worker_id: int) -> Standing:
+def _require_running(current: Standing | None, worker_id: int) -> Standing:
     remedy = "A worker gets a new ID each time it starts. Run 'manage.py pgbroker_workers list' to see running workers."
-    if standing is None:
+    if current is None:
         raise WorkerNotFound(f"Worker {worker_id} does not exist. {remedy}")
-    if standing.end is not None:
-        raise WorkerNotFound(f"Worker {worker_id} ({standing.name}) has stopped ({standing.end}). {remedy}")
-    return standing
+    if current.end is not None:
+        raise WorkerNotFound(f"Worker {worker_id} ({current.name}) has stopped ({current.end}). {remedy}")
+    return current
 
 
-def _require_served(standing: Standing, queue: str) -> Standing:
-    if queue not in standing.queues:
+def _require_served(current: Standing, queue: str) -> Standing:
+    if queue not in current.queues:
         raise QueueNotServed(
-            f"Worker {standing.name!r} does not serve queue {queue!r}. It serves "
-            f"{', '.join(sorted(standing.queues))}. {suggest(queue, standing.queues)}".rstrip()
+            f"Worker {current.name!r} does not serve queue {queue!r}. It serves "
+            f"{', '.join(sorted(current.queues))}. {suggest(queue, current.queues)}".rstrip()
         )
-    return standing
+    return current

@@ -76,8 +76,8 @@ def job_cells(job_id: int, labels: Mapping[int, JobLabel]) -> tuple[Link, Any, A
     label = labels.get(job_id)
     if label is None:
         return Link("job", job_id, job_label(job_id)), None, _("gone")
-    called = label.name or label.key
-    text = _("%(name)s (job %(id)s)") % {"name": called, "id": job_id} if called else job_label(job_id)
+    given_name = label.name or label.key
+    text = _("%(name)s (job %(id)s)") % {"name": given_name, "id": job_id} if given_name else job_label(job_id)
     return Link("job", job_id, text), name(label.job_type), Badge(label.state.label)
 
 

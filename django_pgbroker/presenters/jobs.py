@@ -62,7 +62,8 @@ def job_sections(detail: JobDetail) -> list[Section]:
         *(_live_times(job) if detail.is_live else _finished_times(job)),
         Section(_("Details"), _detail_fields(detail)),
         Section(
-            _("Headers"), text=pretty_json(headers) if (headers := getattr(detail.carrier, "headers", None)) else None
+            _("Headers"),
+            text=pretty_json(headers) if (headers := getattr(detail.payload_row, "headers", None)) else None,
         ),
     ]
 
@@ -125,8 +126,8 @@ def _detail_fields(detail: JobDetail) -> list[Field]:
         (_("Interruptions"), job.interruptions),
         (_("Timeout"), _("%(seconds)s s") % {"seconds": job.timeout_seconds} if job.timeout_seconds else None),
         (_("Tenant"), job.tenant.name),
-        (_("Created by"), getattr(detail.carrier, "created_by", None)),
-        (_("Correlation ID"), getattr(detail.carrier, "correlation_id", None)),
+        (_("Created by"), getattr(detail.payload_row, "created_by", None)),
+        (_("Correlation ID"), getattr(detail.payload_row, "correlation_id", None)),
         *optional((_("Name in run group"), job.title), (_("Key"), job.key)),
     ]
 
@@ -283,7 +284,7 @@ def _traceback(detail: JobDetail) -> list[Section]:
 
 
 def _arguments(detail: JobDetail) -> list[Section]:
-    if (carrier := detail.carrier) is None:
+    if (payload_row := detail.payload_row) is None:
         return []
     arguments, remark = split_types(detail.arguments)[0], ""
     if isinstance(arguments, dict):
@@ -292,7 +293,7 @@ def _arguments(detail: JobDetail) -> list[Section]:
         if FILE_KEY in arguments:
             remark = _("Only short arguments are shown. All of them are in PAYLOAD_STORAGE, in the file %(name)s.")
             remark %= {"name": arguments.pop(FILE_KEY)}
-    title = _("Arguments (payload version %(version)s)") % {"version": carrier.version}
+    title = _("Arguments (payload version %(version)s)") % {"version": payload_row.version}
     return [JobSection(title, text=pretty_json(arguments), remark=remark)]
 
 

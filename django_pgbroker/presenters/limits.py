@@ -122,12 +122,12 @@ def wait_sections(job: Any, waits: Sequence[LimitWait]) -> list[Section]:
 
 
 def _applies_to(limit: Any) -> Field:
-    place = queue_or_tenant(limit.name)
+    scope_names = queue_or_tenant(limit.name)
     if limit.scope == LimitScope.JOB_TYPES:
         return _("Job types"), joined(", ", [named_link("jobtype", each) for each in read_job_types(limit)])
     if limit.scope == LimitScope.QUEUE:
-        return _("Queue"), Link("queue", limit.target_id, place["queue"])
-    return _("Tenant"), place["tenant"] if limit.target_id else _("each tenant that has no such limit of its own")
+        return _("Queue"), Link("queue", limit.target_id, scope_names["queue"])
+    return _("Tenant"), scope_names["tenant"] if limit.target_id else _("each tenant that has no such limit of its own")
 
 
 def _usage(overview: LimitOverview) -> list[Section]:

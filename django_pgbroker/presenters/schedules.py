@@ -51,7 +51,7 @@ def schedule_sections(detail: ScheduleDetail) -> list[Section]:
     if overview.spec is None or preview is None:
         return [*sections, _invalid(overview.schedule), _history(detail, UTC_NAME)]
     cron, zone = overview.spec.recurrence.cron, overview.spec.recurrence.zone
-    upcoming, past = run_time_sections(preview, detail.past_runs, is_inactive=overview.is_resting)
+    upcoming, past = run_time_sections(preview, detail.past_runs, is_inactive=overview.is_inactive)
     timing = optional((_("Cron expression"), cron and Styled("code", cron)), (_("Time zone"), zone))
     return [
         *sections,
@@ -117,7 +117,7 @@ def _notices(overview: ScheduleOverview) -> list[Section]:
         notices.append(decision(_("Disabled"), row.disabled_at, row.disabled_by, row.disabled_reason, "amber"))
     if row.failures:
         fields = [(_("Consecutive failures"), row.failures), (_("Last failure"), row.failed_at)]
-        fields += optional((_("Next retry"), None if overview.is_resting else row.wake_at))
+        fields += optional((_("Next retry"), None if overview.is_inactive else row.wake_at))
         notices.append(Section(_("Failing"), fields, text=row.failure, is_prose=True, tone="red"))
     if overview.standing is ScheduleStanding.LATE:
         remark = _(
@@ -191,12 +191,12 @@ def _run_times(times: Sequence[Occurrence], runs: Mapping[datetime, RunOverview]
 
 
 def _calendar(detail: ScheduleDetail, zone: str) -> list[Section]:
-    if not (detail.runs and detail.strip and detail.strip.days):
+    if not (detail.runs and detail.heatmap and detail.heatmap.days):
         return []
     remark = _("Weeks start on Monday. Dates are in %(zone)s.") % {"zone": zone}
-    if detail.strip.is_cut:
+    if detail.heatmap.is_cut:
         remark += " " + _("Only the latest %(count)s occurrences are counted.") % {"count": format_count(MAX_IN_STRIP)}
-    return [Section(_("Recent weeks"), drawing=detail.strip, remark=remark, permission="view_schedulerun")]
+    return [Section(_("Recent weeks"), drawing=detail.heatmap, remark=remark, permission="view_schedulerun")]
 
 
 def _history(detail: ScheduleDetail, zone: str) -> Section:

@@ -174,9 +174,11 @@ class Command(PrintableCommand):
         measurements = parser.add_subparsers(dest="what", required=True, title="benchmarks", metavar="BENCHMARK")
         for what, measurement in MEASUREMENTS.items():
             example = f"Example: manage.py pgbroker_bench {what} {measurement.example}"
-            one = measurements.add_parser(what, help=measurement.help, description=f"{measurement.help} {example}")
+            subparser = measurements.add_parser(
+                what, help=measurement.help, description=f"{measurement.help} {example}"
+            )
             for name, option in measurement.options.items():
-                one.add_argument(
+                subparser.add_argument(
                     f"--{name.replace('_', '-')}",
                     type=_number(option),
                     default=option.default,
@@ -184,17 +186,19 @@ class Command(PrintableCommand):
                 )
             for common in ("--settings", "--pythonpath"):
                 # Django has already read these options, but they are also allowed after the benchmark's name.
-                one.add_argument(common, default=SUPPRESS, help=SUPPRESS)
-            one.add_argument("--json", action="store_true", help="Print one JSON object. Progress goes to stderr.")
-            one.add_argument(
+                subparser.add_argument(common, default=SUPPRESS, help=SUPPRESS)
+            subparser.add_argument(
+                "--json", action="store_true", help="Print one JSON object. Progress goes to stderr."
+            )
+            subparser.add_argument(
                 "--database", help="Use the server of this database alias. Defaults to PGBROKER['DATABASE']."
             )
             if what == "enqueue":
-                one.add_argument("--many", action="store_true", help="Enqueue each batch with enqueue_many().")
-                one.add_argument("--unique", action="store_true", help="Compare unique jobs with plain jobs.")
+                subparser.add_argument("--many", action="store_true", help="Enqueue each batch with enqueue_many().")
+                subparser.add_argument("--unique", action="store_true", help="Compare unique jobs with plain jobs.")
             if what == "drain":
-                one.add_argument("--explain", action="store_true", help="Print the baseline SQL first.")
-                one.add_argument(
+                subparser.add_argument("--explain", action="store_true", help="Print the baseline SQL first.")
+                subparser.add_argument(
                     "--handler",
                     choices=HANDLERS,
                     default="noop",
@@ -206,7 +210,7 @@ class Command(PrintableCommand):
                     "one tenant. unused-limits puts limits on another job type.",
                 )
             if what == "workflow":
-                one.add_argument(
+                subparser.add_argument(
                     "--shape",
                     choices=list(SHAPES),
                     default="chains",
@@ -214,7 +218,7 @@ class Command(PrintableCommand):
                     "an equal number of extra jobs that stay blocked. Defaults to chains.",
                 )
             if what == "isolation":
-                one.add_argument(
+                subparser.add_argument(
                     "--shape",
                     choices=BACKLOGS,
                     default="tenant",
@@ -222,37 +226,37 @@ class Command(PrintableCommand):
                     "enqueued behind a full concurrency key, or the same jobs once they are parked.",
                 )
             if what == "latency":
-                one.add_argument(
+                subparser.add_argument(
                     "--no-listen", action="store_false", dest="listens", help="Use polling only, without LISTEN/NOTIFY."
                 )
 
     def handle(self, *, what: str, **options: Any) -> None:
         alias = options["database"] or current_database()
-        own = {
+        values = {
             name: options[name]
             for name in (*MEASUREMENTS[what].options, "handler", "listens", "many", "shape", "unique")
             if name in options
         }
-        _check(what, own, alias, explain=options.get("explain", False))
+        _check(what, values, alias, explain=options.get("explain", False))
         if options.get("explain"):
             for name, text in floor_statements().items():
                 self.stdout.write(f"-- {name}\n{text};\n")
         output = self.stderr if options["json"] else self.stdout
 
-        def tell(line: str) -> None:
+        def write_progress(line: str) -> None:
             output.write(line)
             output.flush()
 
-        tell(f"{what}: creating a temporary database, which takes a few seconds")
+        write_progress(f"{what}: creating a temporary database, which takes a few seconds")
         try:
             with sigterm_interrupts():
-                report = MEASUREMENTS[what].run(alias, **own, tell=tell)
+                report = MEASUREMENTS[what].run(alias, **values, tell=write_progress)
         except PgbrokerError as error:
             raise CommandError(str(error)) from error
         except (Error, psycopg.Error) as error:
             raise CommandError(f"Cannot use the database: {error}".strip()) from error
         except KeyboardInterrupt:
-            tell("Interrupted. The temporary database was dropped.")
+            write_progress("Interrupted. The temporary database was dropped.")
             sys.exit(_STOPPED)
         if options["json"]:
             self.stdout.write(json.dumps({"measurement": what, **asdict(report)}))
@@ -278,15 +282,15 @@ def _number(option: Option) -> Callable[[str], float]:
     return read
 
 
-def _check(what: str, own: dict[str, Any], alias: str, *, explain: bool) -> None:
+def _check(what: str, values: dict[str, Any], alias: str, *, explain: bool) -> None:
     """Validate the database and the combination of options."""
     if alias not in connections:
         raise CommandError(f"Unknown database alias {alias!r}. Choose one of: {', '.join(connections)}.")
     if connections[alias].vendor != "postgresql":
         raise CommandError(f"Database {alias!r} is not PostgreSQL. Choose another with --database.")
-    if explain and (own["handler"] != "noop" or own["processes"] > 1):
+    if explain and (values["handler"] != "noop" or values["processes"] > 1):
         raise CommandError("--explain requires --handler noop and --processes 1.")
-    if what == "churn" and own["old_snapshot_seconds"] > own["seconds"] / 2:
+    if what == "churn" and values["old_snapshot_seconds"] > values["seconds"] / 2:
         raise CommandError(
             "--old-snapshot-seconds must be at most half of --seconds. The rest of the run is the baseline."
         )

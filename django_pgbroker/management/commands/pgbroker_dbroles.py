@@ -29,16 +29,16 @@ manage.py pgbroker_dbroles sql --prefix shop_jobs
             ("check", self._check, "List wrong owners, grants, policies and roles. Exit with 1 if there are any."),
             ("sql", self._print_sql, "Print the SQL that apply would run on this database."),
         ):
-            own = self.add_subcommand(parser, name, run, purpose, f"manage.py pgbroker_dbroles {name}")
-            own.set_defaults(covers_all_databases=name != "sql")
-            own.add_argument(
+            subparser = self.add_subcommand(parser, name, run, purpose, f"manage.py pgbroker_dbroles {name}")
+            subparser.set_defaults(covers_all_databases=name != "sql")
+            subparser.add_argument(
                 "--prefix", help="Name the roles PREFIX_owner and so on. Defaults to the prefix in use, or pgbroker."
             )
             if name == "check":
-                self.add_read_options(own)
+                self.add_read_options(subparser)
             else:
-                add_database_option(own)
-                own.add_argument(
+                add_database_option(subparser)
+                subparser.add_argument(
                     "--disable-rls", action="store_true", help="Remove row-level security, and keep the roles."
                 )
 
@@ -55,12 +55,12 @@ manage.py pgbroker_dbroles sql --prefix shop_jobs
         self._summarize(comparison)
         if is_first:
             self.stdout.write(f"Grant a role to each login, for example: GRANT {comparison.prefix}_worker TO my_login;")
-        left = comparison.list_differences()
-        for each in left:
+        remaining = comparison.list_differences()
+        for each in remaining:
             self.stderr.write(f"Not fixed: {each.message}")
-        if comparison.rls and any(each.code == "foreign_grant" for each in left):
+        if comparison.rls and any(each.code == "foreign_grant" for each in remaining):
             self.stderr.write("With row-level security, a login needs one of the roles. Direct grants are not enough.")
-        if any(each.statements for each in left):
+        if any(each.statements for each in remaining):
             raise CommandError(f"Some changes had no effect. Run this command as a member of {comparison.owner}.")
 
     def _check(self, options: Namespace) -> None:

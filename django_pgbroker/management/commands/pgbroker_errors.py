@@ -39,14 +39,14 @@ manage.py pgbroker_errors redrive 1f2c41d06b7e5a38 --dry-run
             "manage.py pgbroker_errors list --queue mail --text refused --json\n"
             "manage.py pgbroker_errors list --no-muted --limit 20",
         )
-        for name, words in (("queue", "queue"), ("type", "job type"), ("tenant", "tenant")):
-            listing.add_argument(f"--{name}", metavar="NAME", help=f"Show errors seen in this {words}.")
-        for name, words in (
+        for name, noun in (("queue", "queue"), ("type", "job type"), ("tenant", "tenant")):
+            listing.add_argument(f"--{name}", metavar="NAME", help=f"Show errors seen in this {noun}.")
+        for name, noun in (
             ("dead", "errors with dead letters"),
             ("muted", "muted errors"),
             ("quarantined", "quarantined errors"),
         ):
-            text = f"Show only {words}. Use --no-{name} to exclude them."
+            text = f"Show only {noun}. Use --no-{name} to exclude them."
             listing.add_argument(f"--{name}", action=BooleanOptionalAction, help=text)
         listing.add_argument(
             "--text", metavar="TEXT", help="Show errors whose latest message contains this text, ignoring case."
@@ -70,7 +70,7 @@ manage.py pgbroker_errors redrive 1f2c41d06b7e5a38 --dry-run
         return f"error {options.target}"
 
     def list_matching(self, options: Namespace) -> None:
-        chosen = ErrorFilter(
+        error_filter = ErrorFilter(
             queue=options.queue,
             job_type=options.type,
             tenant=options.tenant,
@@ -80,19 +80,19 @@ manage.py pgbroker_errors redrive 1f2c41d06b7e5a38 --dry-run
             text=options.text,
             since=place_in_past(options.since, options.database),
         )
-        page = error_groups.list_errors(chosen, before=options.after, limit=options.limit, using=options.database)
+        page = error_groups.list_errors(error_filter, before=options.after, limit=options.limit, using=options.database)
         if options.json:
             groups = [encode_error(group) for group in page.rows]
             write_json(self.stdout, {"errors": groups, "next_after": page.next_before})
         else:
             rows = [error_row(group) for group in page.rows]
-            write_rows(self.stdout, ERROR_HEAD, rows, empty="No errors found.", spare=SPARE_COLUMNS)
+            write_rows(self.stdout, ERROR_HEAD, rows, empty="No errors found.", optional_columns=SPARE_COLUMNS)
         tell_more(self.stderr, page)
 
     def show(self, options: Namespace) -> None:
         detail = error_groups.find_error(options.target, using=options.database)
-        acts = read_audit(AuditQuery(error=options.target), limit=_SHOWN_ACTS, using=options.database).rows
+        history = read_audit(AuditQuery(error=options.target), limit=_SHOWN_ACTS, using=options.database).rows
         if options.json:
-            write_json(self.stdout, encode_error_detail(detail, acts))
+            write_json(self.stdout, encode_error_detail(detail, history))
         else:
-            write_error_detail(self.stdout, detail, acts)
+            write_error_detail(self.stdout, detail, history)

@@ -61,8 +61,11 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
         listing.add_argument(
             "--state", choices=states, metavar="STATE", help=f"Show groups in this state: {', '.join(states)}."
         )
-        for name, words in (("unsealed", "that still accept jobs"), ("overdue", "that are past their seal deadline")):
-            text = f"Show only groups {words}. Use --no-{name} to exclude them."
+        for name, description in (
+            ("unsealed", "that still accept jobs"),
+            ("overdue", "that are past their seal deadline"),
+        ):
+            text = f"Show only groups {description}. Use --no-{name} to exclude them."
             listing.add_argument(f"--{name}", action=BooleanOptionalAction, help=text)
         listing.add_argument("--tenant", metavar="NAME", help="Show groups of this tenant.")
         listing.add_argument("--text", metavar="TEXT", help="Show groups whose name contains this text, ignoring case.")
@@ -88,14 +91,14 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
         self.add_read_options(graph)
 
     def list_matching(self, options: Namespace) -> None:
-        chosen = GroupFilter(
+        group_filter = GroupFilter(
             state=options.state,
             unsealed=options.unsealed,
             overdue=options.overdue,
             tenant=options.tenant,
             text=options.text,
         )
-        page = list_groups(chosen, before=options.after, limit=options.limit, using=options.database)
+        page = list_groups(group_filter, before=options.after, limit=options.limit, using=options.database)
         if options.json:
             groups = [encode_group(each) for each in page.rows]
             write_json(self.stdout, {"groups": groups, "next_after": page.next_before})
@@ -106,11 +109,11 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
     def show(self, options: Namespace) -> None:
         detail = find_group(options.target, tenant=options.tenant, using=options.database)
         query = AuditQuery(run_group=detail.overview.pk)
-        acts = read_audit(query, limit=_SHOWN_ACTS, using=options.database).rows
+        history = read_audit(query, limit=_SHOWN_ACTS, using=options.database).rows
         if options.json:
-            write_json(self.stdout, encode_group_detail(detail, acts))
+            write_json(self.stdout, encode_group_detail(detail, history))
         else:
-            write_group_detail(self.stdout, detail, acts)
+            write_group_detail(self.stdout, detail, history)
 
     def graph(self, options: Namespace) -> None:
         """Draw the dependency graph of a run group or a job."""

@@ -28,11 +28,13 @@ class Command(BrokerCommand):
             ("release", "Release a tenant's legal hold."),
         ):
             example = f"manage.py pgbroker_holds {name} acme --reason 'case 2291'"
-            own = self.add_subcommand(parser, name, self._change, purpose, example)
-            own.set_defaults(is_held=name == "place")
-            own.add_argument("tenant", metavar="TENANT", help="The tenant's name.")
-            own.add_argument("--reason", metavar="TEXT", help="Record this reason (required, up to 200 characters).")
-            self.add_read_options(own)
+            subparser = self.add_subcommand(parser, name, self._change, purpose, example)
+            subparser.set_defaults(is_held=name == "place")
+            subparser.add_argument("tenant", metavar="TENANT", help="The tenant's name.")
+            subparser.add_argument(
+                "--reason", metavar="TEXT", help="Record this reason (required, up to 200 characters)."
+            )
+            self.add_read_options(subparser)
 
     def _list(self, options: Namespace) -> None:
         holds = list_holds(options.database)

@@ -84,31 +84,39 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
             write_json(self.stdout, {"jobs": [encode_job(job) for job in page.rows], "next_after": page.next_before})
         elif options.finished or any(state in _FINISHED for state in options.state or ()):
             rows = [finished_row(job) for job in page.rows]
-            write_rows(self.stdout, FINISHED_HEAD, rows, empty="No finished jobs found.", spare=("created", "attempt"))
+            write_rows(
+                self.stdout,
+                FINISHED_HEAD,
+                rows,
+                empty="No finished jobs found.",
+                optional_columns=("created", "attempt"),
+            )
         else:
             rows = [live_row(job) for job in page.rows]
-            write_rows(self.stdout, LIVE_HEAD, rows, empty="No waiting or running jobs found.", spare=("created",))
+            write_rows(
+                self.stdout, LIVE_HEAD, rows, empty="No waiting or running jobs found.", optional_columns=("created",)
+            )
         tell_more(self.stderr, page)
 
     def show(self, options: Namespace) -> None:
         detail = read_job(options.id, using=options.database)
-        acts = read_audit(AuditQuery(job_id=options.id), limit=SHOWN_ROWS, using=options.database).rows
+        history = read_audit(AuditQuery(job_id=options.id), limit=SHOWN_ROWS, using=options.database).rows
         if options.json:
-            write_json(self.stdout, encode_detail(detail, acts))
+            write_json(self.stdout, encode_detail(detail, history))
         else:
-            write_detail(self.stdout, detail, acts)
+            write_detail(self.stdout, detail, history)
 
     def perform(self, options: Namespace, call: Call) -> None:
         if options.action.filter_states:
             self.change_jobs(options, call)
         else:
-            self.carry_out(options, partial(call, options.id), ResultText(options.action))
+            self.run_action(options, partial(call, options.id), ResultText(options.action))
 
     def perform_clone(self, options: Namespace, call: Call) -> None:
         def clone() -> VerbReport:
             return VerbReport(options.action.name, changed=1, ids=(options.id,), created=(call(options.id).id,))
 
-        self.carry_out(options, clone, ResultText(options.action))
+        self.run_action(options, clone, ResultText(options.action))
 
     def perform_reveal(self, options: Namespace, call: Call) -> None:
         if options.dry_run:
@@ -117,7 +125,7 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
         write_json(self.stdout, {"id": options.id, "arguments": values} if options.json else values)
 
     def perform_enqueue(self, options: Namespace, call: Call) -> None:
-        self.carry_out(options, partial(call, options.target), ResultText(options.action, f"job {options.target!r}"))
+        self.run_action(options, partial(call, options.target), ResultText(options.action, f"job {options.target!r}"))
 
 
 _FINISHED = {state.label for state in FINISHED_STATES}

@@ -27,7 +27,7 @@ manage.py pgbroker_roles
         parser.add_argument("--json", action="store_true", help="Print one JSON object instead of text.")
 
     def run(self, options: Namespace) -> None:
-        reports = create_roles(is_trial=options.dry_run)
+        reports = create_roles(dry_run=options.dry_run)
         if options.json:
             write_json(self.stdout, {"is_dry_run": options.dry_run, "roles": [asdict(each) for each in reports]})
             return

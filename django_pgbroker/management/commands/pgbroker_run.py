@@ -39,7 +39,7 @@ class Command(DatabaseCommand):
         options = WorkerOptions((QueueShare("default"),), concurrency=1, database=database)
         try:
             check_database(database)
-            ended = SingleRun(job_id, options, ignores_due_time=now, tell=self._tell).run()
+            ended = SingleRun(job_id, options, ignores_due_time=now, tell=self._write_status).run()
         except CannotClaim as error:
             raise CommandError(str(error), returncode=NOT_CLAIMED) from error
         except PgbrokerError as error:
@@ -50,7 +50,7 @@ class Command(DatabaseCommand):
         if not (ended.is_recorded and ended.result.outcome is Outcome.COMPLETED):
             sys.exit(1)
 
-    def _tell(self, line: str) -> None:
+    def _write_status(self, line: str) -> None:
         self.stderr.write(make_printable(line))
 
     def _show(self, job_id: int, ended: Ended) -> None:

@@ -106,14 +106,14 @@ manage.py pgbroker_schedules sync
             "manage.py pgbroker_schedules list --status failing\n"
             "manage.py pgbroker_schedules list --type shop.report --json",
         )
-        standings = [each.value for each in ScheduleStanding]
+        statuses = [each.value for each in ScheduleStanding]
         listing.add_argument(
             "--status",
             "--standing",
             dest="standing",
-            choices=standings,
+            choices=statuses,
             metavar="STATUS",
-            help=f"Show schedules with this status: {', '.join(standings)}.",
+            help=f"Show schedules with this status: {', '.join(statuses)}.",
         )
         listing.add_argument("--tenant", metavar="NAME", help="Show schedules of this tenant.")
         listing.add_argument("--type", metavar="NAME", help="Show schedules for this job type.")
@@ -182,10 +182,10 @@ manage.py pgbroker_schedules sync
         parser.add_argument("--max", "--most", dest="most", type=read_count, default=1000, metavar="N", help=text)
 
     def list_matching(self, options: Namespace) -> None:
-        chosen = ScheduleFilter(
+        schedule_filter = ScheduleFilter(
             standing=options.standing, tenant=options.tenant, job_type=options.type, text=options.text
         )
-        page = list_schedules(chosen, after=options.after, limit=options.limit, using=options.database)
+        page = list_schedules(schedule_filter, after=options.after, limit=options.limit, using=options.database)
         if options.json:
             schedules = [encode_schedule(each) for each in page.rows]
             write_json(self.stdout, {"schedules": schedules, "next_after": page.next_before})
@@ -196,11 +196,11 @@ manage.py pgbroker_schedules sync
 
     def show(self, options: Namespace) -> None:
         detail = find_schedule(options.target, tenant=options.tenant, using=options.database)
-        acts = read_audit(AuditQuery(schedule=detail.overview.pk), limit=_SHOWN_ACTS, using=options.database).rows
+        history = read_audit(AuditQuery(schedule=detail.overview.pk), limit=_SHOWN_ACTS, using=options.database).rows
         if options.json:
-            write_json(self.stdout, encode_schedule_detail(detail, acts))
+            write_json(self.stdout, encode_schedule_detail(detail, history))
         else:
-            write_schedule_detail(self.stdout, detail, acts)
+            write_schedule_detail(self.stdout, detail, history)
 
     def upcoming(self, options: Namespace) -> None:
         """List the schedules that are due next."""
@@ -214,8 +214,8 @@ manage.py pgbroker_schedules sync
 
     def check_definition(self, options: Namespace) -> None:
         """Preview the run times of a definition."""
-        words = collect_words(options)
-        preview = preview_schedule(words, using=options.database, count=options.count, now=options.as_of)
+        definition = collect_words(options)
+        preview = preview_schedule(definition, using=options.database, count=options.count, now=options.as_of)
         if options.json:
             write_json(self.stdout, encode_preview(preview))
         else:
@@ -235,19 +235,19 @@ manage.py pgbroker_schedules sync
     def perform_backfill(self, options: Namespace, call: Call) -> None:
         """A dry run lists the occurrences instead of counting them."""
         first, last = (place_in_past(getattr(options, name), options.database) for name in ("from", "to"))
-        act = partial(call, options.target, first, last, limit=options.most, tenant=options.tenant)
+        backfill = partial(call, options.target, first, last, limit=options.most, tenant=options.tenant)
         if options.dry_run:
-            self._tell_backfill(act(dry_run=True), as_json=options.json)
+            self._print_backfill(backfill(dry_run=True), as_json=options.json)
             return
 
-        def make() -> VerbReport:
-            done: Backfill = act()
+        def create() -> VerbReport:
+            done: Backfill = backfill()
             if not done.made:
                 raise VerbRefused(f"Nothing to backfill. {_count(done)}")
             return VerbReport(actions.BACKFILL_SCHEDULE.name, changed=len(done.made))
 
-        self.carry_out(
-            options, make, ResultText(options.action, self.describe_target(options), "occurrence"), is_many=True
+        self.run_action(
+            options, create, ResultText(options.action, self.describe_target(options), "occurrence"), is_many=True
         )
 
     def encode_no_change(self, options: Namespace) -> dict[str, Any]:
@@ -256,7 +256,7 @@ manage.py pgbroker_schedules sync
             return {"instants": [], "there_already": 0}
         return super().encode_no_change(options)
 
-    def _tell_backfill(self, found: Backfill, *, as_json: bool) -> None:
+    def _print_backfill(self, found: Backfill, *, as_json: bool) -> None:
         if as_json:
             write_json(self.stdout, {"instants": found.made, "there_already": found.there_already})
             return

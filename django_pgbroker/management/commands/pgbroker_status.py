@@ -183,8 +183,8 @@ def _latency_lines(latencies: dict[str, Latency]) -> list[str]:
 def _schedule_lines(health: ScheduleHealth) -> list[str]:
     if not health.count:
         return []
-    told = ", ".join(f"{count:,} {word}" for word, count in health.standings.items() if count)
-    lines = ["", f"Schedules (pgbroker_schedules): {told}."]
+    counts = ", ".join(f"{count:,} {status}" for status, count in health.standings.items() if count)
+    lines = ["", f"Schedules (pgbroker_schedules): {counts}."]
     if health.late_seconds > LATE_AFTER.total_seconds():
         lines.append(
             f"Warning: A schedule is {describe_seconds(health.late_seconds)} overdue. Run `manage.py pgbroker_doctor`."
@@ -193,11 +193,11 @@ def _schedule_lines(health: ScheduleHealth) -> list[str]:
         f"Occurrences: {health.made:,} created, {health.missed:,} missed, {health.skipped:,} skipped, "
         f"{counted(health.conflicts, 'duplicate')}, {counted(health.failures, 'failed attempt')}."
     )
-    seen = health.punctuality
-    if seen.count:
+    delays = health.punctuality
+    if delays.count:
         lines.append(
-            f"Delay in the last hour ({counted(seen.count, 'occurrence')}): median {seen.median_seconds:.1f} s, p95 "
-            f"{seen.p95_seconds:.1f} s, max {seen.longest_seconds:.1f} s."
+            f"Delay in the last hour ({counted(delays.count, 'occurrence')}): median {delays.median_seconds:.1f} s, "
+            f"p95 {delays.p95_seconds:.1f} s, max {delays.longest_seconds:.1f} s."
         )
     return lines
 

@@ -171,7 +171,7 @@ class Command(PrintableCommand):
             elif options["reload"]:
                 status = self._run_reloading(workers, processes, with_maintenance=not no_maintenance)
             elif processes is None and len(workers) == 1:
-                self._announce(workers[0], None, with_maintenance=not no_maintenance)
+                self._print_startup(workers[0], None, with_maintenance=not no_maintenance)
                 status = self._run_worker(workers[0], None, with_maintenance=not no_maintenance)
             else:
                 status = self._run_supervisor(
@@ -184,21 +184,21 @@ class Command(PrintableCommand):
         if status:
             sys.exit(status)
 
-    def _announce(self, options: WorkerOptions, processes: int | None, *, with_maintenance: bool) -> None:
+    def _print_startup(self, options: WorkerOptions, processes: int | None, *, with_maintenance: bool) -> None:
         """Check the connection budget and print the startup line."""
         budget = check_connections(options, processes or 1, with_maintenance=with_maintenance)
-        who = "worker" if processes is None else "supervisor"
+        label = "worker" if processes is None else "supervisor"
         size = options.describe_capacity()
         if processes is not None:
             size = f"{counted(processes, 'process', 'processes')}, each with {size}"
         where = f" in database {options.database!r}" if options.settings.has_several_databases else ""
         self.stdout.write(
-            f"pgbroker {who} {options.name}: {size} on {options.describe_queues()}{where}. {budget}. Stop it with "
+            f"pgbroker {label} {options.name}: {size} on {options.describe_queues()}{where}. {budget}. Stop it with "
             "Ctrl-C or SIGTERM."
         )
         self.stdout.flush()
         if warning := budget.warning():
-            self.stderr.write(self.style.WARNING(f"pgbroker {who} {options.name}: {warning}"))
+            self.stderr.write(self.style.WARNING(f"pgbroker {label} {options.name}: {warning}"))
 
     def _reporting(
         self, workers: Sequence[WorkerOptions], disconnect: Callable[[], None]
@@ -214,7 +214,7 @@ class Command(PrintableCommand):
         if self._health:
             self._health.require(total)
         for options in workers:
-            self._announce(options, processes, with_maintenance=with_maintenance)
+            self._print_startup(options, processes, with_maintenance=with_maintenance)
         set_title(f"pgbroker supervisor: {counted(total, 'worker')}")
         seen: set[int] = set()
         with self._reporting(workers, _close_connections):
@@ -242,27 +242,27 @@ class Command(PrintableCommand):
             repeat_command(self._argv), until_empty=workers[0].until_empty, processes=len(workers)
         )
         for options in workers:
-            self._announce(options, None, with_maintenance=with_maintenance)
+            self._print_startup(options, None, with_maintenance=with_maintenance)
         _close_connections()
         status = supervisor.run()
         self.stdout.write(f"pgbroker worker {workers[0].name} stopped.")
         return status
 
     def _run_worker(
-        self, options: WorkerOptions, place: Place | None, *, with_maintenance: bool, reports: bool = True
+        self, options: WorkerOptions, position: Place | None, *, with_maintenance: bool, reports: bool = True
     ) -> int:
-        who = f"pgbroker worker {place.number}/{place.processes}" if place else "pgbroker worker"
+        label = f"pgbroker worker {position.number}/{position.processes}" if position else "pgbroker worker"
         capacity = options.capacity
         queues = ",".join(share.name for share in options.queues)
 
-        def show(running: int, is_draining: bool) -> None:
+        def update_title(running: int, is_draining: bool) -> None:
             done = "draining, " if is_draining else ""
-            set_title(f"{who}: {queues}: {done}{running} of {capacity} running")
+            set_title(f"{label}: {queues}: {done}{running} of {capacity} running")
 
         load_lazy_modules()
-        worker = Worker(options, on_beat=show, on_expiry=lambda: os._exit(LEASES_NOT_KEPT))
-        if place:
-            follow_control_pipe(place.control_pipe, worker.stopping)
+        worker = Worker(options, on_beat=update_title, on_expiry=lambda: os._exit(LEASES_NOT_KEPT))
+        if position:
+            follow_control_pipe(position.control_pipe, worker.stopping)
         ended = threading.Event()
         runner = MaintenanceRunner(options.database, DUTIES, ended, label=options.name) if with_maintenance else None
         if runner:
@@ -271,7 +271,7 @@ class Command(PrintableCommand):
         # Only the supervisor can abort: a signal and a command on the control pipe may be the same request.
         with (
             answering(self._health, worker.health, exporter, self.stdout),
-            worker.stopping.on_signals(escalates=place is None),
+            worker.stopping.on_signals(escalates=position is None),
             self._reporting([options], connections.close_all) if reports else nullcontext(),
             job_log.enabled() if self._is_verbose else nullcontext(),
         ):
@@ -286,13 +286,13 @@ class Command(PrintableCommand):
             if runner and not status:
                 leave_samples(options.database, options.name)
             self.stdout.write(f"pgbroker worker {options.name} stopped.")
-        if place and worker.is_ordered_away:
+        if position and worker.is_ordered_away:
             status = ORDERED_AWAY
         if worker.left_running:
-            self._leave_at_once(status)
+            self._exit_immediately(status)
         return status
 
-    def _leave_at_once(self, status: int) -> NoReturn:
+    def _exit_immediately(self, status: int) -> NoReturn:
         """Exit without joining threads. Abandoned handlers may occupy threads that Python would wait for."""
         flush_announcements()
         exit_after(_FLUSH_SECONDS + exit_delay(), status)

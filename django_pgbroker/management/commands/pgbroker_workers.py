@@ -56,13 +56,15 @@ manage.py pgbroker_workers pause-queue bulk 12
             write_json(self.stdout, {"workers": [asdict(worker) for worker in workers]})
         else:
             rows = [_row(worker) for worker in workers]
-            write_rows(self.stdout, _HEAD, rows, empty="No workers are running.", spare=("version", "pid", "host"))
+            write_rows(
+                self.stdout, _HEAD, rows, empty="No workers are running.", optional_columns=("version", "pid", "host")
+            )
 
     def perform(self, options: Namespace, call: Call) -> None:
         ids = sorted(set(options.ids))
         errors = {WorkerNotFound: RefusalKind.NOT_FOUND, QueueNotServed: RefusalKind.WRONG_STATE}
         change = partial(apply_to_each, options.action, call, ids, errors)
-        self.carry_out(options, change, ResultText(options.action), is_many=len(ids) > 1)
+        self.run_action(options, change, ResultText(options.action), is_many=len(ids) > 1)
 
 
 def _row(worker: WorkerOverview) -> tuple[str, ...]:

@@ -25,9 +25,9 @@ _PAYLOAD_WARNING_BYTES = 2048
 _PAYLOAD_SAMPLE = 1000
 
 
-def examine_claim_latency(subject: Subject) -> Finding:
-    live = [worker.id for worker in list_workers(subject.database) if worker.presence is not Presence.LOST]
-    measured = Worker.objects.using(subject.database).filter(pk__in=live, claim_p99_seconds__isnull=False)
+def examine_claim_latency(context: Subject) -> Finding:
+    live = [worker.id for worker in list_workers(context.database) if worker.presence is not Presence.LOST]
+    measured = Worker.objects.using(context.database).filter(pk__in=live, claim_p99_seconds__isnull=False)
     seconds, name = max(measured.values_list("claim_p99_seconds", "name"), default=(None, None))
     figures = {"p99_seconds": seconds, "worker": name}
     if seconds is None:
@@ -41,8 +41,8 @@ def examine_claim_latency(subject: Subject) -> Finding:
     return Finding(level, summary, "" if level is Level.OK else remedy, figures)
 
 
-def examine_wal_rate(subject: Subject) -> Finding:
-    written, seconds = inspect_wal_rate(subject.gateway)
+def examine_wal_rate(context: Subject) -> Finding:
+    written, seconds = inspect_wal_rate(context.gateway)
     rate = round(written / seconds)
     summary = f"The server wrote {describe_bytes(rate)} of WAL per second over the last {describe_seconds(seconds)}."
     figures = {"bytes_per_second": rate, "seconds": seconds}
@@ -52,8 +52,8 @@ def examine_wal_rate(subject: Subject) -> Finding:
     return Finding(Level.WARNING, summary, remedy, figures)
 
 
-def examine_replication_lag(subject: Subject) -> Finding:
-    standbys = read_replication_lag(subject.gateway)
+def examine_replication_lag(context: Subject) -> Finding:
+    standbys = read_replication_lag(context.gateway)
     figures = {"standbys": [standby._asdict() for standby in standbys]}
     if not standbys:
         return Finding(Level.OK, "No standbys are connected.", figures=figures)
@@ -72,8 +72,8 @@ def examine_replication_lag(subject: Subject) -> Finding:
     return Finding(level, summary, "" if level is Level.OK else remedy, figures)
 
 
-def examine_payload_size(subject: Subject) -> Finding:
-    sizes = inspect_payload_sizes(subject.gateway, _PAYLOAD_SAMPLE)
+def examine_payload_size(context: Subject) -> Finding:
+    sizes = inspect_payload_sizes(context.gateway, _PAYLOAD_SAMPLE)
     if sizes.p95_bytes is None:
         return Finding(Level.OK, "There are no jobs to measure.", figures=sizes._asdict())
     summary = (
@@ -88,14 +88,14 @@ def examine_payload_size(subject: Subject) -> Finding:
     return Finding(Level.WARNING, summary, remedy, sizes._asdict())
 
 
-def examine_exit_signs(subject: Subject) -> Finding:
+def examine_exit_signs(context: Subject) -> Finding:
     """Report the signs that the queue is outgrowing PostgreSQL, named after the checks that explain them."""
     signs = {
-        "claim_latency": (examine_claim_latency(subject).figures["p99_seconds"] or 0) >= _CLAIM_EXIT_SECONDS,
-        "wal_rate": examine_wal_rate(subject).level is Level.WARNING,
-        "dead_rows": is_vacuum_behind(subject),
-        "connections": get_settings().is_pooled(subject.database) and examine_connections(subject).level is Level.ALARM,
-        "replication_lag": examine_replication_lag(subject).level in {Level.WARNING, Level.ALARM},
+        "claim_latency": (examine_claim_latency(context).figures["p99_seconds"] or 0) >= _CLAIM_EXIT_SECONDS,
+        "wal_rate": examine_wal_rate(context).level is Level.WARNING,
+        "dead_rows": is_vacuum_behind(context),
+        "connections": get_settings().is_pooled(context.database) and examine_connections(context).level is Level.ALARM,
+        "replication_lag": examine_replication_lag(context).level in {Level.WARNING, Level.ALARM},
     }
     present = [name for name, is_present in signs.items() if is_present]
     if not present:

@@ -6,9 +6,9 @@ from django_pgbroker.store.replication import find_lagging_sequences, inspect_pu
 _GUIDE = '"Back up, restore and replicate" in the documentation'
 
 
-def examine_restore(subject: Subject) -> Finding:
+def examine_restore(context: Subject) -> Finding:
     """Check that the sequences are ahead of the rows, which logical replication and partial restores don't ensure."""
-    lagging = find_lagging_sequences(subject.gateway)
+    lagging = find_lagging_sequences(context.gateway)
     figures = {"lagging_sequences": lagging}
     if lagging:
         return Finding(
@@ -25,9 +25,9 @@ def examine_restore(subject: Subject) -> Finding:
     )
 
 
-def examine_publications(subject: Subject) -> Finding:
+def examine_publications(context: Subject) -> Finding:
     """Check that no publication stops its subscribers at the next new partition, or blocks updates of jobs."""
-    publications = inspect_publications(subject.gateway)
+    publications = inspect_publications(context.gateway)
     figures = {"publications": [each._asdict() for each in publications]}
     if tables := sorted({table for each in publications for table in each.without_replica_identity}):
         return Finding(

@@ -110,17 +110,17 @@ def examine(using: str | None = None) -> Diagnosis:
     require_installed(database)
     gateway = open_gateway(database, "doctor", **_TIMEOUTS)
     try:
-        subject = Subject(database, gateway)
-        return Diagnosis({topic: _look(look, subject) for topic, look in EXAMINATIONS.items()})
+        context = Subject(database, gateway)
+        return Diagnosis({topic: _look(check, context) for topic, check in EXAMINATIONS.items()})
     finally:
         gateway.connection.close()
 
 
-def _look(look: Callable[[Subject], Finding], subject: Subject) -> Finding:
+def _look(check: Callable[[Subject], Finding], context: Subject) -> Finding:
     try:
-        return look(subject)
+        return check(context)
     except (psycopg.Error, DatabaseError) as error:
-        if subject.gateway.connection.closed:
+        if context.gateway.connection.closed:
             raise
         text = str(error).strip() or type(error).__name__
         return Finding(

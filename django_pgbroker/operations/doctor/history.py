@@ -29,24 +29,24 @@ _MANY_PARTITIONS = 60
 _OVERDUE_DAYS = 2
 
 
-def examine_partitions(subject: Subject) -> Finding:
+def examine_partitions(context: Subject) -> Finding:
     """Check that partitions exist for the coming days, and that there are not too many."""
-    now = inspect_server(subject.gateway).read_at
-    partitions = list_partitions(subject.gateway)
+    now = inspect_server(context.gateway).read_at
+    partitions = list_partitions(context.gateway)
     ahead = {parent: _days_ahead(partitions, parent, now) for parent in _PARENTS}
     counts = {parent: sum(each.parent == parent for each in partitions) for parent in _PARENTS}
     figures = {"days_ahead": ahead, "partitions": counts}
-    lowest, most = min(ahead.values()), max(counts.values())
-    summary = f"Partitions exist for the next {lowest:.1f} days; up to {most} per table."
-    if lowest < get_settings().partition_days_ahead - 1:
+    min_days, max_count = min(ahead.values()), max(counts.values())
+    summary = f"Partitions exist for the next {min_days:.1f} days; up to {max_count} per table."
+    if min_days < get_settings().partition_days_ahead - 1:
         return Finding(
-            Level.ALARM if lowest < 1 else Level.WARNING,
+            Level.ALARM if min_days < 1 else Level.WARNING,
             summary,
             "Partitions are not being created. Run `manage.py pgbroker_reaper --once` and check for errors. Its "
             "login must have the worker role of pgbroker_dbroles, or own the tables. See also the `duties` check.",
             figures,
         )
-    if most > _MANY_PARTITIONS:
+    if max_count > _MANY_PARTITIONS:
         return Finding(
             Level.WARNING,
             f"{summary} Every lookup by ID has to search all of them.",
@@ -57,9 +57,9 @@ def examine_partitions(subject: Subject) -> Finding:
     return Finding(Level.OK, summary, figures=figures)
 
 
-def examine_default_partitions(subject: Subject) -> Finding:
+def examine_default_partitions(context: Subject) -> Finding:
     """Check for rows that were inserted when no matching partition existed."""
-    found = count_default_rows(subject.gateway, get_settings().retention_days)
+    found = count_default_rows(context.gateway, get_settings().retention_days)
     total = sum(each.rows for each in found)
     figures = {each.parent: each.rows for each in found}
     if not total:
@@ -75,14 +75,14 @@ def examine_default_partitions(subject: Subject) -> Finding:
     )
 
 
-def examine_retention(subject: Subject) -> Finding:
+def examine_retention(context: Subject) -> Finding:
     """Check that old history is being deleted, and that the names in retention rules exist."""
     policy = get_settings().retention_policy
     days = policy.partition_days
-    overdue = find_old_partitions(subject.gateway, days + _OVERDUE_DAYS) if days else []
-    detached = find_detached_partitions(subject.gateway)
+    overdue = find_old_partitions(context.gateway, days + _OVERDUE_DAYS) if days else []
+    detached = find_detached_partitions(context.gateway)
     figures = {"retention_days": policy.days, "overdue": [each.name for each in overdue], "detached": list(detached)}
-    if policy != RetentionPolicy() and (holds := find_holds(subject.gateway)):
+    if policy != RetentionPolicy() and (holds := find_holds(context.gateway)):
         return Finding(
             Level.WARNING,
             f"Retention is paused for all tenants by {counted(len(holds), 'legal hold')}.",
@@ -98,14 +98,14 @@ def examine_retention(subject: Subject) -> Finding:
             "privilege. See also the `duties` check.",
             figures,
         )
-    if policy.audit_days and _has_older_audit_entry(subject, policy.audit_days + _OVERDUE_DAYS):
+    if policy.audit_days and _has_older_audit_entry(context, policy.audit_days + _OVERDUE_DAYS):
         return Finding(
             Level.WARNING,
             f"The audit log has entries older than {counted(policy.audit_days, 'day')}.",
             "Run `manage.py pgbroker_retention` with the workers' login to see the cause.",
             figures,
         )
-    if unknown := _list_unknown_names(subject, policy):
+    if unknown := _list_unknown_names(context, policy):
         return Finding(
             Level.WARNING,
             f"Retention rules refer to names that no job has used: {', '.join(unknown)}.",
@@ -121,27 +121,27 @@ def examine_retention(subject: Subject) -> Finding:
     return Finding(Level.OK, summary, figures=figures)
 
 
-def _has_older_audit_entry(subject: Subject, days: int) -> bool:
-    first = AuditEntry.objects.using(subject.database).order_by("id").values_list("occurred_at", flat=True).first()
-    return first is not None and first < read_clock(subject.database) - timedelta(days=days)
+def _has_older_audit_entry(context: Subject, days: int) -> bool:
+    first = AuditEntry.objects.using(context.database).order_by("id").values_list("occurred_at", flat=True).first()
+    return first is not None and first < read_clock(context.database) - timedelta(days=days)
 
 
-def _list_unknown_names(subject: Subject, policy: RetentionPolicy) -> list[str]:
+def _list_unknown_names(context: Subject, policy: RetentionPolicy) -> list[str]:
     return [
         f"{key} {name!r}"
         for key, model in (("queue", Queue), ("job_type", JobType), ("tenant", Tenant))
         for name in policy.list_names(key)
-        if not model.objects.using(subject.database).filter(name=name).exists()
+        if not model.objects.using(context.database).filter(name=name).exists()
     ]
 
 
 def _days_ahead(partitions: Iterable[Partition], parent: str, now: datetime) -> float:
     """Return the number of days from now that the partitions cover without a gap."""
-    reach = now
+    covered_until = now
     for each in sorted(
         (each for each in partitions if each.parent == parent and not each.is_default),
         key=lambda each: each.lower.timestamp() if each.lower else float("-inf"),
     ):
-        if (each.lower is None or each.lower <= reach) and (each.upper is None or each.upper > reach):
-            reach = each.upper or datetime.max.replace(tzinfo=now.tzinfo)
-    return (reach - now).total_seconds() / 86_400
+        if (each.lower is None or each.lower <= covered_until) and (each.upper is None or each.upper > covered_until):
+            covered_until = each.upper or datetime.max.replace(tzinfo=now.tzinfo)
+    return (covered_until - now).total_seconds() / 86_400

@@ -7,9 +7,9 @@ from django_pgbroker.operations.doctor.finding import Finding, Level, Subject
 from django_pgbroker.store.database_roles import inspect_access
 
 
-def examine_isolation(subject: Subject) -> Finding:
+def examine_isolation(context: Subject) -> Finding:
     """Check that ``TENANCY``, the policies and this login agree, and that the roles are as declared."""
-    access, tenancy = inspect_access(subject.gateway), get_settings().tenancy
+    access, tenancy = inspect_access(context.gateway), get_settings().tenancy
     figures = {"tenancy": tenancy, **access._asdict()}
     if problem := access.explain_hidden_rows(tenancy=tenancy):
         return Finding(Level.WARNING if tenancy else Level.ALARM, *problem, figures)
@@ -25,7 +25,7 @@ def examine_isolation(subject: Subject) -> Finding:
         )
     if access.prefix is None:
         return Finding(Level.OK, "Tenant isolation and database roles are not in use.", figures=figures)
-    if found := compare_roles(subject.database).list_differences():
+    if found := compare_roles(context.database).list_differences():
         summary = f"The database roles have {counted(len(found), 'problem')}. {found[0].message}"
         return Finding(Level.WARNING, summary, "Run `manage.py pgbroker_dbroles check`.", figures)
     summary = f"The database roles are correct, and row-level security is {'on' if access.has_rls else 'off'}."

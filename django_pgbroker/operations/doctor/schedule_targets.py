@@ -57,20 +57,23 @@ class _Obstacles(NamedTuple):
     unknown_types: dict[str, list[str]]
     paused_queues: dict[str, list[str]]
     unserved_queues: dict[str, list[str]]
-    untaken: dict[tuple[str, str], list[str]]
+    unserved_types: dict[tuple[str, str], list[str]]
 
 
-def examine_schedule_targets(subject: Subject) -> Finding:
-    aims = list(dict.fromkeys(_list_aims(subject.database)))
-    services = _read_services(subject.database, {each.job_type for each in aims})
-    found = _find_obstacles(aims, services, _find_paused(subject.database, aims))
-    told = list(_tell(found))
-    figures = _write_figures(found)
-    if not told:
+def examine_schedule_targets(context: Subject) -> Finding:
+    jobs = list(dict.fromkeys(_list_aims(context.database)))
+    workers = _read_services(context.database, {each.job_type for each in jobs})
+    problems = _find_obstacles(jobs, workers, _find_paused(context.database, jobs))
+    descriptions = list(_tell(problems))
+    figures = _write_figures(problems)
+    if not descriptions:
         return Finding(Level.OK, "No enabled schedule targets a paused queue or lacks a worker.", figures=figures)
-    more = f"; and {len(told) - 3:,} more" if len(told) > 3 else ""
+    more = f"; and {len(descriptions) - 3:,} more" if len(descriptions) > 3 else ""
     return Finding(
-        Level.WARNING, f"Some schedules create jobs that won't run: {'; '.join(told[:3])}{more}.", _REMEDY, figures
+        Level.WARNING,
+        f"Some schedules create jobs that won't run: {'; '.join(descriptions[:3])}{more}.",
+        _REMEDY,
+        figures,
     )
 
 
@@ -120,59 +123,59 @@ def _read_services(database: str, wanted: Iterable[str]) -> list[_Service]:
     ]
 
 
-def _find_paused(database: str, aims: Iterable[_Aim]) -> frozenset[str]:
-    queues = {each.queue for each in aims if each.queue is not None}
+def _find_paused(database: str, jobs: Iterable[_Aim]) -> frozenset[str]:
+    queues = {each.queue for each in jobs if each.queue is not None}
     paused = Queue.objects.using(database).filter(paused_at__isnull=False, name__in=queues)
     return frozenset(paused.values_list("name", flat=True))
 
 
-def _find_obstacles(aims: Iterable[_Aim], services: Sequence[_Service], paused: frozenset[str]) -> _Obstacles:
+def _find_obstacles(jobs: Iterable[_Aim], workers: Sequence[_Service], paused: frozenset[str]) -> _Obstacles:
     """Ignore missing workers if there are no live workers at all, because the ``workers`` check reports that."""
-    found = _Obstacles(defaultdict(list), defaultdict(list), defaultdict(list), defaultdict(list))
-    taken = {name for each in services for name in each.job_types}
-    served = {name for each in services for name in each.queues}
-    for each in aims:
-        if services and each.job_type not in taken:
-            _add(found.unknown_types, each.job_type, each)
+    problems = _Obstacles(defaultdict(list), defaultdict(list), defaultdict(list), defaultdict(list))
+    handled = {name for each in workers for name in each.job_types}
+    served = {name for each in workers for name in each.queues}
+    for each in jobs:
+        if workers and each.job_type not in handled:
+            _add(problems.unknown_types, each.job_type, each)
         if each.queue is None:
             continue
         if each.queue in paused:
-            _add(found.paused_queues, each.queue, each)
-        elif services and each.is_soon and each.queue not in served:
-            _add(found.unserved_queues, each.queue, each)
-        elif services and each.is_soon and each.job_type in taken and not _is_taken(each, services):
-            _add(found.untaken, (each.queue, each.job_type), each)
-    return found
+            _add(problems.paused_queues, each.queue, each)
+        elif workers and each.is_soon and each.queue not in served:
+            _add(problems.unserved_queues, each.queue, each)
+        elif workers and each.is_soon and each.job_type in handled and not _is_taken(each, workers):
+            _add(problems.unserved_types, (each.queue, each.job_type), each)
+    return problems
 
 
-def _is_taken(aim: _Aim, services: Iterable[_Service]) -> bool:
-    return any(aim.queue in each.queues and aim.job_type in each.job_types for each in services)
+def _is_taken(job: _Aim, workers: Iterable[_Service]) -> bool:
+    return any(job.queue in each.queues and job.job_type in each.job_types for each in workers)
 
 
-def _add[Key](obstacle: dict[Key, list[str]], key: Key, aim: _Aim) -> None:
-    if aim.schedule not in obstacle[key][-1:]:
-        obstacle[key].append(aim.schedule)
+def _add[Key](by_key: dict[Key, list[str]], key: Key, job: _Aim) -> None:
+    if job.schedule not in by_key[key][-1:]:
+        by_key[key].append(job.schedule)
 
 
-def _tell(found: _Obstacles) -> Iterator[str]:
-    for name, names in sorted(found.unknown_types.items()):
+def _tell(problems: _Obstacles) -> Iterator[str]:
+    for name, names in sorted(problems.unknown_types.items()):
         yield f"no live worker handles {name} ({_name_some(names)})"
-    for name, names in sorted(found.unserved_queues.items()):
+    for name, names in sorted(problems.unserved_queues.items()):
         yield f"no live worker serves queue {name} ({_name_some(names)})"
-    for (queue, job_type), names in sorted(found.untaken.items()):
+    for (queue, job_type), names in sorted(problems.unserved_types.items()):
         yield f"no live worker handles {job_type} in queue {queue} ({_name_some(names)})"
-    for name, names in sorted(found.paused_queues.items()):
+    for name, names in sorted(problems.paused_queues.items()):
         yield f"queue {name} is paused ({_name_some(names)})"
 
 
-def _write_figures(found: _Obstacles) -> dict[str, Any]:
+def _write_figures(problems: _Obstacles) -> dict[str, Any]:
     return {
-        "unknown_types": _cut(found.unknown_types),
-        "paused_queues": _cut(found.paused_queues),
-        "unserved_queues": _cut(found.unserved_queues),
+        "unknown_types": _cut(problems.unknown_types),
+        "paused_queues": _cut(problems.paused_queues),
+        "unserved_queues": _cut(problems.unserved_queues),
         "untaken": [
             {"queue": queue, "job_type": job_type, "schedules": names[:_MAX_NAMED]}
-            for (queue, job_type), names in sorted(found.untaken.items())
+            for (queue, job_type), names in sorted(problems.unserved_types.items())
         ],
     }
 

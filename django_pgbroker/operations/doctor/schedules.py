@@ -26,10 +26,10 @@ _ALARM_AFTER = timedelta(minutes=5)
 _MAX_NAMED = 100
 
 
-def examine_schedules(subject: Subject) -> Finding:
+def examine_schedules(context: Subject) -> Finding:
     """Check that a scheduler is processing the due schedules."""
-    health = read_schedule_health(subject.database)
-    late = list(_list_late(subject.database))
+    health = read_schedule_health(context.database)
+    late = list(_list_late(context.database))
     figures = {
         "standings": dict(health.standings),
         "late": [
@@ -37,8 +37,10 @@ def examine_schedules(subject: Subject) -> Finding:
         ],
     }
     if not late:
-        told = ", ".join(f"{count:,} {word}" for word, count in health.standings.items() if count)
-        return Finding(Level.OK, f"No schedules are late ({told})." if told else "No schedules yet.", figures=figures)
+        summary = ", ".join(f"{count:,} {status}" for status, count in health.standings.items() if count)
+        return Finding(
+            Level.OK, f"No schedules are late ({summary})." if summary else "No schedules yet.", figures=figures
+        )
     more = "" if len(late) < _MAX_NAMED else "At least "
     return Finding(
         judge(_waited(late[0]), LATE_AFTER.total_seconds(), _ALARM_AFTER.total_seconds()),
@@ -50,9 +52,9 @@ def examine_schedules(subject: Subject) -> Finding:
     )
 
 
-def examine_failing_schedules(subject: Subject) -> Finding:
+def examine_failing_schedules(context: Subject) -> Finding:
     """Check for schedules whose occurrences cannot be created."""
-    active = Schedule.objects.using(subject.database).active().select_related("tenant")
+    active = Schedule.objects.using(context.database).active().select_related("tenant")
     failing = list(active.filter(failures__gt=0).order_by("name", "pk")[:_MAX_NAMED])
     figures = {
         "failing": [
@@ -80,8 +82,8 @@ def examine_failing_schedules(subject: Subject) -> Finding:
     )
 
 
-def examine_declared_schedules(subject: Subject) -> Finding:
-    return compare_declared_schedules(subject.database)
+def examine_declared_schedules(context: Subject) -> Finding:
+    return compare_declared_schedules(context.database)
 
 
 def compare_declared_schedules(database: str) -> Finding:
@@ -96,19 +98,19 @@ def compare_declared_schedules(database: str) -> Finding:
             Level.WARNING, f"Schedules cannot be synced: {error}", "Fix the schedule declaration in your code."
         )
     owner = settings.schedule_owner
-    faults = list(_compare(declared, _find_known(database, declared, owner), owner))
-    figures = {"declared": len(declared), "faults": [each._asdict() for each in faults]}
-    if not faults:
-        told = (
+    differences = list(_compare(declared, _find_known(database, declared, owner), owner))
+    figures = {"declared": len(declared), "faults": [each._asdict() for each in differences]}
+    if not differences:
+        summary = (
             f"{counted(len(declared), 'declared schedule is', 'declared schedules are')} in sync."
             if declared
             else "No schedules are declared in code."
         )
-        return Finding(Level.OK, told, figures=figures)
+        return Finding(Level.OK, summary, figures=figures)
     return Finding(
         Level.WARNING,
-        f"{counted(len(faults), 'schedule is', 'schedules are')} out of sync. {faults[0].name!r}: "
-        f"{faults[0].why.removesuffix('.')}.",
+        f"{counted(len(differences), 'schedule is', 'schedules are')} out of sync. {differences[0].name!r}: "
+        f"{differences[0].why.removesuffix('.')}.",
         "Run `manage.py pgbroker_schedules sync` from the same code version as your workers. It reports any "
         "schedules it can't sync.",
         figures,
@@ -148,8 +150,8 @@ def _compare(
 ) -> Iterator[_Fault]:
     wanted = {(each.tenant, each.name) for each in declared}
     for each in declared:
-        if (why := _find_difference(each, known.get((each.tenant, each.name)), owner)) is not None:
-            yield _Fault(each.tenant, each.name, why)
+        if (reason := _find_difference(each, known.get((each.tenant, each.name)), owner)) is not None:
+            yield _Fault(each.tenant, each.name, reason)
     for (tenant, name), row in known.items():
         if (tenant, name) not in wanted and row.owner == owner and row.removed_at is None:
             yield _Fault(tenant, name, "removed from the code but not from the database")

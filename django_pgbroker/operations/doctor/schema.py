@@ -77,9 +77,9 @@ EXPECTED_INDEXES = {
 _NO_MORE_INDEXES = ("job", "job_payload")
 
 
-def examine_migrations(subject: Subject) -> Finding:
+def examine_migrations(context: Subject) -> Finding:
     """Check that the applied migrations match this code."""
-    state = read_migration_state(subject.database)
+    state = read_migration_state(context.database)
     figures = {"missing": list(state.missing), "unknown": list(state.unknown)}
     if state.is_switched_off:
         return Finding(Level.UNSEEN, "django_pgbroker migrations are disabled in MIGRATION_MODULES.", figures=figures)
@@ -87,7 +87,7 @@ def examine_migrations(subject: Subject) -> Finding:
         return Finding(
             Level.ALARM,
             f"Unapplied migrations: {', '.join(state.missing)}.",
-            f"Run `manage.py migrate django_pgbroker --database {subject.database}` before you start the new workers.",
+            f"Run `manage.py migrate django_pgbroker --database {context.database}` before you start the new workers.",
             figures,
         )
     if state.unknown:
@@ -100,9 +100,9 @@ def examine_migrations(subject: Subject) -> Finding:
     return Finding(Level.OK, "All migrations are applied.", figures=figures)
 
 
-def examine_indexes(subject: Subject) -> Finding:
+def examine_indexes(context: Subject) -> Finding:
     """Check that the expected indexes exist and are valid, and that the hot tables have no others."""
-    found = inspect_indexes(subject.gateway)
+    found = inspect_indexes(context.gateway)
     by_table: dict[str, set[str]] = {}
     for index in found:
         by_table.setdefault(index.table, set()).add(index.name)
@@ -137,24 +137,24 @@ def examine_indexes(subject: Subject) -> Finding:
     )
 
 
-def examine_claim_plan(subject: Subject) -> Finding:
+def examine_claim_plan(context: Subject) -> Finding:
     """Check that the claim query uses its index under the planner settings of a worker's connection."""
-    queue = find_busiest_queue(subject.gateway)
+    queue = find_busiest_queue(context.gateway)
     queue_id, name = (queue[0], f"queue {queue[1]}") if queue else (0, "no queues yet")
     figures: dict[str, list[dict[str, str | None]]] = {}
-    astray = []
+    bad_plans = []
     for mode in ("force_custom_plan", "force_generic_plan"):
-        nodes = plan_claim(subject.gateway, queue_id, mode)
+        nodes = plan_claim(context.gateway, queue_id, mode)
         figures[mode] = [node._asdict() for node in nodes]
-        is_right = any(node.index_name == "job_claim" for node in nodes)
+        uses_index = any(node.index_name == "job_claim" for node in nodes)
         scans = [node.table for node in nodes if node.kind == "Seq Scan" and node.table.startswith("job")]
-        if scans or not is_right:
-            astray.append(mode.removeprefix("force_").replace("_", " "))
-    if astray:
+        if scans or not uses_index:
+            bad_plans.append(mode.removeprefix("force_").replace("_", " "))
+    if bad_plans:
         return Finding(
             Level.ALARM,
             f"The claim query ({name}) scans all jobs instead of using the job_claim index in the "
-            f"{' and the '.join(astray)}.",
+            f"{' and the '.join(bad_plans)}.",
             "See the `indexes` check, then run `ANALYZE pgbroker.job;` as the owner. "
             "Also review planner settings for this role "
             "and database, such as enable_indexscan and random_page_cost.",

@@ -9,9 +9,9 @@ _KEPT_WARNING = 10 * 1024**3
 _KEPT_ALARM = 100 * 1024**3
 
 
-def examine_server_settings(subject: Subject) -> Finding:
+def examine_server_settings(context: Subject) -> Finding:
     """Check that commits are durable and autovacuum is on."""
-    return judge_settings(inspect_server(subject.gateway))
+    return judge_settings(inspect_server(context.gateway))
 
 
 def judge_settings(server: ServerFigures) -> Finding:
@@ -52,9 +52,9 @@ def judge_settings(server: ServerFigures) -> Finding:
     return Finding(Level.OK, f"PostgreSQL {server.version}: commits are durable, autovacuum is on.", figures=figures)
 
 
-def examine_notify_queue(subject: Subject) -> Finding:
+def examine_notify_queue(context: Subject) -> Finding:
     """Check the usage of the server's notification queue. When it is full, every NOTIFY fails."""
-    return judge_notify_queue(inspect_server(subject.gateway))
+    return judge_notify_queue(inspect_server(context.gateway))
 
 
 def judge_notify_queue(server: ServerFigures) -> Finding:
@@ -73,25 +73,25 @@ def judge_notify_queue(server: ServerFigures) -> Finding:
     )
 
 
-def examine_replication_slots(subject: Subject) -> Finding:
+def examine_replication_slots(context: Subject) -> Finding:
     """Check for a replication slot that retains enough WAL to fill the disk."""
-    slots = inspect_slots(subject.gateway)
+    slots = inspect_slots(context.gateway)
     figures = {"slots": [slot._asdict() for slot in slots]}
     if not slots:
         return Finding(Level.OK, "No replication slots.", figures=figures)
-    dearest = slots[0]
+    largest = slots[0]
     broken = [slot.name for slot in slots if slot.wal_status in ("unreserved", "lost")]
     level = max(
-        judge(dearest.kept_bytes, _KEPT_WARNING, _KEPT_ALARM),
+        judge(largest.kept_bytes, _KEPT_WARNING, _KEPT_ALARM),
         Level.WARNING if broken else Level.OK,
         key=SEVERITY.index,
     )
-    use = "active" if dearest.is_active else "inactive"
+    use = "active" if largest.is_active else "inactive"
     return Finding(
         level,
         (
-            f"{counted(len(slots), 'replication slot')}. {dearest.name} ({use}) retains "
-            f"{describe_bytes(dearest.kept_bytes)} of WAL"
+            f"{counted(len(slots), 'replication slot')}. {largest.name} ({use}) retains "
+            f"{describe_bytes(largest.kept_bytes)} of WAL"
         )
         + (f". Required WAL is lost or about to be lost for: {', '.join(broken)}." if broken else "."),
         ""
@@ -104,9 +104,9 @@ def examine_replication_slots(subject: Subject) -> Finding:
     )
 
 
-def examine_rights(subject: Subject) -> Finding:
+def examine_rights(context: Subject) -> Finding:
     """Check that this role can see enough statistics for the other checks to be complete."""
-    server = inspect_server(subject.gateway)
+    server = inspect_server(context.gateway)
     figures = {"role": server.role, "sees_all": server.sees_all}
     if server.sees_all:
         return Finding(Level.OK, f"Role {server.role} can see all sessions.", figures=figures)

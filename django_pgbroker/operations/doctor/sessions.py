@@ -24,9 +24,9 @@ _REMEDIES = {
 }
 
 
-def examine_horizon(subject: Subject) -> Finding:
+def examine_horizon(context: Subject) -> Finding:
     """Find the oldest snapshot that keeps vacuum from removing dead rows."""
-    holders = inspect_horizon(subject.gateway)
+    holders = inspect_horizon(context.gateway)
     figures = {"holders": [holder._asdict() for holder in holders]}
     if not holders:
         return Finding(Level.OK, "No old snapshots are blocking vacuum.", figures=figures)
@@ -43,9 +43,9 @@ def examine_horizon(subject: Subject) -> Finding:
     )
 
 
-def examine_lock_waits(subject: Subject) -> Finding:
+def examine_lock_waits(context: Subject) -> Finding:
     """Check for sessions that are waiting for locks on the tables of django_pgbroker."""
-    waits = inspect_lock_waits(subject.gateway)
+    waits = inspect_lock_waits(context.gateway)
     figures = {"waits": [wait._asdict() for wait in waits]}
     if not waits:
         return Finding(Level.OK, "No sessions are waiting for locks on pgbroker tables.", figures=figures)
@@ -66,9 +66,9 @@ def examine_lock_waits(subject: Subject) -> Finding:
     )
 
 
-def examine_connections(subject: Subject) -> Finding:
+def examine_connections(context: Subject) -> Finding:
     """Check how close the number of connections is to the server's limits."""
-    found = inspect_connections(subject.gateway)
+    found = inspect_connections(context.gateway)
     usable = max(found.allowed - found.reserved, 1)
     shares = [found.used / usable]
     if found.allowed_here:

@@ -24,9 +24,9 @@ _MAX_NAMED = 100
 _MAX_EXAMINED = 10_000
 
 
-def examine_silent_schedules(subject: Subject) -> Finding:
+def examine_silent_schedules(context: Subject) -> Finding:
     """Check for schedules that are stalled because they ran while the database's clock was ahead."""
-    silent = list(islice(_list_silent(subject.database), _MAX_NAMED))
+    stalled = list(islice(_list_silent(context.database), _MAX_NAMED))
     figures = {
         "silent": [
             {
@@ -37,16 +37,16 @@ def examine_silent_schedules(subject: Subject) -> Finding:
                 "failed_at": each.failed_at,
                 "wakes_at": each.wake_at,
             }
-            for each in silent
+            for each in stalled
         ]
     }
-    if not silent:
+    if not stalled:
         return Finding(Level.OK, "No schedules are stalled by a clock change.", figures=figures)
-    first = silent[0]
-    more = "" if len(silent) < _MAX_NAMED else "At least "
+    first = stalled[0]
+    more = "" if len(stalled) < _MAX_NAMED else "At least "
     return Finding(
         Level.WARNING,
-        f"{more}{counted(len(silent), 'schedule is', 'schedules are')} stalled after running while the database clock "
+        f"{more}{counted(len(stalled), 'schedule is', 'schedules are')} stalled after running while the database clock "
         f"was ahead. {first.name!r} {_tell_until(first)}.",
         "Run `pgbroker_schedules disable` and then `enable` on each schedule to restart it from now. Backfill any "
         "missed occurrences you need.",
@@ -61,8 +61,8 @@ def _list_silent(database: str) -> Iterator[Any]:
 def _list_ahead(database: str) -> QuerySet[Any, Any]:
     """Return schedules with future timestamps. ``last_run_at`` is ignored, because re-enabling doesn't reset it."""
     ahead = Clock() + _AHEAD
-    noted = Q(counts_from__gt=ahead) | Q(failures__gt=0, failed_at__gt=ahead)
-    schedules = Schedule.objects.using(database).active().filter(noted)
+    in_future = Q(counts_from__gt=ahead) | Q(failures__gt=0, failed_at__gt=ahead)
+    schedules = Schedule.objects.using(database).active().filter(in_future)
     listed: QuerySet[Any, Any] = schedules.select_related("tenant").annotate(read_at=Clock())
     return listed.order_by("-counts_from", "pk")
 

@@ -23,9 +23,9 @@ _VACUUM_WARNING_SECONDS = 600
 _VACUUM_ALARM_SECONDS = 3600
 
 
-def examine_dead_rows(subject: Subject) -> Finding:
+def examine_dead_rows(context: Subject) -> Finding:
     """Check that autovacuum keeps up with the hot tables."""
-    hot = [table for table in inspect_tables(subject.gateway) if table.name in HOT_TABLES]
+    hot = [table for table in inspect_tables(context.gateway) if table.name in HOT_TABLES]
     figures = {
         table.name: {
             "live": table.live,
@@ -36,12 +36,12 @@ def examine_dead_rows(subject: Subject) -> Finding:
         }
         for table in hot
     }
-    neglected = [table.name for table in hot if not table.is_looked_after]
-    if neglected:
+    disabled = [table.name for table in hot if not table.is_looked_after]
+    if disabled:
         return Finding(
             Level.ALARM,
-            f"Autovacuum is disabled for {', '.join(neglected)}.",
-            f"As the owner, run `ALTER TABLE pgbroker.{neglected[0]} RESET (autovacuum_enabled);`.",
+            f"Autovacuum is disabled for {', '.join(disabled)}.",
+            f"As the owner, run `ALTER TABLE pgbroker.{disabled[0]} RESET (autovacuum_enabled);`.",
             figures,
         )
     worst = max(hot, key=lambda table: (SEVERITY.index(_judge_dead(table)), table.dead))
@@ -62,9 +62,9 @@ def examine_dead_rows(subject: Subject) -> Finding:
     )
 
 
-def examine_sizes(subject: Subject) -> Finding:
+def examine_sizes(context: Subject) -> Finding:
     """Report the size of the tables on disk, and check them for bloat."""
-    tables = inspect_tables(subject.gateway)
+    tables = inspect_tables(context.gateway)
     groups: dict[str, dict[str, Any]] = {}
     for table in tables:
         group = groups.setdefault(_group(table), dict.fromkeys(("table_bytes", "toast_bytes", "index_bytes"), 0))
@@ -77,7 +77,7 @@ def examine_sizes(subject: Subject) -> Finding:
         f"The tables use {describe_bytes(sum(sizes.values()))}, including "
         f"{describe_bytes(sum(table.toast_bytes for table in tables))} of TOAST. Largest: "
     ) + ", ".join(f"{name} {describe_bytes(sizes[name])}" for name in largest)
-    estimates = read_tables(subject.gateway)
+    estimates = read_tables(context.gateway)
     ratios = {table.name: table.bloat_ratio for table in estimates}
     figures = {name: group | {"bloat_ratio": ratios.get(name)} for name, group in groups.items()}
     worst = max(estimates, key=lambda table: table.bloat_ratio or 0)
@@ -94,9 +94,9 @@ def examine_sizes(subject: Subject) -> Finding:
     )
 
 
-def examine_index_bloat(subject: Subject) -> Finding:
-    indexes = read_hot_indexes(subject.gateway)
-    leftovers = find_leftover_indexes(subject.gateway)
+def examine_index_bloat(context: Subject) -> Finding:
+    indexes = read_hot_indexes(context.gateway)
+    leftovers = find_leftover_indexes(context.gateway)
     figures = {
         "indexes": [index._asdict() | {"bloat_ratio": index.bloat_ratio} for index in indexes],
         "leftovers": leftovers,
@@ -117,8 +117,8 @@ def examine_index_bloat(subject: Subject) -> Finding:
     )
 
 
-def examine_vacuums(subject: Subject) -> Finding:
-    vacuums = read_vacuums(subject.gateway)
+def examine_vacuums(context: Subject) -> Finding:
+    vacuums = read_vacuums(context.gateway)
     figures = {"vacuums": [vacuum._asdict() for vacuum in vacuums]}
     if not vacuums:
         return Finding(Level.OK, "No vacuum is running on pgbroker tables.", figures=figures)
@@ -135,19 +135,19 @@ def examine_vacuums(subject: Subject) -> Finding:
     )
 
 
-def is_vacuum_behind(subject: Subject) -> bool:
+def is_vacuum_behind(context: Subject) -> bool:
     """Require many dead rows as well as a high share, because a nearly empty queue always has a high share."""
     return any(
         _judge_dead(table) is not Level.OK and table.dead > _DEAD_EXIT_SHARE * (table.live + table.dead)
-        for table in inspect_tables(subject.gateway)
+        for table in inspect_tables(context.gateway)
         if table.name in HOT_TABLES
     )
 
 
-def examine_wraparound(subject: Subject) -> Finding:
+def examine_wraparound(context: Subject) -> Finding:
     """Check the distance to transaction ID wraparound. At an age of two billion, PostgreSQL refuses writes."""
-    oldest = max(inspect_tables(subject.gateway), key=lambda table: table.transaction_age)
-    return judge_wraparound(inspect_server(subject.gateway), oldest)
+    oldest = max(inspect_tables(context.gateway), key=lambda table: table.transaction_age)
+    return judge_wraparound(inspect_server(context.gateway), oldest)
 
 
 def judge_wraparound(server: ServerFigures, oldest: TableFigures) -> Finding:

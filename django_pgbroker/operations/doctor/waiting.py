@@ -14,9 +14,9 @@ from django_pgbroker.store.doctor import HEAD, find_held_dependants, find_quaran
 _MOST = 10_000
 
 
-def examine_held_jobs(subject: Subject, most: int = _MOST) -> Finding:
+def examine_held_jobs(context: Subject, limit: int = _MOST) -> Finding:
     """Check for jobs that are held by a failed dependency."""
-    held, has_more = find_held_dependants(subject.gateway, most)
+    held, has_more = find_held_dependants(context.gateway, limit)
     figures = {"held": len(held), "jobs": list(held)[:HEAD], "has_more": has_more}
     if held:
         first = min(held)
@@ -31,17 +31,17 @@ def examine_held_jobs(subject: Subject, most: int = _MOST) -> Finding:
     if has_more:
         return Finding(
             Level.UNSEEN,
-            f"Checked only the first {counted(most, 'held job')} and found none still held.",
+            f"Checked only the first {counted(limit, 'held job')} and found none still held.",
             "Search the log for job.held, and run `manage.py pgbroker_jobs list --state blocked`.",
             figures,
         )
     return Finding(Level.OK, "No jobs are held by a failed dependency.", figures=figures)
 
 
-def examine_deadlocks(subject: Subject) -> Finding:
+def examine_deadlocks(context: Subject) -> Finding:
     """Check whether a job depends on a job that is behind it in a sequence, directly or through others."""
     try:
-        TopologicalSorter(find_sequence_waits(subject.gateway, _MOST)).prepare()
+        TopologicalSorter(find_sequence_waits(context.gateway, _MOST)).prepare()
     except CycleError as error:
         cycle = error.args[1][:0:-1]  # Each waits for the next, and the last for the first.
         first = min(each for each in cycle if each > 0)
@@ -58,21 +58,21 @@ def examine_deadlocks(subject: Subject) -> Finding:
     return Finding(Level.OK, "No jobs are deadlocked by a sequence key.", figures={"jobs": []})
 
 
-def examine_quarantine(subject: Subject) -> Finding:
+def examine_quarantine(context: Subject) -> Finding:
     """Check for quarantined job types and jobs."""
-    quarantined = JobType.objects.using(subject.database).filter(quarantined_at__isnull=False)
+    quarantined = JobType.objects.using(context.database).filter(quarantined_at__isnull=False)
     types = sorted(quarantined.values_list("name", flat=True))
-    jobs = find_quarantined_jobs(subject.gateway, _MOST)
+    jobs = find_quarantined_jobs(context.gateway, _MOST)
     has_more = len(jobs) >= _MOST
     figures = {"job_types": types, "quarantined": len(jobs), "jobs": jobs[:HEAD], "has_more": has_more}
     if not (types or jobs):
         return Finding(Level.OK, "No jobs or job types are quarantined.", figures=figures)
-    said, remedies = [], []
+    sentences, remedies = [], []
     if types:
-        said.append(f"{counted(len(types), 'job type is', 'job types are')} quarantined (first: {types[0]}).")
+        sentences.append(f"{counted(len(types), 'job type is', 'job types are')} quarantined (first: {types[0]}).")
         remedies.append(f"After you fix the job type, run `manage.py pgbroker_types release {quote(types[0])}`.")
     if jobs:
-        said.append(
+        sentences.append(
             f"{'At least ' if has_more else ''}{counted(len(jobs), 'job is', 'jobs are')} quarantined for crashing "
             f"workers or for a quarantined error (first: job {jobs[0]})."
         )
@@ -80,15 +80,15 @@ def examine_quarantine(subject: Subject) -> Finding:
             f"To see the cause, run `manage.py pgbroker_jobs show {jobs[0]}`. Then cancel the job, or fix the cause "
             f"and run `manage.py pgbroker_jobs release {jobs[0]}`."
         )
-    return Finding(Level.WARNING, " ".join(said), " ".join(remedies), figures)
+    return Finding(Level.WARNING, " ".join(sentences), " ".join(remedies), figures)
 
 
-def examine_limits(subject: Subject) -> Finding:
+def examine_limits(context: Subject) -> Finding:
     """Check whether jobs are waiting for a concurrency limit of 0."""
-    busy_queues = set(Queue.objects.using(subject.database).filter(pending_count__gt=0).values_list("pk", flat=True))
+    busy_queues = set(Queue.objects.using(context.database).filter(pending_count__gt=0).values_list("pk", flat=True))
     names = [
         each.limit.name
-        for each in read_usage(Limit.objects.using(subject.database).filter(maximum=0), using=subject.database)
+        for each in read_usage(Limit.objects.using(context.database).filter(maximum=0), using=context.database)
         if each.parked.number or (each.scope is LimitScope.QUEUE and each.limit.target_id in busy_queues)
     ]
     figures = {"limits": names}

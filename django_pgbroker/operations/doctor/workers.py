@@ -16,9 +16,9 @@ _SKEW_WARNING_SECONDS = 2.0
 _SKEW_ALARM_SECONDS = 60.0
 
 
-def examine_workers(subject: Subject) -> Finding:
+def examine_workers(context: Subject) -> Finding:
     """Check that workers are running, and that none were lost in the last hour."""
-    overview = read_overview(subject.database)
+    overview = read_overview(context.database)
     lost = [worker for worker in overview.workers if worker.presence is Presence.LOST]
     live = len(overview.workers) - len(lost)
     waiting = any(queue.pending for queue in overview.queues)
@@ -51,9 +51,9 @@ def examine_workers(subject: Subject) -> Finding:
     )
 
 
-def examine_duties(subject: Subject) -> Finding:
+def examine_duties(context: Subject) -> Finding:
     """Check that maintenance tasks are running, judging by the age of the queue samples."""
-    queues = read_overview(subject.database).queues
+    queues = read_overview(context.database).queues
     stale = [queue.name for queue in queues if queue.is_stale]
     figures = {"stale_queues": stale}
     if not queues:
@@ -82,9 +82,9 @@ def examine_duties(subject: Subject) -> Finding:
     )
 
 
-def examine_unknown_types(subject: Subject) -> Finding:
+def examine_unknown_types(context: Subject) -> Finding:
     """Check for waiting jobs of a type that no live worker handles."""
-    unknown = read_overview(subject.database).unknown_types
+    unknown = read_overview(context.database).unknown_types
     figures = {each.name: each.waiting for each in unknown}
     if not unknown:
         return Finding(Level.OK, "No waiting jobs have an unknown type.", figures=figures)
@@ -98,13 +98,13 @@ def examine_unknown_types(subject: Subject) -> Finding:
     )
 
 
-def examine_untaken_types(subject: Subject) -> Finding:
+def examine_untaken_types(context: Subject) -> Finding:
     """Check for job types that the workers of their queue exclude with ``--queues`` or ``--types``."""
-    untaken = find_untaken_types(open_caller_gateway(subject.database), UNKNOWN_TYPES_BATCH)
-    figures = {"untaken": [{"queue": each.queue, "job_type": each.name, "waiting": each.waiting} for each in untaken]}
-    if not untaken:
+    unserved = find_untaken_types(open_caller_gateway(context.database), UNKNOWN_TYPES_BATCH)
+    figures = {"untaken": [{"queue": each.queue, "job_type": each.name, "waiting": each.waiting} for each in unserved]}
+    if not unserved:
         return Finding(Level.OK, "No waiting jobs are excluded by the workers of their queue.", figures=figures)
-    first = untaken[0]
+    first = unserved[0]
     return Finding(
         Level.WARNING,
         (
@@ -112,8 +112,8 @@ def examine_untaken_types(subject: Subject) -> Finding:
             f"{counted(first.waiting, 'job of this type is', 'jobs of this type are')} waiting"
         )
         + (
-            f". {counted(len(untaken) - 1, 'other job type has', 'other job types have')} the same problem."
-            if len(untaken) > 1
+            f". {counted(len(unserved) - 1, 'other job type has', 'other job types have')} the same problem."
+            if len(unserved) > 1
             else "."
         ),
         "Start a worker that serves this queue and doesn't exclude the job type with --types or --exclude-types.",
@@ -121,11 +121,11 @@ def examine_untaken_types(subject: Subject) -> Finding:
     )
 
 
-def examine_versions(subject: Subject) -> Finding:
+def examine_versions(context: Subject) -> Finding:
     """Check for pending jobs with a newer version than this code, which is assumed to be the workers' code."""
     newer = [
         {"job_type": name, "version": version, "waiting": count}
-        for name, version, count in count_pending_versions(subject.gateway, UNKNOWN_TYPES_BATCH)
+        for name, version, count in count_pending_versions(context.gateway, UNKNOWN_TYPES_BATCH)
         if (known := registry.find(name)) and version > known.version
     ]
     if not newer:
@@ -139,9 +139,9 @@ def examine_versions(subject: Subject) -> Finding:
     )
 
 
-def examine_clocks(subject: Subject) -> Finding:
+def examine_clocks(context: Subject) -> Finding:
     """Check the clock skew between the live workers and the database."""
-    workers = Worker.objects.using(subject.database).running().filter(clock_skew_seconds__isnull=False)
+    workers = Worker.objects.using(context.database).running().filter(clock_skew_seconds__isnull=False)
     skews = {f"{worker.name} ({worker.hostname})": worker.clock_skew_seconds or 0.0 for worker in workers}
     if not skews:
         return Finding(Level.OK, "No live worker has reported its clock.", figures={})

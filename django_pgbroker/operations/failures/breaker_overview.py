@@ -118,10 +118,10 @@ def count_lately(breaker: Breaker) -> tuple[int, int]:
     The row must be annotated with the database's time as ``read_at``.
     """
     age = (breaker.read_at - breaker.window_began_at).total_seconds()  # type: ignore[attr-defined]
-    now = breaker.window_failures, breaker.window_successes
-    before = breaker.before_failures, breaker.before_successes
+    current = breaker.window_failures, breaker.window_successes
+    previous = breaker.before_failures, breaker.before_successes
     if breaker.state == BreakerState.CLOSED and age >= breaker.window_seconds:
         return 0, 0
     if breaker.state == BreakerState.CLOSED and age >= breaker.window_seconds / 2:
-        return now
-    return now[0] + before[0], now[1] + before[1]
+        return current
+    return current[0] + previous[0], current[1] + previous[1]

@@ -61,7 +61,7 @@ def close_breaker(
     return _steer(actions.CLOSE_BREAKER, name, read_actor(actor, source, reason), using)
 
 
-def _steer(action: Action, name: object, acting: Actor, using: str | None) -> bool:
+def _steer(action: Action, name: object, requester: Actor, using: str | None) -> bool:
     name = plain(name)
     if not isinstance(name, str) or not 0 < len(name) <= MAX_NAME_LENGTH or not name.isprintable():
         raise InvalidOption(
@@ -69,14 +69,14 @@ def _steer(action: Action, name: object, acting: Actor, using: str | None) -> bo
             f"{show_value(name)}."
         )
     queue = name.removeprefix("queue:") if name.startswith("queue:") else None
-    with performing(action, acting, using, f"change circuit breaker {name!r}", queue=queue) as run:
+    with performing(action, requester, using, f"change circuit breaker {name!r}", queue=queue) as run:
         names = _list_names(name)
-        rows = {each: held for each in sorted(names) if (held := hold_breaker(run.gateway, each))}
+        rows = {each: locked for each in sorted(names) if (locked := hold_breaker(run.gateway, each))}
         if not rows:
             raise UnknownBreaker(refuse_breaker(name, find_breaker_names(run.gateway)))
         if action is actions.OPEN_BREAKER and names[0] in rows:
             rows = {names[0]: rows[names[0]]}  # It also covers the aliases.
-        changes = [_change(run, each, held, queue) for each, held in rows.items()]
+        changes = [_change(run, each, locked, queue) for each, locked in rows.items()]
         return any(changes)
 
 
@@ -86,21 +86,21 @@ def _list_names(name: str) -> list[str]:
     return [f"type:{each}" for each in registry.names_of(job_type)] if kind == "type" and job_type else [name]
 
 
-def _change(run: ActionRun, name: str, held: HeldBreaker, queue: str | None) -> bool:
+def _change(run: ActionRun, name: str, locked: HeldBreaker, queue: str | None) -> bool:
     gateway = run.gateway
     target = BreakerState.OPEN if run.action is actions.OPEN_BREAKER else BreakerState.CLOSED
-    if held.state is target and (target is BreakerState.CLOSED or held.is_held_open):
+    if locked.state is target and (target is BreakerState.CLOSED or locked.is_held_open):
         return False
-    change_breaker(gateway, held.id, held.state, target, reason=run.actor.reason, actor=run.actor.name)
-    run.audit({"breaker": name}, {"state": held.state.label}, {"state": target.label})
+    change_breaker(gateway, locked.id, locked.state, target, reason=run.actor.reason, actor=run.actor.name)
+    run.audit({"breaker": name}, {"state": locked.state.label}, {"state": target.label})
     if target is BreakerState.CLOSED:
-        _wake(gateway, held, queue)
+        _wake(gateway, locked, queue)
     announce_gates_on_commit(gateway.alias, gateway.connection)
     return True
 
 
-def _wake(gateway: CallerGateway, held: HeldBreaker, queue: str | None) -> None:
-    woken = wake_barred_jobs(gateway, [-type_id for type_id in held.job_type_ids], _BATCH)
+def _wake(gateway: CallerGateway, locked: HeldBreaker, queue: str | None) -> None:
+    woken = wake_barred_jobs(gateway, [-type_id for type_id in locked.job_type_ids], _BATCH)
     if get_settings().listen:
         for name in [each.queue for each in woken] + ([queue] if queue else []):
             announce_on_commit(gateway.alias, name, gateway.connection)
@@ -109,10 +109,10 @@ def _wake(gateway: CallerGateway, held: HeldBreaker, queue: str | None) -> None:
 def refuse_breaker(name: str, known: Iterable[str]) -> str:
     """Return the error message for a name that is not among the ``known`` breakers."""
     names = list(known)
-    way = f"Unknown circuit breaker {name!r}. {suggest(name, names)}".rstrip()
+    message = f"Unknown circuit breaker {name!r}. {suggest(name, names)}".rstrip()
     return (
-        way
+        message
         if names
-        else f"{way} No circuit breakers are declared. Declare one with @job(breaker=CircuitBreaker(...)) or in "
+        else f"{message} No circuit breakers are declared. Declare one with @job(breaker=CircuitBreaker(...)) or in "
         "PGBROKER['QUEUES']."
     )

@@ -73,22 +73,22 @@ def list_errors(
     """
     database = using or current_database()
     check_names(open_caller_gateway(database), chosen.as_job_filter())
-    everything = _groups(database)
+    all_groups = _groups(database)
     if chosen.dead:
-        everything = everything.filter(dead_count__gt=0)
+        all_groups = all_groups.filter(dead_count__gt=0)
     if before is not None:
-        everything = everything.filter(_behind(before))
-    wanted = _narrow(everything, chosen, database)
-    edge = None
+        all_groups = all_groups.filter(_behind(before))
+    matching = _narrow(all_groups, chosen, database)
+    window_end = None
     if chosen.is_narrow:
-        looked_at = everything.values_list("last_seen_at", flat=True)[WINDOW_ROWS - 1 : WINDOW_ROWS]
-        edge = next(iter(looked_at), None)
-        wanted = wanted if edge is None else wanted.filter(last_seen_at__gte=edge)
-    rows = list(wanted[: limit + 1])
+        window_last = all_groups.values_list("last_seen_at", flat=True)[WINDOW_ROWS - 1 : WINDOW_ROWS]
+        window_end = next(iter(window_last), None)
+        matching = matching if window_end is None else matching.filter(last_seen_at__gte=window_end)
+    rows = list(matching[: limit + 1])
     _count_members(rows[:limit], database)
     if len(rows) > limit:
         return Page(tuple(rows[:limit]), _write_position(rows[limit - 1].last_seen_at, rows[limit - 1].fingerprint))
-    return Page(tuple(rows), None if edge is None else _write_position(edge, 0))
+    return Page(tuple(rows), None if window_end is None else _write_position(window_end, 0))
 
 
 def find_error(fingerprint: int | str, *, using: str | None = None) -> ErrorDetail:
@@ -112,8 +112,10 @@ def find_error(fingerprint: int | str, *, using: str | None = None) -> ErrorDeta
         raise ErrorGroupNotFound(_describe_missing(number, database))
     _count_members([group], database)
     members = _rows("ErrorGroupMember", database).filter(fingerprint=number)
-    letters: Any = _rows("DeadLetter", database)
-    dead = letters.died_of(number).order_by("-fingerprint", "-pk").defer("arguments", "headers", "result", "progress")
+    dead_letters: Any = _rows("DeadLetter", database)
+    dead = (
+        dead_letters.died_of(number).order_by("-fingerprint", "-pk").defer("arguments", "headers", "result", "progress")
+    )
     names = ("tenant", "queue", "job_type")
     return ErrorDetail(
         group,
@@ -152,8 +154,8 @@ def mute_error(
         BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
 
-    def change(gateway: CallerGateway, number: int, acting: Actor) -> bool:
-        is_changed = error_groups.mute_error(gateway, number, acting.name, acting.source, acting.reason)
+    def change(gateway: CallerGateway, number: int, requester: Actor) -> bool:
+        is_changed = error_groups.mute_error(gateway, number, requester.name, requester.source, requester.reason)
         announce_gates_on_commit(gateway.alias, gateway.connection)
         return is_changed
 
@@ -173,8 +175,8 @@ def unmute_error(
     Arguments and exceptions are the same as for `mute_error()`.
     """
 
-    def change(gateway: CallerGateway, number: int, acting: Actor) -> bool:
-        is_changed = error_groups.unmute_error(gateway, number, acting.name, acting.source, acting.reason)
+    def change(gateway: CallerGateway, number: int, requester: Actor) -> bool:
+        is_changed = error_groups.unmute_error(gateway, number, requester.name, requester.source, requester.reason)
         announce_gates_on_commit(gateway.alias, gateway.connection)
         return is_changed
 
@@ -204,8 +206,8 @@ def note_error(
     """
     text = read_note(note)
 
-    def change(gateway: CallerGateway, number: int, acting: Actor) -> bool:
-        return error_groups.note_error(gateway, number, text, acting.name, acting.source, acting.reason)
+    def change(gateway: CallerGateway, number: int, requester: Actor) -> bool:
+        return error_groups.note_error(gateway, number, text, requester.name, requester.source, requester.reason)
 
     return _change(actions.NOTE_ERROR, change, fingerprint, read_actor(actor, source, reason), using)
 
@@ -224,12 +226,12 @@ def _change(
     action: Action,
     change: Callable[[CallerGateway, int, Actor], bool],
     fingerprint: int | str,
-    acting: Actor,
+    requester: Actor,
     using: str | None,
 ) -> bool:
     number = read_fingerprint(fingerprint)
-    with performing(action, acting, using, f"change error group {write_fingerprint(number)}") as run:
-        is_changed = change(run.gateway, number, acting)
+    with performing(action, requester, using, f"change error group {write_fingerprint(number)}") as run:
+        is_changed = change(run.gateway, number, requester)
         if not is_changed and not _rows("ErrorGroup", run.gateway.alias).filter(pk=number).exists():
             raise ErrorGroupNotFound(_describe_missing(number, run.gateway.alias))
     return is_changed
@@ -249,8 +251,8 @@ def _rows(model: str, database: str) -> QuerySet[Any, Any]:
 
 
 def _clock() -> Func:
-    instant = apps.get_model("django_pgbroker", "ErrorGroup")._meta.get_field("last_seen_at")
-    return Func(function="pgbroker.clock", output_field=instant)
+    time_field = apps.get_model("django_pgbroker", "ErrorGroup")._meta.get_field("last_seen_at")
+    return Func(function="pgbroker.clock", output_field=time_field)
 
 
 def _groups(database: str, deferred: Iterable[str] = ("traceback",)) -> QuerySet[Any, Any]:
@@ -259,20 +261,20 @@ def _groups(database: str, deferred: Iterable[str] = ("traceback",)) -> QuerySet
     return rows
 
 
-def _narrow(groups: QuerySet[Any, Any], chosen: ErrorFilter, database: str) -> QuerySet[Any, Any]:
+def _narrow(groups: QuerySet[Any, Any], error_filter: ErrorFilter, database: str) -> QuerySet[Any, Any]:
     for name, column in (("muted", "muted_at"), ("quarantined", "quarantined_at")):
-        if getattr(chosen, name) is not None:
-            groups = groups.filter(**{f"{column}__isnull": not getattr(chosen, name)})
-    if chosen.dead is False:
+        if getattr(error_filter, name) is not None:
+            groups = groups.filter(**{f"{column}__isnull": not getattr(error_filter, name)})
+    if error_filter.dead is False:
         groups = groups.filter(dead_count=0)
-    if chosen.text is not None:
-        groups = groups.filter(message__icontains=chosen.text)
-    if chosen.since is not None:
-        groups = groups.filter(last_seen_at__gte=chosen.since)
-    names = {f"{name}__name": getattr(chosen, name) for name in ("queue", "job_type", "tenant")}
-    given = {name: value for name, value in names.items() if value is not None}
-    if given:
-        members = _rows("ErrorGroupMember", database).filter(fingerprint=OuterRef("fingerprint"), **given)
+    if error_filter.text is not None:
+        groups = groups.filter(message__icontains=error_filter.text)
+    if error_filter.since is not None:
+        groups = groups.filter(last_seen_at__gte=error_filter.since)
+    names = {f"{name}__name": getattr(error_filter, name) for name in ("queue", "job_type", "tenant")}
+    lookups = {name: value for name, value in names.items() if value is not None}
+    if lookups:
+        members = _rows("ErrorGroupMember", database).filter(fingerprint=OuterRef("fingerprint"), **lookups)
         return groups.filter(Exists(members))
     return groups
 
@@ -298,5 +300,5 @@ def _behind(position: str) -> Q:
         raise InvalidOption(
             f"Invalid page position {show_value(position)}. Use the exact value from the previous page."
         ) from None
-    nearer = Q(last_seen_at__lt=last_seen_at) | Q(fingerprint__lt=min(fingerprint, 2**63 - 1))
-    return Q(last_seen_at__lte=last_seen_at) & nearer
+    is_older = Q(last_seen_at__lt=last_seen_at) | Q(fingerprint__lt=min(fingerprint, 2**63 - 1))
+    return Q(last_seen_at__lte=last_seen_at) & is_older

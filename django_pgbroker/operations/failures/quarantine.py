@@ -131,13 +131,13 @@ def release_error_in_background(
     fingerprint: int | str, *, actor: Acting, reason: str | None, source: str
 ) -> bool | VerbReport:
     """Like ``release_error()``, but release one batch of jobs and leave the rest to a background job."""
-    acting, number = read_actor(actor, source, reason), read_fingerprint(fingerprint)
+    requester, number = read_actor(actor, source, reason), read_fingerprint(fingerprint)
     name = write_fingerprint(number)
-    with performing(actions.RELEASE_ERROR, acting, None, f"release error group {name}") as run:
+    with performing(actions.RELEASE_ERROR, requester, None, f"release error group {name}") as run:
         is_changed, woken = _change_error(run, number, _BATCH)
         if woken < _BATCH:
             return is_changed
-        return run_in_background(RELEASE_JOB_TYPE, {"fingerprint": name}, run.action, acting, run.gateway)
+        return run_in_background(RELEASE_JOB_TYPE, {"fingerprint": name}, run.action, requester, run.gateway)
 
 
 def release_in_background(*, fingerprint: str, using: str, ctx: Any) -> dict[str, int]:
@@ -147,22 +147,22 @@ def release_in_background(*, fingerprint: str, using: str, ctx: Any) -> dict[str
         while True:
             ctx.raise_if_stopped()
             with gateway.all_or_nothing(read_committed=True):
-                held = hold_error_group(gateway, number)
-                woken = 0 if held and held.is_quarantined else _wake(gateway, -number, _BATCH)
+                locked = hold_error_group(gateway, number)
+                woken = 0 if locked and locked.is_quarantined else _wake(gateway, -number, _BATCH)
             total += woken
             ctx.progress(total, None, actions.RELEASE_ERROR.done)
             if woken < _BATCH:
                 return {"released": total}
 
 
-def _decide_type(action: Action, name: str, acting: Actor, using: str | None) -> bool:
+def _decide_type(action: Action, name: str, requester: Actor, using: str | None) -> bool:
     name = check_job_type_name(name)
-    with performing(action, acting, using, f"change the quarantine of job type {name!r}") as run:
+    with performing(action, requester, using, f"change the quarantine of job type {name!r}") as run:
         rows = {each: hold_job_type(run.gateway, each) for each in _list_names(name)}
         if rows[name] is None:
             known = find_type_names(run.gateway)
             raise UnknownJobType(f"Job type {name!r} does not exist in the database. {suggest(name, known)}".rstrip())
-        changes = [_change_type(run, each, held) for each, held in rows.items() if held is not None]
+        changes = [_change_type(run, each, locked) for each, locked in rows.items() if locked is not None]
         return any(changes)
 
 
@@ -172,42 +172,48 @@ def _list_names(name: str) -> list[str]:
     return sorted({name} if job_type is None else {name, job_type.name, *job_type.aliases})
 
 
-def _change_type(run: ActionRun, name: str, held: HeldType) -> bool:
-    wanted = run.action is actions.QUARANTINE_TYPE
-    if held.is_quarantined is wanted:
+def _change_type(run: ActionRun, name: str, locked: HeldType) -> bool:
+    quarantines = run.action is actions.QUARANTINE_TYPE
+    if locked.is_quarantined is quarantines:
         return False
-    set_type_quarantine(run.gateway, held.id, is_quarantined=wanted, actor=run.actor.name, reason=run.actor.reason)
-    if not wanted:
-        _wake(run.gateway, -held.id, _BATCH)
-    _audit_and_announce(run, {"job_type": name}, held.reason)
+    set_type_quarantine(
+        run.gateway, locked.id, is_quarantined=quarantines, actor=run.actor.name, reason=run.actor.reason
+    )
+    if not quarantines:
+        _wake(run.gateway, -locked.id, _BATCH)
+    _audit_and_announce(run, {"job_type": name}, locked.reason)
     return True
 
 
-def _decide_error(action: Action, fingerprint: int | str, acting: Actor, using: str | None) -> bool:
+def _decide_error(action: Action, fingerprint: int | str, requester: Actor, using: str | None) -> bool:
     number = read_fingerprint(fingerprint)
-    with performing(action, acting, using, f"change the quarantine of error group {write_fingerprint(number)}") as run:
+    with performing(
+        action, requester, using, f"change the quarantine of error group {write_fingerprint(number)}"
+    ) as run:
         return _change_error(run, number, _MAX_WOKEN)[0]
 
 
-def _change_error(run: ActionRun, number: int, most_woken: int) -> tuple[bool, int]:
+def _change_error(run: ActionRun, number: int, max_woken: int) -> tuple[bool, int]:
     """Return whether anything changed, and the number of jobs that were released."""
-    name, wanted = write_fingerprint(number), run.action is actions.QUARANTINE_ERROR
-    held = hold_error_group(run.gateway, number)
-    if held is None:
+    name, quarantines = write_fingerprint(number), run.action is actions.QUARANTINE_ERROR
+    locked = hold_error_group(run.gateway, number)
+    if locked is None:
         raise ErrorGroupNotFound(f"Error group {name} does not exist. New errors take a few seconds to appear.")
-    is_changed = held.is_quarantined is not wanted
+    is_changed = locked.is_quarantined is not quarantines
     if is_changed:
-        set_error_quarantine(run.gateway, number, is_quarantined=wanted, actor=run.actor.name, reason=run.actor.reason)
-    woken = 0 if wanted else _wake(run.gateway, -number, most_woken)
+        set_error_quarantine(
+            run.gateway, number, is_quarantined=quarantines, actor=run.actor.name, reason=run.actor.reason
+        )
+    woken = 0 if quarantines else _wake(run.gateway, -number, max_woken)
     if is_changed or woken:
-        _audit_and_announce(run, {"error": name, "class": held.error_class}, held.reason, woken)
+        _audit_and_announce(run, {"error": name, "class": locked.error_class}, locked.reason, woken)
     return is_changed or woken > 0, woken
 
 
-def _wake(gateway: CallerGateway, key: int, most: int) -> int:
+def _wake(gateway: CallerGateway, key: int, limit: int) -> int:
     """Wake the jobs that are parked on ``key``, notify their workers, and return the number of jobs."""
     total = 0
-    while total < most:
+    while total < limit:
         woken = wake_barred_jobs(gateway, [key], _BATCH)
         if get_settings().listen:
             for each in woken:

@@ -42,13 +42,13 @@ class RetryOutlook:
         )
 
 
-def foresee_retries(job: Any, carrier: Any) -> RetryOutlook | None:
+def foresee_retries(job: Any, payload_row: Any) -> RetryOutlook | None:
     """Return the preview for a ``Job`` or ``ArchivedJob``, or ``None`` if this process doesn't know its policy.
 
     ``payload_row`` is the row with the job's headers, or ``None``.
     """
     job_type = registry.find(job.job_type.name)
-    headers = getattr(carrier, "headers", None)
+    headers = getattr(payload_row, "headers", None)
     if job_type is None and not headers:
         return None
     policy = choose_retry_policy(job_type, json.dumps(headers) if headers else None)

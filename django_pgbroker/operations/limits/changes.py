@@ -220,13 +220,15 @@ def _record(run: ActionRun, name: str, before: _Stored, kinds: list[LimitKind]) 
     """Audit the change of ``kinds`` and notify workers. Return whether there was a change."""
     if not kinds:
         return False
-    after, place = find_limits(run.gateway, name), queue_or_tenant(name)
+    after, scope_names = find_limits(run.gateway, name), queue_or_tenant(name)
     limit = {**before, **after}[kinds[0]]
     tenant_id = limit.target_id if limit.scope is LimitScope.TENANT else None
-    run.audit({"limit": name, **place}, _encode(before, kinds), _encode(after, kinds), tenant_id=tenant_id or None)
+    run.audit(
+        {"limit": name, **scope_names}, _encode(before, kinds), _encode(after, kinds), tenant_id=tenant_id or None
+    )
     # Jobs waiting for a queue's own limit are pending. Maintenance wakes the jobs that other limits have parked.
-    if "queue" in place and get_settings().listen:
-        announce_on_commit(run.gateway.alias, place["queue"], run.gateway.connection)
+    if "queue" in scope_names and get_settings().listen:
+        announce_on_commit(run.gateway.alias, scope_names["queue"], run.gateway.connection)
     return True
 
 

@@ -36,8 +36,8 @@ class Count(NamedTuple):
     is_exact: bool = True
 
     @classmethod
-    def up_to(cls, most: int, number: int) -> "Count":
-        return cls(min(number, most), number <= most)
+    def up_to(cls, maximum: int, number: int) -> "Count":
+        return cls(min(number, maximum), number <= maximum)
 
 
 class KeyUsage(NamedTuple):

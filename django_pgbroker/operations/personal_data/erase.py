@@ -201,7 +201,7 @@ class Erasure:
             return {}
         waiting = [job.id for job in jobs if job.state is not JobState.RUNNING]
         counts = {name: rows.count(gateway, TABLES[name], waiting) for name in _REMOVED_BY_CANCEL}
-        JobChange(CANCEL_JOB, {}, replace(request.actor, reason=None), gateway).change_held(lambda: jobs)
+        JobChange(CANCEL_JOB, {}, replace(request.actor, reason=None), gateway).change_locked(lambda: jobs)
         for job_id in waiting:
             self._cancelled.add(job_id, UNKNOWN_TENANT)
         return counts
@@ -232,11 +232,11 @@ class Erasure:
         scrubbing.pause_error_grouping(gateway)
         locked = scrubbing.lock_free_jobs(gateway, ids, are_finished=True)
         existing = lookup.find_jobs(gateway, ids)
-        unsettled = {row["job_id"] for row in rows.read(gateway, _ENDINGS, ids)}
+        has_pending_update = {row["job_id"] for row in rows.read(gateway, _ENDINGS, ids)}
         jobs = [
             job
             for job in locked
-            if not (job.state is JobState.COMPLETED and job.id in unsettled)
+            if not (job.state is JobState.COMPLETED and job.id in has_pending_update)
             and not self._is_held(existing[job.id].tenant_id)
         ]
         ids = [*(job.id for job in jobs), *(set(ids) - existing.keys())]

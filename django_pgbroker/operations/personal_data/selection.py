@@ -101,7 +101,11 @@ class Selection:
             return self._ids["run_group"] if is_whole else ()
         if table.link is Link.TENANT:
             return ((row["id"], row["tenant_id"]) for row in self._scan(table.name)) if is_whole else ()
-        find_owner = {"job_key": self._own_key, "schedule_run": self._own_run, "audit_entry": self._own_entry}
+        find_owner = {
+            "job_key": self._owner_of_key,
+            "schedule_run": self._owner_of_run,
+            "audit_entry": self._owner_of_entry,
+        }
         scanned = rows.scan(self._gateway, table)
         return ((row["id"], owner) for row in scanned if (owner := find_owner[table.name](row)))
 
@@ -152,7 +156,7 @@ class Selection:
                     self._ids["schedule"].add(row["id"], row["tenant_id"])
         # This is a schedule's last entry, so erasure scrubs it after the entries that are found through it.
         for entry in self._scan("audit_entry"):
-            if entry["action"] == DELETE_SCHEDULE.name and (owner := self._own_former_arguments(entry, match)):
+            if entry["action"] == DELETE_SCHEDULE.name and (owner := self._owner_of_former_arguments(entry, match)):
                 self._ids["schedule"].add(entry["target"]["schedule"], owner)
 
     def _select_groups(self, match: Match, members: Counter[int | None]) -> None:
@@ -181,57 +185,57 @@ class Selection:
             arguments = as_dict(job.arguments)
             if self.request.match is None and job.tenant_id == self.request.tenant_id:
                 self._add_job(job.id, job.tenant_id)
-            elif owner := self._own_filter(arguments.get("chosen")) or self._own("run_group", arguments):
+            elif owner := self._owner_of_filter(arguments.get("chosen")) or self._owner_of("run_group", arguments):
                 self._add_job(job.id, owner)
-        left = {job.id: job.tenant_id for job in internal if job.id not in self.jobs}
-        for entry in rows.scan(self._gateway, TABLES["audit_entry"]) if left else ():
+        remaining = {job.id: job.tenant_id for job in internal if job.id not in self.jobs}
+        for entry in rows.scan(self._gateway, TABLES["audit_entry"]) if remaining else ():
             target = as_dict(entry["target"])
-            if (job_id := target.get("bulk", 0)) in left:
+            if (job_id := target.get("bulk", 0)) in remaining:
                 # An erased entry means that the job was still running during an earlier erasure.
-                owner = left[job_id] if target.get("erased") else self._own_entry(entry)
+                owner = remaining[job_id] if target.get("erased") else self._owner_of_entry(entry)
                 if owner:
                     self._add_job(job_id, owner)
 
     # Each of the following methods returns the ID of the tenant that a row is selected for, or None.
 
-    def _own(self, table: str, referrer: Record) -> int | None:
+    def _owner_of(self, table: str, referrer: Record) -> int | None:
         return self._ids[table].get(referrer.get(table) or referrer.get(f"{table}_id"))
 
-    def _own_key(self, key: Record) -> int | None:
+    def _owner_of_key(self, key: Record) -> int | None:
         owner = self.known_jobs.get(key["job_id"]) if self.request.match else self.request.tenant_id
         return owner if owner == key["tenant_id"] else None
 
-    def _own_run(self, run: Record) -> int | None:
-        return self._own("schedule", run) or self._own("run_group", run) or self.known_jobs.get(run["job_id"])
+    def _owner_of_run(self, run: Record) -> int | None:
+        return self._owner_of("schedule", run) or self._owner_of("run_group", run) or self.known_jobs.get(run["job_id"])
 
-    def _own_filter(self, job_filter: Any) -> int | None:
-        request, chosen = self.request, as_dict(job_filter)
-        if request.tenant not in {None, chosen.get("tenant")}:
+    def _owner_of_filter(self, job_filter: Any) -> int | None:
+        request, values = self.request, as_dict(job_filter)
+        if request.tenant not in {None, values.get("tenant")}:
             return None
-        if request.match and not request.match.is_mentioned(chosen.get("error")):
+        if request.match and not request.match.is_mentioned(values.get("error")):
             return None
         return request.tenant_id or UNKNOWN_TENANT
 
-    def _own_entry(self, entry: Record) -> int | None:
+    def _owner_of_entry(self, entry: Record) -> int | None:
         request, target = self.request, as_dict(entry["target"])
         if entry["action"] in COMPLIANCE_ACTIONS or (self._for_erasure and scrub_entry(entry, request.match) == entry):
             return None
-        owners = [*map(self.known_jobs.get, target.get("jobs", ())), self._own("run_group", target)]
-        owners.append(self._own("schedule", target))
+        owners = [*map(self.known_jobs.get, target.get("jobs", ())), self._owner_of("run_group", target)]
+        owners.append(self._owner_of("schedule", target))
         if (entry["tenant_id"], target.get("signal")) in self._signal_names:
             owners.append(entry["tenant_id"])
         if self._for_erasure:
-            owners += [self.known_jobs.get(target.get("bulk")), self._own_filter(target.get("filter"))]
+            owners += [self.known_jobs.get(target.get("bulk")), self._owner_of_filter(target.get("filter"))]
             if "error" in target:
                 owners.append(self._ids["error_group"].get(read_fingerprint(target["error"])))
         if owner := next(filter(None, owners), None):
             return owner
         if request.match:
-            return self._own_former_arguments(entry, request.match)
+            return self._owner_of_former_arguments(entry, request.match)
         is_own = entry["tenant_id"] == request.tenant_id or as_dict(entry["after"]).get("tenant") == request.tenant
         return request.tenant_id if is_own else None
 
-    def _own_former_arguments(self, entry: Record, match: Match) -> int | None:
+    def _owner_of_former_arguments(self, entry: Record, match: Match) -> int | None:
         """Match the arguments that an audit entry keeps of a job or schedule that was later edited or deleted."""
         if not any(match.is_in(part["arguments"]) for part in list_recorded_arguments(entry)):
             return None

@@ -72,25 +72,27 @@ def admit(gateway: CallerGateway, batch: Sequence[NewJob]) -> Admitted:
     tenant, group_id = first.spec.tenant, (first.links or NO_LINKS).group_id
     edges = _resolve_all(gateway, tenant, group_id, linked)
     with _blaming(first):
-        held, parents, sent = _lock(gateway, tenant, group_id, {edge.target for own in edges.values() for edge in own})
+        locked, parents, sent = _lock(
+            gateway, tenant, group_id, {edge.target for own_edges in edges.values() for edge in own_edges}
+        )
     checked: set[Target] = set()
     for position, job in linked.items():
-        own = edges[position]
+        own_edges = edges[position]
         with _blaming(job):
-            for edge in own:
+            for edge in own_edges:
                 _check_parent(edge, parents, tenant)
-            found = {edge.target: parents[edge.target] for edge in own if edge.target in parents}
-            if held is not None:
+            found = {edge.target: parents[edge.target] for edge in own_edges if edge.target in parents}
+            if locked is not None:
                 _check_cycle(
-                    gateway, held, [found[each] for each in found.keys() - checked if not found[each].is_completed]
+                    gateway, locked, [found[each] for each in found.keys() - checked if not found[each].is_completed]
                 )
         checked |= found.keys()
         admitted.failed.update(target for target, parent in found.items() if parent.has_failed)
         # A callback waits for one specific outcome, so maintenance decides it even if the group has completed.
         admitted.failed.update(
-            edge.target for edge in own if edge.callback is not None and found[edge.target].has_ended
+            edge.target for edge in own_edges if edge.callback is not None and found[edge.target].has_ended
         )
-        stored = admitted.edges[position] = [_store_edge(edge, parents, sent, held) for edge in own]
+        stored = admitted.edges[position] = [_store_edge(edge, parents, sent, locked) for edge in own_edges]
         unmet = sum(not edge.is_satisfied for edge in stored) + (job.follows is not None)
         admitted.jobs[position] = job._replace(spec=job.spec._replace(run_group_id=group_id, unmet=unmet))
     return admitted
@@ -106,10 +108,10 @@ def _blaming(job: NewJob) -> Iterator[None]:
 
 
 def _check_databases(alias: str, links: Links) -> None:
-    for what, other in [("its run group", links.using), *((str(each.target), each.using) for each in links.edges)]:
+    for subject, other in [("its run group", links.using), *((str(each.target), each.using) for each in links.edges)]:
         if other is not None and not is_same_database(alias, other):
             raise ForeignDependency(
-                f"The job would be stored in database {alias!r}, but {what} is in {other!r}. Dependencies can't "
+                f"The job would be stored in database {alias!r}, but {subject} is in {other!r}. Dependencies can't "
                 f"span databases. Use a queue in {other!r} and pass using={other!r}."
             )
 
@@ -123,14 +125,14 @@ def _lock(
     signals = [each.name for each in targets if each.kind is TargetKind.SIGNAL and each.name is not None]
     if signals:
         lock_signals(gateway, tenant, signals, is_sending=False)
-    held = None
+    locked = None
     if job_ids or group_ids or group_id is not None:
-        held = lock_parents(gateway, job_ids, group_ids, group_id)
+        locked = lock_parents(gateway, job_ids, group_ids, group_id)
     if group_id is not None:
-        held = _check_group(gateway, tenant, group_id, held)
+        locked = _check_group(gateway, tenant, group_id, locked)
     if job_ids or group_ids or signals:
-        return held, *find_parents(gateway, job_ids, group_ids, tenant, signals)
-    return held, {}, frozenset()
+        return locked, *find_parents(gateway, job_ids, group_ids, tenant, signals)
+    return locked, {}, frozenset()
 
 
 def _resolve_all(
@@ -138,7 +140,7 @@ def _resolve_all(
 ) -> dict[int, tuple[Edge, ...]]:
     """Return each job's edges with names replaced by IDs. A deferred name that does not exist yet stays a name."""
     targets = {edge.target for job in jobs.values() for edge in (job.links or NO_LINKS).edges}
-    wanted = list({meaning for target in targets for meaning in _read_meanings(target, group_id)})
+    wanted = list({candidate for target in targets for candidate in _read_meanings(target, group_id)})
     known = find_named_parents(gateway, tenant, group_id, wanted) if wanted else {}
     resolved = {}
     for position, job in jobs.items():
@@ -150,13 +152,13 @@ def _resolve_all(
 
 
 def _resolve(edge: Edge, known: Mapping[Target, Target], tenant: str, group_id: int | None) -> Edge:
-    meanings = list(_read_meanings(edge.target, group_id))
-    found = [meaning for meaning in meanings if meaning in known]
+    candidates = list(_read_meanings(edge.target, group_id))
+    found = [candidate for candidate in candidates if candidate in known]
     if len(found) > 1:
         raise AmbiguousDependency(_explain_ambiguity(edge.target, found))
     if found:
         edge = edge._replace(target=known[found[0]], is_deferred=False)
-    elif meanings and not edge.is_deferred:
+    elif candidates and not edge.is_deferred:
         raise MissingDependency(_explain_missing(edge.target, tenant))
     if edge.target == Target(TargetKind.GROUP, group_id):
         raise SelfDependency(
@@ -176,13 +178,13 @@ def _read_meanings(target: Target, group_id: int | None) -> Iterable[Target]:
         yield Target(TargetKind.GROUP_NAME, name=target.name)
 
 
-def _explain_ambiguity(target: Target, meanings: Sequence[Target]) -> str:
+def _explain_ambiguity(target: Target, candidates: Sequence[Target]) -> str:
     references = {
         TargetKind.MEMBER: {"kind": "job", "name": target.name},
         TargetKind.KEY: {"kind": "job", "key": target.name},
         TargetKind.GROUP_NAME: {"kind": "group", "name": target.name},
     }
-    listed = " or ".join(f"{references[each.kind]} for {each}" for each in meanings)
+    listed = " or ".join(f"{references[each.kind]} for {each}" for each in candidates)
     return f"The name {target} in depends_on is ambiguous. Use the reference for the one you mean: {listed}."
 
 
@@ -193,8 +195,8 @@ def _explain_missing(target: Target, tenant: str) -> str:
     )
 
 
-def _check_group(gateway: CallerGateway, tenant: str, group_id: int, held: HeldGroup | None) -> HeldGroup:
-    if held is None:
+def _check_group(gateway: CallerGateway, tenant: str, group_id: int, locked: HeldGroup | None) -> HeldGroup:
+    if locked is None:
         found = find_run_group(gateway, group_id=group_id)
         if found is None:
             raise GroupNotFound(
@@ -209,12 +211,12 @@ def _check_group(gateway: CallerGateway, tenant: str, group_id: int, held: HeldG
             f"Run group {found.name!r} was sealed at {found.sealed_at} and no longer accepts members. Add members "
             "before sealing it, or create another group."
         )
-    if held.tenant != tenant:
+    if locked.tenant != tenant:
         raise ForeignDependency(
-            f"Run group {held.name!r} belongs to tenant {held.tenant!r}, but the job belongs to {tenant!r}. Pass "
-            f"tenant={held.tenant!r}."
+            f"Run group {locked.name!r} belongs to tenant {locked.tenant!r}, but the job belongs to {tenant!r}. Pass "
+            f"tenant={locked.tenant!r}."
         )
-    return held
+    return locked
 
 
 def _check_parent(edge: Edge, parents: dict[Target, FoundParent], tenant: str) -> None:
@@ -233,30 +235,30 @@ def _check_parent(edge: Edge, parents: dict[Target, FoundParent], tenant: str) -
         )
 
 
-def _check_cycle(gateway: CallerGateway, own: HeldGroup, parents: Iterable[FoundParent]) -> None:
+def _check_cycle(gateway: CallerGateway, locked_group: HeldGroup, parents: Iterable[FoundParent]) -> None:
     """Reject a dependency cycle. Edges between jobs always lead to lower IDs, so a cycle must include a group."""
-    outside = {Target(each.kind, each.id): each for each in parents if each.run_group_id != own.id}
+    outside = {Target(each.kind, each.id): each for each in parents if each.run_group_id != locked_group.id}
     if not outside:
         return
-    lock_dependencies_of_tenant(gateway, own.tenant)
-    closing = find_cycle(gateway, outside.keys(), group_id=own.id)
+    lock_dependencies_of_tenant(gateway, locked_group.tenant)
+    closing = find_cycle(gateway, outside.keys(), group_id=locked_group.id)
     if closing is None:
         return
     target, is_own = closing
-    culprit = outside[target].shown
+    parent_name = outside[target].shown
     if is_own:
         raise SelfDependency(
-            f"A member of run group {own.name!r} cannot depend on {culprit}, which contains this group. Neither would "
-            "ever finish."
+            f"A member of run group {locked_group.name!r} cannot depend on {parent_name}, which contains this "
+            "group. Neither would ever finish."
         )
     raise CyclicDependency(
-        f"A member of run group {own.name!r} cannot depend on {culprit}, which already depends on this group directly "
-        "or indirectly. Remove the dependency or enqueue the job outside the group."
+        f"A member of run group {locked_group.name!r} cannot depend on {parent_name}, which already depends on "
+        "this group directly or indirectly. Remove the dependency or enqueue the job outside the group."
     )
 
 
 def _store_edge(
-    edge: Edge, parents: dict[Target, FoundParent], sent: frozenset[str], own: HeldGroup | None
+    edge: Edge, parents: dict[Target, FoundParent], sent: frozenset[str], locked_group: HeldGroup | None
 ) -> StoredEdge:
     target = edge.target
     stored = StoredEdge(on_failure=edge.on_failure, deadline=edge.deadline, callback=edge.callback)
@@ -272,7 +274,11 @@ def _store_edge(
         case TargetKind.KEY:
             wanted = {"kind": "job", "key": target.name}
         case TargetKind.MEMBER:
-            wanted = {"kind": "job", "group": target.group or (own.name if own else None), "name": target.name}
+            wanted = {
+                "kind": "job",
+                "group": target.group or (locked_group.name if locked_group else None),
+                "name": target.name,
+            }
         case _:
             wanted = {"kind": "group", "name": target.name}
     return stored._replace(wanted=wanted)
@@ -303,9 +309,9 @@ def explain_taken_name(gateway: CallerGateway, constraint: str | None, jobs: Seq
 
 
 def _name_taken(job: NewJob, target: Target, owner: str) -> NameTaken:
-    what = f"The name {target.name!r} in this run group"
+    subject = f"The name {target.name!r} in this run group"
     if target.kind is TargetKind.KEY:
-        what = f"The key {target.name!r} in tenant {job.spec.tenant!r}"
-    error = NameTaken(f"{what} is already used by {owner}. Choose a different one or use the existing job.")
+        subject = f"The key {target.name!r} in tenant {job.spec.tenant!r}"
+    error = NameTaken(f"{subject} is already used by {owner}. Choose a different one or use the existing job.")
     error.index = job.item
     return error

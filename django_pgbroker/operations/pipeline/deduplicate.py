@@ -203,21 +203,21 @@ class Deduplicator:
 
     def _merge(self, job: NewJob, key: JobKey, held: _Held, free: list[JobKey]) -> tuple[_Target | None, NewJob]:
         """Return the job that a call resolves to, or ``None`` and the new job. Add a key that it takes to ``free``."""
-        target, asked = held.target, self._clock.read_terms(job)
+        target, requested = held.target, self._clock.read_terms(job)
         status = self._find_status(target, job)
-        merge = decide_merge(key.rule, asked, status, is_own=is_own(job, target.job_id))
-        if merge is Merge.FOLLOW and asks_nothing_new(asked, status) and self._has_arguments(target, job):
+        merge = decide_merge(key.rule, requested, status, is_own=is_own(job, target.job_id))
+        if merge is Merge.FOLLOW and asks_nothing_new(requested, status) and self._has_arguments(target, job):
             merge = Merge.DUPLICATE
         match merge:
             case Merge.DUPLICATE:
-                report_duplicate(job, target.job_id, asked, status)
-                if status and key.rule.on_conflict != "skip" and needs_more_time(asked, status):
+                report_duplicate(job, target.job_id, requested, status)
+                if status and key.rule.on_conflict != "skip" and needs_more_time(requested, status):
                     expires_in, deadline_in = target.expiry or (-inf, -inf)
-                    target.expiry = max(expires_in, asked.expires_in), max(deadline_in, asked.deadline_in)
+                    target.expiry = max(expires_in, requested.expires_in), max(deadline_in, requested.deadline_in)
                 return target, job
             case Merge.REPLACE:
                 assert status is not None
-                report_other_creator(job, asked, status)
+                report_other_creator(job, requested, status)
                 self._replace(target, _delay(job, held.held_for - key.rule.period))
                 return target, job
             case Merge.FOLLOW:
@@ -280,11 +280,11 @@ def accept_duplicate(gateway: CallerGateway, job: NewJob, holder: Holder) -> boo
     status = merging.describe_holders(gateway, [holder.job_id]).get(holder.job_id)
     if status is None or status.version < job.spec.version:
         return False
-    asked = _Clock(gateway).read_terms(job)
-    merge = decide_merge(key.rule, asked, status, is_own=is_own(job, holder.job_id))
-    if merge is not Merge.DUPLICATE or needs_more_time(asked, status):
+    requested = _Clock(gateway).read_terms(job)
+    merge = decide_merge(key.rule, requested, status, is_own=is_own(job, holder.job_id))
+    if merge is not Merge.DUPLICATE or needs_more_time(requested, status):
         return False
-    report_duplicate(job, holder.job_id, asked, status)
+    report_duplicate(job, holder.job_id, requested, status)
     return True
 
 

@@ -24,7 +24,7 @@ def check_request(gateway: CallerGateway, job: NewJob, key: JobKey, holder_id: i
         raise _blame(IdempotencyKeyReused(message, holder_id), job)
 
 
-def report_duplicate(job: NewJob, holder_id: int | None, asked: Terms, status: KeyHolder | None) -> None:
+def report_duplicate(job: NewJob, holder_id: int | None, requested: Terms, status: KeyHolder | None) -> None:
     """Raise ``DuplicateJob`` if the job type asks for that. Otherwise warn about the options that have no effect."""
     action, name = job.keys[-1].rule.on_conflict, job.spec.job_type
     if action == "raise":
@@ -37,18 +37,18 @@ def report_duplicate(job: NewJob, holder_id: int | None, asked: Terms, status: K
         return
     if is_own(job, holder_id):
         warn_caller(f"A unique {name!r} job enqueued itself, which had no effect. To run it again, pass a delay.")
-    elif ignored := list_ignored(asked, status):
+    elif ignored := list_ignored(requested, status):
         warn_caller(
             f"A duplicate of a unique {name!r} job asked for another {' and '.join(ignored)}, which had no effect. To "
             "apply the newest options, use Unique(on_conflict='replace')."
         )
-    report_other_creator(job, asked, status)
+    report_other_creator(job, requested, status)
 
 
-def report_other_creator(job: NewJob, asked: Terms, status: KeyHolder) -> None:
+def report_other_creator(job: NewJob, requested: Terms, status: KeyHolder) -> None:
     """Warn about a ``created_by`` that has no effect, unless it is the default in a handler or for an operator."""
-    is_default = job.is_audited or str(asked.created_by).startswith("job ")
-    if asked.created_by not in (None, status.terms.created_by) and not is_default:
+    is_default = job.is_audited or str(requested.created_by).startswith("job ")
+    if requested.created_by not in (None, status.terms.created_by) and not is_default:
         warn_caller(
             f"A duplicate of a {job.spec.job_type!r} job has another created_by, but a job's creator never changes. "
             "To record every caller, use tags."

@@ -51,14 +51,16 @@ def _split(jobs: Sequence[NewJob]) -> Iterator[list[NewJob]]:
     names: set[str | None] = set()
     scope, size = None, 0
     for job in jobs:
-        is_cut = len(batch) == BATCH_JOBS or size > BATCH_CHARACTERS
+        starts_batch = len(batch) == BATCH_JOBS or size > BATCH_CHARACTERS
         own_scope = scope_of(job)
         if own_scope is not None:
-            is_cut |= scope not in (None, own_scope)
-            is_cut |= any(edge.target.name and edge.target.name in names for edge in (job.links or NO_LINKS).edges)
+            starts_batch |= scope not in (None, own_scope)
+            starts_batch |= any(
+                edge.target.name and edge.target.name in names for edge in (job.links or NO_LINKS).edges
+            )
             if job.follows is not None:
-                is_cut |= (scope_of(batch[-1]) or (batch[-1].spec.tenant, None)) != own_scope
-        if is_cut:
+                starts_batch |= (scope_of(batch[-1]) or (batch[-1].spec.tenant, None)) != own_scope
+        if starts_batch:
             yield batch
             batch, names, scope, size = [], set(), None, 0
         batch.append(job)

@@ -167,16 +167,18 @@ def decide(job_type: JobType, options: JobOptions, settings: Settings) -> JobSpe
     )
 
 
-def _decide_timeout(job_type: JobType, asked: Duration | None, settings: Settings) -> int:
-    longest, default = MAX_TIMEOUT_SECONDS, settings.default_timeout_seconds
+def _decide_timeout(job_type: JobType, requested: Duration | None, settings: Settings) -> int:
+    maximum, default = MAX_TIMEOUT_SECONDS, settings.default_timeout_seconds
     if job_type.is_atomic:
-        longest, default = MAX_ATOMIC_SECONDS, settings.atomic_timeout_seconds
-    return read_seconds("timeout", _first(asked, job_type.timeout_seconds, default), 1, longest)
+        maximum, default = MAX_ATOMIC_SECONDS, settings.atomic_timeout_seconds
+    return read_seconds("timeout", _first(requested, job_type.timeout_seconds, default), 1, maximum)
 
 
-def _decide_queue(job_type: JobType, asked: str | None, settings: Settings) -> str:
+def _decide_queue(job_type: JobType, requested: str | None, settings: Settings) -> str:
     routed = next((name for name in job_type.names if name in settings.routes), job_type.name)
-    queue = check_queue_name(_first(asked, find_route(routed, settings.routes), job_type.queue, settings.default_queue))
+    queue = check_queue_name(
+        _first(requested, find_route(routed, settings.routes), job_type.queue, settings.default_queue)
+    )
     if settings.queues is not None and queue not in settings.queues:
         raise UnknownQueue(
             f"The queue {queue!r} is not declared in PGBROKER['QUEUES']. {suggest(queue, settings.queues)}".rstrip()
@@ -184,9 +186,9 @@ def _decide_queue(job_type: JobType, asked: str | None, settings: Settings) -> s
     return queue
 
 
-def _decide_priority(job_type: JobType, asked: int | str | None, settings: Settings) -> int:
+def _decide_priority(job_type: JobType, requested: int | str | None, settings: Settings) -> int:
     declared = settings.default_priority if job_type.priority is None else job_type.priority
-    return resolve_priority(declared if asked is None else asked, settings.priority_levels)
+    return resolve_priority(declared if requested is None else requested, settings.priority_levels)
 
 
 def _decide_start(options: JobOptions) -> Instant:

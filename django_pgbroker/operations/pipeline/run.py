@@ -105,9 +105,9 @@ def store_as_tenants(jobs: Sequence[NewJob]) -> Stored:
         except BrokerDatabaseError:
             raise
         except (DatabaseError, InterfaceError) as error:
-            what = f"a job of type {jobs[0].spec.job_type!r}" if len(jobs) == 1 else f"{len(jobs):,} jobs"
+            subject = f"a job of type {jobs[0].spec.job_type!r}" if len(jobs) == 1 else f"{len(jobs):,} jobs"
             where = f" in database {gateway.alias!r}" if settings.has_several_databases else ""
-            raise wrap_database_error(error, f"enqueue {what}{where}") from error
+            raise wrap_database_error(error, f"enqueue {subject}{where}") from error
         ids = stored.ids
         if stored.duplicates:
             new = [position for position in range(len(jobs)) if position not in stored.duplicates]

@@ -63,7 +63,7 @@ _BY_HAND = frozenset({Cause.MANUAL, Cause.BACKFILL})
 class NewOccurrence(NamedTuple):
     """An occurrence of a plain schedule and its job, ready to be stored."""
 
-    noted: NotedOccurrence
+    record: NotedOccurrence
     job: NewJob
 
 
@@ -141,13 +141,15 @@ def describe_new(alias: str, schedule: DueSchedule, spec: ScheduleSpec, planned:
 def make_named(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> tuple[list[MadeJob], list[NewOccurrence]]:
     """Store the occurrences whose queue, job type and tenant exist. Return their jobs and the other occurrences."""
     missing = missing_names(gateway, [each.job.spec for each in new])
-    named: list[NewOccurrence] = []
-    nameless: list[NewOccurrence] = []
+    ready: list[NewOccurrence] = []
+    deferred: list[NewOccurrence] = []
     for each in new:
         spec = each.job.spec
-        lacks = spec.queue in missing.queues or spec.job_type in missing.job_types or spec.tenant in missing.tenants
-        (nameless if lacks else named).append(each)
-    return _make(gateway, named), nameless
+        lacks_name = (
+            spec.queue in missing.queues or spec.job_type in missing.job_types or spec.tenant in missing.tenants
+        )
+        (deferred if lacks_name else ready).append(each)
+    return _make(gateway, ready), deferred
 
 
 def make_plain(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> list[MadeJob]:
@@ -161,21 +163,22 @@ def _make(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> list[MadeJob]
     """Store occurrences in the open transaction. An occurrence that already exists gets no job."""
     if not new:
         return []
-    noted = note_occurrences(gateway, [each.noted for each in new])
-    fresh = {(schedule_id, time.astimezone(UTC)) for schedule_id, time in noted}
-    new = [each for each in new if (each.noted.schedule_id, each.noted.scheduled_for.astimezone(UTC)) in fresh]
+    recorded = note_occurrences(gateway, [each.record for each in new])
+    fresh = {(schedule_id, time.astimezone(UTC)) for schedule_id, time in recorded}
+    new = [each for each in new if (each.record.schedule_id, each.record.scheduled_for.astimezone(UTC)) in fresh]
     if not new:
         return []
     tracer = find_tracer()
     ids, duplicates, _ = store_jobs(gateway, [tracer.create(each.job) if tracer else each.job for each in new])
-    made = [
+    created = [
         MadeJob(ids[position], row.schedule_id, row.scheduled_for, job, position in duplicates)
         for position, (row, job) in enumerate(new)
     ]
     tie_occurrences(
-        gateway, [(each.schedule_id, each.scheduled_for, None if each.is_duplicate else each.id, None) for each in made]
+        gateway,
+        [(each.schedule_id, each.scheduled_for, None if each.is_duplicate else each.id, None) for each in created],
     )
-    return made
+    return created
 
 
 def make_tied(
@@ -234,7 +237,7 @@ def _find_earlier(gateway: CallerGateway, schedule: DueSchedule) -> list[JobHand
 
 def _cancel(earlier: JobHandle | RunGroupHandle, schedule: DueSchedule) -> None:
     """Cancel an earlier run. Errors are ignored, because the new run waits for it either way."""
-    told: dict[str, Any] = {
+    action_kwargs: dict[str, Any] = {
         "actor": f"schedule {schedule.name}"[:MAX_TEXT_LENGTH],
         "reason": "the next occurrence is due",
         "source": "duty",
@@ -242,9 +245,9 @@ def _cancel(earlier: JobHandle | RunGroupHandle, schedule: DueSchedule) -> None:
     }
     with suppress(JobFinished, JobNotFound, GroupNotFound, VerbRefused):
         if isinstance(earlier, JobHandle):
-            cancel_job(earlier.id, **told)
+            cancel_job(earlier.id, **action_kwargs)
         else:
-            cancel_group(f"#{earlier.id}", **told)
+            cancel_group(f"#{earlier.id}", **action_kwargs)
 
 
 def _start_of(schedule: DueSchedule, spec: ScheduleSpec, planned: Planned) -> datetime:
@@ -259,20 +262,20 @@ def _prepare_single(
     alias: str, schedule: DueSchedule, spec: ScheduleSpec, planned: Planned, after: tuple[Dependency, ...]
 ) -> NewJob:
     assert isinstance(spec.target, JobPlan)
-    more = {
+    overrides = {
         "run_at": _start_of(schedule, spec, planned),
         "key": name_occurrence(schedule.id, planned.scheduled_for),
         "depends_on": after or None,
     }
-    job = _prepare(alias, spec.target, schedule, planned, more)
+    job = _prepare(alias, spec.target, schedule, planned, overrides)
     # A schedule never changes an existing job. The scheduler skips a duplicate, and an operator gets an error.
     return job._replace(
         keys=tuple(key.on_conflict("raise" if planned.cause in _BY_HAND else "skip") for key in job.keys)
     )
 
 
-def _prepare(alias: str, plan: JobPlan, schedule: DueSchedule, planned: Planned, more: dict[str, Any]) -> NewJob:
-    job = _sign(plan, schedule.tenant, schedule.name, **more)
+def _prepare(alias: str, plan: JobPlan, schedule: DueSchedule, planned: Planned, overrides: dict[str, Any]) -> NewJob:
+    job = _sign(plan, schedule.tenant, schedule.name, **overrides)
     headers = _own_headers(schedule, planned)
     new = prepare_job(job.job_type, job.arguments, job.options, alias, _link(job.options), own_headers=headers)
     require_local_queues([new.spec.queue], alias)
@@ -294,7 +297,7 @@ def _store_group(
     """Store an occurrence's run group. Members without dependencies in the template depend on ``after``."""
     template = spec.target
     assert isinstance(template, GroupTemplate)
-    read = read_group(
+    group_spec = read_group(
         name_occurrence(schedule.id, planned.scheduled_for),
         template.completion,
         tenant=schedule.tenant,
@@ -304,19 +307,26 @@ def _store_group(
         **{name: _sign(plan, schedule.tenant, schedule.name) for name, plan in template.callbacks.items()}
     )
     run_at = _start_of(schedule, spec, planned)
-    with fill_group(read, {}, gateway.alias, None) as group:
-        for ending, signature in callbacks.items():
-            store_callback(group, ending, signature, _own_headers(schedule, planned))
+    with fill_group(group_spec, {}, gateway.alias, None) as group:
+        for outcome, signature in callbacks.items():
+            store_callback(group, outcome, signature, _own_headers(schedule, planned))
         jobs = []
         for member in template.jobs:
-            within = tuple(Dependency({"kind": "job", "name": name}, member.on_failure) for name in member.depends_on)
-            more = {"run_at": run_at, "group": group, "name": member.name, "depends_on": within or after or None}
-            jobs.append(_prepare(gateway.alias, member.job, schedule, planned, more))
+            member_dependencies = tuple(
+                Dependency({"kind": "job", "name": name}, member.on_failure) for name in member.depends_on
+            )
+            overrides = {
+                "run_at": run_at,
+                "group": group,
+                "name": member.name,
+                "depends_on": member_dependencies or after or None,
+            }
+            jobs.append(_prepare(gateway.alias, member.job, schedule, planned, overrides))
         enqueue_jobs(jobs)
     return group
 
 
-def _sign(plan: JobPlan, tenant: str, schedule: str, /, **more: Any) -> Signature:
+def _sign(plan: JobPlan, tenant: str, schedule: str, /, **overrides: Any) -> Signature:
     job_type = registry.get(plan.job)
-    options = plan.options(tenant=tenant, created_by=f"schedule {schedule}"[:MAX_TEXT_LENGTH], **more)
+    options = plan.options(tenant=tenant, created_by=f"schedule {schedule}"[:MAX_TEXT_LENGTH], **overrides)
     return Signature(job_type, job_type.bind_stored(plan.arguments, warn=False, strict=False), options)

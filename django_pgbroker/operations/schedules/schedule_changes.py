@@ -43,17 +43,17 @@ def changing(  # noqa: PLR0917
 
     Arguments and exceptions are the same as for ``edit_schedule()``.
     """
-    acting = read_actor(actor, source, reason)
-    require(acting, action)
+    requester = read_actor(actor, source, reason)
+    require(requester, action)
     with wrapping_errors(action):
         gateway = open_caller_gateway(alias_for_schedule(schedule, tenant, using))
     with wrapping_errors(action), gateway.all_or_nothing(LOCK_TIMEOUT_MILLISECONDS):
         found = resolve_schedule(gateway, schedule, tenant)
-        require_for(acting, action, found.tenant, find_queues_of(found))
-        held = store.hold_schedule(gateway, found.id)
-        if held is None:
+        require_for(requester, action, found.tenant, find_queues_of(found))
+        locked = store.hold_schedule(gateway, found.id)
+        if locked is None:
             raise ScheduleNotFound(f"Schedule {found.name!r} was deleted by another transaction.")
-        yield gateway, acting, held
+        yield gateway, requester, locked
 
 
 @contextmanager
@@ -100,9 +100,9 @@ def find_queues_of(found: FoundSchedule) -> frozenset[str]:
 
 def replace_definition(  # noqa: PLR0917
     gateway: CallerGateway,
-    held: FoundSchedule,
+    locked: FoundSchedule,
     spec: ScheduleSpec,
-    acting: Actor,
+    requester: Actor,
     action: Action,
     plan: Callable[[ScheduleSpec, datetime], datetime | None] = plan_next,
 ) -> bool:
@@ -110,15 +110,15 @@ def replace_definition(  # noqa: PLR0917
 
     If the run times change, ``plan`` computes the next one.
     """
-    former = json.loads(held.definition)
-    wanted = spec.as_json()
-    if is_same_definition(former, wanted, held.tenant):
+    former = json.loads(locked.definition)
+    new_definition = spec.as_json()
+    if is_same_definition(former, new_definition, locked.tenant):
         return False
-    counts_from, next_run_at = held.counts_from, held.next_run_at
-    if not _is_due_alike(held, spec):
-        counts_from, next_run_at = held.now, plan(spec, held.now)
-    store.change_schedule(gateway, held.id, write_definition(spec, held.tenant), counts_from, next_run_at)
-    note_change(gateway, action, held, acting, {"definition": former}, {"definition": wanted})
+    counts_from, next_run_at = locked.counts_from, locked.next_run_at
+    if not _is_due_alike(locked, spec):
+        counts_from, next_run_at = locked.now, plan(spec, locked.now)
+    store.change_schedule(gateway, locked.id, write_definition(spec, locked.tenant), counts_from, next_run_at)
+    note_change(gateway, action, locked, requester, {"definition": former}, {"definition": new_definition})
     return True
 
 
@@ -126,7 +126,7 @@ def note_change(  # noqa: PLR0917
     gateway: CallerGateway,
     action: Action,
     schedule: FoundSchedule,
-    acting: Actor,
+    requester: Actor,
     before: Mapping[str, Any],
     after: Mapping[str, Any],
     count: int = 1,
@@ -137,27 +137,27 @@ def note_change(  # noqa: PLR0917
         {key: redact_definition(value) if key == "definition" else value for key, value in each.items()}
         for each in (before, after)
     )
-    ActionRun(action, acting, gateway).audit(target, before, after, count=count, tenant_id=schedule.tenant_id)
+    ActionRun(action, requester, gateway).audit(target, before, after, count=count, tenant_id=schedule.tenant_id)
 
 
-def _is_due_alike(held: FoundSchedule, spec: ScheduleSpec) -> bool:
+def _is_due_alike(locked: FoundSchedule, spec: ScheduleSpec) -> bool:
     """Return whether the new definition has the same run times, so that a due occurrence stays due."""
     try:
-        former = read_stored(held.definition).recurrence
+        former = read_stored(locked.definition).recurrence
     except InvalidSchedule:
         return False
     # Jitter delays the jobs but doesn't change the times of the occurrences.
     return replace(former, jitter=timedelta(0)) == replace(spec.recurrence, jitter=timedelta(0))
 
 
-def require_for(acting: Actor, action: Action, tenant: str, queues: frozenset[str]) -> None:
+def require_for(requester: Actor, action: Action, tenant: str, queues: frozenset[str]) -> None:
     """Raise ``NotPermitted`` unless the actor may perform the action for this tenant and in each of the queues."""
-    require(acting, action, tenant=tenant)
+    require(requester, action, tenant=tenant)
     for queue in sorted(queues):
-        require(acting, action, queue=queue, tenant=tenant)
+        require(requester, action, queue=queue, tenant=tenant)
 
 
-def add_schedule(gateway: CallerGateway, new: NewSchedule, acting: Actor, action: Action) -> int:
+def add_schedule(gateway: CallerGateway, new: NewSchedule, requester: Actor, action: Action) -> int:
     """Store a schedule with its audit entry, and return its ID.
 
     Raises:
@@ -174,7 +174,7 @@ def add_schedule(gateway: CallerGateway, new: NewSchedule, acting: Actor, action
         )
     schedule_id, tenant_id = stored
     after = {"definition": redact_definition(json.loads(new.definition)), "is_enabled": new.is_enabled}
-    ActionRun(action, acting, gateway).audit(
+    ActionRun(action, requester, gateway).audit(
         {"schedule": schedule_id, "name": new.name}, after=after, tenant_id=tenant_id
     )
     return schedule_id

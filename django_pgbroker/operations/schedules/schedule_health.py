@@ -75,11 +75,11 @@ def read_schedule_health(using: str | None = None) -> ScheduleHealth:
         **{f"in_{each}": Count("pk", filter=condition_of(each)) for each in ScheduleStanding},
         **{f"sum_{each}": Sum(f"{each}_count", default=0) for each in _TOTALS},
     )
-    made, missed, skipped, conflicts, failures = (int(found[f"sum_{each}"]) for each in _TOTALS)
+    created, missed, skipped, conflicts, failures = (int(found[f"sum_{each}"]) for each in _TOTALS)
     return ScheduleHealth(
         standings={each.value: found[f"in_{each}"] for each in ScheduleStanding},
         late_seconds=max((found["longest"] or timedelta(0)).total_seconds(), 0.0),
-        made=made,
+        made=created,
         missed=missed,
         skipped=skipped,
         conflicts=conflicts,
@@ -89,20 +89,20 @@ def read_schedule_health(using: str | None = None) -> ScheduleHealth:
 
 
 def _judge_punctuality(database: str) -> Punctuality:
-    late = sorted(
+    delays = sorted(
         (created_at - scheduled_for).total_seconds()
         for created_at, scheduled_for, state, cause in _latest_occurrences(database)
         if state == OccurrenceState.MADE and cause == Cause.DUE
     )
-    if not late:
+    if not delays:
         return Punctuality(0)
-    return Punctuality(len(late), _percentile(late, 50), _percentile(late, 95), late[-1])
+    return Punctuality(len(delays), _percentile(delays, 50), _percentile(delays, 95), delays[-1])
 
 
 def _latest_occurrences(database: str) -> Any:
     """Return the latest occurrences unfiltered, because a further condition could cause a scan of the whole history."""
-    lately = ScheduleRun.objects.using(database).filter(created_at__gt=Clock() - PUNCTUALITY_PERIOD)
-    columns = lately.order_by("-created_at").values_list("created_at", "scheduled_for", "state", "cause")
+    recent = ScheduleRun.objects.using(database).filter(created_at__gt=Clock() - PUNCTUALITY_PERIOD)
+    columns = recent.order_by("-created_at").values_list("created_at", "scheduled_for", "state", "cause")
     return columns[:MAX_OCCURRENCES]
 
 

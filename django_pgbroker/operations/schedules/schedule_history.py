@@ -77,8 +77,8 @@ class RunOverview:
     @property
     def missed(self) -> Missed | None:
         """The missed occurrences that this row replaces or records."""
-        kept = (self.run.details or {}).get("missed")
-        return None if kept is None else read_missed(kept)
+        stored = (self.run.details or {}).get("missed")
+        return None if stored is None else read_missed(stored)
 
 
 @dataclass(frozen=True)
@@ -101,14 +101,14 @@ class StripDay:
     @property
     def worst(self) -> str:
         """The day's worst outcome: ``failed``, ``missed``, ``skipped``, ``made`` or ``none``."""
-        return next((word for word in ("failed", "missed", "skipped", "made") if getattr(self, word)), "none")
+        return next((outcome for outcome in ("failed", "missed", "skipped", "made") if getattr(self, outcome)), "none")
 
     @property
     def sentence(self) -> str:
         """A summary such as ``2026-11-30: 24 created, 1 failed``."""
         counts = [(self.made, "created"), (self.failed, "failed"), (self.missed, "missed"), (self.skipped, "skipped")]
-        told = ", ".join(f"{count:,} {word}" for count, word in counts if count)
-        return f"{self.day:%Y-%m-%d}: {told or 'no occurrences'}"
+        summary = ", ".join(f"{count:,} {label}" for count, label in counts if count)
+        return f"{self.day:%Y-%m-%d}: {summary or 'no occurrences'}"
 
 
 @dataclass(frozen=True)
@@ -166,8 +166,8 @@ def read_heat_strip(
     ``zone`` is the IANA name of the schedule's time zone, and ``now`` is the database's time.
     """
     database = using or current_database()
-    place = find_zone(zone)
-    today = now.astimezone(place).date()
+    tz = find_zone(zone)
+    today = now.astimezone(tz).date()
     first = today - timedelta(days=days - 1)
     # Read an extra day to allow for any UTC offset. The excess is dropped below.
     since = now - timedelta(days=days + 1)
@@ -176,23 +176,23 @@ def read_heat_strip(
         .filter(schedule_id=schedule_id, scheduled_for__gte=since)
         .order_by("-scheduled_for")[: MAX_IN_STRIP + 1]
     )
-    is_cut = len(rows) > MAX_IN_STRIP
-    if is_cut:
-        earliest = rows[MAX_IN_STRIP - 1].scheduled_for.astimezone(place).date()
+    is_truncated = len(rows) > MAX_IN_STRIP
+    if is_truncated:
+        earliest = rows[MAX_IN_STRIP - 1].scheduled_for.astimezone(tz).date()
         first = min(max(first, earliest + timedelta(days=1)), today)
-    return HeatStrip(_fill(first, today, _count(overview_runs(rows[:MAX_IN_STRIP], database), place)), is_cut)
+    return HeatStrip(_fill(first, today, _count(overview_runs(rows[:MAX_IN_STRIP], database), tz)), is_truncated)
 
 
-def _count(runs: Iterable[RunOverview], place: ZoneInfo) -> Mapping[date, Counter[str]]:
+def _count(runs: Iterable[RunOverview], tz: ZoneInfo) -> Mapping[date, Counter[str]]:
     """Count the outcomes by local date. Missed occurrences that a run replaces count on the day of the last one."""
     counted: dict[date, Counter[str]] = defaultdict(Counter)
     for each in runs:
-        day = counted[each.run.scheduled_for.astimezone(place).date()]
+        day = counted[each.run.scheduled_for.astimezone(tz).date()]
         is_missed = each.state is OccurrenceState.MISSED
         day[each.state.label] += each.missed.count if is_missed and each.missed else 1
         day["failed"] += each.has_failed
         if each.missed and not is_missed:
-            counted[each.missed.last.astimezone(place).date()]["missed"] += each.missed.count
+            counted[each.missed.last.astimezone(tz).date()]["missed"] += each.missed.count
     return counted
 
 

@@ -12,7 +12,7 @@ from django_pgbroker.store.schedules.schedule_changes import FoundSchedule, find
 from django_pgbroker.tenancy import current_tenant
 
 
-def alias_for_schedule(meant: int | str, tenant: str | None, using: str | None) -> str:
+def alias_for_schedule(reference: int | str, tenant: str | None, using: str | None) -> str:
     """Return the database that has a schedule with this name or ID, unless the caller or the admin chose one."""
     settings = get_settings()
     if using or selected_database.get() or not settings.has_several_databases:
@@ -20,16 +20,16 @@ def alias_for_schedule(meant: int | str, tenant: str | None, using: str | None) 
     aliases = []
     for alias in settings.databases:
         with suppress(ScheduleNotFound):
-            if resolve_schedule(open_caller_gateway(alias), meant, tenant).removed_at is None:
+            if resolve_schedule(open_caller_gateway(alias), reference, tenant).removed_at is None:
                 aliases.append(alias)
     if len(aliases) > 1:
         raise InvalidOption(
-            f"Schedule {show_value(meant)} exists in the databases {', '.join(aliases)}. Pass using= or --database."
+            f"Schedule {show_value(reference)} exists in the databases {', '.join(aliases)}. Pass using= or --database."
         )
     return aliases[0] if aliases else current_database()
 
 
-def resolve_schedule(gateway: CallerGateway, meant: int | str, tenant: str | None = None) -> FoundSchedule:
+def resolve_schedule(gateway: CallerGateway, reference: int | str, tenant: str | None = None) -> FoundSchedule:
     """Return the schedule that ``reference`` identifies.
 
     Args:
@@ -41,25 +41,25 @@ def resolve_schedule(gateway: CallerGateway, meant: int | str, tenant: str | Non
         InvalidName: The tenant name is invalid.
         ScheduleNotFound: The schedule does not exist.
     """
-    if isinstance(meant, bool) or not isinstance(meant, int | str):
-        raise InvalidOption(f"Expected a schedule ID or name, got {show_value(meant)}.")
+    if isinstance(reference, bool) or not isinstance(reference, int | str):
+        raise InvalidOption(f"Expected a schedule ID or name, got {show_value(reference)}.")
     tenant = current_tenant() if tenant is None else check_tenant_name(tenant)
-    number = read_number(meant)
+    number = read_number(reference)
     found: list[FoundSchedule] = []
-    if isinstance(meant, str) and not (meant.startswith("#") and number):
-        found = find_schedules(gateway, name=read_text("schedule", meant), tenant=tenant)
+    if isinstance(reference, str) and not (reference.startswith("#") and number):
+        found = find_schedules(gateway, name=read_text("schedule", reference), tenant=tenant)
     if not found and number:
         found = find_schedules(gateway, schedule_id=number, tenant=tenant)
     if not found:
-        whose = f" of tenant {tenant!r}" if tenant is not None else ""
-        called = f"#{show_value(meant)}" if isinstance(meant, int) else repr(meant)
+        of_tenant = f" of tenant {tenant!r}" if tenant is not None else ""
+        shown = f"#{show_value(reference)}" if isinstance(reference, int) else repr(reference)
         raise ScheduleNotFound(
-            f"Schedule {called}{whose} does not exist in database {gateway.alias!r}. Run 'manage.py "
+            f"Schedule {shown}{of_tenant} does not exist in database {gateway.alias!r}. Run 'manage.py "
             "pgbroker_schedules list' to see all schedules."
         )
     if len(found) > 1:
         owners = ", ".join(f"#{each.id} of {each.tenant!r}" for each in found)
         raise InvalidOption(
-            f"Several tenants have a schedule named {meant!r} ({owners}). Specify the tenant or use '#ID'."
+            f"Several tenants have a schedule named {reference!r} ({owners}). Specify the tenant or use '#ID'."
         )
     return found[0]

@@ -85,14 +85,14 @@ class ScheduleOverview:
         return ScheduleStanding.LATE if self.lateness > LATE_AFTER else ScheduleStanding.ENABLED
 
     @property
-    def is_resting(self) -> bool:
+    def is_inactive(self) -> bool:
         """Whether the schedule is disabled or removed."""
         return not self.schedule.is_enabled or self.schedule.removed_at is not None
 
     @property
     def next_run_at(self) -> datetime | None:
         """The next run time, or ``None`` if the schedule is inactive or has ended."""
-        return None if self.is_resting else self.schedule.next_run_at
+        return None if self.is_inactive else self.schedule.next_run_at
 
     @property
     def lateness(self) -> timedelta:
@@ -124,11 +124,11 @@ class ScheduleDetail:
     preview: SchedulePreview | None
     runs: tuple[RunOverview, ...]
     past_runs: Mapping[datetime, RunOverview]
-    strip: HeatStrip | None
+    heatmap: HeatStrip | None
 
 
 def list_schedules(
-    chosen: ScheduleFilter = EVERY_SCHEDULE,
+    schedule_filter: ScheduleFilter = EVERY_SCHEDULE,
     *,
     after: int | None = None,
     limit: int = 100,
@@ -140,19 +140,19 @@ def list_schedules(
         InvalidOption: The filter's tenant does not exist.
     """
     database = using or current_database()
-    wanted = _narrow(describe_rows(Schedule.objects.using(database)), chosen, database)
+    matching = _narrow(describe_rows(Schedule.objects.using(database)), schedule_filter, database)
     if after is not None:
         name = Schedule.objects.using(database).filter(pk=after).values("name")[:1]
-        wanted = wanted.filter(Q(name__gt=name) | Q(name=name, pk__gt=after))
-    rows = list(wanted.order_by("name", "pk")[: limit + 1])
+        matching = matching.filter(Q(name__gt=name) | Q(name=name, pk__gt=after))
+    rows = list(matching.order_by("name", "pk")[: limit + 1])
     shown = tuple(overview_schedules(rows[:limit], database))
     return Page(shown, rows[limit - 1].pk if len(rows) > limit else None)
 
 
-def find_schedule(meant: int | str, *, tenant: str | None = None, using: str | None = None) -> ScheduleDetail:
+def find_schedule(reference: int | str, *, tenant: str | None = None, using: str | None = None) -> ScheduleDetail:
     """Return the details of a schedule. See ``resolve_schedule()`` for the arguments and exceptions."""
     database = using or current_database()
-    found = resolve_schedule(open_caller_gateway(database), meant, tenant)
+    found = resolve_schedule(open_caller_gateway(database), reference, tenant)
     return read_schedule_detail(describe_rows(Schedule.objects.using(database)).get(pk=found.id), database)
 
 
@@ -167,13 +167,13 @@ def read_schedule_detail(schedule: Any, using: str | None = None, count: int = S
     times = [each.instant for each in preview.past]
     past = ScheduleRun.objects.using(database).filter(schedule_id=schedule.pk, scheduled_for__in=times)
     past_runs = {each.run.scheduled_for: each for each in overview_runs(past, database)}
-    strip = read_heat_strip(schedule.pk, overview.spec.recurrence.zone, schedule.read_at, using=database)
+    heatmap = read_heat_strip(schedule.pk, overview.spec.recurrence.zone, schedule.read_at, using=database)
     # Before the schedule existed, only backfilled occurrences are real.
     real = [each for each in preview.past if each.instant >= schedule.created_at or each.instant in past_runs]
     created_on = min(schedule.created_at, schedule.read_at).astimezone(find_zone(overview.spec.recurrence.zone)).date()
-    days = dropwhile(lambda day: day.day < created_on and day.worst == "none", strip.days)
-    preview, strip = replace(preview, past=real), replace(strip, days=tuple(days))
-    return ScheduleDetail(overview, preview, runs, past_runs, strip)
+    days = dropwhile(lambda day: day.day < created_on and day.worst == "none", heatmap.days)
+    preview, heatmap = replace(preview, past=real), replace(heatmap, days=tuple(days))
+    return ScheduleDetail(overview, preview, runs, past_runs, heatmap)
 
 
 def describe_rows(schedules: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
@@ -189,11 +189,11 @@ def overview_schedules(schedules: Iterable[Any], using: str | None = None) -> li
     return [ScheduleOverview(row, last.get(row.pk)) for row in rows]
 
 
-def narrow_to_standing(schedules: QuerySet[Any, Any], standing: str) -> QuerySet[Any, Any]:
-    return schedules.filter(condition_of(ScheduleStanding(standing)))
+def narrow_to_standing(schedules: QuerySet[Any, Any], status: str) -> QuerySet[Any, Any]:
+    return schedules.filter(condition_of(ScheduleStanding(status)))
 
 
-def condition_of(standing: ScheduleStanding) -> Q:
+def condition_of(status: ScheduleStanding) -> Q:
     """Return the condition for the schedules with a status. The statuses are mutually exclusive."""
     active = Q(is_enabled=True, removed_at__isnull=True)
     late = Q(next_run_at__lt=Clock() - LATE_AFTER)
@@ -205,18 +205,18 @@ def condition_of(standing: ScheduleStanding) -> Q:
         ScheduleStanding.ENDED: active & Q(failures=0, next_run_at__isnull=True),
         ScheduleStanding.ENABLED: active & Q(failures=0, next_run_at__isnull=False) & ~late,
     }
-    return conditions[standing]
+    return conditions[status]
 
 
-def _narrow(schedules: QuerySet[Any, Any], chosen: ScheduleFilter, database: str) -> QuerySet[Any, Any]:
-    if chosen.standing is not None:
-        schedules = narrow_to_standing(schedules, chosen.standing)
-    if chosen.tenant is not None:
-        schedules = schedules.filter(tenant_id=find_tenant(chosen.tenant, database))
-    if chosen.job_type is not None:
-        schedules = schedules.filter(job_type=chosen.job_type)
-    if chosen.text is not None:
-        schedules = schedules.filter(name__icontains=chosen.text)
+def _narrow(schedules: QuerySet[Any, Any], schedule_filter: ScheduleFilter, database: str) -> QuerySet[Any, Any]:
+    if schedule_filter.standing is not None:
+        schedules = narrow_to_standing(schedules, schedule_filter.standing)
+    if schedule_filter.tenant is not None:
+        schedules = schedules.filter(tenant_id=find_tenant(schedule_filter.tenant, database))
+    if schedule_filter.job_type is not None:
+        schedules = schedules.filter(job_type=schedule_filter.job_type)
+    if schedule_filter.text is not None:
+        schedules = schedules.filter(name__icontains=schedule_filter.text)
     return schedules
 
 

@@ -79,15 +79,15 @@ def preview_schedule(
     if now is not None and not FIRST_YEAR <= now.year < LAST_YEAR - 1:  # Recurrences stop during LAST_YEAR.
         raise InvalidOption(f"now must be between the years {FIRST_YEAR} and {LAST_YEAR - 2}, got {now.isoformat()}.")
     database = using or current_database()
-    given = schedule.words if isinstance(schedule, JobSchedule) else schedule
-    if isinstance(given, Mapping):
-        spec = read_schedule(given if "run_group" in given else {"job": "any.job", **given})
+    value = schedule.words if isinstance(schedule, JobSchedule) else schedule
+    if isinstance(value, Mapping):
+        spec = read_schedule(value if "run_group" in value else {"job": "any.job", **value})
     else:
-        spec = read_stored(resolve_schedule(open_caller_gateway(database), given, tenant).definition)
+        spec = read_stored(resolve_schedule(open_caller_gateway(database), value, tenant).definition)
     return preview_spec(spec, now.astimezone(UTC) if now else read_clock(open_caller_gateway(database)), count)
 
 
 def preview_spec(spec: ScheduleSpec, now: datetime, count: int = SHOWN_INSTANTS) -> SchedulePreview:
     """Return the run times before and after ``now``."""
-    past, to_come = spec.recurrence.preview(now, count)
-    return SchedulePreview(describe_when(spec.recurrence), describe_policies(spec), past, to_come)
+    past, upcoming = spec.recurrence.preview(now, count)
+    return SchedulePreview(describe_when(spec.recurrence), describe_policies(spec), past, upcoming)

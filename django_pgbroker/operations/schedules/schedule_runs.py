@@ -92,16 +92,16 @@ def run_schedule_now(
         NotPermitted: The user does not have permission for this action.
         PgbrokerError: The jobs cannot be enqueued. See `enqueue()` for the specific exceptions.
     """
-    with changing(actions.RUN_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
-        spec = read_stored(held.definition)
-        due = _as_due(held)
-        _refuse_overlap(gateway, held, spec)
+    with changing(actions.RUN_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, requester, locked):
+        spec = read_stored(locked.definition)
+        due = _as_due(locked)
+        _refuse_overlap(gateway, locked, spec)
         # A whole second could be the time of a regular occurrence, which this run must not displace.
-        now = held.now if held.now.microsecond else held.now + _TICK
+        now = locked.now if locked.now.microsecond else locked.now + _TICK
         handle = _make(gateway, due, spec, Planned(now, cause=Cause.MANUAL))
-        count_made(gateway, held.id, 1)
-        made = {"job" if isinstance(handle, JobHandle) else "run_group": handle.id}
-        note_change(gateway, actions.RUN_SCHEDULE, held, acting, {}, {**made, "scheduled_for": now.isoformat()})
+        count_made(gateway, locked.id, 1)
+        created = {"job" if isinstance(handle, JobHandle) else "run_group": handle.id}
+        note_change(gateway, actions.RUN_SCHEDULE, locked, requester, {}, {**created, "scheduled_for": now.isoformat()})
     return handle
 
 
@@ -144,62 +144,66 @@ def backfill_schedule(
         PgbrokerError: The jobs cannot be enqueued. See `enqueue()` for the specific exceptions.
     """
     begin, end = read_time("first", first), read_time("last", last)
-    most = read_whole("limit", limit, 1, MAX_BACKFILLED)
+    maximum = read_whole("limit", limit, 1, MAX_BACKFILLED)
     if end <= begin:
         raise InvalidOption(
             f"last ({end:%Y-%m-%d %H:%M:%S} UTC) must be later than first ({begin:%Y-%m-%d %H:%M:%S} UTC)."
         )
     if begin.year < FIRST_YEAR:
         raise InvalidOption(f"first must be in {FIRST_YEAR} or later, got {begin.isoformat()}.")
-    with changing(actions.BACKFILL_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
-        spec = replace(read_stored(held.definition), overlap=Overlap.ALLOW)
-        check_target(spec, held.tenant, held.name)
-        instants = _list_past(held, spec, begin, end, most)
-        known = find_occurrences(gateway, held.id, instants) if instants else frozenset()
-        wanted = tuple(each for each in instants if each not in known)
-        _refuse_too_many_jobs(spec, wanted)
-        if wanted and not dry_run:
-            _make_all(gateway, _as_due(held), spec, wanted)
-            count_made(gateway, held.id, len(wanted))
-            told = {"first": wanted[0].isoformat(), "last": wanted[-1].isoformat(), "made": len(wanted)}
-            note_change(gateway, actions.BACKFILL_SCHEDULE, held, acting, {}, told, len(wanted))
-    return Backfill(instants, wanted, len(instants) - len(wanted))
+    with changing(actions.BACKFILL_SCHEDULE, schedule, actor, reason, source, tenant, using) as (
+        gateway,
+        requester,
+        locked,
+    ):
+        spec = replace(read_stored(locked.definition), overlap=Overlap.ALLOW)
+        check_target(spec, locked.tenant, locked.name)
+        times = _list_past(locked, spec, begin, end, maximum)
+        existing = find_occurrences(gateway, locked.id, times) if times else frozenset()
+        missing = tuple(each for each in times if each not in existing)
+        _refuse_too_many_jobs(spec, missing)
+        if missing and not dry_run:
+            _make_all(gateway, _as_due(locked), spec, missing)
+            count_made(gateway, locked.id, len(missing))
+            after = {"first": missing[0].isoformat(), "last": missing[-1].isoformat(), "made": len(missing)}
+            note_change(gateway, actions.BACKFILL_SCHEDULE, locked, requester, {}, after, len(missing))
+    return Backfill(times, missing, len(times) - len(missing))
 
 
-def _as_due(held: FoundSchedule) -> DueSchedule:
-    return DueSchedule(held.id, held.tenant, held.name, held.definition, held.counts_from, held.now, False)
+def _as_due(locked: FoundSchedule) -> DueSchedule:
+    return DueSchedule(locked.id, locked.tenant, locked.name, locked.definition, locked.counts_from, locked.now, False)
 
 
-def _refuse_overlap(gateway: CallerGateway, held: FoundSchedule, spec: ScheduleSpec) -> None:
+def _refuse_overlap(gateway: CallerGateway, locked: FoundSchedule, spec: ScheduleSpec) -> None:
     if spec.overlap is not Overlap.SKIP:
         return
-    live = keep_live_runs(gateway, held.id)
+    live = keep_live_runs(gateway, locked.id)
     if live:
         job_id, group_id = live[0]
-        what = f"run group {group_id}" if job_id is None else f"job {job_id}"
+        previous = f"run group {group_id}" if job_id is None else f"job {job_id}"
         raise VerbRefused(
-            f"Schedule {held.name!r} has overlap='skip', and its previous run ({what}) has not finished. Wait for it "
-            "to finish or cancel it."
+            f"Schedule {locked.name!r} has overlap='skip', and its previous run ({previous}) has not finished. "
+            "Wait for it to finish or cancel it."
         )
 
 
-def _refuse_too_many_jobs(spec: ScheduleSpec, wanted: Sequence[datetime]) -> None:
-    each = count_jobs(spec)
-    most = MAX_BACKFILLED_JOBS // each
-    if len(wanted) > most:
+def _refuse_too_many_jobs(spec: ScheduleSpec, missing: Sequence[datetime]) -> None:
+    jobs_each = count_jobs(spec)
+    maximum = MAX_BACKFILLED_JOBS // jobs_each
+    if len(missing) > maximum:
         raise InvalidOption(
-            f"{counted(len(wanted), 'occurrence')} with {counted(each, 'job')} each would create "
-            f"{len(wanted) * each:,} jobs, but the limit for a backfill is {MAX_BACKFILLED_JOBS:,}. Use a shorter "
-            f"range. Ending it at {wanted[most]:%Y-%m-%d %H:%M:%S} UTC covers the first {most:,}."
+            f"{counted(len(missing), 'occurrence')} with {counted(jobs_each, 'job')} each would create "
+            f"{len(missing) * jobs_each:,} jobs, but the limit for a backfill is {MAX_BACKFILLED_JOBS:,}. Use a "
+            f"shorter range. Ending it at {missing[maximum]:%Y-%m-%d %H:%M:%S} UTC covers the first {maximum:,}."
         )
 
 
 def _make(gateway: CallerGateway, due: DueSchedule, spec: ScheduleSpec, planned: Planned) -> JobHandle | RunGroupHandle:
     if not is_plain(spec):
-        made = make_tied(gateway, due, spec, planned)
-        if made is None:
+        created = make_tied(gateway, due, spec, planned)
+        if created is None:
             raise VerbRefused(f"Schedule {due.name!r} already has an occurrence at this exact time. Try again.")
-        return made
+        return created
     jobs = _make_plain(gateway, due, spec, [planned])
     if not jobs:
         raise VerbRefused(f"Schedule {due.name!r} already has an occurrence at this exact time. Try again.")
@@ -209,13 +213,13 @@ def _make(gateway: CallerGateway, due: DueSchedule, spec: ScheduleSpec, planned:
 def _make_plain(
     gateway: CallerGateway, due: DueSchedule, spec: ScheduleSpec, planned: Sequence[Planned]
 ) -> list[JobHandle]:
-    made = make_plain(gateway, [describe_new(gateway.alias, due, spec, each) for each in planned])
-    notify(gateway, [each.job for each in made], [each.id for each in made])
-    return [JobHandle(each.id, gateway.alias) for each in made]
+    created = make_plain(gateway, [describe_new(gateway.alias, due, spec, each) for each in planned])
+    notify(gateway, [each.job for each in created], [each.id for each in created])
+    return [JobHandle(each.id, gateway.alias) for each in created]
 
 
-def _make_all(gateway: CallerGateway, due: DueSchedule, spec: ScheduleSpec, instants: Sequence[datetime]) -> None:
-    planned = [Planned(each, cause=Cause.BACKFILL) for each in instants]
+def _make_all(gateway: CallerGateway, due: DueSchedule, spec: ScheduleSpec, times: Sequence[datetime]) -> None:
+    planned = [Planned(each, cause=Cause.BACKFILL) for each in times]
     if is_plain(spec):
         _make_plain(gateway, due, spec, planned)
         return
@@ -224,24 +228,24 @@ def _make_all(gateway: CallerGateway, due: DueSchedule, spec: ScheduleSpec, inst
 
 
 def _list_past(
-    held: FoundSchedule, spec: ScheduleSpec, begin: datetime, end: datetime, most: int
+    locked: FoundSchedule, spec: ScheduleSpec, begin: datetime, end: datetime, maximum: int
 ) -> tuple[datetime, ...]:
     """Return the occurrences in the range that the scheduler will no longer create."""
     # counts_from can be in the future if the database's clock was ahead.
-    bound = min(held.counts_from, held.now) if held.is_active else held.now
+    bound = min(locked.counts_from, locked.now) if locked.is_active else locked.now
     if begin > bound:
         raise InvalidOption(
             f"first ({begin:%Y-%m-%d %H:%M:%S} UTC) must be in the past. The scheduler creates the occurrences after "
             f"{bound:%Y-%m-%d %H:%M:%S} UTC."
         )
     until = min(end, bound.astimezone(UTC) + _TICK)
-    found = spec.recurrence.list_between(begin, until, most)
-    if len(found) == most:
+    found = spec.recurrence.list_between(begin, until, maximum)
+    if len(found) == maximum:
         following = spec.recurrence.next_after(found[-1])
         if following is not None and following < until:
             raise InvalidOption(
                 f"The range from {begin:%Y-%m-%d %H:%M:%S} to {until:%Y-%m-%d %H:%M:%S} UTC has more than "
-                f"{counted(most, 'occurrence')}. Use a shorter range. Ending it at {following:%Y-%m-%d %H:%M:%S} UTC "
-                f"covers the first {most:,}."
+                f"{counted(maximum, 'occurrence')}. Use a shorter range. Ending it at {following:%Y-%m-%d %H:%M:%S} "
+                f"UTC covers the first {maximum:,}."
             )
     return tuple(found)

@@ -111,24 +111,24 @@ def sync_schedules(*, using: str | None = None, source: str = "code") -> SyncRep
         BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
     settings = get_settings()
-    acting, total = read_actor(settings.schedule_owner, source, None), SyncReport()
+    requester, total = read_actor(settings.schedule_owner, source, None), SyncReport()
     for alias in [using] if using else settings.databases:
-        for outcome, names in vars(_sync_database(alias, acting)).items():
+        for outcome, names in vars(_sync_database(alias, requester)).items():
             known = getattr(total, outcome)
             setattr(total, outcome, known | names if isinstance(names, dict) else known + names)
     return total
 
 
-def _sync_database(alias: str, acting: Actor) -> SyncReport:
+def _sync_database(alias: str, requester: Actor) -> SyncReport:
     declared, gateway = list_declared(alias), open_caller_gateway(alias)
-    report = _sync_or_pass_by(gateway, declared, acting) or _sync_or_pass_by(gateway, declared, acting)
+    report = _sync_or_pass_by(gateway, declared, requester) or _sync_or_pass_by(gateway, declared, requester)
     if report is None:
         raise EnqueueConflict(
             "A schedule with the same name was created after this transaction took its snapshot. Roll back and retry "
             "the transaction."
         )
-    for name, why in report.refused.items():
-        telemetry.warning("schedule.refused", f"Schedule {name!r} was not synced. {why}", schedule=name)
+    for name, reason in report.refused.items():
+        telemetry.warning("schedule.refused", f"Schedule {name!r} was not synced. {reason}", schedule=name)
     for name in report.held:
         telemetry.warning(
             "schedule.not_synced",
@@ -140,37 +140,39 @@ def _sync_database(alias: str, acting: Actor) -> SyncReport:
     return report
 
 
-def _sync_or_pass_by(gateway: CallerGateway, declared: Sequence[DeclaredSchedule], acting: Actor) -> SyncReport | None:
+def _sync_or_pass_by(
+    gateway: CallerGateway, declared: Sequence[DeclaredSchedule], requester: Actor
+) -> SyncReport | None:
     """Sync all schedules. If a lock times out, try again and skip the locked ones."""
     try:
-        return _sync_all(gateway, declared, acting, waits=True)
+        return _sync_all(gateway, declared, requester, waits=True)
     except EnqueueConflict as error:
         if not is_locked_out(error):
             raise
-    return _sync_all(gateway, declared, acting, waits=False)
+    return _sync_all(gateway, declared, requester, waits=False)
 
 
 def _sync_all(
-    gateway: CallerGateway, declared: Sequence[DeclaredSchedule], acting: Actor, *, waits: bool
+    gateway: CallerGateway, declared: Sequence[DeclaredSchedule], requester: Actor, *, waits: bool
 ) -> SyncReport | None:
     """Sync in one transaction. Roll back and return ``None`` if another transaction has just taken one of the names."""
     report = SyncReport()
-    patience = LOCK_TIMEOUT_MILLISECONDS if waits else _HASTE_MILLISECONDS
+    timeout = LOCK_TIMEOUT_MILLISECONDS if waits else _HASTE_MILLISECONDS
     try:
-        with wrapping_errors(actions.SYNC_SCHEDULE), gateway.all_or_nothing(patience):
+        with wrapping_errors(actions.SYNC_SCHEDULE), gateway.all_or_nothing(timeout):
             names = {(each.tenant, each.name) for each in declared}
-            found, locked = hold_declared_schedules(gateway, acting.name, names, waits=waits)
-            held = {(each.tenant, each.name): each for each in found}
-            report.held += sorted(name for _, name in locked)
+            found, busy = hold_declared_schedules(gateway, requester.name, names, waits=waits)
+            by_key = {(each.tenant, each.name): each for each in found}
+            report.held += sorted(name for _, name in busy)
             for each in declared:
                 key = (each.tenant, each.name)
                 former = [other for other in _list_former_keys(each) if other not in names]
-                if any(other in locked for other in (key, *former)):
+                if any(other in busy for other in (key, *former)):
                     continue
-                if key not in held and (old := next((other for other in former if other in held), None)):
-                    held[key] = _rename(gateway, held.pop(old), each.name, acting)
-                _sync(gateway, each, held.get(key), acting, report, waits=waits)
-            _remove(gateway, [found for key, found in held.items() if key not in names], acting, report)
+                if key not in by_key and (old := next((other for other in former if other in by_key), None)):
+                    by_key[key] = _rename(gateway, by_key.pop(old), each.name, requester)
+                _sync(gateway, each, by_key.get(key), requester, report, waits=waits)
+            _remove(gateway, [found for key, found in by_key.items() if key not in names], requester, report)
     except IntegrityError:
         return None
     return report
@@ -183,9 +185,9 @@ def _list_former_keys(declared: DeclaredSchedule) -> list[tuple[str, str]]:
     return [(declared.tenant, name) for name in registry.names_of(declared.name)] if is_named_after else []
 
 
-def _rename(gateway: CallerGateway, found: FoundSchedule, name: str, acting: Actor) -> FoundSchedule:
+def _rename(gateway: CallerGateway, found: FoundSchedule, name: str, requester: Actor) -> FoundSchedule:
     rename_schedule(gateway, found.id, name)
-    note_change(gateway, actions.SYNC_SCHEDULE, found, acting, {"name": found.name}, {"name": name})
+    note_change(gateway, actions.SYNC_SCHEDULE, found, requester, {"name": found.name}, {"name": name})
     return found._replace(name=name)
 
 
@@ -193,22 +195,22 @@ def _sync(
     gateway: CallerGateway,
     declared: DeclaredSchedule,
     found: FoundSchedule | None,
-    acting: Actor,
+    requester: Actor,
     report: SyncReport,
     *,
     waits: bool,
 ) -> None:
     try:
-        _check(declared, found, acting, gateway.alias)
+        _check(declared, found, requester, gateway.alias)
         if found is None:
             # Use a savepoint only when a lock timeout is likely. A first sync can create hundreds of schedules.
             with nullcontext() if waits else gateway.all_or_nothing():
-                _create(gateway, declared, acting)
+                _create(gateway, declared, requester)
             report.created.append(declared.name)
         elif found.removed_at is not None:
-            _restore(gateway, declared, found, acting)
+            _restore(gateway, declared, found, requester)
             report.restored.append(declared.name)
-        elif replace_definition(gateway, found, declared.spec, acting, actions.SYNC_SCHEDULE, _find_next):
+        elif replace_definition(gateway, found, declared.spec, requester, actions.SYNC_SCHEDULE, _find_next):
             report.changed.append(declared.name)
         else:
             report.unchanged.append(declared.name)
@@ -226,35 +228,35 @@ def _find_next(spec: ScheduleSpec, now: datetime) -> datetime | None:
     return spec.recurrence.next_after(now)
 
 
-def _create(gateway: CallerGateway, declared: DeclaredSchedule, acting: Actor) -> None:
+def _create(gateway: CallerGateway, declared: DeclaredSchedule, requester: Actor) -> None:
     now = read_clock(gateway)
     definition, next_run_at = write_definition(declared.spec, declared.tenant), _find_next(declared.spec, now)
-    owner = acting.name
+    owner = requester.name
     new = NewSchedule(declared.tenant, declared.name, definition, True, owner, owner, now, next_run_at)
-    add_schedule(gateway, new, acting, actions.SYNC_SCHEDULE)
+    add_schedule(gateway, new, requester, actions.SYNC_SCHEDULE)
 
 
-def _restore(gateway: CallerGateway, declared: DeclaredSchedule, found: FoundSchedule, acting: Actor) -> None:
+def _restore(gateway: CallerGateway, declared: DeclaredSchedule, found: FoundSchedule, requester: Actor) -> None:
     next_run_at = _find_next(declared.spec, found.now)
     restore_schedule(gateway, found.id, write_definition(declared.spec, declared.tenant), found.now, next_run_at)
     before = {"is_removed": True, "definition": json.loads(found.definition)}
     after = {"is_removed": False, "definition": declared.spec.as_json()}
-    note_change(gateway, actions.SYNC_SCHEDULE, found, acting, before, after)
+    note_change(gateway, actions.SYNC_SCHEDULE, found, requester, before, after)
 
 
-def _check(declared: DeclaredSchedule, found: FoundSchedule | None, acting: Actor, alias: str) -> None:
-    if found is not None and found.owner != acting.name:
-        whose = "was created manually" if found.owner is None else f"is owned by {found.owner!r}"
+def _check(declared: DeclaredSchedule, found: FoundSchedule | None, requester: Actor, alias: str) -> None:
+    if found is not None and found.owner != requester.name:
+        ownership = "was created manually" if found.owner is None else f"is owned by {found.owner!r}"
         raise ConfigurationError(
-            f"Tenant {declared.tenant!r} already has a schedule named {declared.name!r} that {whose}. Rename this "
+            f"Tenant {declared.tenant!r} already has a schedule named {declared.name!r} that {ownership}. Rename this "
             "schedule or delete the existing one."
         )
     require_local_queues(check_target(declared.spec, declared.tenant, declared.name), alias)
 
 
-def _remove(gateway: CallerGateway, gone: Iterable[FoundSchedule], acting: Actor, report: SyncReport) -> None:
-    for each in gone:
+def _remove(gateway: CallerGateway, undeclared: Iterable[FoundSchedule], requester: Actor, report: SyncReport) -> None:
+    for each in undeclared:
         if each.removed_at is None:
             remove_schedule(gateway, each.id)
-            note_change(gateway, actions.SYNC_SCHEDULE, each, acting, {"is_removed": False}, {"is_removed": True})
+            note_change(gateway, actions.SYNC_SCHEDULE, each, requester, {"is_removed": False}, {"is_removed": True})
             report.removed.append(each.name)

@@ -71,25 +71,27 @@ def create_schedule(
         )
         ```
     """
-    named = read_schedule_name(name)
+    checked_name = read_schedule_name(name)
     owner = require_tenant(tenant)
-    acting = read_actor(actor, source, reason)
+    requester = read_actor(actor, source, reason)
     if not isinstance(is_enabled, bool):
         raise InvalidOption(f"is_enabled must be True or False, got {show_value(is_enabled)}.")
     spec = read_schedule(definition)
-    queues = check_entered_target(spec, owner, named)
-    require_for(acting, actions.CREATE_SCHEDULE, owner, queues)
+    queues = check_entered_target(spec, owner, checked_name)
+    require_for(requester, actions.CREATE_SCHEDULE, owner, queues)
     gateway = open_caller_gateway(alias_for_queue(min(queues, default=None), using))
     require_local_queues(queues, gateway.alias)
     try:
         with wrapping_errors(actions.CREATE_SCHEDULE), gateway.all_or_nothing(LOCK_TIMEOUT_MILLISECONDS):
             now = read_clock(gateway)
             first = plan_next(spec, now)
-            new = NewSchedule(owner, named, write_definition(spec, owner), is_enabled, None, acting.name, now, first)
-            return add_schedule(gateway, new, acting, actions.CREATE_SCHEDULE)
+            new = NewSchedule(
+                owner, checked_name, write_definition(spec, owner), is_enabled, None, requester.name, now, first
+            )
+            return add_schedule(gateway, new, requester, actions.CREATE_SCHEDULE)
     except IntegrityError as error:
         raise ScheduleExists(
-            f"Tenant {owner!r} already has a schedule named {named!r}. Choose another name or edit the existing "
+            f"Tenant {owner!r} already has a schedule named {checked_name!r}. Choose another name or edit the existing "
             "schedule."
         ) from error
 
@@ -126,18 +128,18 @@ def edit_schedule(
         PgbrokerError: The schedule's jobs could not be enqueued. See `enqueue()` for the specific exceptions.
     """
     spec = read_schedule(definition)
-    verb = actions.EDIT_SCHEDULE
-    with changing(verb, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
-        if held.owner is not None:
+    action = actions.EDIT_SCHEDULE
+    with changing(action, schedule, actor, reason, source, tenant, using) as (gateway, requester, locked):
+        if locked.owner is not None:
             raise VerbRefused(
-                f"Schedule {held.name!r} is declared in {describe_owner(held.owner)} and must be edited there. You "
+                f"Schedule {locked.name!r} is declared in {describe_owner(locked.owner)} and must be edited there. You "
                 "can still disable it."
             )
-        spec = read_schedule(keep_definition_secrets(spec.as_json(), json.loads(held.definition)))
-        queues = check_entered_target(spec, held.tenant, held.name)
-        require_for(acting, verb, held.tenant, queues)
+        spec = read_schedule(keep_definition_secrets(spec.as_json(), json.loads(locked.definition)))
+        queues = check_entered_target(spec, locked.tenant, locked.name)
+        require_for(requester, action, locked.tenant, queues)
         require_local_queues(queues, gateway.alias)
-        return replace_definition(gateway, held, spec, acting, verb)
+        return replace_definition(gateway, locked, spec, requester, action)
 
 
 def enable_schedule(
@@ -160,17 +162,21 @@ def enable_schedule(
         InvalidSchedule: The schedule would never run.
         NotPermitted: The user does not have permission for this action.
     """
-    with changing(actions.ENABLE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
-        if held.removed_at is not None:
+    with changing(actions.ENABLE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (
+        gateway,
+        requester,
+        locked,
+    ):
+        if locked.removed_at is not None:
             raise VerbRefused(
-                f"Schedule {held.name!r} is no longer declared in the code of {held.owner!r}. Declare it "
+                f"Schedule {locked.name!r} is no longer declared in the code of {locked.owner!r}. Declare it "
                 "again or create a schedule with a different name."
             )
-        if held.is_enabled:
+        if locked.is_enabled:
             return False
-        next_run_at = plan_next(read_stored(held.definition), held.now)
-        store.enable_schedule(gateway, held.id, held.now, next_run_at)
-        note_change(gateway, actions.ENABLE_SCHEDULE, held, acting, {"is_enabled": False}, {"is_enabled": True})
+        next_run_at = plan_next(read_stored(locked.definition), locked.now)
+        store.enable_schedule(gateway, locked.id, locked.now, next_run_at)
+        note_change(gateway, actions.ENABLE_SCHEDULE, locked, requester, {"is_enabled": False}, {"is_enabled": True})
         return True
 
 
@@ -192,11 +198,15 @@ def disable_schedule(
         ScheduleNotFound: The schedule does not exist.
         NotPermitted: The user does not have permission for this action.
     """
-    with changing(actions.DISABLE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
-        if not held.is_enabled:
+    with changing(actions.DISABLE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (
+        gateway,
+        requester,
+        locked,
+    ):
+        if not locked.is_enabled:
             return False
-        store.disable_schedule(gateway, held.id, acting.name, acting.reason)
-        note_change(gateway, actions.DISABLE_SCHEDULE, held, acting, {"is_enabled": True}, {"is_enabled": False})
+        store.disable_schedule(gateway, locked.id, requester.name, requester.reason)
+        note_change(gateway, actions.DISABLE_SCHEDULE, locked, requester, {"is_enabled": True}, {"is_enabled": False})
         return True
 
 
@@ -219,11 +229,17 @@ def delete_schedule(
         ActionRefused: The schedule is declared in code. Remove it there first, or disable it.
         NotPermitted: The user does not have permission for this action.
     """
-    with changing(actions.DELETE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
-        if held.owner is not None and held.removed_at is None:
+    with changing(actions.DELETE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (
+        gateway,
+        requester,
+        locked,
+    ):
+        if locked.owner is not None and locked.removed_at is None:
             raise VerbRefused(
-                f"Schedule {held.name!r} is declared in {describe_owner(held.owner)}. Remove it from the code first, "
-                "or disable it instead."
+                f"Schedule {locked.name!r} is declared in {describe_owner(locked.owner)}. Remove it from the code "
+                "first, or disable it instead."
             )
-        store.delete_schedule(gateway, held.id)
-        note_change(gateway, actions.DELETE_SCHEDULE, held, acting, {"definition": json.loads(held.definition)}, {})
+        store.delete_schedule(gateway, locked.id)
+        note_change(
+            gateway, actions.DELETE_SCHEDULE, locked, requester, {"definition": json.loads(locked.definition)}, {}
+        )

@@ -49,20 +49,20 @@ def make_due_occurrences(alias: str, batch: int) -> ScheduleTick | None:
         django.db.DatabaseError: The database is unreachable, or an error is not specific to one schedule.
     """
     tick = _Tick(open_caller_gateway(alias))
-    left = tick.make_together(batch)
-    if left is None:
+    remaining = tick.process_together(batch)
+    if remaining is None:
         return None
-    tick.make_in_lots(left.plain)
-    tick.make_in_lots(left.tied)
-    return tick.done
+    tick.process_batches(remaining.plain)
+    tick.process_batches(remaining.linked)
+    return tick.result
 
 
 def retry_failed_schedules(alias: str, ids: Iterable[int]) -> ScheduleTick:
     """Try each schedule without waiting for its retry delay. Another failure changes nothing and is not counted."""
     tick = _Tick(open_caller_gateway(alias), ends_delays=True)
     for schedule_id in ids:
-        tick.make_in_lots([[schedule_id]])
-    return tick.done
+        tick.process_batches([[schedule_id]])
+    return tick.result
 
 
 class _Left(NamedTuple):
@@ -74,7 +74,7 @@ class _Left(NamedTuple):
     """
 
     plain: list[list[int]]
-    tied: list[list[int]]
+    linked: list[list[int]]
 
 
 class _Tick:
@@ -83,13 +83,13 @@ class _Tick:
     def __init__(self, gateway: CallerGateway, *, ends_delays: bool = False) -> None:
         self._gateway = gateway
         self._ends_delays = ends_delays
-        self._patience_milliseconds = PATIENCE_MILLISECONDS
-        self.done = ScheduleTick()
+        self._lock_timeout_milliseconds = PATIENCE_MILLISECONDS
+        self.result = ScheduleTick()
 
-    def make_together(self, batch: int) -> _Left | None:
+    def process_together(self, batch: int) -> _Left | None:
         """Process all plain schedules in one transaction. Return ``None`` if another process holds the lock."""
         due = DueSchedules([], [])
-        tied: list[int] = []
+        linked: list[int] = []
         plain: list[list[int]] = []
         work = TickWork(self._gateway)
         try:
@@ -97,59 +97,59 @@ class _Tick:
                 if not try_scheduler_lock(self._gateway):
                     return None
                 due = find_due_schedules(self._gateway, batch)
-                tied = work.add_all(due.plain)
+                linked = work.add_all(due.plain)
                 plain = _cut(work.store_named())
         except Exception as error:  # A payload storage can raise anything.
             if not due.plain:
                 raise
-            self._hurry_after(error)
+            self._shorten_timeout_after(error)
             plain = _cut([each.id for each in due.plain])
         else:
-            work.tell(self.done)
-        self.done.has_more |= batch in {len(due.plain), len(due.tied)}
-        return _Left(plain, [[each] for each in (*tied, *due.tied)])
+            work.report(self.result)
+        self.result.has_more |= batch in {len(due.plain), len(due.tied)}
+        return _Left(plain, [[each] for each in (*linked, *due.tied)])
 
-    def make_in_lots(self, lots: Iterable[list[int]]) -> None:
+    def process_batches(self, batches: Iterable[list[int]]) -> None:
         """Process each batch in its own transaction, and retry the schedules of a failed batch individually.
 
         Retries alternate with the remaining batches, so failing schedules are found without delaying healthy ones.
         """
-        untried, singles = deque(lots), deque[list[int]]()
+        untried, singles = deque(batches), deque[list[int]]()
         until = time.monotonic() + LOTS_SECONDS
         for queue in itertools.cycle((untried, singles)):
             if not (untried or singles):
                 return
             if time.monotonic() > until:
-                self.done.has_more = True
+                self.result.has_more = True
                 return
-            if queue and not self._make(lot := queue.popleft()):
-                singles += [[each] for each in lot]
+            if queue and not self._process(batch := queue.popleft()):
+                singles += [[each] for each in batch]
 
-    def _make(self, lot: list[int]) -> bool:
+    def _process(self, batch: list[int]) -> bool:
         """Process a batch, or record the failure of a single schedule. Return ``False`` if the batch must be split."""
-        held: list[DueSchedule] = []
+        locked: list[DueSchedule] = []
         work = TickWork(self._gateway)
         try:
             with self._transaction():
                 if self._ends_delays:
-                    wake_failed_schedules(self._gateway, lot)
-                held = hold_due_schedules(self._gateway, lot)
-                if len(lot) == 1:
-                    work.add_alone(held)
+                    wake_failed_schedules(self._gateway, batch)
+                locked = hold_due_schedules(self._gateway, batch)
+                if len(batch) == 1:
+                    work.add_alone(locked)
                 else:
-                    work.add_all(held)
+                    work.add_all(locked)
                 work.store()
         except Exception as error:  # A definition, a handler's signature or a middleware can raise anything.
-            if not held:
+            if not locked:
                 raise
-            self._hurry_after(error)
-            if len(lot) > 1:
+            self._shorten_timeout_after(error)
+            if len(batch) > 1:
                 return False
-            work = self._note_failure(held[0], error)
-        work.tell(self.done)
+            work = self._record_failure(locked[0], error)
+        work.report(self.result)
         return True
 
-    def _note_failure(self, schedule: DueSchedule, error: Exception) -> TickWork:
+    def _record_failure(self, schedule: DueSchedule, error: Exception) -> TickWork:
         """Record a failure in a new transaction. This raises an error too if the database is unreachable."""
         work = TickWork(self._gateway)
         with self._transaction():
@@ -161,16 +161,16 @@ class _Tick:
     def _transaction(self) -> Iterator[None]:
         """Open a transaction whose locks are released if this process freezes."""
         is_own = not self._gateway.is_in_transaction
-        with self._gateway.all_or_nothing(self._patience_milliseconds):
+        with self._gateway.all_or_nothing(self._lock_timeout_milliseconds):
             if is_own:
                 limit_scheduler_transaction(self._gateway)
             yield
 
-    def _hurry_after(self, error: Exception) -> None:
+    def _shorten_timeout_after(self, error: Exception) -> None:
         if is_locked_out(error):
-            self._patience_milliseconds = min(_HASTE_MILLISECONDS, self._patience_milliseconds)
+            self._lock_timeout_milliseconds = min(_HASTE_MILLISECONDS, self._lock_timeout_milliseconds)
 
 
 def _cut(ids: list[int]) -> list[list[int]]:
     """Split n IDs into batches of √n, which minimizes the work if one schedule fails."""
-    return [list(lot) for lot in itertools.batched(ids, max(math.isqrt(len(ids)), 1))]
+    return [list(batch) for batch in itertools.batched(ids, max(math.isqrt(len(ids)), 1))]

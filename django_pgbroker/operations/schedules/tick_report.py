@@ -30,7 +30,7 @@ class ScheduleTick:
     """The committed results of one tick.
 
     Attributes:
-        created: The number of jobs and run groups that were created.
+        made: The number of jobs and run groups that were created.
         woken_queues: The names of queues with new pending jobs.
         has_more: Whether more occurrences are already due.
     """

@@ -47,30 +47,30 @@ class TickWork:
         self._plans: list[SchedulePlan] = []
         self._new: list[NewOccurrence] = []
         self._failures: list[tuple[DueSchedule, str]] = []
-        self._made: list[MadeJob] = []
+        self._created: list[MadeJob] = []
         #: For each linked schedule, whether each occurrence was created or already existed.
-        self._tied: dict[int, list[bool]] = {}
+        self._linked: dict[int, list[bool]] = {}
         #: The occurrences whose unique key was held.
         self._duplicates: set[tuple[int, datetime]] = set()
         self._failed: list[FailedSchedule] = []
-        self._is_cut = False
+        self._is_truncated = False
 
     def add_all(self, schedules: Iterable[DueSchedule]) -> list[int]:
         """Add plain schedules or their failures, up to ``MAX_TOGETHER``. Return the IDs of the linked schedules."""
-        tied: list[int] = []
+        linked: list[int] = []
         for schedule in schedules:
             if len(self._new) >= MAX_TOGETHER:
-                self._is_cut = True
+                self._is_truncated = True
                 break
             try:
                 plan = plan_schedule(schedule)
                 if is_plain(plan.spec):
                     self._add(plan)
                 else:
-                    tied.append(schedule.id)
+                    linked.append(schedule.id)
             except Exception as error:  # A definition, a signature or a middleware can raise anything.
                 self.fail(schedule, error)
-        return tied
+        return linked
 
     def add_alone(self, schedules: Iterable[DueSchedule]) -> None:
         """Add a plain schedule, or create the occurrences of a linked one. Errors are raised instead of recorded."""
@@ -79,7 +79,7 @@ class TickWork:
             if is_plain(plan.spec):
                 self._add(plan)
             else:
-                self._make_tied(plan.cut(max(MAX_TIED // count_jobs(plan.spec), 1)))
+                self._create_linked(plan.cut(max(MAX_TIED // count_jobs(plan.spec), 1)))
 
     def _add(self, plan: SchedulePlan) -> None:
         """Add all of a plan's occurrences, or none if one cannot be prepared."""
@@ -90,14 +90,14 @@ class TickWork:
         ]
         self._plans.append(plan)
 
-    def _make_tied(self, plan: SchedulePlan) -> None:
-        made = self._tied[plan.schedule.id] = []
+    def _create_linked(self, plan: SchedulePlan) -> None:
+        created = self._linked[plan.schedule.id] = []
         for planned in plan.occurrences:
             handle = make_tied(self._gateway, plan.schedule, plan.spec, planned) if planned.is_made else None
             if isinstance(handle, JobHandle) and handle.is_duplicate:
                 self._duplicates.add((plan.schedule.id, planned.scheduled_for.astimezone(UTC)))
             elif planned.is_made:
-                made.append(handle is not None)
+                created.append(handle is not None)
         self._plans.append(plan)
 
     def fail(self, schedule: DueSchedule, error: Exception) -> None:
@@ -109,11 +109,11 @@ class TickWork:
 
         Another transaction may be creating those rows, and the other schedules must not wait for it.
         """
-        self._made, nameless = make_named(self._gateway, self._new) if self._new else ([], [])
-        left = dict.fromkeys(each.noted.schedule_id for each in nameless)
-        self._plans = [plan for plan in self._plans if plan.schedule.id not in left]
-        self._note()
-        return list(left)
+        self._created, deferred = make_named(self._gateway, self._new) if self._new else ([], [])
+        deferred_ids = dict.fromkeys(each.record.schedule_id for each in deferred)
+        self._plans = [plan for plan in self._plans if plan.schedule.id not in deferred_ids]
+        self._record()
+        return list(deferred_ids)
 
     def store(self) -> None:
         """Write everything that was added.
@@ -122,16 +122,16 @@ class TickWork:
             EnqueueConflict: A queue, job type or tenant was created after this transaction took its snapshot.
         """
         if self._new:
-            self._made = make_plain(self._gateway, self._new)
-        self._note()
+            self._created = make_plain(self._gateway, self._new)
+        self._record()
 
     def _skip_duplicates(self) -> None:
         self._duplicates |= {
-            (each.schedule_id, each.scheduled_for.astimezone(UTC)) for each in self._made if each.is_duplicate
+            (each.schedule_id, each.scheduled_for.astimezone(UTC)) for each in self._created if each.is_duplicate
         }
         if not self._duplicates:
             return
-        self._made = [each for each in self._made if not each.is_duplicate]
+        self._created = [each for each in self._created if not each.is_duplicate]
         for position, plan in enumerate(self._plans):
             occurrences = tuple(
                 planned._replace(state=OccurrenceState.SKIPPED)
@@ -141,16 +141,16 @@ class TickWork:
             )
             self._plans[position] = plan._replace(occurrences=occurrences)
 
-    def _note(self) -> None:
+    def _record(self) -> None:
         self._skip_duplicates()
-        noted = [
+        records = [
             describe_noted(plan.schedule.id, planned)
             for plan in self._plans
             for planned in plan.occurrences
             if not planned.is_made
         ]
-        if noted:
-            note_occurrences(self._gateway, noted)
+        if records:
+            note_occurrences(self._gateway, records)
         if self._plans:
             advance_schedules(self._gateway, self._advances())
         if self._failures:
@@ -162,18 +162,18 @@ class TickWork:
             ]
 
     def _advances(self) -> list[Advance]:
-        plain = Counter(each.schedule_id for each in self._made)
-        return [_advance(plan, self._count_made(plan.schedule.id, plain)) for plan in self._plans]
+        plain = Counter(each.schedule_id for each in self._created)
+        return [_advance(plan, self._count_created(plan.schedule.id, plain)) for plan in self._plans]
 
-    def _count_made(self, schedule_id: int, plain: Counter[int]) -> int:
-        tied = self._tied.get(schedule_id)
-        return plain[schedule_id] if tied is None else sum(tied)
+    def _count_created(self, schedule_id: int, plain: Counter[int]) -> int:
+        linked = self._linked.get(schedule_id)
+        return plain[schedule_id] if linked is None else sum(linked)
 
-    def tell(self, tick: ScheduleTick) -> None:
+    def report(self, tick: ScheduleTick) -> None:
         """Add the committed results to ``tick``, and send ``job_enqueued``."""
-        tick.has_more |= self._is_cut or any(plan.is_due_again for plan in self._plans)
-        tick.made += len(self._made) + sum(sum(each) for each in self._tied.values())
-        tick.woken_queues |= {each.job.spec.queue for each in self._made}
+        tick.has_more |= self._is_truncated or any(plan.is_due_again for plan in self._plans)
+        tick.made += len(self._created) + sum(sum(each) for each in self._linked.values())
+        tick.woken_queues |= {each.job.spec.queue for each in self._created}
         tick.failed += self._failed
         tick.missed += [
             MissedOccurrences(plan.schedule.name, plan.schedule.tenant, planned.missed, planned.is_made)
@@ -181,21 +181,23 @@ class TickWork:
             for planned in plan.occurrences
             if planned.missed is not None
         ]
-        send_job_enqueued(self._gateway.alias, [each.job for each in self._made], [each.id for each in self._made])
+        send_job_enqueued(
+            self._gateway.alias, [each.job for each in self._created], [each.id for each in self._created]
+        )
 
 
-def _advance(plan: SchedulePlan, made: int) -> Advance:
-    wanted = [planned for planned in plan.occurrences if planned.is_made]
+def _advance(plan: SchedulePlan, created: int) -> Advance:
+    due = [planned for planned in plan.occurrences if planned.is_made]
     missed = [planned.missed for planned in plan.occurrences if planned.missed is not None]
     return Advance(
         plan.schedule.id,
         plan.counts_from,
         plan.next_run_at,
-        wanted[-1].scheduled_for if wanted else None,
-        made,
+        due[-1].scheduled_for if due else None,
+        created,
         sum(each.count for each in missed),
         sum(planned.state is OccurrenceState.SKIPPED for planned in plan.occurrences),
-        len(wanted) - made,
+        len(due) - created,
     )
 
 

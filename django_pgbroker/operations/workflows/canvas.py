@@ -184,8 +184,8 @@ def group(
     """
     if "using" in options:
         raise InvalidOption("group() and chord() do not accept using=. Pass it to enqueue() instead.")
-    for word in options.keys() - {*_CALLBACKS, *_GROUP_OPTIONS}:
-        raise InvalidOption(describe_unknown(word, ("name", "on_failure", *_CALLBACKS, *_GROUP_OPTIONS)))
+    for option in options.keys() - {*_CALLBACKS, *_GROUP_OPTIONS}:
+        raise InvalidOption(describe_unknown(option, ("name", "on_failure", *_CALLBACKS, *_GROUP_OPTIONS)))
     read_callbacks(**_choose(options, _CALLBACKS))
     read_group("group:" if name is None else name, **_choose(options, _GROUP_OPTIONS))
     policy = None if on_failure is None else read_policy(on_failure).label
@@ -249,13 +249,13 @@ def _choose(options: Mapping[str, Any], names: Iterable[str]) -> dict[str, Any]:
     return {name: options[name] for name in names if name in options}
 
 
-def _is_several(given: object) -> bool:
-    return isinstance(given, Iterable) and not isinstance(given, Chainable | str | bytes | Mapping)
+def _is_several(value: object) -> bool:
+    return isinstance(value, Iterable) and not isinstance(value, Chainable | str | bytes | Mapping)
 
 
-def _read_steps(shape: str, given: Sequence[Any]) -> tuple[Step, ...]:
+def _read_steps(shape: str, values: Sequence[Any]) -> tuple[Step, ...]:
     steps = []
-    for step in given[0] if len(given) == 1 and _is_several(given[0]) else given:
+    for step in values[0] if len(values) == 1 and _is_several(values[0]) else values:
         if not isinstance(step, Signature | Chain | Group | Chord):
             raise InvalidOption(
                 f"Each step of {shape}() must be a signature, such as handler.s(...), or a chain, group or chord, got "

@@ -32,28 +32,28 @@ LOOKED_AT = 500
 
 
 def read_group_graph(
-    meant: int | str, *, most: int = MAX_NODES, tenant: str | None = None, using: str | None = None
+    reference: int | str, *, most: int = MAX_NODES, tenant: str | None = None, using: str | None = None
 ) -> Graph:
     """Return a run group's members with their dependencies and dependents, including those in other groups.
 
     See ``resolve_group()`` for ``reference``, ``tenant`` and the exceptions.
     """
     gateway = open_caller_gateway(using or current_database())
-    group = resolve_group(gateway, meant, tenant)
-    within = group_reads.find_nested_groups(gateway, group.id, min(MAX_NESTED, most // 2) + 1)
-    counts = group_reads.count_group_members(gateway, {group.id, *within}, most)
-    dead = _find_dead(gateway, [each for each in within if each != group.id and counts[each].failed], most // 4)
+    group = resolve_group(gateway, reference, tenant)
+    nested = group_reads.find_nested_groups(gateway, group.id, min(MAX_NESTED, most // 2) + 1)
+    counts = group_reads.count_group_members(gateway, {group.id, *nested}, most)
+    dead = _find_dead(gateway, [each for each in nested if each != group.id and counts[each].failed], most // 4)
     # The group is a node too, if it has dependents or nested groups.
-    room = most - len({group.id, *within}) - len(dead)
+    room = most - len({group.id, *nested}) - len(dead)
     members = group_reads.find_first_members(gateway, group.id, room)
     walk = _Walk(gateway, most, counts)
-    walk.visit(jobs=[*members, *dead], groups=[group.id, *within])
-    graph = walk.finish(standing_alone={group_key(group.id)}, dead=dead)
+    walk.visit(jobs=[*members, *dead], groups=[group.id, *nested])
+    graph = walk.finish(optional={group_key(group.id)}, dead=dead)
     hidden = counts[group.id].members - len(members) if len(members) == room else 0
     return Graph(graph.nodes, graph.links, max(graph.left_out, hidden))
 
 
-def read_job_graph(job_id: int, *, most: int = MAX_NODES, using: str | None = None) -> Graph:
+def read_job_graph(job_id: int, *, max_nodes: int = MAX_NODES, using: str | None = None) -> Graph:
     """Return a job's transitive dependencies and dependents, or raise ``JobNotFound``."""
     database = using or current_database()
     gateway = open_caller_gateway(database)
@@ -62,19 +62,19 @@ def read_job_graph(job_id: int, *, most: int = MAX_NODES, using: str | None = No
             f"Job {job_id} does not exist in database {database!r}. It was never committed or has been deleted by "
             "retention."
         )
-    walk = _Walk(gateway, most)
+    walk = _Walk(gateway, max_nodes)
     walk.visit(jobs=[job_id], groups=[])
     return walk.finish()
 
 
-def _find_dead(gateway: CallerGateway, group_ids: Iterable[int], most: int) -> dict[int, int]:
+def _find_dead(gateway: CallerGateway, group_ids: Iterable[int], limit: int) -> dict[int, int]:
     """Return the dead letters among the first finished members of the groups, as a map from job ID to group ID."""
     found: dict[int, int] = {}
     for group_id in group_ids:
         ids = group_reads.find_failed_members(gateway, group_id, after=0, rows=LOOKED_AT).ids[:LOOKED_AT]
         labels = group_reads.describe_jobs(gateway, ids)
         dead = [job_id for job_id, label in labels.items() if label.state is JobState.DEAD]
-        found |= dict.fromkeys(dead[: min(DEAD_OF_GROUP, most - len(found))], group_id)
+        found |= dict.fromkeys(dead[: min(DEAD_OF_GROUP, limit - len(found))], group_id)
     return found
 
 
@@ -85,23 +85,25 @@ _NO_MEMBERS: Mapping[int, int] = {}
 class _Walk:
     """A breadth-first traversal of the dependency edges, up to ``max_nodes`` nodes."""
 
-    def __init__(self, gateway: CallerGateway, most: int, counts: Mapping[int, GroupCounts] = _NO_COUNTS) -> None:
-        self._gateway, self._most, self._counts = gateway, most, counts
+    def __init__(self, gateway: CallerGateway, max_nodes: int, counts: Mapping[int, GroupCounts] = _NO_COUNTS) -> None:
+        self._gateway, self._max_nodes, self._counts = gateway, max_nodes, counts
         self._keys: set[str] = set()
         self._edges: dict[int, Edge] = {}
-        self._beyond: set[str] = set()
+        self._omitted: set[str] = set()
 
     def visit(self, *, jobs: Iterable[int], groups: Iterable[int]) -> None:
         """Add the jobs and groups, and all nodes that are connected to them."""
-        fresh = [key for key in [*map(group_key, groups), *map(job_key, jobs)] if self._admit(key)]
-        while fresh:
-            edges = group_reads.read_edges(self._gateway, _ids(fresh, "job"), _ids(fresh, "group"), self._most)
-            fresh = []
+        frontier = [key for key in [*map(group_key, groups), *map(job_key, jobs)] if self._admit(key)]
+        while frontier:
+            edges = group_reads.read_edges(
+                self._gateway, _ids(frontier, "job"), _ids(frontier, "group"), self._max_nodes
+            )
+            frontier = []
             for edge in edges:
                 self._edges[edge.id] = edge
-                fresh += [key for key in (edge.parent, job_key(edge.job_id)) if self._admit(key)]
+                frontier += [key for key in (edge.parent, job_key(edge.job_id)) if self._admit(key)]
 
-    def finish(self, standing_alone: Iterable[str] = (), dead: Mapping[int, int] = _NO_MEMBERS) -> Graph:
+    def finish(self, optional: Iterable[str] = (), dead: Mapping[int, int] = _NO_MEMBERS) -> Graph:
         """Return the graph. ``optional`` nodes are left out if they have no children. Dead members link to groups."""
         jobs = group_reads.describe_jobs(self._gateway, _ids(self._keys, "job"))
         edges = [edge.beside(jobs) for edge in sorted(self._edges.values(), key=lambda edge: edge.job_id)]
@@ -114,19 +116,19 @@ class _Walk:
             for group_id, member in members
             if {group_key(group_id), member} <= self._keys
         ]
-        ends = {link.parent for link in links}
-        keys = [key for key in self._keys if key in ends or key not in set(standing_alone)]
-        hanging: dict[str, list[Edge]] = defaultdict(list)
+        parents = {link.parent for link in links}
+        keys = [key for key in self._keys if key in parents or key not in set(optional)]
+        dependents: dict[str, list[Edge]] = defaultdict(list)
         for edge in edges:
-            hanging[edge.parent].append(edge)
-        nodes = tuple(make_node(key, hanging[key], jobs, groups, self._counts) for key in sorted(keys, key=_order))
-        return Graph(nodes, tuple(links), len(self._beyond))
+            dependents[edge.parent].append(edge)
+        nodes = tuple(make_node(key, dependents[key], jobs, groups, self._counts) for key in sorted(keys, key=_order))
+        return Graph(nodes, tuple(links), len(self._omitted))
 
     def _admit(self, key: str) -> bool:
         if key in self._keys:
             return False
-        if len(self._keys) >= self._most:
-            self._beyond.add(key)
+        if len(self._keys) >= self._max_nodes:
+            self._omitted.add(key)
             return False
         self._keys.add(key)
         return True
@@ -145,7 +147,7 @@ def _order(key: str) -> tuple[int, int, str]:
 
 def make_node(
     key: str,
-    hanging: Sequence[Edge],
+    dependents: Sequence[Edge],
     jobs: Mapping[int, JobLabel],
     groups: Mapping[int, GroupLabel],
     counts: Mapping[int, GroupCounts],
@@ -165,8 +167,8 @@ def make_node(
             return Node(key, NodeKind.GROUP, int(rest), "", "deleted by retention", "gone")
         return Node(key, NodeKind.GROUP, group.id, group.name, _count(counts, group.id), group.state.label)
     if kind == NodeKind.SIGNAL:
-        return Node(key, NodeKind.SIGNAL, None, rest, "signal", _describe_signal(hanging))
-    wanted = describe_wanted(hanging[0].wanted) if hanging and hanging[0].wanted is not None else rest
+        return Node(key, NodeKind.SIGNAL, None, rest, "signal", _describe_signal(dependents))
+    wanted = describe_wanted(dependents[0].wanted) if dependents and dependents[0].wanted is not None else rest
     return Node(key, NodeKind.DEFERRED, None, wanted, "not yet enqueued", "awaited")
 
 
@@ -174,9 +176,9 @@ def _count(counts: Mapping[int, GroupCounts], group_id: int) -> str:
     return counts[group_id].sentence if group_id in counts and counts[group_id].members else ""
 
 
-def _describe_signal(hanging: Sequence[Edge]) -> str:
+def _describe_signal(dependents: Sequence[Edge]) -> str:
     """Return a signal's state. An unsent signal is only ``awaited`` if an edge is still waiting or held."""
-    if any(edge.sent_at is not None for edge in hanging):
+    if any(edge.sent_at is not None for edge in dependents):
         return "sent"
-    is_awaited = any(edge.standing in {Standing.WAITING, Standing.HELD} for edge in hanging)
+    is_awaited = any(edge.standing in {Standing.WAITING, Standing.HELD} for edge in dependents)
     return "awaited" if is_awaited else "not sent"

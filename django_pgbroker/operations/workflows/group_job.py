@@ -39,20 +39,22 @@ def change_group_in_background(
             options,
             read_stored_actor(actor),
             open_caller_gateway(using),
-            origin={**origin, "bulk": ctx.id},
-            noted_as=MEMBER_VERBS[verb],
+            audit_target={**origin, "bulk": ctx.id},
+            audit_action=MEMBER_VERBS[verb],
         )
-        if not is_allowed(change.actor, change.verb):
+        if not is_allowed(change.actor, change.action):
             raise Cancel(f"{change.actor.name} no longer has permission for this action")
-        within = find_nested_groups(change.gateway, run_group, MAX_NESTED)
-        total, _ = estimate_members(change, within)
+        group_ids = find_nested_groups(change.gateway, run_group, MAX_NESTED)
+        total, _ = estimate_members(change, group_ids)
 
-        def show(report: VerbReport) -> None:
+        def report_progress(report: VerbReport) -> None:
             ctx.raise_if_stopped()
-            ctx.progress(report.changed, max(total, report.changed) or None, change.verb.done)
+            ctx.progress(report.changed, max(total, report.changed) or None, change.action.done)
 
-        report = change_members(change, within, finished_before=datetime.fromisoformat(asked_at), on_step=show)
-    show(report)
+        report = change_members(
+            change, group_ids, finished_before=datetime.fromisoformat(asked_at), on_step=report_progress
+        )
+    report_progress(report)
     return {"changed": report.changed, "refused": report.refused}
 
 
@@ -62,11 +64,11 @@ def leave_group_to_job(change: JobChange, run_group: int, origin: Mapping[str, A
     ``origin`` has additional keys for the target of the audit entries.
     """
     arguments = {
-        "verb": change.verb.name,
+        "verb": change.action.name,
         "run_group": run_group,
         "options": dict(change.options),
         "origin": dict(origin),
         "actor": write_actor(change.actor),
         "asked_at": find_cutoff(change.gateway).at.isoformat(),
     }
-    return run_in_background(GROUP_JOB_TYPE, arguments, change.verb, change.actor, change.gateway)
+    return run_in_background(GROUP_JOB_TYPE, arguments, change.action, change.actor, change.gateway)

@@ -9,7 +9,7 @@ from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.group_reads import FoundGroup, find_run_groups
 
 
-def resolve_group(gateway: CallerGateway, meant: int | str, tenant: str | None = None) -> FoundGroup:
+def resolve_group(gateway: CallerGateway, reference: int | str, tenant: str | None = None) -> FoundGroup:
     """Return the run group that ``reference`` identifies.
 
     Args:
@@ -20,27 +20,27 @@ def resolve_group(gateway: CallerGateway, meant: int | str, tenant: str | None =
         InvalidOption: The name is invalid or ambiguous.
         GroupNotFound: The run group does not exist.
     """
-    if isinstance(meant, bool) or not isinstance(meant, int | str):
-        raise InvalidOption(f"Expected a run group ID or name, got {show_value(meant)}.")
+    if isinstance(reference, bool) or not isinstance(reference, int | str):
+        raise InvalidOption(f"Expected a run group ID or name, got {show_value(reference)}.")
     if tenant and not issubclass(type(tenant), str):  # Any string is looked up, and may raise GroupNotFound.
         tenant = check_tenant_name(tenant)
-    number = read_number(meant)
+    number = read_number(reference)
     found: list[FoundGroup] = []
-    if isinstance(meant, str) and not (meant.startswith("#") and number):
-        found = find_run_groups(gateway, name=read_text("The run group name", meant), tenant=tenant)
+    if isinstance(reference, str) and not (reference.startswith("#") and number):
+        found = find_run_groups(gateway, name=read_text("The run group name", reference), tenant=tenant)
     if not found and number:
         found = find_run_groups(gateway, group_id=number, tenant=tenant)
     if not found:
-        whose = f" of tenant {tenant!r}" if tenant else ""
-        called = f"#{show_value(meant)}" if isinstance(meant, int) else repr(meant)
+        of_tenant = f" of tenant {tenant!r}" if tenant else ""
+        shown = f"#{show_value(reference)}" if isinstance(reference, int) else repr(reference)
         raise GroupNotFound(
-            f"Run group {called}{whose} does not exist in database {gateway.alias!r}. It was never committed or has "
+            f"Run group {shown}{of_tenant} does not exist in database {gateway.alias!r}. It was never committed or has "
             "been deleted by retention. Run 'manage.py pgbroker_groups list' to see all run groups."
         )
     if len(found) > 1:
         owners = ", ".join(f"#{each.id} of {each.tenant!r}" for each in found)
         raise InvalidOption(
-            f"Several tenants have a run group named {meant!r} ({owners}). Specify the tenant or use '#ID'."
+            f"Several tenants have a run group named {reference!r} ({owners}). Specify the tenant or use '#ID'."
         )
     return found[0]
 

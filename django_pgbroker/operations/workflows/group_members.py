@@ -38,9 +38,9 @@ def change_members(
         finished_before: Skip members that finished later, so that none is redriven twice.
         on_step: Receives the report so far between transactions. It can raise an exception to stop.
     """
-    if change.verb is not CANCEL_GROUP:
+    if change.action is not CANCEL_GROUP:
         return _redrive_members(change, group_ids, finished_before, on_step)
-    report = VerbReport(change.verb.name)
+    report = VerbReport(change.action.name)
     for group_id in group_ids:
         for ids in _walk_live(change.gateway, group_id):
             on_step(report)
@@ -52,7 +52,7 @@ def _redrive_members(
     change: JobChange, group_ids: Sequence[int], finished_before: datetime | None, on_step: Callable[[VerbReport], None]
 ) -> VerbReport:
     """Redrive in rounds, because a member that depends on another of the groups is refused until that reopens."""
-    report = VerbReport(change.verb.name)
+    report = VerbReport(change.action.name)
     batches: Iterable[Sequence[int]] = (
         ids for group_id in group_ids for ids in _walk_failed(change.gateway, group_id, finished_before)
     )
@@ -61,14 +61,14 @@ def _redrive_members(
         refused: list[int] = []
         for ids in batches:
             on_step(report)
-            done = _leave_out_ended(change.change_by_id(ids))
-            refused += [refusal.job_id for refusal in done.refusals]
-            report += done
+            batch_report = _leave_out_ended(change.change_by_id(ids))
+            refused += [refusal.job_id for refusal in batch_report.refusals]
+            report += batch_report
         if not refused or report.changed == changed_before:
             return report
-        for some in batched(group_ids, BATCH):
+        for group_batch in batched(group_ids, BATCH):
             with change.gateway.all_or_nothing():
-                fold_groups(change.gateway, some)
+                fold_groups(change.gateway, group_batch)
         report = replace(report, refused=0, refusals=())
         batches = batched(sorted(refused), BATCH)
 
@@ -76,28 +76,30 @@ def _redrive_members(
 def estimate_members(change: JobChange, group_ids: Sequence[int]) -> tuple[int, bool]:
     """Return the number of members to change according to the groups' counters, and whether it is exact."""
     counts = count_group_members(change.gateway, group_ids, _MAX_UNFOLDED).values()
-    found = sum(each.open if change.verb is CANCEL_GROUP else each.ended - each.completed for each in counts)
+    found = sum(each.open if change.action is CANCEL_GROUP else each.ended - each.completed for each in counts)
     return found, all(each.is_exact for each in counts)
 
 
 def _walk_live(gateway: CallerGateway, group_id: int) -> Iterator[list[int]]:
-    reached = 0
-    while ids := find_live_members(gateway, group_id, after=reached, batch=BATCH):
+    last_id = 0
+    while ids := find_live_members(gateway, group_id, after=last_id, batch=BATCH):
         yield ids
-        reached = ids[-1]
+        last_id = ids[-1]
 
 
 def _walk_failed(gateway: CallerGateway, group_id: int, finished_before: datetime | None) -> Iterator[list[int]]:
-    reached: int | None = 0
-    while reached is not None:
-        found = find_failed_members(gateway, group_id, after=reached, rows=LOOKED_AT, finished_before=finished_before)
+    last_id: int | None = 0
+    while last_id is not None:
+        found = find_failed_members(gateway, group_id, after=last_id, rows=LOOKED_AT, finished_before=finished_before)
         for ids in batched(found.ids, BATCH):
             yield list(ids)
-        reached = found.reached
+        last_id = found.reached
 
 
 def _leave_out_ended(report: VerbReport) -> VerbReport:
     """Drop the refusals of members whose state changed between the query and the lock."""
-    gone = {RefusalKind.FINISHED, RefusalKind.WRONG_STATE, RefusalKind.NOT_FOUND}
-    stays = tuple(refusal for refusal in report.refusals if refusal.kind not in gone)
-    return VerbReport(report.verb, report.changed, report.requested, report.ids, refused=len(stays), refusals=stays)
+    stale_kinds = {RefusalKind.FINISHED, RefusalKind.WRONG_STATE, RefusalKind.NOT_FOUND}
+    refusals = tuple(refusal for refusal in report.refusals if refusal.kind not in stale_kinds)
+    return VerbReport(
+        report.verb, report.changed, report.requested, report.ids, refused=len(refusals), refusals=refusals
+    )

@@ -116,7 +116,7 @@ class GroupDetail:
 
 
 def list_groups(
-    chosen: GroupFilter = EVERY_GROUP, *, before: int | None = None, limit: int = 100, using: str | None = None
+    group_filter: GroupFilter = EVERY_GROUP, *, before: int | None = None, limit: int = 100, using: str | None = None
 ) -> Page:
     """Return one page of ``GroupOverview`` objects, newest first.
 
@@ -126,16 +126,16 @@ def list_groups(
         InvalidOption: The filter's tenant does not exist.
     """
     database = using or current_database()
-    everything = RunGroup.objects.using(database)
-    wanted = _narrow(_describe(everything), chosen, database)
-    page = read_page(everything, wanted, before=before, limit=limit, is_served=chosen == EVERY_GROUP)
+    all_groups = RunGroup.objects.using(database)
+    matching = _narrow(_describe(all_groups), group_filter, database)
+    page = read_page(all_groups, matching, before=before, limit=limit, is_indexed=group_filter == EVERY_GROUP)
     return Page(tuple(overview_groups(page.rows, database)), page.next_before)
 
 
-def find_group(meant: int | str, *, tenant: str | None = None, using: str | None = None) -> GroupDetail:
+def find_group(reference: int | str, *, tenant: str | None = None, using: str | None = None) -> GroupDetail:
     """Return the details of a run group. See ``resolve_group()`` for the arguments and exceptions."""
     database = using or current_database()
-    found = resolve_group(open_caller_gateway(database), meant, tenant)
+    found = resolve_group(open_caller_gateway(database), reference, tenant)
     return read_group(_describe(RunGroup.objects.using(database)).get(pk=found.id), database)
 
 
@@ -144,7 +144,7 @@ def read_group(group: Any, using: str | None = None) -> GroupDetail:
     database = using or current_database()
     gateway = open_caller_gateway(database)
     nested = _describe(RunGroup.objects.using(database)).filter(parent_id=group.pk).order_by("-pk")[:SHOWN_ROWS]
-    overview, *within = overview_groups([group, *nested], database)
+    overview, *nested_overviews = overview_groups([group, *nested], database)
     edges = group_reads.read_edges(gateway, (), [group.pk], SHOWN_ROWS)
     labels = group_reads.describe_jobs(gateway, [edge.job_id for edge in edges]) if edges else {}
     edges = [edge.beside(labels) for edge in edges]
@@ -159,7 +159,7 @@ def read_group(group: Any, using: str | None = None) -> GroupDetail:
             .defer("arguments", "headers", "result", "progress"),
             group.pk,
         ),
-        nested=tuple(within),
+        nested=tuple(nested_overviews),
         callbacks=tuple(edge for edge in edges if _is_callback(edge)),
         waiting=tuple(edge for edge in edges if not _is_callback(edge)),
         labels=labels,
@@ -200,16 +200,16 @@ def _count_open(gateway: CallerGateway, group_id: int, shown: tuple[Any, ...]) -
     return dict(sorted(Counter(JobState(job.state) for job in shown).items()))
 
 
-def _narrow(groups: QuerySet[Any, Any], chosen: GroupFilter, database: str) -> QuerySet[Any, Any]:
-    if chosen.chosen_state is not None:
-        groups = groups.filter(state=chosen.chosen_state)
-    if chosen.unsealed is not None:
-        groups = groups.filter(sealed_at__isnull=chosen.unsealed)
-    if chosen.overdue is not None:
+def _narrow(groups: QuerySet[Any, Any], group_filter: GroupFilter, database: str) -> QuerySet[Any, Any]:
+    if group_filter.chosen_state is not None:
+        groups = groups.filter(state=group_filter.chosen_state)
+    if group_filter.unsealed is not None:
+        groups = groups.filter(sealed_at__isnull=group_filter.unsealed)
+    if group_filter.overdue is not None:
         late = Q(sealed_at__isnull=True, seal_by__lt=Clock())
-        groups = groups.filter(late) if chosen.overdue else groups.exclude(late)
-    if chosen.tenant is not None:
-        groups = groups.filter(tenant_id=find_tenant(chosen.tenant, database))
-    if chosen.text is not None:
-        groups = groups.filter(name__icontains=chosen.text)
+        groups = groups.filter(late) if group_filter.overdue else groups.exclude(late)
+    if group_filter.tenant is not None:
+        groups = groups.filter(tenant_id=find_tenant(group_filter.tenant, database))
+    if group_filter.text is not None:
+        groups = groups.filter(name__icontains=group_filter.text)
     return groups

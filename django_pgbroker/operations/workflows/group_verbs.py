@@ -66,11 +66,13 @@ def cancel_group(
         BrokerDatabaseError: A database error occurred.
     """
     action = actions.CANCEL_GROUP
-    acting, gateway, group = _begin(action, meant, actor, reason, source, using, tenant)
+    requester, gateway, group = _begin(action, meant, actor, reason, source, using, tenant)
     with wrapping_errors(action):
-        within, is_changed = _cancel_groups(gateway, group, acting)
-        change = JobChange(action, {}, acting, gateway, origin=_target(group), noted_as=MEMBER_VERBS[action.name])
-        report = _change(change, group, within, in_background)
+        group_ids, is_changed = _cancel_groups(gateway, group, requester)
+        change = JobChange(
+            action, {}, requester, gateway, audit_target=_target(group), audit_action=MEMBER_VERBS[action.name]
+        )
+        report = _change(change, group, group_ids, in_background)
         if not is_changed:
             _note_members(change, group, report)
     if is_changed and not _is_something(report):
@@ -108,10 +110,12 @@ def redrive_group(
         ActionRefused: No member is dead, cancelled or expired. See `cancel_group()` for other exceptions.
     """
     action = actions.REDRIVE_GROUP
-    acting, gateway, group = _begin(action, meant, actor, reason, source, using, tenant)
+    requester, gateway, group = _begin(action, meant, actor, reason, source, using, tenant)
     with wrapping_errors(action):
         options = {"keep_attempts": keep_attempts}
-        change = JobChange(action, options, acting, gateway, origin=_target(group), noted_as=MEMBER_VERBS[action.name])
+        change = JobChange(
+            action, options, requester, gateway, audit_target=_target(group), audit_action=MEMBER_VERBS[action.name]
+        )
         report = _change(change, group, _find_within(gateway, group.id), in_background)
         _note_members(change, group, report)
     return _refuse_nothing(report, f"Run group {group.name!r} has no dead, cancelled or expired members.")
@@ -140,59 +144,59 @@ def seal_group(
         BrokerDatabaseError: A database error occurred.
     """
     action = actions.SEAL_GROUP
-    acting, gateway, group = _begin(action, meant, actor, reason, source, using, tenant)
+    requester, gateway, group = _begin(action, meant, actor, reason, source, using, tenant)
     with wrapping_errors(action):
         if not gateway.is_in_transaction:
             announce_seal(gateway, [group.id])
         with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
             if not seal_run_groups(gateway, [group.id]):
                 return False
-            _write_audit(gateway, action, group, acting, {"sealed": [group.id]})
+            _write_audit(gateway, action, group, requester, {"sealed": [group.id]})
     return True
 
 
 def _begin(  # noqa: PLR0917
     action: Action,
-    meant: int | str,
+    reference: int | str,
     actor: Acting,
     reason: str | None,
     source: str,
     using: str | None,
     tenant: str | None,
 ) -> tuple[Actor, CallerGateway, FoundGroup]:
-    acting = read_actor(actor, source, reason)
-    require(acting, action)
-    gateway = open_caller_gateway(alias_for_id(meant, using))
+    requester = read_actor(actor, source, reason)
+    require(requester, action)
+    gateway = open_caller_gateway(alias_for_id(reference, using))
     with wrapping_errors(action):
-        group = resolve_group(gateway, meant, tenant)
-    require(acting, action, tenant=group.tenant)
-    return acting, gateway, group
+        group = resolve_group(gateway, reference, tenant)
+    require(requester, action, tenant=group.tenant)
+    return requester, gateway, group
 
 
-def _cancel_groups(gateway: CallerGateway, group: FoundGroup, acting: Actor) -> tuple[list[int], bool]:
+def _cancel_groups(gateway: CallerGateway, group: FoundGroup, requester: Actor) -> tuple[list[int], bool]:
     """Cancel a group and its nested groups, but not their members. Return their IDs and whether any changed.
 
     The intent to seal is committed first, so that sealing only waits for transactions that are already adding members.
     That commit records the whole cancellation, because a producer or a maintenance task may seal first.
     """
-    reason = ": ".join(filter(None, (f"cancelled by {acting.name}", acting.reason)))
+    reason = ": ".join(filter(None, (f"cancelled by {requester.name}", requester.reason)))
 
-    def decide(within: list[int], closed: set[int]) -> bool:
-        changes = {"sealed": sorted(closed), "need_all": require_all_members(gateway, within)}
+    def decide(group_ids: list[int], closed: set[int]) -> bool:
+        changes = {"sealed": sorted(closed), "need_all": require_all_members(gateway, group_ids)}
         if after := {change: ids for change, ids in changes.items() if ids}:
-            _write_audit(gateway, actions.CANCEL_GROUP, group, acting, after)
+            _write_audit(gateway, actions.CANCEL_GROUP, group, requester, after)
         return bool(after)
 
     announced, is_changed = set[int](), False
     if not gateway.is_in_transaction:
         with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
-            within = _find_within(gateway, group.id)
-            announced = set(announce_seal(gateway, within, reason=reason, is_cancel=True))
-            is_changed = decide(within, announced)
+            group_ids = _find_within(gateway, group.id)
+            announced = set(announce_seal(gateway, group_ids, reason=reason, is_cancel=True))
+            is_changed = decide(group_ids, announced)
     with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
-        within, sealed = _seal_all(gateway, group.id, reason)
-        is_changed |= decide(within, set(sealed) - announced)
-    return within, is_changed
+        group_ids, sealed = _seal_all(gateway, group.id, reason)
+        is_changed |= decide(group_ids, set(sealed) - announced)
+    return group_ids, is_changed
 
 
 def _seal_all(gateway: CallerGateway, group_id: int, reason: str) -> tuple[list[int], list[int]]:
@@ -200,13 +204,13 @@ def _seal_all(gateway: CallerGateway, group_id: int, reason: str) -> tuple[list[
 
     Outer groups come first, because a group that is being added only becomes visible once its parent is sealed.
     """
-    within, sealed = [group_id], list[int]()
+    group_ids, sealed = [group_id], list[int]()
     while True:
-        sealed += seal_run_groups(gateway, within, reason=reason, is_cancel=True)
+        sealed += seal_run_groups(gateway, group_ids, reason=reason, is_cancel=True)
         found = _find_within(gateway, group_id)
-        if set(found) <= set(within):
-            return within, sealed
-        within = found
+        if set(found) <= set(group_ids):
+            return group_ids, sealed
+        group_ids = found
 
 
 def _find_within(gateway: CallerGateway, group_id: int) -> list[int]:
@@ -227,12 +231,12 @@ def _write_audit(  # noqa: PLR0917
     gateway: CallerGateway,
     action: Action,
     group: FoundGroup,
-    acting: Actor,
+    requester: Actor,
     after: Mapping[str, Any],
     count: int = 1,
 ) -> None:
     before = {"state": GroupState(group.state).label, "is_sealed": group.is_sealed}
-    ActionRun(action, acting, gateway).audit(_target(group), before, after, count=count, tenant=group.tenant)
+    ActionRun(action, requester, gateway).audit(_target(group), before, after, count=count, tenant=group.tenant)
 
 
 def _note_members(change: JobChange, group: FoundGroup, report: VerbReport) -> None:
@@ -240,21 +244,21 @@ def _note_members(change: JobChange, group: FoundGroup, report: VerbReport) -> N
     if not (report.changed or report.background_job_id):
         return
     after = {"background_job": report.background_job_id} if report.background_job_id else {"jobs": report.changed}
-    _write_audit(change.gateway, change.verb, group, change.actor, after, max(report.changed, 1))
+    _write_audit(change.gateway, change.action, group, change.actor, after, max(report.changed, 1))
 
 
-def _change(change: JobChange, group: FoundGroup, within: Sequence[int], in_background: bool | None) -> VerbReport:
+def _change(change: JobChange, group: FoundGroup, group_ids: Sequence[int], in_background: bool | None) -> VerbReport:
     if in_background is None:
-        found, is_complete = estimate_members(change, within)
+        found, is_complete = estimate_members(change, group_ids)
         in_background = found > MAX_AT_ONCE or not is_complete
     if in_background:
         return leave_group_to_job(change, group.id, _target(group))
-    return change_members(change, within)
+    return change_members(change, group_ids)
 
 
-def _refuse_nothing(report: VerbReport, why: str) -> VerbReport:
+def _refuse_nothing(report: VerbReport, message: str) -> VerbReport:
     if not _is_something(report):
-        raise VerbRefused(f"{why} Nothing was changed.")
+        raise VerbRefused(f"{message} Nothing was changed.")
     return report
 
 

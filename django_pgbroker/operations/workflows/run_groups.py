@@ -155,17 +155,17 @@ def find_group(name: str, *, tenant: str | None = None, using: str | None = None
         GroupNotFound: The run group does not exist or is not visible to your transaction.
         BrokerDatabaseError: A database error occurred.
     """
-    named = read_required_text("The run group name", name)
+    checked_name = read_required_text("The run group name", name)
     owner = require_tenant(tenant)
     gateway = open_caller_gateway(using or alias_for_tenant(owner))
     try:
-        found = find_run_group(gateway, tenant=owner, name=named)
+        found = find_run_group(gateway, tenant=owner, name=checked_name)
     except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"look up run group {named!r}") from error
+        raise wrap_database_error(error, f"look up run group {checked_name!r}") from error
     if found is None:
         raise GroupNotFound(
-            f"Run group {named!r} does not exist in tenant {owner!r}. It was never committed or has been deleted by "
-            "retention."
+            f"Run group {checked_name!r} does not exist in tenant {owner!r}. It was never committed or has been "
+            "deleted by retention."
         )
     return RunGroupHandle(found.id, found.name, found.tenant, gateway.alias)
 
@@ -193,23 +193,23 @@ def read_group(  # noqa: PLR0917
     )
 
 
-def _read_at_deadline(given: object) -> AtDeadline:
-    if isinstance(given, AtDeadline):
-        return given
+def _read_at_deadline(value: object) -> AtDeadline:
+    if isinstance(value, AtDeadline):
+        return value
     for policy in AtDeadline:
-        if given == policy.label:
+        if value == policy.label:
             return policy
-    words = " or ".join(repr(policy.label) for policy in AtDeadline)
-    raise InvalidOption(f"at_deadline must be {words}, got {show_value(given)}.")
+    labels = " or ".join(repr(policy.label) for policy in AtDeadline)
+    raise InvalidOption(f"at_deadline must be {labels}, got {show_value(value)}.")
 
 
 def read_callbacks(
     on_completed: Signature | None = None, on_failed: Signature | None = None, on_ended: Signature | None = None
 ) -> dict[Callback, Signature]:
     """Validate a run group's callbacks, and return those that are set."""
-    given = {Callback.COMPLETED: on_completed, Callback.FAILED: on_failed, Callback.ENDED: on_ended}
-    for ending, signature in given.items():
-        option = f"on_{ending.name.lower()}"
+    callbacks = {Callback.COMPLETED: on_completed, Callback.FAILED: on_failed, Callback.ENDED: on_ended}
+    for outcome, signature in callbacks.items():
+        option = f"on_{outcome.name.lower()}"
         if signature is None:
             continue
         if not isinstance(signature, Signature):
@@ -219,7 +219,7 @@ def read_callbacks(
             raise InvalidOption(
                 f"{option} is a callback and cannot be a member of a run group. Remove group= from its options."
             )
-    return {ending: signature for ending, signature in given.items() if signature is not None}
+    return {outcome: signature for outcome, signature in callbacks.items() if signature is not None}
 
 
 def _open(using: str | None, parent: RunGroupHandle | None, tenant: str) -> CallerGateway:
@@ -258,14 +258,14 @@ def _create(gateway: CallerGateway, spec: GroupSpec, callbacks: Mapping[Callback
             "transaction."
         )
     group = RunGroupHandle(group_id, spec.name, spec.tenant, gateway.alias)
-    for ending, signature in callbacks.items():
-        store_callback(group, ending, signature)
+    for outcome, signature in callbacks.items():
+        store_callback(group, outcome, signature)
     return group
 
 
 def _hold_parent(gateway: CallerGateway, spec: GroupSpec, parent_id: int) -> None:
-    held = lock_parents(gateway, (), (), parent_id)
-    if held is None:
+    locked = lock_parents(gateway, (), (), parent_id)
+    if locked is None:
         found = find_run_group(gateway, group_id=parent_id)
         if found is None:
             raise GroupNotFound(f"Run group {parent_id}, the parent of {spec.name!r}, does not exist.")
@@ -273,19 +273,19 @@ def _hold_parent(gateway: CallerGateway, spec: GroupSpec, parent_id: int) -> Non
             f"Run group {found.name!r} no longer accepts members or nested groups because it is sealed or past its "
             "seal_by time."
         )
-    if held.tenant != spec.tenant:
+    if locked.tenant != spec.tenant:
         raise ForeignDependency(
-            f"Run group {held.name!r} belongs to tenant {held.tenant!r}, but its nested group {spec.name!r} belongs "
-            f"to {spec.tenant!r}. Pass tenant={held.tenant!r}."
+            f"Run group {locked.name!r} belongs to tenant {locked.tenant!r}, but its nested group {spec.name!r} "
+            f"belongs to {spec.tenant!r}. Pass tenant={locked.tenant!r}."
         )
 
 
 def store_callback(
-    group: RunGroupHandle, ending: Callback, signature: Signature, own_headers: Mapping[str, Any] = NO_ARGUMENTS
+    group: RunGroupHandle, outcome: Callback, signature: Signature, own_headers: Mapping[str, Any] = NO_ARGUMENTS
 ) -> None:
     """Enqueue a job that waits for one outcome of an open group that was created in this transaction."""
     links = read_links(signature.options) or NO_LINKS
-    edge = Edge(Target(TargetKind.GROUP, group.id), callback=ending)
+    edge = Edge(Target(TargetKind.GROUP, group.id), callback=outcome)
     links = links._replace(edges=(*links.edges, edge), tenant=group.tenant, using=group.using)
     job = prepare_job(
         signature.job_type, signature.arguments, signature.options, signature.using, links, own_headers=own_headers

@@ -70,20 +70,20 @@ def send_signal(
         ```
     """
     settings = get_settings()
-    named = read_required_text("The signal name", name)
+    checked_name = read_required_text("The signal name", name)
     owner = require_tenant(tenant)
-    acting = None if actor is None else read_actor(actor, source, reason)
-    if acting is not None:
-        require(acting, actions.SEND_SIGNAL, tenant=owner)
+    requester = None if actor is None else read_actor(actor, source, reason)
+    if requester is not None:
+        require(requester, actions.SEND_SIGNAL, tenant=owner)
     text = None if payload is None else encode_memory(payload, "payload", settings.payload_limit_bytes)
     gateway = open_caller_gateway(using or choose_workflow_connection(alias_for_tenant(owner), "A signal"))
     try:
         with gateway.all_or_nothing():
-            woken = _send(gateway, owner, named, text, acting)
+            woken = _send(gateway, owner, checked_name, text, requester)
     except BrokerDatabaseError:
         raise
     except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"send signal {named!r}") from error
+        raise wrap_database_error(error, f"send signal {checked_name!r}") from error
     if woken is None:
         return False
     if settings.listen:
@@ -109,10 +109,10 @@ async def asend_signal(
 
 
 def _send(
-    gateway: CallerGateway, tenant: str, name: str, payload: str | None, acting: Actor | None
+    gateway: CallerGateway, tenant: str, name: str, payload: str | None, requester: Actor | None
 ) -> frozenset[str] | None:
     """Return the queues that have new pending jobs, or ``None`` if the signal was already sent."""
-    sent_by = acting.name if acting else None
+    sent_by = requester.name if requester else None
     lock_signals(gateway, tenant, [name], is_sending=True)
     added = add_signal(gateway, tenant, name, payload, sent_by)
     if added is None:
@@ -127,6 +127,6 @@ def _send(
     if not is_new:
         return None
     satisfied = satisfy_edges(gateway, find_signal_edges(gateway, tenant_id, name, _BATCH))
-    if acting is not None:
-        ActionRun(actions.SEND_SIGNAL, acting, gateway).audit({"signal": name}, tenant_id=tenant_id)
+    if requester is not None:
+        ActionRun(actions.SEND_SIGNAL, requester, gateway).audit({"signal": name}, tenant_id=tenant_id)
     return satisfied.queues

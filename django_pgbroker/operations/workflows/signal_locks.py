@@ -25,8 +25,8 @@ _BATCH = 1_000
 
 def lock_signals(gateway: CallerGateway, tenant: str, names: Collection[str], *, is_sending: bool) -> None:
     """Lock distinct signals until the caller's transaction ends, to send them or to wait for them."""
-    held = take_signal_locks(gateway, tenant, names, is_sending=is_sending, most=MAX_SIGNAL_LOCKS)
-    if held == len(names) or not gateway.connection.in_atomic_block:
+    locked = take_signal_locks(gateway, tenant, names, is_sending=is_sending, most=MAX_SIGNAL_LOCKS)
+    if locked == len(names) or not gateway.connection.in_atomic_block:
         return
     hooks = (entry[1] for entry in gateway.connection.run_on_commit)
     recheck = next((hook for hook in hooks if isinstance(hook, _Recheck)), None)

@@ -60,15 +60,15 @@ def is_awaited(name: str, tenant: str, using: str) -> bool:
 def list_sent_signals(*, before: int | None = None, limit: int = 100, using: str | None = None) -> Page:
     """Return one page of ``Signal`` rows, newest first."""
     signals = Signal.objects.using(using or current_database())
-    return read_page(signals, signals.select_related("tenant"), before=before, limit=limit, is_served=True)
+    return read_page(signals, signals.select_related("tenant"), before=before, limit=limit, is_indexed=True)
 
 
 def check_tenant(name: str, using: str | None = None) -> str:
     """Raise ``InvalidOption`` for an unknown tenant, which sending a signal would otherwise create."""
     names = Tenant.objects.using(using or current_database())
     if name != DEFAULT_TENANT and not names.filter(name=name).exists():
-        near = suggest(name, names.values_list("name", flat=True))
-        raise InvalidOption(f"Unknown tenant {name!r}. {near}".rstrip())
+        hint = suggest(name, names.values_list("name", flat=True))
+        raise InvalidOption(f"Unknown tenant {name!r}. {hint}".rstrip())
     return name
 
 
