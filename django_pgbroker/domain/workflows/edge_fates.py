@@ -20,7 +20,7 @@ class Parent(NamedTuple):
 
     Args:
         has_ended: Whether it has finished, which for a group means all its members. Only callbacks use this.
-        why: The text to record on an edge that fails because of this parent.
+        explanation: The text to record on an edge that fails because of this parent.
         culprit_id: The ID of the job that is the root cause of the failure.
         exists: A parent that no longer exists counts as failed.
     """
