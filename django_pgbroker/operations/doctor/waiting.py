@@ -14,9 +14,9 @@ from django_pgbroker.store.doctor import HEAD, find_held_dependants, find_quaran
 _MOST = 10_000
 
 
-def examine_held_jobs(context: Subject, limit: int = _MOST) -> Finding:
+def examine_held_jobs(context: Subject, most: int = _MOST) -> Finding:
     """Check for jobs that are held by a failed dependency."""
-    held, has_more = find_held_dependants(context.gateway, limit)
+    held, has_more = find_held_dependants(context.gateway, most)
     figures = {"held": len(held), "jobs": list(held)[:HEAD], "has_more": has_more}
     if held:
         first = min(held)
@@ -31,7 +31,7 @@ def examine_held_jobs(context: Subject, limit: int = _MOST) -> Finding:
     if has_more:
         return Finding(
             Level.UNSEEN,
-            f"Checked only the first {counted(limit, 'held job')} and found none still held.",
+            f"Checked only the first {counted(most, 'held job')} and found none still held.",
             "Search the log for job.held, and run `manage.py pgbroker_jobs list --state blocked`.",
             figures,
         )
