@@ -69,18 +69,40 @@ from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.lazy import lazy_exports
 
 if TYPE_CHECKING:
+    from django_pgbroker.domain.action_report import ActionReport, Refusal, RefusalKind, VerbReport
     from django_pgbroker.domain.failures.error_filter import ErrorFilter
-    from django_pgbroker.domain.failures.job_failure import JobFailure
     from django_pgbroker.domain.failures.retry_preview import DelayBounds, preview_delays
-    from django_pgbroker.domain.schedules.declared_schedules import JobSchedule, cron, every, once
-    from django_pgbroker.domain.schedules.occurrence_note import JobOccurrence
+    from django_pgbroker.domain.records import JobFailure
+    from django_pgbroker.domain.schedules.declared import JobSchedule, cron, every, once
+    from django_pgbroker.domain.schedules.occurrence_header import JobOccurrence
     from django_pgbroker.domain.stops import JobStopped, StopKind
-    from django_pgbroker.domain.verb_report import ActionReport, Refusal, RefusalKind, VerbReport
     from django_pgbroker.domain.workflows.completion import at_least, share
     from django_pgbroker.domain.workflows.dependencies import Dependency
-    from django_pgbroker.operations.cancel import CancelResult, cancel_job
-    from django_pgbroker.operations.enqueue import aenqueue, enqueue
-    from django_pgbroker.operations.enqueue_many import aenqueue_many, enqueue_many
+    from django_pgbroker.operations.actions.jobs import (
+        cancel_jobs,
+        clone_job,
+        discard_jobs,
+        edit_job,
+        move_jobs,
+        postpone_jobs,
+        purge_queue,
+        redrive_jobs,
+        release_jobs,
+        retry_jobs,
+        run_jobs_now,
+        set_job_priorities,
+    )
+    from django_pgbroker.operations.actions.jobs_by_id import CancelResult, cancel_job
+    from django_pgbroker.operations.actions.queues import QueueChange, pause_queue, resume_queue, set_queue
+    from django_pgbroker.operations.actions.workers import (
+        drain_worker,
+        pause_queue_on_worker,
+        resize_worker,
+        resume_queue_on_worker,
+        stop_worker,
+    )
+    from django_pgbroker.operations.enqueue.api import aenqueue, enqueue
+    from django_pgbroker.operations.enqueue.many import aenqueue_many, enqueue_many
     from django_pgbroker.operations.failures.breakers import close_breaker, open_breaker
     from django_pgbroker.operations.failures.error_groups import (
         find_error,
@@ -97,46 +119,24 @@ if TYPE_CHECKING:
     )
     from django_pgbroker.operations.handles import JobHandle
     from django_pgbroker.operations.job_types import job
-    from django_pgbroker.operations.job_verbs import (
-        cancel_jobs,
-        clone_job,
-        discard_jobs,
-        edit_job,
-        move_jobs,
-        postpone_jobs,
-        purge_queue,
-        redrive_jobs,
-        release_jobs,
-        retry_jobs,
-        run_jobs_now,
-        set_job_priorities,
-    )
-    from django_pgbroker.operations.limits.changes import reset_limit, set_limit
-    from django_pgbroker.operations.queues import QueueChange, pause_queue, resume_queue, set_queue
-    from django_pgbroker.operations.schedules.schedule_preview import SchedulePreview, preview_schedule
-    from django_pgbroker.operations.schedules.schedule_runs import Backfill, backfill_schedule, run_schedule_now
-    from django_pgbroker.operations.schedules.schedule_sync import SyncReport, sync_schedules
-    from django_pgbroker.operations.schedules.schedule_verbs import (
+    from django_pgbroker.operations.limits.actions import reset_limit, set_limit
+    from django_pgbroker.operations.queries.tags import ajobs_for, jobs_for
+    from django_pgbroker.operations.schedules.actions import (
         create_schedule,
         delete_schedule,
         disable_schedule,
         edit_schedule,
         enable_schedule,
     )
+    from django_pgbroker.operations.schedules.manual_runs import Backfill, backfill_schedule, run_schedule_now
+    from django_pgbroker.operations.schedules.preview import SchedulePreview, preview_schedule
+    from django_pgbroker.operations.schedules.sync import SyncReport, sync_schedules
     from django_pgbroker.operations.signatures import Signature
-    from django_pgbroker.operations.tags import ajobs_for, jobs_for
-    from django_pgbroker.operations.workers import (
-        drain_worker,
-        pause_queue_on_worker,
-        resize_worker,
-        resume_queue_on_worker,
-        stop_worker,
-    )
     from django_pgbroker.operations.workflows.canvas import Chain, Chord, Group, chain, chord, group
-    from django_pgbroker.operations.workflows.group_verbs import cancel_group, redrive_group, seal_group
+    from django_pgbroker.operations.workflows.group_actions import cancel_group, redrive_group, seal_group
     from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
     from django_pgbroker.operations.workflows.run_groups import find_group, open_group, run_group
-    from django_pgbroker.operations.workflows.send_signal import asend_signal, send_signal
+    from django_pgbroker.operations.workflows.signals import asend_signal, send_signal
     from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict
     from django_pgbroker.tenancy import all_tenants, current_tenant, tenant
     from django_pgbroker.worker.handlers.chunk import ChunkJob
@@ -144,18 +144,18 @@ if TYPE_CHECKING:
 
 #: The same names as above, by module.
 _LAZY = {
-    "django_pgbroker.domain.schedules.declared_schedules": ["JobSchedule", "cron", "every", "once"],
-    "django_pgbroker.domain.failures.job_failure": ["JobFailure"],
+    "django_pgbroker.domain.schedules.declared": ["JobSchedule", "cron", "every", "once"],
+    "django_pgbroker.domain.records": ["JobFailure"],
     "django_pgbroker.domain.failures.error_filter": ["ErrorFilter"],
     "django_pgbroker.domain.failures.retry_preview": ["DelayBounds", "preview_delays"],
-    "django_pgbroker.domain.schedules.occurrence_note": ["JobOccurrence"],
+    "django_pgbroker.domain.schedules.occurrence_header": ["JobOccurrence"],
     "django_pgbroker.domain.stops": ["JobStopped", "StopKind"],
-    "django_pgbroker.domain.verb_report": ["ActionReport", "Refusal", "RefusalKind", "VerbReport"],
+    "django_pgbroker.domain.action_report": ["ActionReport", "Refusal", "RefusalKind", "VerbReport"],
     "django_pgbroker.domain.workflows.completion": ["at_least", "share"],
     "django_pgbroker.domain.workflows.dependencies": ["Dependency"],
-    "django_pgbroker.operations.cancel": ["CancelResult", "cancel_job"],
-    "django_pgbroker.operations.enqueue": ["aenqueue", "enqueue"],
-    "django_pgbroker.operations.enqueue_many": ["aenqueue_many", "enqueue_many"],
+    "django_pgbroker.operations.actions.jobs_by_id": ["CancelResult", "cancel_job"],
+    "django_pgbroker.operations.enqueue.api": ["aenqueue", "enqueue"],
+    "django_pgbroker.operations.enqueue.many": ["aenqueue_many", "enqueue_many"],
     "django_pgbroker.operations.failures.breakers": ["close_breaker", "open_breaker"],
     "django_pgbroker.operations.failures.error_groups": [
         "find_error",
@@ -172,7 +172,7 @@ _LAZY = {
     ],
     "django_pgbroker.operations.handles": ["JobHandle"],
     "django_pgbroker.operations.job_types": ["job"],
-    "django_pgbroker.operations.job_verbs": [
+    "django_pgbroker.operations.actions.jobs": [
         "cancel_jobs",
         "clone_job",
         "discard_jobs",
@@ -186,12 +186,12 @@ _LAZY = {
         "run_jobs_now",
         "set_job_priorities",
     ],
-    "django_pgbroker.operations.limits.changes": ["reset_limit", "set_limit"],
-    "django_pgbroker.operations.queues": ["QueueChange", "pause_queue", "resume_queue", "set_queue"],
-    "django_pgbroker.operations.schedules.schedule_preview": ["SchedulePreview", "preview_schedule"],
-    "django_pgbroker.operations.schedules.schedule_runs": ["Backfill", "backfill_schedule", "run_schedule_now"],
-    "django_pgbroker.operations.schedules.schedule_sync": ["SyncReport", "sync_schedules"],
-    "django_pgbroker.operations.schedules.schedule_verbs": [
+    "django_pgbroker.operations.limits.actions": ["reset_limit", "set_limit"],
+    "django_pgbroker.operations.actions.queues": ["QueueChange", "pause_queue", "resume_queue", "set_queue"],
+    "django_pgbroker.operations.schedules.preview": ["SchedulePreview", "preview_schedule"],
+    "django_pgbroker.operations.schedules.manual_runs": ["Backfill", "backfill_schedule", "run_schedule_now"],
+    "django_pgbroker.operations.schedules.sync": ["SyncReport", "sync_schedules"],
+    "django_pgbroker.operations.schedules.actions": [
         "create_schedule",
         "delete_schedule",
         "disable_schedule",
@@ -199,8 +199,8 @@ _LAZY = {
         "enable_schedule",
     ],
     "django_pgbroker.operations.signatures": ["Signature"],
-    "django_pgbroker.operations.tags": ["ajobs_for", "jobs_for"],
-    "django_pgbroker.operations.workers": [
+    "django_pgbroker.operations.queries.tags": ["ajobs_for", "jobs_for"],
+    "django_pgbroker.operations.actions.workers": [
         "drain_worker",
         "pause_queue_on_worker",
         "resize_worker",
@@ -208,10 +208,10 @@ _LAZY = {
         "stop_worker",
     ],
     "django_pgbroker.operations.workflows.canvas": ["Chain", "Chord", "Group", "chain", "chord", "group"],
-    "django_pgbroker.operations.workflows.group_verbs": ["cancel_group", "redrive_group", "seal_group"],
+    "django_pgbroker.operations.workflows.group_actions": ["cancel_group", "redrive_group", "seal_group"],
     "django_pgbroker.operations.workflows.run_group_handle": ["RunGroupHandle"],
     "django_pgbroker.operations.workflows.run_groups": ["find_group", "open_group", "run_group"],
-    "django_pgbroker.operations.workflows.send_signal": ["asend_signal", "send_signal"],
+    "django_pgbroker.operations.workflows.signals": ["asend_signal", "send_signal"],
     "django_pgbroker.store.errors": ["BrokerDatabaseError", "EnqueueConflict"],
     "django_pgbroker.tenancy": ["all_tenants", "current_tenant", "tenant"],
     "django_pgbroker.worker.handlers.chunk": ["ChunkJob"],

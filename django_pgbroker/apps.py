@@ -19,7 +19,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.names import OUTBOX_QUEUE
 from django_pgbroker.lazy import lazy_function
-from django_pgbroker.runtime import tenant_settings
+from django_pgbroker.runtime import tenant_cursors
 from django_pgbroker.runtime.discovery import discover
 
 _CHECKS = [
@@ -61,7 +61,7 @@ class PgbrokerConfig(AppConfig):
         checks.register(_check_credentials, checks.Tags.security, deploy=True)
         pre_migrate.connect(_reconcile_schema, sender=self)
         post_migrate.connect(_prepare_migrated_schema, sender=self)
-        tenant_settings.install()
+        tenant_cursors.install()
         discover()
         if tasks := _import_task_registration():
             tasks.discover_tasks()

@@ -8,18 +8,18 @@ from typing import Any
 
 from django.apps import AppConfig, apps
 from django.core.checks import CheckMessage, Error
-from django.core.checks import Warning as Concern
+from django.core.checks import Warning as CheckWarning
 from django.db import connections, router
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, EncryptionKeyUnavailable, PgbrokerError
-from django_pgbroker.domain.failures.retry_by_error import walk_choices
+from django_pgbroker.domain.failures.retry_by_error import walk_error_policies
 from django_pgbroker.domain.options import NO_OPTIONS
 from django_pgbroker.domain.sensitive import looks_like_credential
 from django_pgbroker.operations.databases import is_same_database
-from django_pgbroker.operations.pipeline.prepare import decide
+from django_pgbroker.operations.enqueue.prepare import resolve_options
 from django_pgbroker.operations.schedules.occurrences import check_target
-from django_pgbroker.operations.schedules.schedule_sync import list_declared
+from django_pgbroker.operations.schedules.sync import list_declared
 from django_pgbroker.plugins import import_middleware, load_function
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.discovery import find_undiscovered
@@ -27,7 +27,7 @@ from django_pgbroker.runtime.encryption import import_fernet
 from django_pgbroker.worker.handlers.middleware import is_able, load_chain
 
 #: Connection options that leave state on a server connection, which a pooler then gives to other clients.
-_KEPT = {
+_SESSION_OPTIONS = {
     "options": "The pooler rejects or ignores startup options. Set them on the role with ALTER ROLE ... SET instead.",
     "assume_role": "Django sets the role once per session, so it leaks to other clients of the pool. Set it on the "
     "pooler's database user with ALTER ROLE ... SET role instead.",
@@ -75,7 +75,7 @@ def check_admin(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Check
 def check_job_modules(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
     """Warn about jobs in modules that workers don't import."""
     return [
-        Concern(
+        CheckWarning(
             "This module defines jobs but is not imported at startup, so workers may not run them.",
             hint=f"Move them to the app's jobs.py, or set PGBROKER['JOB_MODULES'] to "
             f"{[*get_settings().job_modules, module]}.",
@@ -88,10 +88,10 @@ def check_job_modules(app_configs: Sequence[AppConfig] | None, **_: Any) -> list
 
 def check_credentials(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
     """Warn about arguments that look like credentials and are stored in plain text."""
-    return _find_credentials(Concern, "django_pgbroker.W020")
+    return _find_credentials(CheckWarning, "django_pgbroker.W020")
 
 
-def _find_credentials(level: type[Error | Concern], check_id: str) -> list[CheckMessage]:
+def _find_credentials(level: type[Error | CheckWarning], check_id: str) -> list[CheckMessage]:
     return [
         level(
             f"Argument {each.name!r} of job type {job_type.name!r} looks like a credential but is not encrypted.",
@@ -107,14 +107,14 @@ def _find_credentials(level: type[Error | Concern], check_id: str) -> list[Check
 
 def _check_encryption() -> list[CheckMessage]:
     """Only a warning, because a process may be denied the keys on purpose. The key function is not called."""
-    needing = [each.name for each in registry.all() if each.sensitive]
-    if not needing or (hint := _find_encryption_fault()) is None:
+    users = [each.name for each in registry.all() if each.sensitive]
+    if not users or (hint := _find_encryption_problem()) is None:
         return []
-    message = f"Job type {needing[0]!r} has sensitive arguments, which this process cannot encrypt or decrypt."
-    return [Concern(message, hint=hint, id="django_pgbroker.W021")]
+    message = f"Job type {users[0]!r} has sensitive arguments, which this process cannot encrypt or decrypt."
+    return [CheckWarning(message, hint=hint, id="django_pgbroker.W021")]
 
 
-def _find_encryption_fault() -> str | None:
+def _find_encryption_problem() -> str | None:
     keys = get_settings().encryption_keys
     try:
         import_fernet()
@@ -129,21 +129,21 @@ def _check_middleware(paths: Sequence[str]) -> list[CheckMessage]:
     """Check that each middleware can be imported and instantiated, and supports the sync and async handlers."""
     chain = load_chain()
     for is_async in (False, True):
-        needing = [job_type for job_type in registry.all() if job_type.is_async == is_async]
-        if chain is None or not needing:
+        users = [job_type for job_type in registry.all() if job_type.is_async == is_async]
+        if chain is None or not users:
             continue
         try:
-            unable = [path for path in paths if not is_able(import_middleware(path), is_async=is_async)]
-            if not unable:
-                chain.require(needing)
+            unfit = [path for path in paths if not is_able(import_middleware(path), is_async=is_async)]
+            if not unfit:
+                chain.require(users)
         except ConfigurationError as error:
             return [Error(str(error), hint="Fix PGBROKER['MIDDLEWARE'].", id="django_pgbroker.E003")]
-        if unable:
+        if unfit:
             kind = "async" if is_async else "sync"
             return [
-                Concern(
-                    f"{unable[0]!r} in PGBROKER['MIDDLEWARE'] does not support {kind} handlers. Workers that run job "
-                    f"type {needing[0].name!r} will not start.",
+                CheckWarning(
+                    f"{unfit[0]!r} in PGBROKER['MIDDLEWARE'] does not support {kind} handlers. Workers that run job "
+                    f"type {users[0].name!r} will not start.",
                     hint=f"Set {kind}_capable = True on the middleware, or start workers with --exclude-types.",
                     id="django_pgbroker.W003",
                 )
@@ -163,7 +163,7 @@ def _check_schedules() -> list[CheckMessage]:
             check_target(each.spec, each.tenant, each.name)
         except PgbrokerError as error:
             messages.append(
-                Concern(
+                CheckWarning(
                     f"{each.place} cannot be synced: {error}",
                     hint="This schedule is skipped until you fix it. Other schedules are still synced.",
                     id="django_pgbroker.W004",
@@ -179,21 +179,21 @@ def _check_error_names() -> list[CheckMessage]:
     for each in registry.all():
         places[f"retry_on of job type {each.name!r}"] = each.error_rules.retry_on
         places[f"no_retry_on of job type {each.name!r}"] = each.error_rules.no_retry_on
-        places[f"ByError of job type {each.name!r}"] = tuple(name for name, _ in walk_choices(each.retry_policy))
+        places[f"ByError of job type {each.name!r}"] = tuple(name for name, _ in walk_error_policies(each.retry_policy))
     return [
-        Concern(
-            f"{place} refers to {name!r}, which {fault}.",
+        CheckWarning(
+            f"{place} refers to {name!r}, which {problem}.",
             hint="Fix the dotted path or use the class itself. If the class is created at run time or only installed "
             "on workers, add this check's ID to SILENCED_SYSTEM_CHECKS.",
             id="django_pgbroker.W005",
         )
         for place, names in places.items()
         for name in names
-        if isinstance(name, str) and (fault := _find_fault(name))
+        if isinstance(name, str) and (problem := _find_import_problem(name))
     ]
 
 
-def _find_fault(error_name: str) -> str | None:
+def _find_import_problem(error_name: str) -> str | None:
     try:
         found = resolve_name(error_name)
     except Exception as error:  # A module can raise anything while it is imported.
@@ -237,10 +237,10 @@ def _check_atomic_jobs() -> list[CheckMessage]:
     settings, messages = get_settings(), list[CheckMessage]()
     for job_type in registry.all() if settings.has_several_databases else ():
         with suppress(PgbrokerError):  # Enqueueing reports an invalid queue.
-            alias = settings.database_of(decide(job_type, NO_OPTIONS, settings).queue)
+            alias = settings.database_of(resolve_options(job_type, NO_OPTIONS, settings).queue)
             if job_type.is_atomic and alias != settings.database:
                 messages.append(
-                    Concern(
+                    CheckWarning(
                         f"Job type {job_type.name!r} has atomic=True, but its queue is in database {alias!r}. Its "
                         f"writes to {settings.database!r} don't commit with the job, and can happen more than once.",
                         hint=f"Use a queue in {settings.database!r}. If the job only writes to {alias!r}, add this "
@@ -256,7 +256,7 @@ def _check_routers(alias: str) -> list[CheckMessage]:
     if any(router.allow_migrate(each, "django_pgbroker") for each in connections if is_same_database(alias, each)):
         return []
     return [
-        Concern(
+        CheckWarning(
             f"A router in DATABASE_ROUTERS doesn't allow migrating django_pgbroker on {alias!r}, so migrate won't "
             "create its tables.",
             hint=f"Return True from allow_migrate({alias!r}, 'django_pgbroker'), or change PGBROKER['DATABASE'].",
@@ -267,20 +267,20 @@ def _check_routers(alias: str) -> list[CheckMessage]:
 
 def _check_pooled(alias: str) -> list[CheckMessage]:
     """Warn about options of Django's own connections that are unsafe behind a pooler in transaction mode."""
-    given = connections[alias].settings_dict
+    database = connections[alias].settings_dict
     messages: list[CheckMessage] = [
-        Concern(
+        CheckWarning(
             f"{option!r} in DATABASES[{alias!r}]['OPTIONS'] is not safe behind a pooler in transaction mode, and "
             "PGBROKER['TRANSACTION_POOLER'] is True.",
             hint=hint,
             id="django_pgbroker.W001",
         )
-        for option, hint in _KEPT.items()
-        if given["OPTIONS"].get(option) not in (None, "")
+        for option, hint in _SESSION_OPTIONS.items()
+        if database["OPTIONS"].get(option) not in (None, "")
     ]
-    if not given.get("DISABLE_SERVER_SIDE_CURSORS"):
+    if not database.get("DISABLE_SERVER_SIDE_CURSORS"):
         messages.append(
-            Concern(
+            CheckWarning(
                 f"DATABASES[{alias!r}] is behind a pooler in transaction mode, which breaks the server-side cursors "
                 "used by QuerySet.iterator().",
                 hint=f"Set DATABASES[{alias!r}]['DISABLE_SERVER_SIDE_CURSORS'] to True.",

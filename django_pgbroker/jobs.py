@@ -12,8 +12,8 @@ from django.utils.module_loading import import_string
 
 from django_pgbroker.conf import MAX_TIMEOUT_SECONDS, get_settings
 from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.domain.internal_headers import SCOPE_HEADER
 from django_pgbroker.domain.names import BULK_JOB_TYPE, GROUP_JOB_TYPE, RELEASE_JOB_TYPE, REORDER_JOB_TYPE
-from django_pgbroker.domain.own_headers import SCOPE_HEADER
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.operations.job_types import job
 from django_pgbroker.tenancy import Scope, Scoped, active_scope
@@ -42,7 +42,7 @@ def change_jobs(
     using: str,
     ctx: Any,
 ) -> Any:
-    return _run("django_pgbroker.operations.bulk_job.change_jobs_in_background", locals())
+    return _run("django_pgbroker.operations.actions.bulk_job.change_jobs_in_background", locals())
 
 
 @_background_job(GROUP_JOB_TYPE)
@@ -57,7 +57,7 @@ def change_group(
     using: str,
     ctx: Any,
 ) -> Any:
-    return _run("django_pgbroker.operations.workflows.group_job.change_group_in_background", locals())
+    return _run("django_pgbroker.operations.workflows.group_members.change_group_in_background", locals())
 
 
 @_background_job(RELEASE_JOB_TYPE)
@@ -67,11 +67,11 @@ def release_error(*, fingerprint: str, using: str, ctx: Any) -> Any:
 
 @_background_job(REORDER_JOB_TYPE)
 def reorder_queue(*, queue: str, ageing_seconds: int, actor: str, reason: str | None, using: str, ctx: Any) -> Any:
-    return _run("django_pgbroker.operations.reorder_job.reorder_in_background", locals())
+    return _run("django_pgbroker.operations.actions.queues.reorder_in_background", locals())
 
 
 _declare_destinations = lazy_function("django_pgbroker.outbox.job_types.declare_destinations")
-_declare_forwarders = lazy_function("django_pgbroker.operations.forwarder.declare_forwarders")
+_declare_forwarders = lazy_function("django_pgbroker.operations.enqueue.forwarder.declare_forwarders")
 _follow_outbox_setting = lazy_function("django_pgbroker.outbox.job_types.follow_setting")
 
 

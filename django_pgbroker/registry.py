@@ -18,7 +18,6 @@ from django_pgbroker.domain.arguments import (
     bind_arguments,
     read_signature,
 )
-from django_pgbroker.domain.caller_warnings import warn_caller
 from django_pgbroker.domain.errors import (
     ArgumentTypeWarning,
     ConfigurationError,
@@ -27,13 +26,13 @@ from django_pgbroker.domain.errors import (
     InvalidName,
     UnknownJobType,
     show_value,
+    warn_caller,
 )
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.failures.backoff import Exponential, RetryPolicy
 from django_pgbroker.domain.failures.breakers import CircuitBreaker
-from django_pgbroker.domain.failures.classification import ErrorRules, read_error_rules
-from django_pgbroker.domain.failures.error_classes import ErrorName
-from django_pgbroker.domain.failures.retry_by_error import Substitute, read_policy
+from django_pgbroker.domain.failures.classification import ErrorName, ErrorRules, read_error_rules
+from django_pgbroker.domain.failures.retry_by_error import FallbackPolicy, read_policy
 from django_pgbroker.domain.failures.stored_policy import find_stored_policy
 from django_pgbroker.domain.limits.declared import (
     ConcurrencyOption,
@@ -44,19 +43,19 @@ from django_pgbroker.domain.limits.declared import (
 )
 from django_pgbroker.domain.limits.deduplication import Debounce, Deduplication, Unique, read_deduplication
 from django_pgbroker.domain.limits.key_template import KeyTemplate
-from django_pgbroker.domain.limits.rules import blaming
+from django_pgbroker.domain.limits.rules import prefixing_errors
 from django_pgbroker.domain.names import check_job_type_name, suggest
 from django_pgbroker.domain.sensitive import hiding_invalid, read_encrypted, read_sensitive
 from django_pgbroker.domain.text import abridge, bounded_str
 from django_pgbroker.domain.typed.annotations import KnownClasses
 from django_pgbroker.domain.typed.conversion import Entered
-from django_pgbroker.domain.typed.decoding import decode
 from django_pgbroker.domain.typed.handler_types import HandlerTypes, Upcaster
+from django_pgbroker.domain.typed.serialization import decode
 from django_pgbroker.domain.wrappers import inspect_signature
 
 if TYPE_CHECKING:
-    from django_pgbroker.domain.failures.job_failure import JobFailure
-    from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule
+    from django_pgbroker.domain.records import JobFailure
+    from django_pgbroker.domain.schedules.declared import DeclaredSchedule
 
 type Hook = Callable[["JobFailure"], object]
 type ErrorNames = ErrorName | Collection[ErrorName]
@@ -152,7 +151,7 @@ class JobType:
         self._check_executor()
         self._check_keep()
         self._read_failure_options()
-        with blaming(f"Job type {self.name!r}"):
+        with prefixing_errors(f"Job type {self.name!r}"):
             types = HandlerTypes(self.arguments or self.handler, self.signature, self.version, self.upcasters)
             object.__setattr__(self, "types", types)
             self._read_limits()
@@ -255,13 +254,13 @@ class JobType:
                 f"Job type {self.name!r}: chunk= requires arguments= to describe the arguments of one job. Pass a "
                 "dataclass, a function with those parameters, or dict to accept any arguments."
             )
-        for is_chosen, option in (
+        for is_set, option in (
             (self.is_async, "async def"),
             (self.is_atomic, "atomic=True"),
             (self.executor not in (None, ExecutorKind.THREAD), f"executor={self.executor}"),
             (self.heartbeat_timeout_seconds is not None, "heartbeat_timeout"),
         ):
-            if is_chosen:
+            if is_set:
                 raise ConfigurationError(
                     f"Job type {self.name!r}: chunk= cannot be combined with {option}. A chunked handler must be a "
                     "regular function that runs in a thread."
@@ -439,7 +438,7 @@ def choose_retry_policy(job_type: JobType | None, headers: str | None) -> RetryP
     try:
         return find_stored_policy(headers) or policy
     except ConfigurationError as error:
-        return Substitute(policy, f"using the job type's retry policy ({str(error).removesuffix('.')})")
+        return FallbackPolicy(policy, f"using the job type's retry policy ({str(error).removesuffix('.')})")
 
 
 def _check_hook(name: str, option: str, hook: object) -> None:

@@ -1,12 +1,11 @@
-"""The tenants that the current code acts for. ``runtime.tenant_settings`` passes them on to PostgreSQL."""
+"""The tenants that the current code acts for. ``runtime.tenant_cursors`` passes them on to PostgreSQL."""
 
 from contextlib import AbstractContextManager
 from contextvars import ContextVar, Token
 from typing import NamedTuple
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.caller_warnings import warn_caller
-from django_pgbroker.domain.errors import WrongTenant
+from django_pgbroker.domain.errors import WrongTenant, warn_caller
 from django_pgbroker.domain.names import DEFAULT_TENANT, check_tenant_name
 
 

@@ -9,7 +9,7 @@ from factory.django import DjangoModelFactory
 
 from django_pgbroker import models
 from django_pgbroker.domain.job_spec import NewJob
-from django_pgbroker.domain.schedules.schedule_spec import read_schedule
+from django_pgbroker.domain.schedules.spec import read_schedule
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.enqueue import insert_jobs
 

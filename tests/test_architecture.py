@@ -14,7 +14,7 @@ from django_pgbroker.store.statement import statement_names
 ROOT = Path(__file__).parent.parent
 PACKAGE = "django_pgbroker"
 
-FLOORS = {
+LAYERS = {
     "domain": 0,
     "lazy": 0.5,
     "conf": 1,
@@ -45,14 +45,14 @@ FLOORS = {
     "backend": 6,
     "testing": 6,
 }
-EDGES = {part for part, floor in FLOORS.items() if floor == 6}
+ENTRY_POINTS = {part for part, layer in LAYERS.items() if layer == 6}
 
 #: Third-party packages that ``domain`` may import.
 DOMAIN_MAY_USE = {"croniter", "annotationlib"}  # annotationlib is in the standard library from Python 3.14.
 
 #: The entry points that may use statements and cursors, with the reason.
-EDGES_THAT_MAY_USE_THE_STORE = {
-    "bench": "it measures the statements bare, beside the broker that runs them",
+ENTRY_POINTS_WITH_SQL = {
+    "bench": "it runs the statements directly, as a baseline",
     "testing": "it runs the worker's statements on the test's connection",
 }
 
@@ -60,7 +60,7 @@ EDGES_THAT_MAY_USE_THE_STORE = {
 LATE_IMPORTS = {
     "django_pgbroker.bench.worker_process": "it is imported before django.setup(), and the exporter imports models",
     "django_pgbroker.metrics.samples": "only a process that is scraped needs prometheus-client",
-    "django_pgbroker.admin.dashboard.svg": "every process imports the admin, and only the dashboard needs pygal",
+    "django_pgbroker.admin.dashboard.charts": "every process imports the admin, and only the dashboard needs pygal",
     "django_pgbroker.outbox.senders.kombu_client": "only a Celery destination needs celery",
     "django_pgbroker.apps": "only migrate needs the code that adds permissions",
     "django_pgbroker.operations.declared_job": "every process declares job types, but not every process enqueues",
@@ -114,7 +114,7 @@ BELOW_THE_ROOT = [name for name in MODULES if name != PACKAGE]
 
 
 def test_every_package_has_a_layer():
-    assert {part_of(name) for name in MODULES} - {""} <= set(FLOORS)
+    assert {part_of(name) for name in MODULES} - {""} <= set(LAYERS)
 
 
 def test_modules_import_only_from_lower_layers_and_their_own_package():
@@ -123,9 +123,9 @@ def test_modules_import_only_from_lower_layers_and_their_own_package():
         upward = {
             each
             for each in own_imports_of(name)
-            if part_of(each) != part and FLOORS.get(part_of(each), 9) >= FLOORS[part] and part not in EDGES
+            if part_of(each) != part and LAYERS.get(part_of(each), 9) >= LAYERS[part] and part not in ENTRY_POINTS
         }
-        assert not upward, f"{name}: floor {FLOORS[part]} may not import {sorted(upward)}"
+        assert not upward, f"{name}: layer {LAYERS[part]} may not import {sorted(upward)}"
 
 
 def test_no_module_imports_the_root_package():
@@ -144,14 +144,14 @@ def test_only_the_listed_entry_points_import_the_store():
     readers = {
         part_of(name)
         for name in MODULES
-        if part_of(name) in EDGES and any(part_of(each) == "store" for each in own_imports_of(name))
+        if part_of(name) in ENTRY_POINTS and any(part_of(each) == "store" for each in own_imports_of(name))
     }
-    assert readers == set(EDGES_THAT_MAY_USE_THE_STORE)
+    assert readers == set(ENTRY_POINTS_WITH_SQL)
 
 
 def test_only_operations_and_entry_points_import_models():
     readers = {part_of(name) for name in MODULES if any(part_of(each) == "models" for each in own_imports_of(name))}
-    assert readers <= {"models", "operations", *EDGES}
+    assert readers <= {"models", "operations", *ENTRY_POINTS}
 
 
 def test_the_public_api_imports_no_models():
@@ -213,9 +213,9 @@ def test_only_the_gateway_opens_cursors_and_only_it_and_the_runtime_connect():
             is_signal = isinstance(node.func.value, ast.Name) and node.func.value.id in signals
             if node.func.attr in {"cursor", "connect", "create_connection"} and not is_signal:
                 callers.add(name)
-    may = {"runtime", *EDGES_THAT_MAY_USE_THE_STORE}
+    may = {"runtime", *ENTRY_POINTS_WITH_SQL}
     assert f"{PACKAGE}.store.gateway" in callers
-    callers -= {f"{PACKAGE}.store.gateway", f"{PACKAGE}.store.reused_cursor"}
+    callers -= {f"{PACKAGE}.store.gateway"}
     callers -= {f"{PACKAGE}.outbox.senders.webhook"}  # It connects to an HTTP server.
     assert not {name for name in callers if part_of(name) not in may}
 

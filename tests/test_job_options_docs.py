@@ -24,8 +24,8 @@ from django_pgbroker import (
 )
 from django_pgbroker.conf import Settings
 from django_pgbroker.domain.options import JobOptions
+from django_pgbroker.operations.enqueue.prepare import resolve_options
 from django_pgbroker.operations.job_types import DeclaredJob
-from django_pgbroker.operations.pipeline.prepare import decide
 from django_pgbroker.registry import JobType, registry
 from tests.worker.claims import make_claim
 from tests.worker.links import make_fake_context
@@ -115,14 +115,14 @@ def setting_for(name: str) -> str:
 def test_unset_option_falls_back_to_documented_setting(setting, value, attribute):
     assert f"`{setting.upper()}`" in DECLARED
 
-    spec = decide(declare(), JobOptions(), replace(Settings(), **{setting: value}))
+    spec = resolve_options(declare(), JobOptions(), replace(Settings(), **{setting: value}))
 
     assert getattr(spec, attribute) == value
 
 
 def test_unset_enqueue_options_have_documented_defaults():
     declared_options = {"queue": "q", "priority": 3, "max_attempts": 4, "timeout": 5}
-    spec = decide(declare(**declared_options), JobOptions(), Settings())
+    spec = resolve_options(declare(**declared_options), JobOptions(), Settings())
 
     assert {name for name, (default, _) in table(GIVEN).items() if default == "the job type's"} == set(declared_options)
     assert (spec.queue, spec.priority, spec.max_attempts, spec.timeout_seconds) == ("q", 3, 4, 5)
@@ -146,10 +146,10 @@ def test_documented_job_type_option_bounds_are_enforced(name, bounds):
 def test_documented_enqueue_option_bounds_are_enforced(name, bounds):
     allowed, refused = values(bounds)
     for value in allowed:
-        decide(declare(), JobOptions(**{name: value}), Settings())
+        resolve_options(declare(), JobOptions(**{name: value}), Settings())
     for value in refused:
         with pytest.raises(REFUSED):
-            decide(declare(), JobOptions(**{name: value}), Settings())
+            resolve_options(declare(), JobOptions(**{name: value}), Settings())
 
 
 def test_page_lists_every_job_context_attribute():

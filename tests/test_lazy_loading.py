@@ -38,7 +38,7 @@ def loaded():
     return [name.removeprefix("django_pgbroker.") for name in sys.modules if name.startswith("django_pgbroker")]
 
 report = {"setup": loaded(), "chain": type(charge.s(1) | charge.s(2)).__name__}
-from django_pgbroker.management.start import load_lazy_modules
+from django_pgbroker.management.startup.checks import load_lazy_modules
 load_lazy_modules()
 print(json.dumps(report | {"worker": loaded()}))
 """

@@ -5,8 +5,8 @@ import logging
 import pytest
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.failures.exception_groups import walk_leaves
-from django_pgbroker.domain.verdicts import record_error
+from django_pgbroker.domain.attempt_results import record_error
+from django_pgbroker.domain.failures.tracebacks import walk_leaves
 from tests.domain.test_bounded_values import bounded, doubled
 
 HOSTILE = "a\x1b[2J\rb\x9b31m\u202ec\u2028\x85\nERROR forged"

@@ -31,7 +31,7 @@ from django.urls import path
 from django_pgbroker.domain.activity import RANGES
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance.runner import MaintenanceRunner
-from django_pgbroker.maintenance.stat_summarizer import StatSummarizer
+from django_pgbroker.maintenance.statistics import StatSummarizer
 from django_pgbroker.models import ArchivedJob, Job
 from tests.admin.pages import MODELS
 from tests.factories import ScheduleFactory

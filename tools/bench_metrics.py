@@ -11,9 +11,9 @@ from statistics import median
 from tools.bench_rls import compare  # Also sets up Django.
 
 # isort: split
-from django_pgbroker.bench.drain import drain_by_crew
+from django_pgbroker.bench.drain import drain_with_workers
 from django_pgbroker.bench.scratch import scratch_database
-from django_pgbroker.bench.worker_process import Assignment
+from django_pgbroker.bench.worker_process import WorkerConfig
 from django_pgbroker.store.gateway import Gateway
 from tests.ports import reserved_port
 
@@ -38,10 +38,10 @@ def scrape(port: int, done: threading.Event) -> list[float]:
 def drain(gateway: Gateway, durations: list[float], is_scraped: bool) -> float:
     done = threading.Event()
     with reserved_port() as port, ThreadPoolExecutor() as pool:
-        assignment = Assignment("default", gateway.connection.info.dbname, metrics_port=port if is_scraped else None)
+        assignment = WorkerConfig("default", gateway.connection.info.dbname, metrics_port=port if is_scraped else None)
         scraper = pool.submit(scrape, port, done) if is_scraped else None
         try:
-            return drain_by_crew(gateway, assignment, 1, JOBS, lambda _: None)["jobs_per_second"]
+            return drain_with_workers(gateway, assignment, 1, JOBS, lambda _: None)["jobs_per_second"]
         finally:
             done.set()
             durations += scraper.result() if scraper else []

@@ -18,12 +18,12 @@ django.setup()
 from django.db import connection  # noqa: E402
 
 from django_pgbroker import enqueue, tenant  # noqa: E402
-from django_pgbroker.bench.drain import drain_by_crew  # noqa: E402
+from django_pgbroker.bench.drain import drain_with_workers  # noqa: E402
 from django_pgbroker.bench.handlers import make_arguments, make_rows  # noqa: E402
 from django_pgbroker.bench.scratch import JOB_TYPE, scratch_database, settings_for_bench  # noqa: E402
-from django_pgbroker.bench.worker_process import Assignment  # noqa: E402
+from django_pgbroker.bench.worker_process import WorkerConfig  # noqa: E402
 from django_pgbroker.domain.dbroles.declaration import RUNTIME_ROLES  # noqa: E402
-from django_pgbroker.operations.database_roles import apply_roles  # noqa: E402
+from django_pgbroker.operations.setup.database_roles import apply_roles  # noqa: E402
 from django_pgbroker.store.gateway import Gateway  # noqa: E402
 
 PAIRS = 11
@@ -35,8 +35,8 @@ ENQUEUES = 1_000
 def drain(gateway: Gateway, handler: str, is_isolated: bool) -> float:
     apply_roles("default", PREFIX, rls=is_isolated)
     role = f"{PREFIX}_worker" if is_isolated else None
-    assignment = Assignment("default", gateway.connection.info.dbname, handler, role=role)
-    return drain_by_crew(gateway, assignment, 1, JOBS[handler], lambda _: None)["jobs_per_second"]
+    assignment = WorkerConfig("default", gateway.connection.info.dbname, handler, role=role)
+    return drain_with_workers(gateway, assignment, 1, JOBS[handler], lambda _: None)["jobs_per_second"]
 
 
 def enqueue_singly(is_isolated: bool) -> float:

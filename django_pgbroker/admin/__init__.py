@@ -13,10 +13,10 @@ from django_pgbroker.admin.lazy import lazy_admin
 from django_pgbroker.lazy import lazy_exports
 
 _CLASSES = {
-    models.ArchivedJob: "django_pgbroker.admin.archived_job.ArchivedJobAdmin",
+    models.ArchivedJob: "django_pgbroker.admin.job.ArchivedJobAdmin",
     models.AuditEntry: "django_pgbroker.admin.audit_entry.AuditEntryAdmin",
     models.Breaker: "django_pgbroker.admin.failures.breaker.BreakerAdmin",
-    models.DeadLetter: "django_pgbroker.admin.dead_letter.DeadLetterAdmin",
+    models.DeadLetter: "django_pgbroker.admin.job.DeadLetterAdmin",
     models.ErrorGroup: "django_pgbroker.admin.failures.error_group.ErrorGroupAdmin",
     models.Execution: "django_pgbroker.admin.execution.ExecutionAdmin",
     models.Job: "django_pgbroker.admin.job.JobAdmin",
@@ -31,14 +31,12 @@ _CLASSES = {
 }
 
 if TYPE_CHECKING:
-    from django_pgbroker.admin.archived_job import ArchivedJobAdmin
     from django_pgbroker.admin.audit_entry import AuditEntryAdmin
-    from django_pgbroker.admin.dead_letter import DeadLetterAdmin
     from django_pgbroker.admin.execution import ExecutionAdmin
     from django_pgbroker.admin.failures.breaker import BreakerAdmin
     from django_pgbroker.admin.failures.error_group import ErrorGroupAdmin
     from django_pgbroker.admin.failures.job_type import JobTypeAdmin
-    from django_pgbroker.admin.job import JobAdmin
+    from django_pgbroker.admin.job import ArchivedJobAdmin, DeadLetterAdmin, JobAdmin
     from django_pgbroker.admin.limit import LimitAdmin
     from django_pgbroker.admin.queue import QueueAdmin
     from django_pgbroker.admin.schedules.schedule import ScheduleAdmin

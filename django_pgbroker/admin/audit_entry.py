@@ -1,4 +1,4 @@
-"""The screen of the audit log: what operators did, from wherever. Nobody changes anything here."""
+"""The admin pages of the audit log, and the "History" section of other objects' pages."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -9,19 +9,19 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.display import NOTHING, is_key, moment
+from django_pgbroker.admin.access import Viewer
+from django_pgbroker.admin.base import ReadOnlyAdmin, Rows
+from django_pgbroker.admin.display import NOTHING, is_id, relative_time
 from django_pgbroker.admin.failures.error_names import name_errors, parse_fingerprint
-from django_pgbroker.admin.filters import ActFilter, ActorFilter, SourceFilter
-from django_pgbroker.admin.keyset import KeysetChangeList
-from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
-from django_pgbroker.admin.viewer import Viewer
+from django_pgbroker.admin.filters import ActionFilter, ActorFilter, SourceFilter
+from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.models import AuditEntry, ErrorGroup
-from django_pgbroker.operations.audit_log import AuditQuery, read_audit, read_changes
+from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit, read_changes
 from django_pgbroker.presenters.text import job_label, pretty_json, run_group_label, source_label
-from django_pgbroker.presenters.values import Section
+from django_pgbroker.presenters.values import Link, Section, Table
 
 #: The maximum number of entries that a search by job ID finds, newest first.
-_FOUND_ACTS = 1_000
+_MAX_SEARCH_RESULTS = 1_000
 
 #: The number of job IDs that the list shows for an entry.
 _NAMED_JOBS = 3
@@ -50,11 +50,11 @@ class AuditChangeList(KeysetChangeList):
         _add_error_names(Viewer(self.model_admin.admin_site, request), self.result_list)
 
 
-class AuditEntryAdmin(ReadOnlyScreen):
+class AuditEntryAdmin(ReadOnlyAdmin):
     """The audit log, newest first."""
 
     list_display = ("action", "done_to", "count", "actor", "occurred", "reason", "source_name")
-    list_filter = (ActFilter, ActorFilter, SourceFilter)
+    list_filter = (ActionFilter, ActorFilter, SourceFilter)
     list_defer = ("before", "after")
     note = gettext_lazy("Actions performed from the admin, management commands and code, newest first.")
     empty_note = gettext_lazy("No actions have been recorded.")
@@ -71,13 +71,13 @@ class AuditEntryAdmin(ReadOnlyScreen):
         term = search_term.strip().removeprefix("#")
         if not term:
             return queryset, False
-        if not is_key(term):
+        if not is_id(term):
             self.message_user(request, str(self.search_help_text), messages.WARNING)
             return queryset.none(), False
-        page = read_audit(AuditQuery(job_id=int(term)), limit=_FOUND_ACTS)
+        page = read_audit(AuditQuery(job_id=int(term)), limit=_MAX_SEARCH_RESULTS)
         return queryset.filter(pk__in=[entry.pk for entry in page.rows]), False
 
-    def heading_of(self, obj: AuditEntry) -> str:
+    def get_heading(self, obj: AuditEntry) -> str:
         return str(obj)
 
     @admin.display(description=gettext_lazy("target"))
@@ -90,7 +90,7 @@ class AuditEntryAdmin(ReadOnlyScreen):
 
     @admin.display(description=gettext_lazy("time"))
     def occurred(self, entry: Any) -> SafeString | str:
-        return moment(entry.occurred_at, entry.read_at)
+        return relative_time(entry.occurred_at, entry.read_at)
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
         _add_error_names(Viewer(self.admin_site, request), [obj])
@@ -136,7 +136,25 @@ def describe_target(target: Any) -> str:
     if not jobs:
         selected = ", ".join(label % {"name": target[kind]} for kind, label in _DATA_KINDS.items() if kind in target)
         return _("jobs matching a filter") if "filter" in target else selected or NOTHING
-    named = ", ".join(str(job) for job in jobs[:_NAMED_JOBS])
+    ids = ", ".join(str(job) for job in jobs[:_NAMED_JOBS])
     if len(jobs) == 1:
-        return job_label(named)
-    return _("jobs %(ids)s") % {"ids": f"{named} …" if len(jobs) > _NAMED_JOBS else named}
+        return job_label(ids)
+    return _("jobs %(ids)s") % {"ids": f"{ids} …" if len(jobs) > _NAMED_JOBS else ids}
+
+
+SHOWN_ENTRIES = 50
+
+
+def audit_sections(request: HttpRequest, query: AuditQuery) -> list[Section]:
+    if not request.user.has_perm("django_pgbroker.view_auditentry"):
+        return []
+    page = read_audit(query, limit=SHOWN_ENTRIES)
+    rows = [
+        (Link("auditentry", each.pk, each.action), each.actor, each.occurred_at, each.reason, source_label(each.source))
+        for each in page.rows
+    ]
+    remark = "" if rows else _("No actions have been recorded.")
+    if page.next_before is not None:
+        remark = _("Showing the latest %(count)s. See the audit log for older entries.") % {"count": SHOWN_ENTRIES}
+    table = Table((_("Action"), _("Actor"), _("Time"), _("Reason"), _("Source")), rows)
+    return [Section(_("History"), table=table, remark=remark)]

@@ -1,27 +1,104 @@
-"""Run each admin view in one of the databases that store jobs."""
+"""Run each admin view in the selected database, or on the read replica, and keep that selection in the URL.
 
+The URL gives each browser tab its own database. A model's pages are under ``queue/@jobs/``, where relative links and
+forms keep the database. The dashboard's path belongs to the admin site, so it uses ``?database=jobs``. Django, themes
+and subclasses create absolute URLs with ``reverse()``, which has no hook, so the database is added to those in the
+response.
+"""
+
+import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial, wraps
 from typing import Any
+from urllib.parse import urlencode
 
 from django.contrib.admin import AdminSite
+from django.contrib.messages import get_messages
 from django.db import OperationalError
 from django.db.models import Model
 from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
 from django.template.response import SimpleTemplateResponse, TemplateResponse
+from django.urls import URLPattern, URLResolver, include, path, reverse
+from django.urls.resolvers import RoutePattern
 from django.utils.translation import gettext as _
 
 from django_pgbroker import telemetry
-from django_pgbroker.admin.database_urls import PARAMETER, UNIQUE_ID_MODELS, URL_ARGUMENT, database_url, keep_database
-from django_pgbroker.admin.display import is_key
-from django_pgbroker.admin.navigation import NAVIGATION_MEDIA
-from django_pgbroker.admin.themes import theme_media
+from django_pgbroker.admin.display import is_id
+from django_pgbroker.admin.navigation import NAVIGATION_MEDIA, theme_media
 from django_pgbroker.conf import current_database, get_settings, selected_database
 from django_pgbroker.domain.job_search import Term
 from django_pgbroker.models import ArchivedJob, AuditEntry, Execution, Job, RunGroup
-from django_pgbroker.operations.staff_tenants import scope_of_user
+from django_pgbroker.models.managers import replica_alias
+from django_pgbroker.operations.actions.permissions import require_row_security, scope_of_user
 from django_pgbroker.tenancy import Scoped
+
+PARAMETER = "database"
+URL_ARGUMENT = "pgbroker_database"
+
+#: An ID of these models identifies the database.
+UNIQUE_ID_MODELS = (ArchivedJob, Job, RunGroup)
+
+#: Stored text never matches, because its quotes are escaped.
+_URL_ATTRIBUTE = re.compile(r'( (?:href|action|formaction)=")(/[^"]*)')
+
+
+def under_database(url: URLPattern) -> URLPattern | URLResolver:
+    """Return a copy of a pattern that starts with the database."""
+    prefix = f"@<str:{URL_ARGUMENT}>/"
+    if isinstance(url.pattern, RoutePattern):
+        return path(f"{prefix}{url.pattern}", url.callback, url.default_args or {}, url.name or "")
+    return path(prefix, include([url]))
+
+
+def database_url(site: AdminSite, model: type[Model] | None, alias: str, **query: str) -> str:
+    """Return the URL of a model's list in a database, or of the dashboard if ``model`` is ``None``."""
+    if model is None:
+        return f"{_dashboard_url(site)}?{urlencode({PARAMETER: alias, **query})}"
+    return f"{_list_url(site, model)}@{alias}/?{urlencode(query)}".removesuffix("?")
+
+
+def keep_database(site: AdminSite, alias: str, response: HttpResponse) -> None:
+    """Add the database to the links, forms and redirect that lead to our pages and don't have one yet."""
+    dashboard = _dashboard_url(site)
+    lists = {
+        _list_url(site, model): model
+        for model, model_admin in site._registry.items()
+        if getattr(model_admin, "has_database_urls", False)
+    }
+
+    def add_database(url: str, ampersand: str) -> str:
+        page, _, query = url.partition("?")
+        if page == dashboard and f"{PARAMETER}=" not in query:
+            return database_url(site, None, alias) + (query and ampersand + query)
+        if start := next(filter(page.startswith, lists), None):
+            rest = url.removeprefix(start)
+            if not (rest.startswith("@") or _identifies_database(lists[start], rest.partition("/")[0], alias)):
+                return f"{start}@{alias}/{rest}"
+        return url
+
+    if response.has_header("Location"):
+        response["Location"] = add_database(response["Location"], "&")
+    elif response.get("Content-Type", "").startswith("text/html"):
+        html = response.content.decode(response.charset)
+        response.content = _URL_ATTRIBUTE.sub(lambda match: match[1] + add_database(match[2], "&amp;"), html)
+
+
+def _identifies_database(model: type[Model], object_id: str, alias: str) -> bool:
+    return (
+        issubclass(model, UNIQUE_ID_MODELS)
+        and is_id(object_id)
+        and get_settings().database_of_id(int(object_id)) == alias
+    )
+
+
+def _dashboard_url(site: AdminSite) -> str:
+    return f"{reverse('admin:index', current_app=site.name)}django_pgbroker/"
+
+
+def _list_url(site: AdminSite, model: type[Model]) -> str:
+    return reverse(f"admin:{model._meta.app_label}_{model._meta.model_name}_changelist", current_app=site.name)
+
 
 #: The switch drops other filters, because they can contain IDs that mean something else in another database.
 _PORTABLE_FILTERS = ("q", "state", "since")
@@ -41,7 +118,7 @@ def in_selected_database(site: AdminSite, model: type[Model] | None, view: Calla
             raise Http404(_("This database is not in PGBROKER['DATABASE'] or PGBROKER['QUEUE_DATABASES']."))
         object_id = str(kwargs.get("object_id") or kwargs.get("pk"))
         try:
-            if model and issubclass(model, UNIQUE_ID_MODELS) and is_key(object_id):
+            if model and issubclass(model, UNIQUE_ID_MODELS) and is_id(object_id):
                 # A database can have jobs from before it was mapped, whose IDs aren't in its range.
                 with Scoped(scope_of_user(request.user)):
                     if not (given and _exists(model, int(object_id), given)):
@@ -112,3 +189,27 @@ def _unavailable(site: AdminSite, request: HttpRequest) -> TemplateResponse:
         **({"messages": ()} if "X-Pgbroker-Refresh" in request.headers else {}),
     }
     return TemplateResponse(request, "django_pgbroker/admin/unavailable.html", context, status=503)
+
+
+def read_from_replica[R](view: Callable[..., R]) -> Callable[..., R]:
+    """Point the models at the replica during a GET request, and repeat it on the primary if the replica fails."""
+
+    @wraps(view)
+    def wrapper(request: HttpRequest, *args: Any, **kwargs: Any) -> R:
+        settings = get_settings()
+        alias = settings.read_database if current_database() == settings.database else None
+        # A message means that the user just changed something, which the replica may not have yet.
+        if alias and request.method == "GET" and not get_messages(request):
+            token = replica_alias.set(alias)
+            try:
+                require_row_security(alias)
+                return view(request, *args, **kwargs)
+            except OperationalError as error:
+                telemetry.warning(
+                    "admin.replica_failed", f"Reading from the primary because the replica {alias!r} failed: {error}"
+                )
+            finally:
+                replica_alias.reset(token)
+        return view(request, *args, **kwargs)
+
+    return wrapper

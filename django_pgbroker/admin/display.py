@@ -13,8 +13,8 @@ from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext_lazy as _
 
-from django_pgbroker.admin.tenant_access import is_shared
-from django_pgbroker.domain.durations import describe_age, describe_seconds, describe_wait
+from django_pgbroker.admin.access import is_shared
+from django_pgbroker.domain.formatting import describe_age, describe_seconds, describe_wait
 from django_pgbroker.domain.workflows.group_counts import GroupCounts
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.presenters.text import format_count
@@ -24,7 +24,7 @@ from django_pgbroker.tenancy import is_limited
 NOTHING = "\N{EN DASH}"
 
 
-def is_key(text: str) -> bool:
+def is_id(text: str) -> bool:
     """Return whether text from a URL or a form is a possible ID."""
     return text.isascii() and text.isdigit() and len(text) < 19
 
@@ -36,8 +36,8 @@ def badge(label: str, tone: str = "") -> SafeString:
         label: The ``label`` of one of our enums, which the stylesheet knows. Never pass stored text.
         tone: Another label whose colour to use.
     """
-    look = (tone or label).replace("_", "-")
-    return format_html('<span class="pgb-badge pgb-{}">{}</span>', look, state_label(label))
+    css_class = (tone or label).replace("_", "-")
+    return format_html('<span class="pgb-badge pgb-{}">{}</span>', css_class, state_label(label))
 
 
 def breakable(name: str) -> SafeString:
@@ -51,21 +51,21 @@ def job_type(row: Any) -> SafeString:
     return breakable(row.job_type.name)
 
 
-def moment(when: datetime | None, read_at: datetime) -> SafeString | str:
+def relative_time(when: datetime | None, read_at: datetime) -> SafeString | str:
     """Format a time relative to ``read_at``, the database's clock, with the exact time as a tooltip."""
     if when is None:
         return NOTHING
     seconds = (read_at - when).total_seconds()
-    words = describe_age(seconds) if seconds >= 0 else describe_wait(-seconds)
+    text = describe_age(seconds) if seconds >= 0 else describe_wait(-seconds)
     exact = _write_exact(when)
-    return format_html('<time datetime="{}Z" title="{} UTC">{}</time>', exact.replace(" ", "T"), exact, words)
+    return format_html('<time datetime="{}Z" title="{} UTC">{}</time>', exact.replace(" ", "T"), exact, text)
 
 
-def exact_moment(when: datetime | None, read_at: datetime) -> SafeString | str:
+def exact_time(when: datetime | None, read_at: datetime) -> SafeString | str:
     """Format a time in UTC for a detail page, followed by the relative time."""
     if when is None:
         return NOTHING
-    return format_html('{} UTC <span class="pgb-quiet">{}</span>', _write_exact(when), moment(when, read_at))
+    return format_html('{} UTC <span class="pgb-quiet">{}</span>', _write_exact(when), relative_time(when, read_at))
 
 
 def wall_time(when: datetime) -> str:

@@ -9,23 +9,23 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
+from django_pgbroker.admin.base import ReadOnlyAdmin, Rows
 from django_pgbroker.admin.display import (
     NOTHING,
     badge,
     breakable,
     duration_between,
-    is_key,
+    is_id,
     job_type,
-    moment,
+    relative_time,
     shorten_error,
 )
 from django_pgbroker.admin.filters import JobTypeFilter, OutcomeFilter, QueueFilter
 from django_pgbroker.admin.job_list.filters import SinceFilter, TenantFilter, WorkerFilter
-from django_pgbroker.admin.keyset import KeysetChangeList
-from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
+from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import Execution
-from django_pgbroker.models.left import Left
+from django_pgbroker.models.managers import Left
 from django_pgbroker.presenters.jobs import error_group_link, run_time
 from django_pgbroker.presenters.values import Section, job_link, named_link
 
@@ -37,7 +37,7 @@ class ExecutionChangeList(KeysetChangeList):
         return f"{result.job_id}-{result.lease_token}/change/"
 
 
-class ExecutionAdmin(ReadOnlyScreen):
+class ExecutionAdmin(ReadOnlyAdmin):
     """Executions, newest job first."""
 
     key = ("job_id", "lease_token")
@@ -59,7 +59,7 @@ class ExecutionAdmin(ReadOnlyScreen):
     def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> Any:
         """Return the execution for ``<job>-<token>``, or ``None``."""
         job_id, _dash, token = object_id.partition("-")
-        if not (is_key(job_id) and is_key(token)):
+        if not (is_id(job_id) and is_id(token)):
             return None
         return self.get_queryset(request).filter(job_id=int(job_id), lease_token=int(token)).first()
 
@@ -77,7 +77,7 @@ class ExecutionAdmin(ReadOnlyScreen):
 
     @admin.display(description=gettext_lazy("finished"))
     def finished(self, execution: Any) -> SafeString | str:
-        return moment(execution.finished_at, execution.read_at)
+        return relative_time(execution.finished_at, execution.read_at)
 
     @admin.display(description=gettext_lazy("error"))
     def error(self, execution: Any) -> str:

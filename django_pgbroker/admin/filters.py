@@ -9,12 +9,12 @@ from django.http import HttpRequest
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.display import is_key
+from django_pgbroker.admin.display import is_id
 from django_pgbroker.domain.actions import ACTIONS
 from django_pgbroker.domain.personal_data.audit import COMPLIANCE_ACTIONS
 from django_pgbroker.domain.states import FAILURES, Outcome
 from django_pgbroker.models import AuditEntry, JobType, Queue, RunGroup
-from django_pgbroker.models.querysets import in_group
+from django_pgbroker.models.managers import in_group
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.presenters.text import Text, source_label
 
@@ -22,7 +22,7 @@ from django_pgbroker.presenters.text import Text, source_label
 _MAX_LIST_LENGTH = 300
 
 #: The actor filter takes its choices from this many recent audit entries.
-_LATEST_ACTS = 1_000
+_RECENT_ENTRIES = 1_000
 
 
 class ConditionFilter(SimpleListFilter):
@@ -49,7 +49,7 @@ class IdFilter(ConditionFilter):
     column: str
 
     def condition(self, value: str, model: Any) -> Q:
-        if not is_key(value):
+        if not is_id(value):
             raise IncorrectLookupParameters(f"Invalid {self.parameter_name} ID: {value!r}.")
         return Q(**{self.column: int(value)})
 
@@ -76,8 +76,8 @@ class NameFilter(IdFilter):
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         rows = self.names._default_manager.order_by("name").values_list("pk", "name")[:_MAX_LIST_LENGTH]
         names = {str(pk): name for pk, name in rows}
-        if chosen := self.value():
-            names.setdefault(chosen, f"#{chosen}")
+        if selected := self.value():
+            names.setdefault(selected, f"#{selected}")
         return list(names.items())
 
 
@@ -101,13 +101,13 @@ class LinkedFilter(IdFilter):
     names: type[Model]
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        chosen = self.value() or ""
-        if not is_key(chosen):
+        selected = self.value() or ""
+        if not is_id(selected):
             return []
         opts, name = self.names._meta, None
         if request.user.has_perm(f"{opts.app_label}.view_{opts.model_name}"):
-            name = self.names._default_manager.filter(pk=int(chosen)).values_list("name", flat=True).first()
-        return [(chosen, name or f"#{chosen}")]
+            name = self.names._default_manager.filter(pk=int(selected)).values_list("name", flat=True).first()
+        return [(selected, name or f"#{selected}")]
 
 
 class RunGroupFilter(LinkedFilter):
@@ -117,12 +117,12 @@ class RunGroupFilter(LinkedFilter):
     names = RunGroup
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
-        chosen = self.value()
-        if chosen is None:
+        selected = self.value()
+        if selected is None:
             return queryset
-        if not is_key(chosen):
-            raise IncorrectLookupParameters(f"Invalid {self.parameter_name} ID: {chosen!r}.")
-        return in_group(queryset, int(chosen))
+        if not is_id(selected):
+            raise IncorrectLookupParameters(f"Invalid {self.parameter_name} ID: {selected!r}.")
+        return in_group(queryset, int(selected))
 
 
 class StoppedFilter(SimpleListFilter):
@@ -138,14 +138,14 @@ class StoppedFilter(SimpleListFilter):
         return queryset if self.value() is None else queryset.filter(stopped_at__isnull=self.value() != "1")
 
 
-class SwitchFilter(SimpleListFilter):
+class BooleanFilter(SimpleListFilter):
     """Selects the rows that match ``condition``, or those that don't. ``labels`` names the two choices."""
 
     condition: Q
-    words: tuple[Text, Text]
+    labels: tuple[Text, Text]
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        return [("1", str(self.words[0])), ("0", str(self.words[1]))]
+        return [("1", str(self.labels[0])), ("0", str(self.labels[1]))]
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
         if self.value() is None:
@@ -153,21 +153,21 @@ class SwitchFilter(SimpleListFilter):
         return queryset.filter(self.condition if self.value() == "1" else ~self.condition)
 
 
-class WordFilter(SimpleListFilter):
+class TextFilter(SimpleListFilter):
     """Filters a text column by exact value. Values that are not offered still work in a link."""
 
     column: str
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
-        chosen = self.value()
-        if chosen is None:
+        selected = self.value()
+        if selected is None:
             return queryset
-        if "\x00" in chosen:
+        if "\x00" in selected:
             raise IncorrectLookupParameters(f"The {self.parameter_name} filter cannot contain a NUL character.")
-        return queryset.filter(**{self.column: chosen})
+        return queryset.filter(**{self.column: selected})
 
 
-class ActFilter(WordFilter):
+class ActionFilter(TextFilter):
     title = gettext_lazy("action")
     parameter_name = column = "action"
 
@@ -175,17 +175,17 @@ class ActFilter(WordFilter):
         return [(name, name) for name in (*(action.name for action in ACTIONS), *COMPLIANCE_ACTIONS)]
 
 
-class ActorFilter(WordFilter):
+class ActorFilter(TextFilter):
     title = gettext_lazy("actor")
     parameter_name = column = "actor"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         """Offer only recent actors, because finding all of them would read the whole log."""
-        latest = AuditEntry.objects.order_by("-pk").values_list("actor", flat=True)[:_LATEST_ACTS]
+        latest = AuditEntry.objects.order_by("-pk").values_list("actor", flat=True)[:_RECENT_ENTRIES]
         return [(actor, actor) for actor in sorted(set(latest))]
 
 
-class SourceFilter(WordFilter):
+class SourceFilter(TextFilter):
     title = gettext_lazy("source")
     parameter_name = column = "source"
 

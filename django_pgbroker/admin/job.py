@@ -1,9 +1,10 @@
-"""The screen of live jobs."""
+"""The admin classes of live jobs, archived jobs and dead letters, and the list columns that they share."""
 
 from collections.abc import Mapping
 from typing import Any, ClassVar, override
 
 from django.contrib import admin
+from django.contrib.admin import SimpleListFilter
 from django.contrib.admin.utils import unquote
 from django.core.exceptions import PermissionDenied
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
@@ -13,36 +14,37 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.acting import with_actions
-from django_pgbroker.admin.argument_pages import with_argument_pages, with_enqueue
-from django_pgbroker.admin.choice import BULK_FILTERS
+from django_pgbroker.admin.actions.base import with_actions
+from django_pgbroker.admin.actions.selection import BULK_FILTERS
+from django_pgbroker.admin.base import Rows
 from django_pgbroker.admin.display import (
     NOTHING,
     badge,
     draw_bar,
-    is_key,
+    is_id,
     job_type,
     link,
-    moment,
+    relative_time,
     shorten,
     shorten_error,
 )
+from django_pgbroker.admin.failures.error_group import FingerprintFilter
+from django_pgbroker.admin.job_detail import JobDetailAdmin
 from django_pgbroker.admin.job_list.changelist import JobChangeList, table_of, viewable_admins
 from django_pgbroker.admin.job_list.filters import ANY_TIME, JOB_FILTERS, PrefetchedFilter
 from django_pgbroker.admin.job_list.preview import describe_arguments
-from django_pgbroker.admin.job_page import JobPage
-from django_pgbroker.admin.keyset import KeysetChangeList
-from django_pgbroker.admin.reveal import with_reveal
-from django_pgbroker.admin.screen import Rows
-from django_pgbroker.domain.states import LIVE_STATES, JobState
+from django_pgbroker.admin.job_views import with_edit_and_clone, with_enqueue, with_reveal
+from django_pgbroker.admin.pagination import KeysetChangeList
+from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, JobState
 from django_pgbroker.models import ArchivedJob, Job, Worker
-from django_pgbroker.operations.job_detail import with_job_names
+from django_pgbroker.models.managers import Left
+from django_pgbroker.operations.queries.job_detail import with_job_names
 from django_pgbroker.presenters.jobs import describe_attempts
 from django_pgbroker.presenters.text import describe_job, format_amount, job_label
 from django_pgbroker.runtime.encryption import find_sensitive
 
 
-class BaseJobScreen(JobPage):
+class BaseJobAdmin(JobDetailAdmin):
     """The columns and the detail page that live and archived jobs share."""
 
     change_list_template = "django_pgbroker/admin/job_list.html"
@@ -64,14 +66,14 @@ class BaseJobScreen(JobPage):
 
     @override
     def is_filtered(self, request: HttpRequest) -> bool:
-        return self.is_whole_list_offered or any(
+        return self.allows_unfiltered_actions or any(
             request.GET.get(name, "") not in {"", ANY_TIME} for name in self.filter_names()
         )
 
     @override
-    def why_not_all(self, request: HttpRequest) -> str:
+    def get_matching_error(self, request: HttpRequest) -> str:
         unsupported = [name for name in self.filter_names() if name in request.GET and name not in BULK_FILTERS]
-        if (reason := super().why_not_all(request)) or not unsupported:
+        if (reason := super().get_matching_error(request)) or not unsupported:
             return reason
         message = _("Actions on all matching jobs can't use the “%(name)s” filter. Nothing was changed.")
         return message % {"name": unsupported[0]}
@@ -84,13 +86,13 @@ class BaseJobScreen(JobPage):
     def get_queryset(self, request: HttpRequest) -> Rows:
         return with_job_names(super().get_queryset(request))
 
-    def phrase_of(self, row: Any) -> str:
+    def describe_row(self, row: Any) -> str:
         return describe_job(row)
 
-    def short_phrase_of(self, row: Any) -> str:
+    def describe_row_briefly(self, row: Any) -> str:
         return job_label(row.pk)
 
-    def place_of(self, row: Any) -> dict[str, str]:
+    def get_permission_scope(self, row: Any) -> dict[str, str]:
         return {"queue": row.queue.name, "tenant": row.tenant.name}
 
     @admin.display(description=gettext_lazy("job"))
@@ -112,7 +114,7 @@ class BaseJobScreen(JobPage):
 
     @admin.display(description=gettext_lazy("enqueued"))
     def enqueued(self, job: Any) -> SafeString | str:
-        return moment(job.created_at, job.read_at)
+        return relative_time(job.created_at, job.read_at)
 
     @admin.display(description=gettext_lazy("reason"))
     def ending(self, job: Any) -> str:
@@ -123,9 +125,9 @@ class BaseJobScreen(JobPage):
 
 @with_enqueue
 @with_reveal
-@with_argument_pages
+@with_edit_and_clone
 @with_actions("job")
-class JobAdmin(BaseJobScreen):
+class JobAdmin(BaseJobAdmin):
     """Waiting and running jobs, newest first."""
 
     states = LIVE_STATES
@@ -145,8 +147,8 @@ class JobAdmin(BaseJobScreen):
     list_filter = (*JOB_FILTERS, PrefetchedFilter)
     empty_note = gettext_lazy("There are no waiting or running jobs.")
 
-    def index_serves(self, chosen: Mapping[str, str]) -> bool:
-        return chosen.keys() == {"run_group"}
+    def is_filter_indexed(self, filters: Mapping[str, str]) -> bool:
+        return filters.keys() == {"run_group"}
 
     def change_view(
         self,
@@ -157,7 +159,7 @@ class JobAdmin(BaseJobScreen):
     ) -> HttpResponse:
         """Redirect to the archive if the job has finished."""
         job_id = unquote(object_id)
-        if self.has_view_permission(request) and is_key(job_id) and self._has_moved(job_id):
+        if self.has_view_permission(request) and is_id(job_id) and self._has_moved(job_id):
             name = f"admin:{ArchivedJob._meta.app_label}_{ArchivedJob._meta.model_name}_change"
             return HttpResponseRedirect(reverse(name, args=(job_id,), current_app=self.admin_site.name))
         return super().change_view(request, object_id, form_url, extra_context)
@@ -171,13 +173,13 @@ class JobAdmin(BaseJobScreen):
 
     @admin.display(description=gettext_lazy("due"))
     def due(self, job: Any) -> SafeString | str:
-        return moment(job.available_at, job.read_at)
+        return relative_time(job.available_at, job.read_at)
 
     @admin.display(description=gettext_lazy("progress"))
     def progress_bar(self, job: Job) -> SafeString | str:
         if not hasattr(job, "progress"):
             return NOTHING
-        progress = job.progress.told
+        progress = job.progress.reported
         amount = format_amount(progress.done) if progress.percent is None else draw_bar(progress.percent)
         stage = progress.stage or ""
         return format_html('{} <span class="pgb-quiet" title="{}">{}</span>', amount, stage, shorten(stage, 40))
@@ -186,3 +188,47 @@ class JobAdmin(BaseJobScreen):
     def worker_link(self, job: Any) -> SafeString | str:
         name = getattr(job, "worker_name", None)
         return link(self.admin_site, Worker, job.worker_id, name) if name else NOTHING
+
+
+@with_reveal
+@with_edit_and_clone
+@with_actions("job")
+class ArchivedJobAdmin(BaseJobAdmin):
+    """Finished jobs, most recently enqueued first."""
+
+    kind = "archived job"
+    states = FINISHED_STATES
+
+    filter_order: ClassVar[Mapping[str, str]] = {"run_group": "run_group_id"}
+    list_display = ["number", "state_badge", "summary", "queue", "attempts", "finished", "ending"]
+    list_filter: ClassVar[tuple[type[SimpleListFilter], ...]] = JOB_FILTERS
+    list_defer = ("arguments", "headers", "result", "error_message", "progress")
+    empty_note = gettext_lazy("There are no finished jobs.")
+
+    def get_queryset(self, request: HttpRequest) -> Rows:
+        rows: Rows = super().get_queryset(request).annotate(error_start=Left("error_message", 200))
+        return rows
+
+    def is_filter_indexed(self, filters: Mapping[str, str]) -> bool:
+        """Dead letters have their own partition and run groups have an index. Other filters have neither."""
+        return filters == {"state": str(JobState.DEAD.value)} or filters.keys() == {"run_group"}
+
+    @admin.display(description=gettext_lazy("finished"))
+    def finished(self, job: Any) -> SafeString | str:
+        return relative_time(job.finished_at, job.read_at)
+
+
+class DeadLetterAdmin(ArchivedJobAdmin):
+    """Archived jobs that exhausted their attempts or may not be retried. They have their own partition."""
+
+    kind = "dead letter"
+    states = frozenset({JobState.DEAD})
+    allows_unfiltered_actions = True
+    filter_order: ClassVar[Mapping[str, str]] = {"run_group": "run_group_id", "fingerprint": "fingerprint"}
+    list_display = ["number", "summary", "ending", "queue", "attempts", "finished"]
+    list_filter = (*JOB_FILTERS, FingerprintFilter)
+    empty_note = gettext_lazy("There are no dead letters.")
+
+    def is_filter_indexed(self, filters: Mapping[str, str]) -> bool:
+        """Fingerprints and run groups have an index. Other filters don't."""
+        return filters.keys() - {"state"} in (set(), {"fingerprint"}, {"run_group"})

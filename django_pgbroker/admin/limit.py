@@ -10,22 +10,21 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, gettext_noop
 
-from django_pgbroker.admin.acting import ActingScreen, with_actions
-from django_pgbroker.admin.audit_sections import audit_sections
-from django_pgbroker.admin.choice import Choice
-from django_pgbroker.admin.confirmation import confirm_or_carry_out
-from django_pgbroker.admin.display import NOTHING, breakable, moment
-from django_pgbroker.admin.keyset import KeysetChangeList
-from django_pgbroker.admin.post_button import make_button
-from django_pgbroker.admin.screen import Rows
-from django_pgbroker.admin.whole_list import WholeChangeList
-from django_pgbroker.domain.action import Action, Kind, Parameter
+from django_pgbroker.admin.actions.base import ActionAdmin, with_actions
+from django_pgbroker.admin.actions.buttons import make_button
+from django_pgbroker.admin.actions.confirmation import confirm_or_perform
+from django_pgbroker.admin.actions.selection import Selection
+from django_pgbroker.admin.audit_entry import audit_sections
+from django_pgbroker.admin.base import Rows
+from django_pgbroker.admin.display import NOTHING, breakable, relative_time
+from django_pgbroker.admin.pagination import KeysetChangeList, UnpaginatedChangeList
+from django_pgbroker.domain.action_types import Action, Kind, Parameter
 from django_pgbroker.domain.actions import RESET_LIMIT, SET_LIMIT
 from django_pgbroker.domain.limits.rules import LimitKind
 from django_pgbroker.models import Limit
-from django_pgbroker.operations.audit_log import AuditQuery
-from django_pgbroker.operations.limits.changes import queue_or_tenant
+from django_pgbroker.operations.limits.actions import queue_or_tenant
 from django_pgbroker.operations.limits.overview import SHOWN_KEYS, read_usage
+from django_pgbroker.operations.queries.audit_log import AuditQuery
 from django_pgbroker.presenters.limits import (
     describe_busiest,
     describe_count,
@@ -45,7 +44,7 @@ _NAME = Parameter(
 _ADD_LIMIT = replace(SET_LIMIT, parameters=(_NAME, *SET_LIMIT.parameters), title=gettext_noop("Add a limit"))
 
 
-class LimitChangeList(WholeChangeList):
+class LimitChangeList(UnpaginatedChangeList):
     """Reads the usage of all rows with one query."""
 
     @override
@@ -56,10 +55,10 @@ class LimitChangeList(WholeChangeList):
 
 
 @with_actions("limit")
-class LimitAdmin(ActingScreen):
+class LimitAdmin(ActionAdmin):
     """Concurrency limits, rate limits and tenant weights."""
 
-    whole_order: ClassVar[tuple[Any, ...]] = ("name", "kind")
+    unpaginated_order: ClassVar[tuple[Any, ...]] = ("name", "kind")
 
     list_display = ("title", "kind_name", "in_effect", "declared", "usage", "parked", "set_by")
     list_per_page = 1_000
@@ -74,25 +73,25 @@ class LimitAdmin(ActingScreen):
     def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
         return queryset.filter(name__icontains=search_term.strip()), False
 
-    def target_of(self, row: Limit) -> str:
+    def get_target(self, row: Limit) -> str:
         return row.name
 
-    def short_phrase_of(self, row: Limit) -> str:
+    def describe_row_briefly(self, row: Limit) -> str:
         return _("this limit")
 
-    def place_of(self, row: Limit) -> dict[str, str]:
+    def get_permission_scope(self, row: Limit) -> dict[str, str]:
         return queue_or_tenant(row.name)
 
-    def heading_of(self, obj: Limit) -> str:
+    def get_heading(self, obj: Limit) -> str:
         return _("Limit %(name)s") % {"name": obj.name}
 
-    def remark_on(self, action: Action, row: Limit) -> str:
+    def get_confirmation_note(self, action: Action, row: Limit) -> str:
         if row.declared_value:
             return _("The declared value is %(value)s.") % {"value": describe_value(row.declared_value)}
         return _("This limit is not declared, so it will be removed.") if action == RESET_LIMIT else ""
 
     @override
-    def act_on_one(self, request: HttpRequest, action: Action, pk: int) -> HttpResponse:
+    def object_action_view(self, request: HttpRequest, action: Action, pk: int) -> HttpResponse:
         """Ask only for the values of the limit's kind, starting from those in effect."""
         if action == SET_LIMIT and (row := self.get_object(request, str(pk))):
             values = {LimitKind(row.kind).label: row.maximum, "per": row.per_seconds, "burst": row.burst}
@@ -102,13 +101,13 @@ class LimitAdmin(ActingScreen):
             )
         elif action == RESET_LIMIT:
             action = replace(action, parameters=tuple(replace(each, required=True) for each in action.parameters))
-        return super().act_on_one(request, action, pk)
+        return super().object_action_view(request, action, pk)
 
     def add_limit(self, request: HttpRequest) -> HttpResponse:
         """Handle the "Add a limit" button."""
         self.require(request, SET_LIMIT)
         phrase = _("limit %(name)s") % {"name": request.POST.get("name", "").strip()}
-        return confirm_or_carry_out(self, request, _ADD_LIMIT, Choice(None, phrase, self.list_url(), short=phrase))
+        return confirm_or_perform(self, request, _ADD_LIMIT, Selection(None, phrase, self.list_url(), short=phrase))
 
     @admin.display(description=gettext_lazy("name"))
     def title(self, limit: Limit) -> SafeString:
@@ -139,7 +138,7 @@ class LimitAdmin(ActingScreen):
     def set_by(self, limit: Any) -> str:
         if limit.overridden_at is None:
             return NOTHING
-        when = moment(limit.overridden_at, limit.read_at)
+        when = relative_time(limit.overridden_at, limit.read_at)
         return format_html(_("{time} by {actor}"), time=when, actor=limit.overridden_by)
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
@@ -149,8 +148,8 @@ class LimitAdmin(ActingScreen):
 
 _name, _handler = make_button(
     SET_LIMIT,
-    lambda screen, request: screen.add_limit(request),
-    is_offered=lambda screen, request, _: screen.is_permitted(request, SET_LIMIT),
+    lambda model_admin, request: model_admin.add_limit(request),
+    is_offered=lambda model_admin, request, _: model_admin.is_permitted(request, SET_LIMIT),
     is_for_one=False,
     label=gettext_lazy("Add a limit"),
 )

@@ -1,7 +1,11 @@
-"""The app's entries in the admin menu, and the links to the pages that have no entry of their own."""
+"""The frame around every page: the admin menu, the links to related pages and the theme's static files.
+
+Themes are supported with static files only, so the admin classes are the same under every theme.
+"""
 
 from typing import Any
 
+from django.apps import apps
 from django.db.models import Model
 from django.forms import Media
 from django.http import HttpRequest
@@ -9,7 +13,7 @@ from django.utils.text import capfirst
 from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker import models
-from django_pgbroker.admin.viewer import Viewer
+from django_pgbroker.admin.access import Viewer
 
 NAVIGATION_MEDIA = Media(css={"all": ["django_pgbroker/navigation.css"]})
 
@@ -76,3 +80,12 @@ def related_pages(viewer: Viewer, current: type[Model]) -> list[dict[str, Any]]:
 
 def _group_of(model: type[Model]) -> tuple[type[Model], ...]:
     return next((group for group in _GROUPS if model in group), ())
+
+
+def theme_media() -> Media:
+    """Return the stylesheets and scripts that every page needs under the installed theme."""
+    stylesheets, scripts = ["django_pgbroker/admin.css"], []
+    if apps.is_installed("unfold"):
+        stylesheets.append("django_pgbroker/unfold.css")
+        scripts.append("django_pgbroker/unfold.js")
+    return Media(css={"all": stylesheets}, js=scripts)

@@ -10,25 +10,25 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.acting import ActingScreen, with_actions
-from django_pgbroker.admin.audit_sections import audit_sections
-from django_pgbroker.admin.display import NOTHING, link, moment
-from django_pgbroker.admin.keyset import KeysetChangeList
+from django_pgbroker.admin.access import Viewer
+from django_pgbroker.admin.actions.base import ActionAdmin, with_actions
+from django_pgbroker.admin.audit_entry import audit_sections
+from django_pgbroker.admin.base import Rows
+from django_pgbroker.admin.display import NOTHING, link, relative_time
+from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.admin.queue_cells import QueueCells, read_queue_cells
-from django_pgbroker.admin.screen import Rows
-from django_pgbroker.admin.viewer import Viewer
-from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import PURGE_QUEUE
-from django_pgbroker.domain.durations import describe_age
-from django_pgbroker.domain.failures.breaker_states import BreakerState
+from django_pgbroker.domain.failures.breakers import BreakerState
+from django_pgbroker.domain.formatting import describe_age
 from django_pgbroker.domain.limits.rules import LimitScope
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Breaker, Limit, Queue
 from django_pgbroker.models.state_labels import state_label
-from django_pgbroker.operations.audit_log import AuditQuery
 from django_pgbroker.operations.limits.overview import read_usage
-from django_pgbroker.operations.overview import STALE_AFTER_SECONDS, describe_count
-from django_pgbroker.operations.queue_status import with_status
+from django_pgbroker.operations.queries.audit_log import AuditQuery
+from django_pgbroker.operations.queries.overview import STALE_AFTER_SECONDS, describe_count
+from django_pgbroker.operations.queries.queue_status import with_status
 from django_pgbroker.presenters.limits import queue_limits_section
 from django_pgbroker.presenters.values import Section
 
@@ -55,7 +55,7 @@ class QueueChangeList(KeysetChangeList):
 
 
 @with_actions("queue")
-class QueueAdmin(ActingScreen):
+class QueueAdmin(ActionAdmin):
     """Queues with their sampled counts."""
 
     list_display = (
@@ -71,10 +71,10 @@ class QueueAdmin(ActingScreen):
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
         return QueueChangeList
 
-    def target_of(self, row: Queue) -> str:
+    def get_target(self, row: Queue) -> str:
         return row.name
 
-    def remark_on(self, action: Action, row: Any) -> str:
+    def get_confirmation_note(self, action: Action, row: Any) -> str:
         """Report how many jobs a purge would cancel, according to the last sample."""
         if action is not PURGE_QUEUE:
             return ""
@@ -86,10 +86,10 @@ class QueueAdmin(ActingScreen):
             "count": describe_count(row.pending_count),
         }
 
-    def place_of(self, row: Queue) -> dict[str, str]:
+    def get_permission_scope(self, row: Queue) -> dict[str, str]:
         return {"queue": row.name}
 
-    def heading_of(self, obj: Queue) -> str:
+    def get_heading(self, obj: Queue) -> str:
         return _("Queue %(name)s") % {"name": obj.name}
 
     def get_queryset(self, request: HttpRequest) -> Rows:
@@ -132,15 +132,15 @@ class QueueAdmin(ActingScreen):
         """Show the age of the counts, with a warning if no maintenance task seems to update them."""
         if queue.sampled_at is None:
             return format_html('<span class="pgb-warning">{}</span>', _("never"))
-        words = moment(queue.sampled_at, queue.read_at)
+        age = relative_time(queue.sampled_at, queue.read_at)
         is_stale = (queue.read_at - queue.sampled_at).total_seconds() > STALE_AFTER_SECONDS
-        return format_html('<span class="pgb-warning">{}</span>', words) if is_stale else words
+        return format_html('<span class="pgb-warning">{}</span>', age) if is_stale else age
 
     @admin.display(description=gettext_lazy("paused"))
     def paused(self, queue: Any) -> SafeString | str:
         if queue.paused_at is None:
             return NOTHING
-        when = moment(queue.paused_at, queue.read_at)
+        when = relative_time(queue.paused_at, queue.read_at)
         if queue.paused_by:
             when = format_html(_("{time} by {actor}"), time=when, actor=queue.paused_by)
         return format_html("{}: {}", when, queue.pause_reason) if queue.pause_reason else when
@@ -171,6 +171,6 @@ class QueueAdmin(ActingScreen):
             ]
             sections.append(Section(_("Paused"), paused))
         depth = [(name, link) for name, _count, link in _cells(obj).depths()]
-        acts = audit_sections(request, AuditQuery(queue=obj.name))
+        history = audit_sections(request, AuditQuery(queue=obj.name))
         limits = read_usage(Limit.objects.filter(scope=LimitScope.QUEUE, target_id=obj.pk))
-        return [*sections, Section(_("Jobs"), depth), queue_limits_section(limits), *acts]
+        return [*sections, Section(_("Jobs"), depth), queue_limits_section(limits), *history]

@@ -8,15 +8,15 @@ from django.utils.html import format_html
 from django.utils.text import capfirst
 from django.utils.translation import gettext as _
 
-from django_pgbroker.admin.database_urls import database_url
+from django_pgbroker.admin.access import Viewer
+from django_pgbroker.admin.databases import database_url
 from django_pgbroker.admin.display import NOTHING, badge, duration_between
-from django_pgbroker.admin.viewer import Viewer
 from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Job, Queue, Worker
 from django_pgbroker.models.state_labels import state_label
-from django_pgbroker.operations.overview import list_workers
-from django_pgbroker.operations.queue_status import QueueStatus, read_queue_statuses
+from django_pgbroker.operations.queries.overview import list_workers
+from django_pgbroker.operations.queries.queue_status import QueueStatus, read_queue_statuses
 from django_pgbroker.presenters.text import format_count
 
 

@@ -1,4 +1,7 @@
-"""Render the presenters' sections and values as HTML. Strings are escaped unless they are already marked safe."""
+"""Render the presenters' sections and values as HTML. Strings are escaped unless they are already marked safe.
+
+Long values are truncated, and can be downloaded from the same URL.
+"""
 
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
@@ -6,31 +9,35 @@ from typing import Any
 
 from django.apps import apps
 from django.contrib.admin import AdminSite
-from django.http import HttpRequest
+from django.http import Http404, HttpRequest, HttpResponse
 from django.utils.html import conditional_escape, format_html, format_html_join
+from django.utils.http import content_disposition_header, urlencode
+from django.utils.safestring import SafeData, SafeString
+from django.utils.text import slugify
+from django.utils.translation import gettext as _
 
+from django_pgbroker.admin.access import Viewer
 from django_pgbroker.admin.display import (
     NOTHING,
     badge,
     breakable,
     draw_bar,
     draw_stacked_bar,
-    exact_moment,
+    exact_time,
     link,
     list_link,
     local_time,
-    moment,
+    relative_time,
     shorten,
 )
 from django_pgbroker.admin.failures.error_names import name_errors
-from django_pgbroker.admin.long_values import truncate_section
-from django_pgbroker.admin.schedules.schedule_strip import draw_strip
-from django_pgbroker.admin.viewer import Viewer
+from django_pgbroker.admin.schedules.heatmap import draw_strip
 from django_pgbroker.admin.workflows.signal_links import send_button
-from django_pgbroker.domain.durations import describe_seconds
+from django_pgbroker.domain.failures.tracebacks import TRACEBACK_LIMIT
+from django_pgbroker.domain.formatting import describe_bytes, describe_seconds
 from django_pgbroker.models import ErrorGroup
 from django_pgbroker.models.state_labels import state_label
-from django_pgbroker.operations.schedules.schedule_history import HeatStrip
+from django_pgbroker.operations.schedules.history import Heatmap
 from django_pgbroker.presenters.text import format_count
 from django_pgbroker.presenters.values import (
     Badge,
@@ -45,7 +52,68 @@ from django_pgbroker.presenters.values import (
     SendSignal,
     Styled,
     Table,
+    joined,
 )
+
+#: The query parameter that names the section to download.
+DOWNLOAD = "download"
+
+#: A stored traceback is always shown in full.
+_MAX_TEXT_LENGTH = TRACEBACK_LIMIT
+_MAX_CELL_LENGTH = 1_000
+_MAX_JSON_CELL_LENGTH = 120
+
+
+def truncate_section(section: Section) -> Section:
+    """Return the section with its long values cut, and a download link if there were any."""
+    truncated, full_text = _split_long_values(section)
+    return (
+        replace(truncated, remark=joined(" ", [section.remark, _download_link(section, full_text)]))
+        if full_text
+        else section
+    )
+
+
+def download_section(sections: list[Section], name: str, prefix: str) -> HttpResponse:
+    """Return the values that were cut from a section. Pass only the sections that the user may see."""
+    for section in sections:
+        if _section_name(section) == name and (full_text := _split_long_values(section)[1]):
+            disposition = content_disposition_header(as_attachment=True, filename=f"{prefix}-{name}.txt")
+            headers = {"Content-Disposition": disposition, "X-Content-Type-Options": "nosniff"}
+            return HttpResponse(full_text, content_type="text/plain; charset=utf-8", headers=headers)
+    raise Http404(_("This page has no such value to download."))
+
+
+def _split_long_values(section: Section) -> tuple[Section, str]:
+    """Return the truncated section and the full text of the values that were cut."""
+    full: list[str] = []
+
+    def cut(value: Any, label: Any, limit: int = _MAX_CELL_LENGTH) -> Any:
+        if isinstance(value, Styled) and value.style == "json":
+            return cut(value.text, label, _MAX_JSON_CELL_LENGTH)
+        if not isinstance(value, str) or isinstance(value, SafeData) or len(value) <= limit:
+            return value
+        full.append(f"{label}: {value}" if label else value)
+        return shorten(value, limit)
+
+    facts = [(label, cut(value, label)) for label, value in section.facts]
+    if table := section.table:
+        table = replace(table, rows=[[cut(cell, row[0]) for cell in row] for row in table.rows])
+    return replace(section, facts=facts, table=table, text=cut(section.text, "", _MAX_TEXT_LENGTH)), "\n\n".join(full)
+
+
+def _section_name(section: Section) -> str:
+    """Identify a section by its title. Its position changes, because a running job gains and loses sections."""
+    return slugify(section.title, allow_unicode=True)
+
+
+def _download_link(section: Section, full_text: str) -> SafeString:
+    return format_html(
+        '{} <a href="?{}">{}</a>',
+        _("Long values are truncated."),
+        urlencode({DOWNLOAD: _section_name(section)}),
+        _("Download the full text (%(size)s)") % {"size": describe_bytes(len(full_text.encode()))},
+    )
 
 
 @dataclass(frozen=True)
@@ -85,11 +153,11 @@ class HtmlRenderer:
             case int():
                 return format_count(value)
             case datetime():
-                return moment(value, self.now)
+                return relative_time(value, self.now)
             case timedelta():
                 return describe_seconds(value.total_seconds())
             case ExactTime(at, zone):
-                return local_time(at.astimezone(zone)) if zone else exact_moment(at, self.now)
+                return local_time(at.astimezone(zone)) if zone else exact_time(at, self.now)
             case LocalTime(at):
                 return local_time(at)
             case Label(label):
@@ -124,7 +192,7 @@ class HtmlRenderer:
             case Joined(separator, parts):
                 shown = filter(None, map(self.value, parts))
                 return format_html_join(conditional_escape(separator), "{}", [(part,) for part in shown])
-            case HeatStrip():
+            case Heatmap():
                 return draw_strip(value)
         return value if isinstance(value, str) else str(value)
 

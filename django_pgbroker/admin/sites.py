@@ -12,10 +12,10 @@ from django.contrib.admin import AdminSite
 from django.http import HttpRequest
 from django.template.response import TemplateResponse
 
+from django_pgbroker.admin.access import in_user_tenants
 from django_pgbroker.admin.dashboard.view import show_dashboard
 from django_pgbroker.admin.databases import in_selected_database
 from django_pgbroker.admin.navigation import arrange_menu
-from django_pgbroker.admin.tenant_access import in_user_tenants
 
 _APP = "django_pgbroker"
 _extended: WeakSet[AdminSite] = WeakSet()

@@ -7,11 +7,11 @@ from django.db.models import Model
 from django.utils.html import format_html_join
 from django.utils.translation import gettext_lazy as _
 
-from django_pgbroker.admin.database_urls import database_url
+from django_pgbroker.admin.databases import database_url
 from django_pgbroker.admin.display import NOTHING, list_link
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import InvalidOption
-from django_pgbroker.domain.tags import read_tags
+from django_pgbroker.domain.options import read_tags
 from django_pgbroker.models import Job
 from django_pgbroker.presenters.jobs import tag_search
 

@@ -13,21 +13,29 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.acting import ActingScreen, with_actions
-from django_pgbroker.admin.audit_sections import audit_sections
-from django_pgbroker.admin.display import NOTHING, badge, breakable, duration_between, is_key, link, list_link, moment
+from django_pgbroker.admin.access import Viewer
+from django_pgbroker.admin.actions.base import ActionAdmin, with_actions
+from django_pgbroker.admin.audit_entry import audit_sections
+from django_pgbroker.admin.base import RestrictedColumns, Rows
+from django_pgbroker.admin.display import (
+    NOTHING,
+    badge,
+    breakable,
+    duration_between,
+    is_id,
+    link,
+    list_link,
+    relative_time,
+)
 from django_pgbroker.admin.filters import QueueFilter, StoppedFilter
-from django_pgbroker.admin.keyset import Key, KeysetChangeList
-from django_pgbroker.admin.restricted_columns import RestrictedColumns
-from django_pgbroker.admin.screen import Rows
-from django_pgbroker.admin.viewer import Viewer
-from django_pgbroker.domain.durations import describe_seconds
-from django_pgbroker.domain.presence import describe_queues
+from django_pgbroker.admin.pagination import Key, KeysetChangeList
+from django_pgbroker.domain.formatting import describe_seconds
 from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.worker_status import describe_queues
 from django_pgbroker.models import Job, JobType, Queue, Worker
-from django_pgbroker.models.job import PREFETCHED, PREFETCHED_HELP
-from django_pgbroker.operations.audit_log import AuditQuery
-from django_pgbroker.operations.overview import presence_of
+from django_pgbroker.models.jobs import PREFETCHED, PREFETCHED_HELP
+from django_pgbroker.operations.queries.audit_log import AuditQuery
+from django_pgbroker.operations.queries.overview import liveness_of
 from django_pgbroker.presenters.text import format_count
 from django_pgbroker.presenters.values import ListLink, Section, Table, first_rows, job_link, joined, name
 
@@ -76,13 +84,13 @@ class WorkerChangeList(KeysetChangeList):
 
     def _parse_key(self, text: str) -> Key:
         """Also accept a worker's ID alone as the position."""
-        if is_key(text):
+        if is_id(text):
             return int(Worker.objects.running().filter(pk=int(text)).exists()), int(text)
         return super()._parse_key(text)
 
 
 @with_actions("worker")
-class WorkerAdmin(RestrictedColumns, ActingScreen):
+class WorkerAdmin(RestrictedColumns, ActionAdmin):
     """Worker processes, live ones first."""
 
     key = ("is_live", "id")
@@ -102,16 +110,16 @@ class WorkerAdmin(RestrictedColumns, ActingScreen):
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
         return WorkerChangeList
 
-    def index_serves(self, chosen: Any) -> bool:
+    def is_filter_indexed(self, filters: Any) -> bool:
         """Never limit the scan, because the table is small."""
         return True
 
-    def heading_of(self, obj: Worker) -> str:
+    def get_heading(self, obj: Worker) -> str:
         return _("Worker %(name)s") % {"name": obj.name}
 
     @admin.display(description=gettext_lazy("status"))
     def presence(self, worker: Any) -> SafeString:
-        status = badge(presence_of(worker, worker.read_at).value)
+        status = badge(liveness_of(worker, worker.read_at).value)
         return (
             format_html('{} <span class="pgb-under">{}</span>', status, self.ended(worker))
             if worker.stopped_at
@@ -144,7 +152,7 @@ class WorkerAdmin(RestrictedColumns, ActingScreen):
 
     @admin.display(description=gettext_lazy("heartbeat"))
     def heartbeat(self, worker: Any) -> SafeString | str:
-        return moment(worker.heartbeat_at, worker.read_at)
+        return relative_time(worker.heartbeat_at, worker.read_at)
 
     @admin.display(description=gettext_lazy("busy slots"))
     def running(self, worker: Worker) -> str:
@@ -156,11 +164,11 @@ class WorkerAdmin(RestrictedColumns, ActingScreen):
 
     @admin.display(description=gettext_lazy("started"))
     def started(self, worker: Any) -> SafeString | str:
-        return moment(worker.started_at, worker.read_at)
+        return relative_time(worker.started_at, worker.read_at)
 
     @admin.display(description=gettext_lazy("stopped"))
     def ended(self, worker: Any) -> SafeString | str:
-        return moment(worker.stopped_at, worker.read_at)
+        return relative_time(worker.stopped_at, worker.read_at)
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
         known = JobType.objects.filter(pk__in=obj.job_type_ids).values_list("name", flat=True)
@@ -182,7 +190,10 @@ class WorkerAdmin(RestrictedColumns, ActingScreen):
             (_("Requested concurrency"), worker.ordered_concurrency),
             (_("Process"), _("%(host)s, PID %(pid)s") % {"host": worker.hostname, "pid": worker.process_id}),
             (_("Version"), worker.version),
-            (_("Clock skew"), NOTHING if worker.clock_skew_seconds is None else _skew_words(worker.clock_skew_seconds)),
+            (
+                _("Clock skew"),
+                NOTHING if worker.clock_skew_seconds is None else _describe_skew(worker.clock_skew_seconds),
+            ),
             (_("Stop reason"), worker.stop_reason),
         ]
 
@@ -229,6 +240,6 @@ def _time_since(start: datetime, now: datetime) -> str:
     return duration_between(min(start, now), now)
 
 
-def _skew_words(seconds: float) -> str:
-    words = _("%(duration)s ahead of the database") if seconds >= 0 else _("%(duration)s behind the database")
-    return words % {"duration": describe_seconds(abs(seconds))}
+def _describe_skew(seconds: float) -> str:
+    template = _("%(duration)s ahead of the database") if seconds >= 0 else _("%(duration)s behind the database")
+    return template % {"duration": describe_seconds(abs(seconds))}

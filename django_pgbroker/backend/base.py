@@ -26,11 +26,12 @@ from django_pgbroker.backend.task import PgBrokerTask, job_type_name, list_decla
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName, ResultNotStored, show_value
 from django_pgbroker.domain.names import check_queue_name, suggest
-from django_pgbroker.domain.options import JobOptions, read_number
-from django_pgbroker.operations.enqueue import enqueue_jobs
+from django_pgbroker.domain.options import JobOptions
+from django_pgbroker.domain.validation import parse_id
+from django_pgbroker.operations.enqueue.api import enqueue_jobs
+from django_pgbroker.operations.enqueue.prepare import prepare_job
 from django_pgbroker.operations.handles import JobHandle
-from django_pgbroker.operations.job_history import read_enqueue_time, read_history
-from django_pgbroker.operations.pipeline.prepare import prepare_job
+from django_pgbroker.operations.queries.job_history import read_enqueue_time, read_history
 from django_pgbroker.registry import registry
 
 
@@ -115,7 +116,7 @@ class PgBrokerBackend(BaseTaskBackend):
 
     def get_result(self, result_id: str) -> AnyResult:
         """Return a task's result. Raises `TaskResultDoesNotExist` for any ID that doesn't belong to a task."""
-        job_id = read_number(str(result_id))
+        job_id = parse_id(str(result_id))
         if job_id is None:
             raise missing_result(f"Task result {show_value(result_id)} does not exist. IDs look like '42'.")
         result = read_result(JobHandle(job_id))

@@ -13,14 +13,14 @@ from django.utils import timezone
 from django_pgbroker.backend.framework import AnyResult, AnyTask, TaskError, TaskResultStatus, missing_result
 from django_pgbroker.backend.settings import broker_backends
 from django_pgbroker.backend.task import find_declaration
+from django_pgbroker.domain.attempt_results import TIMED_OUT, WORKER_LOST
 from django_pgbroker.domain.directives import Discard
 from django_pgbroker.domain.errors import JobFailed, ResultNotStored
-from django_pgbroker.domain.failures.error_classes import name_class
-from django_pgbroker.domain.own_headers import TASK_HEADER
+from django_pgbroker.domain.failures.classification import name_class
+from django_pgbroker.domain.internal_headers import TASK_HEADER
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.domain.verdicts import TIMED_OUT, WORKER_LOST
 from django_pgbroker.operations.handles import JobHandle
-from django_pgbroker.operations.job_history import JobHistory, read_history
+from django_pgbroker.operations.queries.job_history import JobHistory, read_history
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.payloads import load_arguments
 

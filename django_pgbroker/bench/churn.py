@@ -6,20 +6,20 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from django_pgbroker.bench.crew import Member, count_completed, empty_pipe, start_crew
-from django_pgbroker.bench.report import Report, conditions, milliseconds
+from django_pgbroker.bench.report import Report, milliseconds, read_environment
+from django_pgbroker.bench.resource_usage import read_dead_rows, read_sizes, size_of_job
 from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE, add_jobs, open_bench_gateway, scratch_database
-from django_pgbroker.bench.table_sizes import read_dead_rows, read_sizes, size_of_job
-from django_pgbroker.bench.worker_process import Assignment
-from django_pgbroker.domain.plurals import counted
+from django_pgbroker.bench.worker_process import WorkerConfig
+from django_pgbroker.bench.workers import WorkerProcess, count_completed, read_pipe, start_workers
+from django_pgbroker.domain.formatting import counted
 from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.identifiers import find_job_type_ids, find_queue_ids
+from django_pgbroker.store.names import find_job_type_ids, find_queue_ids
 
 #: When the backlog falls below the minimum, it is refilled in batches up to the maximum.
-_FEWEST_JOBS = 20_000
+_MIN_JOBS = 20_000
 _MAX_JOBS = 60_000
-_A_TIME = 10_000
+_REFILL_BATCH = 10_000
 
 _PROBE_SECONDS = 0.2
 _PROGRESS_SECONDS = 10.0
@@ -28,7 +28,7 @@ _PROGRESS_SECONDS = 10.0
 _FIRST_SECONDS = 60.0
 
 
-class Cost(NamedTuple):
+class ClaimTime(NamedTuple):
     """The duration of a claim, and its time in seconds since the worker was ready."""
 
     at: float
@@ -75,7 +75,7 @@ class ChurnReport(Report):
 
 
 def measure_churn(
-    alias: str, *, seconds: float, old_snapshot_seconds: float = 0, tell: Callable[[str], None] = lambda _: None
+    alias: str, *, seconds: float, old_snapshot_seconds: float = 0, log: Callable[[str], None] = lambda _: None
 ) -> ChurnReport:
     """Run no-op jobs for ``seconds`` in one worker process with maintenance tasks, and keep its queue filled.
 
@@ -87,9 +87,9 @@ def measure_churn(
     """
     with scratch_database(alias) as gateway, ExitStack() as stack:
         add_jobs(gateway, _MAX_JOBS)
-        assignment = Assignment(alias, gateway.connection.info.dbname, has_duties=True, tells_claims=True)
-        [member] = stack.enter_context(start_crew(gateway, assignment))
-        churn = _Churn(alias, gateway, member, tell)
+        config = WorkerConfig(alias, gateway.connection.info.dbname, runs_maintenance=True, reports_claims=True)
+        [worker] = stack.enter_context(start_workers(gateway, config))
+        churn = _Churn(alias, gateway, worker, log)
         first = min(_FIRST_SECONDS, seconds / 4)
         churn.run_until(first)
         sizes_before, jobs_before = read_sizes(gateway), count_completed(gateway)
@@ -99,18 +99,18 @@ def measure_churn(
             with _old_snapshot(alias):
                 churn.run_until(middle[1])
         churn.run_until(seconds)
-        jobs, sizes, passed = count_completed(gateway), read_sizes(gateway), churn.seconds
-        about = conditions(gateway)
+        jobs, sizes, elapsed = count_completed(gateway), read_sizes(gateway), churn.seconds
+        environment = read_environment(gateway)
     claims = _between(churn.claims, first, seconds)
     before = milliseconds(_between(churn.claims, first, middle[0]), 99) if old_snapshot_seconds else None
-    beside = milliseconds(_between(churn.claims, *middle), 99) if old_snapshot_seconds else None
+    during = milliseconds(_between(churn.claims, *middle), 99) if old_snapshot_seconds else None
     probe = milliseconds(_between(churn.probes, *middle), 99) if old_snapshot_seconds else None
     return ChurnReport(
-        **about,
+        **environment,
         seconds=seconds,
         old_snapshot_seconds=old_snapshot_seconds,
         jobs=jobs,
-        jobs_per_second=round((jobs - jobs_before) / (passed - first)),
+        jobs_per_second=round((jobs - jobs_before) / (elapsed - first)),
         jobs_per_claim=round(jobs / len(churn.claims), 1),
         p50_ms=milliseconds(claims, 50),
         p99_ms=milliseconds(claims, 99),
@@ -118,8 +118,8 @@ def measure_churn(
         probe_p99_ms=milliseconds(_between(churn.probes, first, seconds), 99),
         growth_ratio=round(size_of_job(sizes) / size_of_job(sizes_before), 3),
         snapshot_before_p99_ms=before,
-        snapshot_p99_ms=beside,
-        snapshot_ratio=round(beside / before, 3) if beside and before else None,
+        snapshot_p99_ms=during,
+        snapshot_ratio=round(during / before, 3) if during and before else None,
         snapshot_probe_p99_ms=probe,
         sizes_after_first_minute=sizes_before,
         sizes_at_end=sizes,
@@ -133,15 +133,15 @@ class _Churn:
 
     alias: str
     gateway: Gateway
-    member: Member
-    tell: Callable[[str], None]
-    claims: list[Cost] = field(default_factory=list)
-    probes: list[Cost] = field(default_factory=list)
+    worker: WorkerProcess
+    log: Callable[[str], None]
+    claims: list[ClaimTime] = field(default_factory=list)
+    probes: list[ClaimTime] = field(default_factory=list)
     samples: list[dict[str, float]] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        self._began = time.monotonic()
-        self._given = _MAX_JOBS
+        self._started = time.monotonic()
+        self._enqueued = _MAX_JOBS
         self._is_filling = False
         self._sampled_at = 0.0
         self._sampled_jobs = 0
@@ -151,28 +151,28 @@ class _Churn:
     @property
     def seconds(self) -> float:
         """The time since the worker was ready."""
-        return time.monotonic() - self._began
+        return time.monotonic() - self._started
 
     def run_until(self, seconds: float) -> None:
         """Continue until ``seconds`` after the start."""
         while self.seconds < seconds:
             next_at = min(self.seconds + _PROBE_SECONDS, seconds)
-            self.member.check()
+            self.worker.check()
             self._fill()
             self._probe()
-            self.claims += [Cost(self.seconds, told) for told in empty_pipe(self.member.pipe)]
+            self.claims += [ClaimTime(self.seconds, duration) for duration in read_pipe(self.worker.pipe)]
             if self.seconds - self._sampled_at >= _PROGRESS_SECONDS:
                 self._sample()
             time.sleep(max(next_at - self.seconds, 0))
 
     def _fill(self) -> None:
-        waiting = self._given - count_completed(self.gateway)
-        if waiting < _FEWEST_JOBS:
+        waiting = self._enqueued - count_completed(self.gateway)
+        if waiting < _MIN_JOBS:
             self._is_filling = True
         if self._is_filling:
-            add_jobs(self.gateway, _A_TIME)
-            self._given += _A_TIME
-            self._is_filling = waiting + 2 * _A_TIME <= _MAX_JOBS
+            add_jobs(self.gateway, _REFILL_BATCH)
+            self._enqueued += _REFILL_BATCH
+            self._is_filling = waiting + 2 * _REFILL_BATCH <= _MAX_JOBS
 
     def _probe(self) -> None:
         """Claim one job from the head of the queue, and roll back."""
@@ -187,7 +187,7 @@ class _Churn:
                 worker_id=0,
             )
         if claimed:
-            self.probes.append(Cost(self.seconds, claimed[0].claim_seconds))
+            self.probes.append(ClaimTime(self.seconds, claimed[0].claim_seconds))
 
     def _sample(self) -> None:
         now, jobs, sizes = self.seconds, count_completed(self.gateway), read_sizes(self.gateway)
@@ -204,7 +204,7 @@ class _Churn:
         self._sampled_at, self._sampled_jobs = now, jobs
         self.samples.append(sample)
         megabytes = ", ".join(f"{name} {size / 1_000_000:.1f}" for name, size in sizes.items() if size > 100_000)
-        self.tell(
+        self.log(
             f"{now:,.0f} s: {counted(jobs, 'job')}, {sample['jobs_per_second']:,.0f} jobs/s, "
             f"claims p50 {sample['p50_ms']:.2f} ms, p99 {sample['p99_ms']:.2f} ms, "
             f"{counted(int(sample['dead_rows']), 'dead row')}; sizes in MB: {megabytes}"
@@ -222,5 +222,5 @@ def _old_snapshot(alias: str) -> Iterator[None]:
         reader.close()
 
 
-def _between(costs: list[Cost], begin: float, end: float) -> list[float]:
-    return [cost.seconds for cost in costs if begin <= cost.at < end]
+def _between(timings: list[ClaimTime], begin: float, end: float) -> list[float]:
+    return [timing.seconds for timing in timings if begin <= timing.at < end]

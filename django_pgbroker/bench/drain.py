@@ -1,26 +1,26 @@
-"""How fast one worker process empties a queue, beside a floor without a broker's work in it."""
+"""Measure how fast workers empty a queue: one process against a baseline, and several processes against one."""
 
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from django_pgbroker.bench.crew import start_crew, wait_until_completed
-from django_pgbroker.bench.floor import drain_by_statements, run_in_plain_threads, seconds_of_drain
+from django_pgbroker.bench.baselines import drain_by_statements, run_in_plain_threads, seconds_of_drain
 from django_pgbroker.bench.handlers import FAILS_EVERY, LAST_FAILURE, make_atomic_handler, make_orm_handler, make_rows
-from django_pgbroker.bench.process_figures import resident_mb
-from django_pgbroker.bench.report import Report, conditions, middle, rounded
-from django_pgbroker.bench.scratch import QUEUE, add_tenants, hold_back, reset_limits, scratch_database, seed
-from django_pgbroker.bench.worker_process import Assignment
+from django_pgbroker.bench.report import Report, median_of, read_environment, rounded
+from django_pgbroker.bench.resource_usage import resident_mb
+from django_pgbroker.bench.scratch import QUEUE, add_suspended_jobs, add_tenants, reset_limits, scratch_database, seed
+from django_pgbroker.bench.worker_process import WorkerConfig
+from django_pgbroker.bench.workers import start_workers, wait_until_completed
+from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.names import DEFAULT_TENANT
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.operations.queues import pause_queue, resume_queue
-from django_pgbroker.runtime.announcer import announce
+from django_pgbroker.operations.actions.queues import pause_queue, resume_queue
+from django_pgbroker.runtime.notifier import notify_workers
 from django_pgbroker.store.gateway import Gateway
 
 _ACTOR = "pgbroker_bench"
 
 #: The handlers whose baseline is the same worker with a no-op handler in threads.
-_BESIDE_THREADS = (
+_COMPARED_WITH_THREADS = (
     *("async", "process", "middleware", "failing", "tripped"),
     *("keyed", "fair", "fair-single", "unused-limits"),
 )
@@ -29,7 +29,7 @@ _BESIDE_THREADS = (
 _SPREAD = 1_000
 
 #: The variants of the measured job.
-HANDLERS = ("noop", "orm", "atomic", *_BESIDE_THREADS)
+HANDLERS = ("noop", "orm", "atomic", *_COMPARED_WITH_THREADS)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -59,7 +59,7 @@ class DrainReport(Report):
 
 
 def measure_drain(
-    alias: str, *, jobs: int, concurrency: int, runs: int, handler: str, tell: Callable[[str], None] = lambda _: None
+    alias: str, *, jobs: int, concurrency: int, runs: int, handler: str, log: Callable[[str], None] = lambda _: None
 ) -> DrainReport:
     """Drain ``jobs`` jobs alternately with a worker process and a baseline, ``runs`` times each.
 
@@ -76,40 +76,40 @@ def measure_drain(
     """
     pairs: list[dict[str, float]] = []
     with scratch_database(alias) as gateway:
-        assignment = Assignment(alias, gateway.connection.info.dbname, handler, concurrency)
+        config = WorkerConfig(alias, gateway.connection.info.dbname, handler, concurrency)
         make_rows(gateway)
         for number in range(1, runs + 1):
-            floor = _measure_floor(gateway, assignment, jobs, tell)
-            drained = drain_by_crew(gateway, assignment, 1, jobs, tell)
-            ratio = drained["jobs_per_second"] / floor
-            pairs.append({**drained, "floor_jobs_per_second": floor, "ratio": ratio})
-            tell(f"run {number}: {drained['jobs_per_second']:,.0f} jobs/s, baseline {floor:,.0f}, ratio {ratio:.2f}")
-        about = conditions(gateway)
+            baseline = _measure_baseline(gateway, config, jobs, log)
+            drained = drain_with_workers(gateway, config, 1, jobs, log)
+            ratio = drained["jobs_per_second"] / baseline
+            pairs.append({**drained, "floor_jobs_per_second": baseline, "ratio": ratio})
+            log(f"run {number}: {drained['jobs_per_second']:,.0f} jobs/s, baseline {baseline:,.0f}, ratio {ratio:.2f}")
+        environment = read_environment(gateway)
     return DrainReport(
-        **about,
+        **environment,
         jobs=jobs,
         concurrency=concurrency,
         handler=handler,
-        jobs_per_second=round(middle(pairs, "jobs_per_second")),
-        floor_jobs_per_second=round(middle(pairs, "floor_jobs_per_second")),
-        ratio=round(middle(pairs, "ratio"), 3),
-        wal_bytes_per_job=round(middle(pairs, "wal_bytes_per_job")),
+        jobs_per_second=round(median_of(pairs, "jobs_per_second")),
+        floor_jobs_per_second=round(median_of(pairs, "floor_jobs_per_second")),
+        ratio=round(median_of(pairs, "ratio"), 3),
+        wal_bytes_per_job=round(median_of(pairs, "wal_bytes_per_job")),
         rss_mb=pairs[-1].get("rss_mb"),
         runs=[rounded(pair) for pair in pairs],
     )
 
 
-def _measure_floor(gateway: Gateway, assignment: Assignment, jobs: int, tell: Callable[[str], None]) -> float:
-    if assignment.handler in _BESIDE_THREADS:
-        return drain_by_crew(gateway, replace(assignment, handler="noop"), 1, jobs, tell)["jobs_per_second"]
-    if assignment.handler == "noop":
+def _measure_baseline(gateway: Gateway, config: WorkerConfig, jobs: int, log: Callable[[str], None]) -> float:
+    if config.handler in _COMPARED_WITH_THREADS:
+        return drain_with_workers(gateway, replace(config, handler="noop"), 1, jobs, log)["jobs_per_second"]
+    if config.handler == "noop":
         return drain_by_statements(gateway, jobs)
-    make = make_orm_handler if assignment.handler == "orm" else make_atomic_handler
-    return run_in_plain_threads(assignment.alias, make(assignment.alias), jobs, assignment.concurrency)
+    make = make_orm_handler if config.handler == "orm" else make_atomic_handler
+    return run_in_plain_threads(config.alias, make(config.alias), jobs, config.concurrency)
 
 
-def drain_by_crew(
-    gateway: Gateway, assignment: Assignment, processes: int, jobs: int, tell: Callable[[str], None]
+def drain_with_workers(
+    gateway: Gateway, config: WorkerConfig, processes: int, jobs: int, log: Callable[[str], None]
 ) -> dict[str, float]:
     """Fill a paused queue with ``jobs`` jobs, start the workers, resume the queue and wait until it is empty.
 
@@ -120,25 +120,25 @@ def drain_by_crew(
     Raises:
         BenchError: Not every job completed.
     """
-    pause_queue(QUEUE, actor=_ACTOR, using=assignment.alias)
-    reset_limits(gateway, is_fair=assignment.handler in ("fair", "fair-single"))
-    tenants = add_tenants(gateway, _SPREAD) if assignment.handler == "fair" else [DEFAULT_TENANT]
-    seed(gateway, jobs, tell, tenants=tenants, keys=_SPREAD)
-    if assignment.handler == "tripped":
-        hold_back(gateway)
-    with start_crew(gateway, assignment, processes) as members:
-        process_ids = [member.process_id for member in members]
+    pause_queue(QUEUE, actor=_ACTOR, using=config.alias)
+    reset_limits(gateway, is_fair=config.handler in ("fair", "fair-single"))
+    tenants = add_tenants(gateway, _SPREAD) if config.handler == "fair" else [DEFAULT_TENANT]
+    seed(gateway, jobs, log, tenants=tenants, keys=_SPREAD)
+    if config.handler == "tripped":
+        add_suspended_jobs(gateway)
+    with start_workers(gateway, config, processes) as workers:
+        process_ids = [worker.process_id for worker in workers]
         memory_before = _memory(process_ids)
         wal_before = _wal_position(gateway)
-        resume_queue(QUEUE, actor=_ACTOR, using=assignment.alias)
-        announce(assignment.alias, QUEUE)
+        resume_queue(QUEUE, actor=_ACTOR, using=config.alias)
+        notify_workers(config.alias, QUEUE)
 
-        def tell_progress(done: int) -> None:
+        def log_progress(done: int) -> None:
             memory = _memory(process_ids).get("rss_mb")
-            tell(f"{done:,} of {jobs:,} jobs" + ("" if memory is None else f", {memory:,.1f} MB RSS"))
+            log(f"{done:,} of {jobs:,} jobs" + ("" if memory is None else f", {memory:,.1f} MB RSS"))
 
-        failures = math.ceil(min(jobs, LAST_FAILURE) / FAILS_EVERY) if assignment.handler == "failing" else 0
-        wait_until_completed(gateway, jobs, members, tell_progress, failures=failures)
+        failures = math.ceil(min(jobs, LAST_FAILURE) / FAILS_EVERY) if config.handler == "failing" else 0
+        wait_until_completed(gateway, jobs, workers, log_progress, failures=failures)
         wal = (_wal_position(gateway) - wal_before) / jobs
         memory = _memory(process_ids)
     before = {"rss_before_mb": memory_before["rss_mb"]} if memory_before else {}
@@ -156,3 +156,77 @@ def _wal_position(gateway: Gateway) -> float:
     query = "select pg_wal_lsn_diff(pg_current_wal_insert_lsn(), '0/0')::float8"
     [(position,)] = gateway.connection.execute(query, prepare=False).fetchall()
     return float(position)
+
+
+@dataclass(frozen=True, kw_only=True)
+class ProcessesReport(Report):
+    """Rates in jobs per second, as medians of interleaved pairs.
+
+    ``jobs_per_second`` and ``wal_bytes_per_job`` cover all processes together. ``rss_mb`` is their memory after the
+    last run, or ``None`` on systems without /proc.
+    """
+
+    jobs: int
+    processes: int
+    concurrency: int
+    handler: str
+    jobs_per_second: float
+    one_process_jobs_per_second: float
+    ratio: float
+    wal_bytes_per_job: float
+    rss_mb: float | None
+    runs: list[dict[str, float]]
+
+    def summary(self) -> str:
+        return (
+            f"{self.jobs_per_second:,.0f} jobs/s with {self.processes} processes, "
+            f"{self.one_process_jobs_per_second:,.0f} jobs/s with one, ratio {self.ratio:.2f} "
+            f"(median of {counted(len(self.runs), 'run')} of {self.jobs:,} jobs, handler {self.handler}, "
+            f"{counted(self.concurrency, 'slot')} per process)"
+        )
+
+
+def measure_processes(
+    alias: str,
+    *,
+    jobs: int,
+    processes: int,
+    concurrency: int,
+    runs: int,
+    handler: str,
+    log: Callable[[str], None] = lambda _: None,
+) -> ProcessesReport:
+    """Drain ``jobs`` jobs alternately with one worker process and with ``processes``, ``runs`` times each.
+
+    All workers are connected and idle before the jobs can be claimed. ``concurrency`` is per process.
+
+    Raises:
+        BenchError: Not every job completed.
+    """
+    pairs: list[dict[str, float]] = []
+    with scratch_database(alias) as gateway:
+        config = WorkerConfig(alias, gateway.connection.info.dbname, handler, concurrency)
+        make_rows(gateway)
+        for number in range(1, runs + 1):
+            one = drain_with_workers(gateway, config, 1, jobs, log)["jobs_per_second"]
+            together = drain_with_workers(gateway, config, processes, jobs, log)
+            rate = together["jobs_per_second"]
+            pairs.append({**together, "one_process_jobs_per_second": one, "ratio": rate / one})
+            log(
+                f"run {number}: {rate:,.0f} jobs/s with {processes} processes, "
+                f"{one:,.0f} with one, ratio {rate / one:.2f}"
+            )
+        environment = read_environment(gateway)
+    return ProcessesReport(
+        **environment,
+        jobs=jobs,
+        processes=processes,
+        concurrency=concurrency,
+        handler=handler,
+        jobs_per_second=round(median_of(pairs, "jobs_per_second")),
+        one_process_jobs_per_second=round(median_of(pairs, "one_process_jobs_per_second")),
+        ratio=round(median_of(pairs, "ratio"), 3),
+        wal_bytes_per_job=round(median_of(pairs, "wal_bytes_per_job")),
+        rss_mb=pairs[-1].get("rss_mb"),
+        runs=[rounded(pair) for pair in pairs],
+    )

@@ -9,15 +9,15 @@ from time import perf_counter
 
 from django.db import connections, transaction
 
+from django_pgbroker.bench.baselines import record_statements
 from django_pgbroker.bench.handlers import ARGUMENTS, do_nothing, make_arguments
-from django_pgbroker.bench.recording import record_statements
-from django_pgbroker.bench.report import Report, conditions, middle, rounded
+from django_pgbroker.bench.report import Report, median_of, read_environment, rounded
 from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE, scratch_database
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.operations.enqueue import enqueue
+from django_pgbroker.domain.formatting import counted
+from django_pgbroker.operations.enqueue.api import enqueue
 from django_pgbroker.operations.job_types import Producer
 from django_pgbroker.registry import JobType, registry
-from django_pgbroker.runtime.new_names import declare_names
+from django_pgbroker.runtime.names import declare_names
 
 _UNIQUE_TYPE = "pgbroker_bench.unique"
 
@@ -49,7 +49,7 @@ def measure_enqueue(
     batch: int = 100,
     many: bool = False,
     unique: bool = False,
-    tell: Callable[[str], None] = lambda _: None,
+    log: Callable[[str], None] = lambda _: None,
 ) -> EnqueueReport:
     """Enqueue jobs and send the recorded SQL as often, alternating after each commit so that noise affects both.
 
@@ -63,22 +63,22 @@ def measure_enqueue(
     with scratch_database(alias) as gateway:
         enqueue(JOB_TYPE, ARGUMENTS, using=alias)
         for number in range(1, runs + 1):
-            bare_seconds, own_seconds = (_compare_unique if unique else _take_turns)(alias, jobs, batch, many)
-            floor, rate = jobs / bare_seconds, jobs / own_seconds
-            pairs.append({"jobs_per_second": rate, "floor_jobs_per_second": floor, "ratio": rate / floor})
-            tell(f"run {number}: {rate:,.0f} jobs/s, baseline {floor:,.0f}, ratio {rate / floor:.2f}")
-        about = conditions(gateway)
+            bare_seconds, own_seconds = (_compare_unique if unique else _compare_with_sql)(alias, jobs, batch, many)
+            baseline, rate = jobs / bare_seconds, jobs / own_seconds
+            pairs.append({"jobs_per_second": rate, "floor_jobs_per_second": baseline, "ratio": rate / baseline})
+            log(f"run {number}: {rate:,.0f} jobs/s, baseline {baseline:,.0f}, ratio {rate / baseline:.2f}")
+        environment = read_environment(gateway)
     return EnqueueReport(
-        **about,
+        **environment,
         jobs=jobs,
-        jobs_per_second=round(middle(pairs, "jobs_per_second")),
-        floor_jobs_per_second=round(middle(pairs, "floor_jobs_per_second")),
-        ratio=round(middle(pairs, "ratio"), 3),
+        jobs_per_second=round(median_of(pairs, "jobs_per_second")),
+        floor_jobs_per_second=round(median_of(pairs, "floor_jobs_per_second")),
+        ratio=round(median_of(pairs, "ratio"), 3),
         runs=[rounded(pair) for pair in pairs],
     )
 
 
-def _take_turns(alias: str, jobs: int, batch: int, many: bool) -> tuple[float, float]:
+def _compare_with_sql(alias: str, jobs: int, batch: int, many: bool) -> tuple[float, float]:
     """Return the seconds that the recorded SQL and the API take for ``jobs`` jobs each."""
     sizes = _split(jobs, batch)
     recorded = {
@@ -86,13 +86,13 @@ def _take_turns(alias: str, jobs: int, batch: int, many: bool) -> tuple[float, f
     }
     bare_seconds = own_seconds = 0.0
     for size in sizes:
-        began = perf_counter()
+        started = perf_counter()
         with _commit(alias, size, many), connections[alias].cursor() as cursor:
             for text in recorded[size]:
                 cursor.execute(text)
         ended = perf_counter()
         _enqueue(alias, [ARGUMENTS] * size, many)
-        bare_seconds += ended - began
+        bare_seconds += ended - started
         own_seconds += perf_counter() - ended
     return bare_seconds, own_seconds
 
@@ -106,9 +106,9 @@ def _compare_unique(alias: str, jobs: int, batch: int, many: bool) -> tuple[floa
     for size in _split(jobs, batch):
         arguments = [make_arguments(next(_numbers)) for _ in range(size)]
         for job_type in seconds:
-            began = perf_counter()
+            started = perf_counter()
             _enqueue(alias, arguments, many, job_type)
-            seconds[job_type] += perf_counter() - began
+            seconds[job_type] += perf_counter() - started
     return seconds[JOB_TYPE], seconds[_UNIQUE_TYPE]
 
 

@@ -43,7 +43,7 @@ def do_nothing(recipient: str, note: str) -> None:
     """Do nothing, so that only the queue's overhead is measured."""
 
 
-async def do_nothing_on_the_loop(recipient: str, note: str) -> None:
+async def do_nothing_async(recipient: str, note: str) -> None:
     """Do nothing in a coroutine."""
 
 
@@ -85,10 +85,10 @@ def make_atomic_handler(alias: str) -> Handler:
 def make_clock_handler(pipe: Connection) -> Handler:
     """Return a handler that sends its start time through ``pipe``, in nanoseconds of the shared monotonic clock."""
 
-    def tell_start(recipient: str, note: str) -> None:
+    def report_start(recipient: str, note: str) -> None:
         pipe.send(time.monotonic_ns())
 
-    return tell_start
+    return report_start
 
 
 def make_probe_handler(pipe: Connection) -> Handler:

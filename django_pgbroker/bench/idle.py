@@ -4,16 +4,16 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from django_pgbroker.bench.crew import Member, start_crew
 from django_pgbroker.bench.errors import BenchError
-from django_pgbroker.bench.process_figures import processor_seconds, resident_mb
-from django_pgbroker.bench.report import Report, conditions
+from django_pgbroker.bench.report import Report, read_environment
+from django_pgbroker.bench.resource_usage import cpu_seconds, resident_mb
 from django_pgbroker.bench.scratch import scratch_database
-from django_pgbroker.bench.worker_process import Assignment
+from django_pgbroker.bench.worker_process import WorkerConfig
+from django_pgbroker.bench.workers import WorkerProcess, start_workers
 from django_pgbroker.store.gateway import Gateway
 
 #: An idle session flushes its statistics within ten seconds, and by then the worker polls rarely.
-_SETTLE_SECONDS = 12.0
+_WARM_UP_SECONDS = 12.0
 
 _PROGRESS_SECONDS = 10.0
 
@@ -41,7 +41,7 @@ class IdleReport(Report):
         )
 
 
-def measure_idle(alias: str, *, seconds: float, tell: Callable[[str], None] = lambda _: None) -> IdleReport:
+def measure_idle(alias: str, *, seconds: float, log: Callable[[str], None] = lambda _: None) -> IdleReport:
     """Watch a worker with default options and maintenance tasks on an empty queue, after 12 seconds of warm-up.
 
     Raises:
@@ -50,37 +50,37 @@ def measure_idle(alias: str, *, seconds: float, tell: Callable[[str], None] = la
     with scratch_database(alias) as gateway:
         # Leave no work for autovacuum, whose transactions would be counted too.
         gateway.connection.execute("vacuum (analyze)", prepare=False)
-        assignment = Assignment(alias, gateway.connection.info.dbname, has_duties=True)
-        with start_crew(gateway, assignment) as [member]:
-            _watch(member, _SETTLE_SECONDS, lambda _: None)
-            processor, transactions, began = _processor(member), _transactions(gateway), time.monotonic()
-            _watch(member, seconds, tell)
+        config = WorkerConfig(alias, gateway.connection.info.dbname, runs_maintenance=True)
+        with start_workers(gateway, config) as [worker]:
+            _watch(worker, _WARM_UP_SECONDS, lambda _: None)
+            cpu, transactions, started = _cpu_seconds(worker), _transactions(gateway), time.monotonic()
+            _watch(worker, seconds, log)
             transactions = _transactions(gateway) - transactions - _OWN_TRANSACTIONS
-            processor = _processor(member) - processor
-            passed = time.monotonic() - began
-            rss_mb = resident_mb(member.process_id) or 0.0
-        about = conditions(gateway)
+            cpu = _cpu_seconds(worker) - cpu
+            elapsed = time.monotonic() - started
+            rss_mb = resident_mb(worker.process_id) or 0.0
+        environment = read_environment(gateway)
     return IdleReport(
-        **about,
+        **environment,
         seconds=seconds,
         rss_mb=rss_mb,
-        cpu_percent=round(100 * processor / passed, 3),
-        transactions_per_second=round(transactions / passed, 3),
+        cpu_percent=round(100 * cpu / elapsed, 3),
+        transactions_per_second=round(transactions / elapsed, 3),
     )
 
 
-def _watch(member: Member, seconds: float, tell: Callable[[str], None]) -> None:
-    began = told_at = time.monotonic()
-    while (now := time.monotonic()) < began + seconds:
-        member.check()
-        if now - told_at > _PROGRESS_SECONDS:
-            told_at = now
-            tell(f"{now - began:.0f} of {seconds:g} s, {resident_mb(member.process_id)} MB RSS")
+def _watch(worker: WorkerProcess, seconds: float, log: Callable[[str], None]) -> None:
+    started = logged_at = time.monotonic()
+    while (now := time.monotonic()) < started + seconds:
+        worker.check()
+        if now - logged_at > _PROGRESS_SECONDS:
+            logged_at = now
+            log(f"{now - started:.0f} of {seconds:g} s, {resident_mb(worker.process_id)} MB RSS")
         time.sleep(min(0.5, seconds))
 
 
-def _processor(member: Member) -> float:
-    seconds = processor_seconds(member.process_id)
+def _cpu_seconds(worker: WorkerProcess) -> float:
+    seconds = cpu_seconds(worker.process_id)
     if seconds is None:
         raise BenchError("The idle benchmark requires Linux, because it reads memory and CPU time from /proc.")
     return seconds

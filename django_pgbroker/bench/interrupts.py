@@ -36,7 +36,7 @@ def _handled_by(handler: _Handler, *numbers: signal.Signals) -> Iterator[None]:
 
 
 @contextmanager
-def interrupts_held_back() -> Iterator[None]:
+def deferring_interrupts() -> Iterator[None]:
     """Defer Ctrl-C in this thread until the block ends. Processes started in the block never receive it."""
     previous = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
     try:

@@ -8,10 +8,9 @@ from typing import Any
 
 from django.db import transaction
 
-from django_pgbroker.bench.crew import Member, empty_pipe, start_crew
 from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.handlers import make_arguments
-from django_pgbroker.bench.report import Report, conditions, middle, milliseconds, rounded
+from django_pgbroker.bench.report import Report, median_of, milliseconds, read_environment, rounded
 from django_pgbroker.bench.scratch import (
     HELD_TYPE,
     JOB_TYPE,
@@ -22,11 +21,12 @@ from django_pgbroker.bench.scratch import (
     reset_limits,
     scratch_database,
 )
-from django_pgbroker.bench.worker_process import Assignment
-from django_pgbroker.domain.plurals import counted
+from django_pgbroker.bench.worker_process import WorkerConfig
+from django_pgbroker.bench.workers import WorkerProcess, read_pipe, start_workers
+from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.operations.enqueue import enqueue
-from django_pgbroker.runtime.announcer import announce
+from django_pgbroker.operations.enqueue.api import enqueue
+from django_pgbroker.runtime.notifier import notify_workers
 from django_pgbroker.store.gateway import Gateway
 
 BACKLOGS = ("tenant", "full-key", "parked")
@@ -34,7 +34,7 @@ BACKLOGS = ("tenant", "full-key", "parked")
 _TENANTS = 20
 _JOBS_PER_SECOND = 100
 _WARM_UP = 20
-_PATIENCE_SECONDS = 300.0
+_TIMEOUT_SECONDS = 300.0
 
 _HAS_JOBS = "select exists (select from pgbroker.job where state = any (%s))"
 
@@ -62,7 +62,7 @@ class IsolationReport(Report):
 
 
 def measure_isolation(
-    alias: str, *, shape: str, pending: int, jobs: int, runs: int, tell: Callable[[str], None] = lambda _: None
+    alias: str, *, shape: str, pending: int, jobs: int, runs: int, log: Callable[[str], None] = lambda _: None
 ) -> IsolationReport:
     """Time ``jobs`` jobs without a backlog, then beside ``pending`` jobs of one of the ``BACKLOGS``.
 
@@ -71,46 +71,48 @@ def measure_isolation(
     """
     pairs: list[dict[str, float]] = []
     with scratch_database(alias) as gateway:
-        assignment = Assignment(alias, gateway.connection.info.dbname, shape, has_duties=True)
+        config = WorkerConfig(alias, gateway.connection.info.dbname, shape, runs_maintenance=True)
         tenants = add_tenants(gateway, _TENANTS)
         for number in range(1, runs + 1):
             empty_tables(gateway)
             reset_limits(gateway, is_fair=shape == "tenant")
-            with start_crew(gateway, assignment) as [member]:
-                _time_jobs(alias, member, tenants, _WARM_UP)
-                plain = _time_jobs(alias, member, tenants, jobs)
-                _add_backlog(alias, gateway, member, shape, pending)
-                waits = _time_jobs(alias, member, tenants, jobs)
+            with start_workers(gateway, config) as [worker]:
+                _time_jobs(alias, worker, tenants, _WARM_UP)
+                plain = _time_jobs(alias, worker, tenants, jobs)
+                _add_backlog(alias, gateway, worker, shape, pending)
+                waits = _time_jobs(alias, worker, tenants, jobs)
                 if not _has_jobs(gateway, JobState.PENDING, JobState.PARKED):
                     raise BenchError("The backlog ran out during the measurement. Increase --pending.")
             pair = {f"p{percent}_ms": milliseconds(waits, percent) for percent in (50, 99)}
             pair |= {f"plain_p{percent}_ms": milliseconds(plain, percent) for percent in (50, 99)}
             pairs.append({**pair, "ratio": pair["p99_ms"] / pair["plain_p99_ms"]})
-            tell(f"run {number}: p99 {pair['p99_ms']:.1f} ms, baseline {pair['plain_p99_ms']:.1f} ms")
-        about = conditions(gateway)
-    medians: dict[str, Any] = rounded({key: middle(pairs, key) for key in pairs[0]})
-    return IsolationReport(**about, **medians, shape=shape, pending=pending, jobs=jobs, runs=list(map(rounded, pairs)))
+            log(f"run {number}: p99 {pair['p99_ms']:.1f} ms, baseline {pair['plain_p99_ms']:.1f} ms")
+        environment = read_environment(gateway)
+    medians: dict[str, Any] = rounded({key: median_of(pairs, key) for key in pairs[0]})
+    return IsolationReport(
+        **environment, **medians, shape=shape, pending=pending, jobs=jobs, runs=list(map(rounded, pairs))
+    )
 
 
-def _add_backlog(alias: str, gateway: Gateway, member: Member, shape: str, pending: int) -> None:
+def _add_backlog(alias: str, gateway: Gateway, worker: WorkerProcess, shape: str, pending: int) -> None:
     with gateway.transaction():
         add_jobs(gateway, pending, job_type=HELD_TYPE)
-    announce(alias, QUEUE)
+    notify_workers(alias, QUEUE)
     if shape == "parked":
-        _wait_until(member, lambda: not _has_jobs(gateway, JobState.PENDING))
+        _wait_until(worker, lambda: not _has_jobs(gateway, JobState.PENDING))
 
 
 def _has_jobs(gateway: Gateway, *states: JobState) -> bool:
     return gateway.connection.execute(_HAS_JOBS, [list(map(int, states))], prepare=False).fetchall() == [(True,)]
 
 
-def _time_jobs(alias: str, member: Member, tenants: Sequence[str], jobs: int) -> list[float]:
+def _time_jobs(alias: str, worker: WorkerProcess, tenants: Sequence[str], jobs: int) -> list[float]:
     """Enqueue jobs without waiting for earlier ones, and return the seconds from each commit to the handler's start."""
     committed_at: list[float] = []
     started_at: dict[str, float] = {}
 
     def have_all_started() -> bool:
-        started_at.update(empty_pipe(member.pipe))
+        started_at.update(read_pipe(worker.pipe))
         return len(started_at) == jobs
 
     due_at = time.monotonic()
@@ -122,14 +124,14 @@ def _time_jobs(alias: str, member: Member, tenants: Sequence[str], jobs: int) ->
             transaction.on_commit(lambda: committed_at.append(time.monotonic()), using=alias)
             enqueue(JOB_TYPE, make_arguments(number), tenant=tenants[number % len(tenants)], using=alias)
         have_all_started()
-    _wait_until(member, have_all_started)
+    _wait_until(worker, have_all_started)
     return [started_at[make_arguments(number)["recipient"]] - at for number, at in enumerate(committed_at)]
 
 
-def _wait_until(member: Member, is_done: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + _PATIENCE_SECONDS
+def _wait_until(worker: WorkerProcess, is_done: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + _TIMEOUT_SECONDS
     while not is_done():
-        member.check()
+        worker.check()
         if time.monotonic() > deadline:
-            raise BenchError(f"The worker did not catch up within {_PATIENCE_SECONDS:.0f} seconds. Reduce --pending.")
+            raise BenchError(f"The worker did not catch up within {_TIMEOUT_SECONDS:.0f} seconds. Reduce --pending.")
         time.sleep(0.1)

@@ -7,14 +7,14 @@ from dataclasses import dataclass
 
 from django.db import transaction
 
-from django_pgbroker.bench.crew import Member, start_crew
 from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.handlers import ARGUMENTS
-from django_pgbroker.bench.report import Report, conditions, milliseconds
+from django_pgbroker.bench.report import Report, milliseconds, read_environment
 from django_pgbroker.bench.scratch import JOB_TYPE, scratch_database
-from django_pgbroker.bench.worker_process import Assignment
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.operations.enqueue import enqueue
+from django_pgbroker.bench.worker_process import WorkerConfig
+from django_pgbroker.bench.workers import WorkerProcess, start_workers
+from django_pgbroker.domain.formatting import counted
+from django_pgbroker.operations.enqueue.api import enqueue
 from django_pgbroker.store.gateway import Gateway
 
 #: Factors of the mean gap. The default of 70 ms gives 20 to 120 ms.
@@ -22,7 +22,7 @@ _MIN_GAP = 2 / 7
 _MAX_GAP = 12 / 7
 
 #: Well above the longest poll interval, which is 5 seconds by default.
-_PATIENCE_SECONDS = 60.0
+_TIMEOUT_SECONDS = 60.0
 
 #: The first jobs are not timed, because the worker has not prepared its statements yet.
 _WARM_UP = 5
@@ -62,7 +62,7 @@ class LatencyReport(Report):
 
 
 def measure_latency(
-    alias: str, *, jobs: int, gap_seconds: float, listens: bool, tell: Callable[[str], None] = lambda _: None
+    alias: str, *, jobs: int, gap_seconds: float, listens: bool, log: Callable[[str], None] = lambda _: None
 ) -> LatencyReport:
     """Enqueue one job at a time for an idle worker, and wait for each handler to start.
 
@@ -76,16 +76,16 @@ def measure_latency(
         BenchError: A job didn't start within a minute.
     """
     with scratch_database(alias) as gateway:
-        assignment = Assignment(alias, gateway.connection.info.dbname, "clock", listens=listens)
-        with start_crew(gateway, assignment) as [member]:
+        config = WorkerConfig(alias, gateway.connection.info.dbname, "clock", listens=listens)
+        with start_workers(gateway, config) as [worker]:
             for _ in range(_WARM_UP):
-                _time_one(alias, member, gap_seconds)
-            timed = _time_all(alias, member, jobs, gap_seconds, tell)
+                _time_one(alias, worker, gap_seconds)
+            timed = _time_all(alias, worker, jobs, gap_seconds, log)
         latencies = list(timed.values())
         claimed_after = _read_claims(gateway, list(timed))
-        about = conditions(gateway)
+        environment = read_environment(gateway)
     return LatencyReport(
-        **about,
+        **environment,
         jobs=jobs,
         listens=listens,
         gap_seconds=gap_seconds,
@@ -98,21 +98,21 @@ def measure_latency(
 
 
 def _time_all(
-    alias: str, member: Member, jobs: int, gap_seconds: float, tell: Callable[[str], None]
+    alias: str, worker: WorkerProcess, jobs: int, gap_seconds: float, log: Callable[[str], None]
 ) -> dict[int, float]:
     timed: dict[int, float] = {}
-    told_at = time.monotonic()
+    logged_at = time.monotonic()
     while len(timed) < jobs:
-        job_id, seconds = _time_one(alias, member, gap_seconds)
+        job_id, seconds = _time_one(alias, worker, gap_seconds)
         timed[job_id] = seconds
-        if time.monotonic() - told_at > _PROGRESS_SECONDS:
-            told_at = time.monotonic()
+        if time.monotonic() - logged_at > _PROGRESS_SECONDS:
+            logged_at = time.monotonic()
             p50_ms = milliseconds(list(timed.values()), 50)
-            tell(f"{len(timed):,} of {counted(jobs, 'job')}, p50 so far {p50_ms:.2f} ms")
+            log(f"{len(timed):,} of {counted(jobs, 'job')}, p50 so far {p50_ms:.2f} ms")
     return timed
 
 
-def _time_one(alias: str, member: Member, gap_seconds: float) -> tuple[int, float]:
+def _time_one(alias: str, worker: WorkerProcess, gap_seconds: float) -> tuple[int, float]:
     """Return the ID of a new job, and the seconds from its commit to its start."""
     time.sleep(gap_seconds * random.uniform(_MIN_GAP, _MAX_GAP))  # noqa: S311 - not used for security
     committed_at: list[int] = []
@@ -120,9 +120,9 @@ def _time_one(alias: str, member: Member, gap_seconds: float) -> tuple[int, floa
         # This runs before the hook of the enqueue, which wakes the notifier thread.
         transaction.on_commit(lambda: committed_at.append(time.monotonic_ns()), using=alias)
         handle = enqueue(JOB_TYPE, ARGUMENTS, using=alias)
-    if not member.pipe.poll(_PATIENCE_SECONDS):
-        raise BenchError(f"A job did not start within {_PATIENCE_SECONDS:.0f} seconds of being enqueued.")
-    return handle.id, (member.pipe.recv() - committed_at[0]) / 1e9
+    if not worker.pipe.poll(_TIMEOUT_SECONDS):
+        raise BenchError(f"A job did not start within {_TIMEOUT_SECONDS:.0f} seconds of being enqueued.")
+    return handle.id, (worker.pipe.recv() - committed_at[0]) / 1e9
 
 
 def _read_claims(gateway: Gateway, job_ids: list[int]) -> list[float]:

@@ -6,9 +6,9 @@ from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.registry import JobType, registry
 
 
-def do_nothing_elsewhere(recipient: str, note: str) -> None:
+def do_nothing_in_child(recipient: str, note: str) -> None:
     """Do nothing. The handler is defined here so that child processes import this module."""
     do_nothing(recipient, note)
 
 
-registry.register(JobType(name=JOB_TYPE, handler=do_nothing_elsewhere, queue=QUEUE, executor=ExecutorKind.PROCESS))
+registry.register(JobType(name=JOB_TYPE, handler=do_nothing_in_child, queue=QUEUE, executor=ExecutorKind.PROCESS))

@@ -24,7 +24,7 @@ class Report(ABC):
         """Return the results as one readable line."""
 
 
-def conditions(gateway: Gateway) -> dict[str, Any]:
+def read_environment(gateway: Gateway) -> dict[str, Any]:
     """Return the server's version and this machine's CPU count, as arguments for a ``Report``."""
     [(version,)] = gateway.connection.execute("show server_version", prepare=False).fetchall()
     return {"server_version": str(version).split()[0], "cpus": os.cpu_count() or 0}
@@ -42,7 +42,7 @@ def milliseconds(seconds: Sequence[float], percent: float) -> float:
     return round(percentile(seconds, percent) * 1000, 3)
 
 
-def middle(runs: Sequence[dict[str, float]], key: str) -> float:
+def median_of(runs: Sequence[dict[str, float]], key: str) -> float:
     """Return the median of one value over all runs."""
     return median(run[key] for run in runs)
 

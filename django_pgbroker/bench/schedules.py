@@ -9,15 +9,15 @@ from time import perf_counter
 
 from django.db import connections, transaction
 
+from django_pgbroker.bench.baselines import record_statements
 from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.handlers import ARGUMENTS
-from django_pgbroker.bench.recording import record_statements
-from django_pgbroker.bench.report import Report, conditions, middle, milliseconds, rounded
+from django_pgbroker.bench.report import Report, median_of, milliseconds, read_environment, rounded
 from django_pgbroker.bench.scratch import JOB_TYPE, scratch_database
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.domain.schedules.schedule_spec import read_schedule
-from django_pgbroker.operations.schedules.scheduling import make_due_occurrences
-from django_pgbroker.operations.schedules.tick_work import MAX_TOGETHER
+from django_pgbroker.domain.formatting import counted
+from django_pgbroker.domain.schedules.spec import read_schedule
+from django_pgbroker.operations.schedules.scheduler import create_due_occurrences
+from django_pgbroker.operations.schedules.tick_transaction import MAX_PLAIN_OCCURRENCES
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.schedules.occurrences import has_due_schedules
 
@@ -72,7 +72,7 @@ class ScheduleReport(Report):
 
 
 def measure_schedules(
-    alias: str, *, schedules: int, planned: int, runs: int, tell: Callable[[str], None] = lambda _: None
+    alias: str, *, schedules: int, planned: int, runs: int, log: Callable[[str], None] = lambda _: None
 ) -> ScheduleReport:
     """Time a tick that creates one occurrence per schedule, then replay its SQL as the baseline.
 
@@ -91,17 +91,17 @@ def measure_schedules(
             statements = record_statements(alias, partial(_tick, alias, gateway, schedules))
             own, bare = _tick(alias, gateway, schedules), _send_bare(alias, gateway, schedules, statements)
             pairs.append({"tick_ms": own * 1000, "floor_ms": bare * 1000, "ratio": bare / own})
-            tell(f"run {number}: {own * 1000:,.0f} ms, baseline {bare * 1000:,.0f} ms, ratio {bare / own:.2f}")
+            log(f"run {number}: {own * 1000:,.0f} ms, baseline {bare * 1000:,.0f} ms, ratio {bare / own:.2f}")
         plan_seconds = _plan(planned, _now(gateway))
-        tell(f"{counted(planned, 'next run time')} calculated in {plan_seconds:.2f} s")
+        log(f"{counted(planned, 'next run time')} calculated in {plan_seconds:.2f} s")
         idle = _time_idle_ticks(gateway)
-        about = conditions(gateway)
+        environment = read_environment(gateway)
     return ScheduleReport(
-        **about,
+        **environment,
         schedules=schedules,
-        tick_ms=round(middle(pairs, "tick_ms"), 1),
-        floor_ms=round(middle(pairs, "floor_ms"), 1),
-        ratio=round(middle(pairs, "ratio"), 3),
+        tick_ms=round(median_of(pairs, "tick_ms"), 1),
+        floor_ms=round(median_of(pairs, "floor_ms"), 1),
+        ratio=round(median_of(pairs, "ratio"), 3),
         planned=planned,
         plan_seconds=round(plan_seconds, 3),
         idle_p50_ms=milliseconds(idle, 50),
@@ -111,8 +111,8 @@ def measure_schedules(
 
 def _add_schedules(gateway: Gateway, count: int) -> None:
     # Use a long grace period, so that a slow machine misses no occurrence.
-    words = {"job": JOB_TYPE, "arguments": ARGUMENTS, "cron": "*/5 * * * *", "tz": "UTC", "grace": 86_400}
-    definition = json.dumps(read_schedule(words).as_json())
+    options = {"job": JOB_TYPE, "arguments": ARGUMENTS, "cron": "*/5 * * * *", "tz": "UTC", "grace": 86_400}
+    definition = json.dumps(read_schedule(options).as_json())
     gateway.connection.execute(_ADD, {"definition": definition, "schedules": count}, prepare=False)
     gateway.connection.execute("analyze pgbroker.schedule", prepare=False)
 
@@ -126,9 +126,9 @@ def _make_due(gateway: Gateway, schedules: int) -> None:
 def _tick(alias: str, gateway: Gateway, schedules: int) -> float:
     """Return the seconds that one tick takes."""
     _make_due(gateway, schedules)
-    began = perf_counter()
-    tick = make_due_occurrences(alias, MAX_TOGETHER)
-    seconds = perf_counter() - began
+    started = perf_counter()
+    tick = create_due_occurrences(alias, MAX_PLAIN_OCCURRENCES)
+    seconds = perf_counter() - started
     if tick is None or tick.failed or tick.made < schedules:
         raise BenchError(
             f"The scheduler enqueued {counted(tick.made if tick else 0, 'job')} for "
@@ -140,13 +140,13 @@ def _tick(alias: str, gateway: Gateway, schedules: int) -> float:
 def _send_bare(alias: str, gateway: Gateway, schedules: int, statements: list[str]) -> float:
     """Return the seconds that a tick's recorded statements take."""
     _make_due(gateway, schedules)
-    began = perf_counter()
+    started = perf_counter()
     with transaction.atomic(alias), connections[alias].cursor() as cursor:
         for text in statements:
             cursor.execute(text)
             if cursor.description:
                 cursor.fetchall()
-    return perf_counter() - began
+    return perf_counter() - started
 
 
 def _plan(planned: int, now: datetime) -> float:
@@ -157,10 +157,10 @@ def _plan(planned: int, now: datetime) -> float:
         ).recurrence
         for number in range(planned)
     ]
-    began = perf_counter()
+    started = perf_counter()
     for recurrence in recurrences:
         recurrence.next_after(now)
-    return perf_counter() - began
+    return perf_counter() - started
 
 
 def _now(gateway: Gateway) -> datetime:
@@ -174,12 +174,12 @@ def _time_idle_ticks(gateway: Gateway) -> list[float]:
     gateway.connection.execute("vacuum (analyze) pgbroker.schedule", prepare=False)
     samples = []
     for _ in range(_IDLE_TICKS):
-        began = perf_counter()
+        started = perf_counter()
         is_due, _ = has_due_schedules(gateway, None)
         if is_due:
             raise BenchError(
                 "A schedule is unexpectedly due. "
                 "Another process is using the benchmark database. Stop it and try again."
             )
-        samples.append(perf_counter() - began)
+        samples.append(perf_counter() - started)
     return samples

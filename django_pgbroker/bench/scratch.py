@@ -16,12 +16,12 @@ from django_pgbroker.bench.handlers import do_nothing, make_arguments
 from django_pgbroker.bench.interrupts import no_interrupts
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.registry import JobType, registry
-from django_pgbroker.runtime.announcer import close_announcer
 from django_pgbroker.runtime.connections import open_gateway
-from django_pgbroker.runtime.new_names import declare_names
+from django_pgbroker.runtime.names import declare_names
+from django_pgbroker.runtime.notifier import close_notifier
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.identifiers import find_job_type_ids, find_queue_ids
-from django_pgbroker.worker.windows import refuse_windows
+from django_pgbroker.store.names import find_job_type_ids, find_queue_ids
+from django_pgbroker.worker.platforms import refuse_windows
 
 QUEUE = "bench"
 SMALL_QUEUE = "bench_small"
@@ -55,7 +55,7 @@ from given
 """
 
 #: Add an open breaker, with 500 pending jobs and the rest already parked.
-_HOLD = """
+_ADD_SUSPENDED = """
 with held as (
     insert into pgbroker.breaker (
         name, job_type_ids, failure_count, failure_share, window_seconds, open_seconds, probe_count, state
@@ -82,13 +82,13 @@ _EMPTY = (
 )
 
 #: migrate syncs the project's schedules, and none of them may become due here.
-_FORGET_SCHEDULES = "truncate pgbroker.schedule, pgbroker.schedule_run restart identity"
+_DELETE_SCHEDULES = "truncate pgbroker.schedule, pgbroker.schedule_run restart identity"
 
-_FORGET_LIMITS = "truncate pgbroker.job_limit, pgbroker.limit_job_type, pgbroker.limit_key"
+_DELETE_LIMITS = "truncate pgbroker.job_limit, pgbroker.limit_job_type, pgbroker.limit_key"
 
 _MAY_CHECKPOINT = "select pg_has_role('pg_checkpoint', 'member')"
 
-_DISMISS = """
+_TERMINATE_SESSIONS = """
 select pg_terminate_backend(pid, 5000) from pg_stat_activity
 where datname = current_database() and pid <> pg_backend_pid() and backend_type = 'client backend'
     and usename = current_user
@@ -115,18 +115,18 @@ def scratch_database(alias: str) -> Iterator[Gateway]:
     refuse_windows()
     if not registry.knows(JOB_TYPE):
         registry.register(JobType(name=JOB_TYPE, handler=do_nothing, queue=QUEUE))
-    with settings_for_bench(), _another_database(alias):
+    with settings_for_bench(), _temporary_database(alias):
         declare_names(alias, [QUEUE, SMALL_QUEUE])
         gateway = open_bench_gateway(alias)
         try:
-            gateway.connection.execute(_FORGET_SCHEDULES, prepare=False)
+            gateway.connection.execute(_DELETE_SCHEDULES, prepare=False)
             yield gateway
         finally:
             gateway.connection.close()
 
 
 @contextmanager
-def _another_database(alias: str) -> Iterator[None]:
+def _temporary_database(alias: str) -> Iterator[None]:
     wrapper = connections[alias]
     name, test_settings = wrapper.settings_dict["NAME"], wrapper.settings_dict["TEST"]
     scratch_name = f"pgbroker_bench_{os.getpid()}"
@@ -136,7 +136,7 @@ def _another_database(alias: str) -> Iterator[None]:
         yield
     finally:
         with no_interrupts():
-            close_announcer(_CLOSE_SECONDS)
+            close_notifier(_CLOSE_SECONDS)
             is_sure_to_exist = wrapper.settings_dict["NAME"] == scratch_name
             with nullcontext() if is_sure_to_exist else suppress(Error):
                 _drop(wrapper, scratch_name, name)
@@ -157,7 +157,7 @@ def _drop(wrapper: BaseDatabaseWrapper, scratch_name: str, name: str) -> None:
     wrapper.close()
     wrapper.settings_dict["NAME"] = scratch_name
     with wrapper.cursor() as cursor:
-        cursor.execute(_DISMISS)
+        cursor.execute(_TERMINATE_SESSIONS)
     wrapper.creation.destroy_test_db(name, verbosity=0)
 
 
@@ -171,7 +171,7 @@ def empty_tables(gateway: Gateway) -> None:
 
 def reset_limits(gateway: Gateway, *, is_fair: bool) -> None:
     """Delete all limits, and set whether the queue is fair. Workers declare their limits when they start."""
-    gateway.connection.execute(_FORGET_LIMITS, prepare=False)
+    gateway.connection.execute(_DELETE_LIMITS, prepare=False)
     gateway.connection.execute("update pgbroker.queue set is_fair = %s where name = %s", [is_fair, QUEUE])
 
 
@@ -188,7 +188,7 @@ def add_jobs(
     gateway: Gateway,
     jobs: int,
     queue: str = QUEUE,
-    tell: Callable[[str], None] = lambda _: None,
+    log: Callable[[str], None] = lambda _: None,
     *,
     job_type: str = JOB_TYPE,
     tenants: Sequence[str] = (DEFAULT_TENANT,),
@@ -209,20 +209,20 @@ def add_jobs(
     for done in range(0, jobs, CHUNK):
         gateway.connection.execute(_SEED, {**params, "jobs": min(CHUNK, jobs - done)}, prepare=False)
         if done and done % 1_000_000 == 0:
-            tell(f"created {done:,} of {jobs:,} jobs")
+            log(f"created {done:,} of {jobs:,} jobs")
 
 
-def hold_back(gateway: Gateway) -> None:
+def add_suspended_jobs(gateway: Gateway) -> None:
     """For each existing job, add a job of another type that is suspended by an open breaker."""
     named = "insert into pgbroker.job_type (name) values (%s) on conflict do nothing"
     gateway.connection.execute(named, [HELD_TYPE], prepare=False)
-    gateway.connection.execute(_HOLD, {"held_type": HELD_TYPE}, prepare=False)
+    gateway.connection.execute(_ADD_SUSPENDED, {"held_type": HELD_TYPE}, prepare=False)
 
 
-def seed(gateway: Gateway, jobs: int, tell: Callable[[str], None] = lambda _: None, **spread: Any) -> None:
+def seed(gateway: Gateway, jobs: int, log: Callable[[str], None] = lambda _: None, **spread: Any) -> None:
     """Empty the tables and insert pending jobs. ``spread`` is passed to ``add_jobs()``."""
     empty_tables(gateway)
-    add_jobs(gateway, jobs, tell=tell, **spread)
+    add_jobs(gateway, jobs, log=log, **spread)
     gateway.connection.execute("analyze pgbroker.job, pgbroker.job_payload", prepare=False)
 
 

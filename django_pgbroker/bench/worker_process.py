@@ -13,7 +13,7 @@ from django.db import connections
 
 from django_pgbroker.bench.handlers import (
     do_nothing,
-    do_nothing_on_the_loop,
+    do_nothing_async,
     make_clock_handler,
     make_failing_handler,
     make_orm_handler,
@@ -23,9 +23,9 @@ from django_pgbroker.bench.handlers import (
 from django_pgbroker.bench.scratch import HELD_TYPE, JOB_TYPE, QUEUE, settings_for_bench
 from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.domain.limits.rules import Concurrency, RateLimit
-from django_pgbroker.maintenance.duties import DUTIES
-from django_pgbroker.maintenance.reindexer import Reindexer
+from django_pgbroker.maintenance.registry import ALL_TASKS
 from django_pgbroker.maintenance.runner import MaintenanceRunner
+from django_pgbroker.maintenance.tables import Reindexer
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.worker.cycle import CycleReport
 from django_pgbroker.worker.health import HealthServer
@@ -37,7 +37,7 @@ from django_pgbroker.worker.worker import Worker
 PROCESS_JOB = "django_pgbroker.bench.process_job"
 
 #: The built-in middleware that the ``middleware`` benchmark enables.
-READY_MIDDLEWARE = [
+BUILT_IN_MIDDLEWARE = [
     "django_pgbroker.middleware.LoggingMiddleware",
     "django_pgbroker.middleware.ConnectionHygieneMiddleware",
     "django_pgbroker.middleware.LocaleMiddleware",
@@ -59,7 +59,7 @@ _HELD_OPTIONS: dict[str, dict[str, Any]] = {
 
 
 @dataclass(frozen=True)
-class Assignment:
+class WorkerConfig:
     """The configuration of a benchmark's worker process.
 
     Args:
@@ -77,81 +77,79 @@ class Assignment:
     handler: str = "noop"
     concurrency: int = 10
     listens: bool = True
-    has_duties: bool = False
-    tells_claims: bool = False
+    runs_maintenance: bool = False
+    reports_claims: bool = False
     role: str | None = None
     metrics_port: int | None = None
 
 
-def run_worker(assignment: Assignment, pipe: connection.Connection) -> None:
+def run_worker(config: WorkerConfig, pipe: connection.Connection) -> None:
     """Run a worker until it receives SIGTERM or the parent process exits. ``pipe`` leads to the parent."""
     threading.Thread(target=_die_with_parent, daemon=True).start()
     django.setup()
-    connections[assignment.alias].settings_dict["NAME"] = assignment.database
-    if assignment.role:
-        connections[assignment.alias].settings_dict["OPTIONS"]["assume_role"] = assignment.role
-    _register(assignment, pipe)
-    middleware = READY_MIDDLEWARE if assignment.handler == "middleware" else []
-    with settings_for_bench(LISTEN=assignment.listens, MIDDLEWARE=middleware, TENANCY=bool(assignment.role)):
-        options = WorkerOptions((QueueShare(QUEUE),), assignment.concurrency, database=assignment.alias)
-        worker = TellingWorker(options, pipe.send) if assignment.tells_claims else Worker(options)
+    connections[config.alias].settings_dict["NAME"] = config.database
+    if config.role:
+        connections[config.alias].settings_dict["OPTIONS"]["assume_role"] = config.role
+    _register(config, pipe)
+    middleware = BUILT_IN_MIDDLEWARE if config.handler == "middleware" else []
+    with settings_for_bench(LISTEN=config.listens, MIDDLEWARE=middleware, TENANCY=bool(config.role)):
+        options = WorkerOptions((QueueShare(QUEUE),), config.concurrency, database=config.alias)
+        worker = ReportingWorker(options, pipe.send) if config.reports_claims else Worker(options)
         with worker.stopping.on_signals():
-            _run(worker, assignment)
+            _run(worker, config)
 
 
-class TellingWorker(Worker):
+class ReportingWorker(Worker):
     """A worker that passes the server's duration of each successful claim to a callback, in seconds."""
 
-    def __init__(self, options: WorkerOptions, tell: Callable[[float], None]) -> None:
+    def __init__(self, options: WorkerOptions, report_claim: Callable[[float], None]) -> None:
         super().__init__(options)
-        self._tell_claim = tell
+        self._report_claim = report_claim
 
-    def _note_cycle(self, session: Session, report: CycleReport, recorded: Sequence[Any]) -> None:
+    def _after_cycle(self, session: Session, report: CycleReport, recorded: Sequence[Any]) -> None:
         for found in report.found:
             if found.claims:
-                self._tell_claim(max(claim.claim_seconds for claim in found.claims))
-        super()._note_cycle(session, report, recorded)
+                self._report_claim(max(claim.claim_seconds for claim in found.claims))
+        super()._after_cycle(session, report, recorded)
 
 
-def _run(worker: Worker, assignment: Assignment) -> None:
+def _run(worker: Worker, config: WorkerConfig) -> None:
     """Run the worker as ``pgbroker_worker`` does."""
-    ended = threading.Event()
-    duties = [duty for duty in DUTIES if duty is not Reindexer]  # Results must not depend on the hour.
-    runner = MaintenanceRunner(assignment.alias, duties, ended, label=worker.options.name)
-    if assignment.has_duties:
+    finished = threading.Event()
+    tasks = [task for task in ALL_TASKS if task is not Reindexer]  # Results must not depend on the hour.
+    runner = MaintenanceRunner(config.alias, tasks, finished, label=worker.options.name)
+    if config.runs_maintenance:
         runner.start()
-    if assignment.metrics_port:
+    if config.metrics_port:
         from django_pgbroker.metrics.exporter import Exporter  # noqa: PLC0415
 
-        exporter = Exporter(assignment.alias, elects=True, claims=worker.claim_stats, runner=runner)
-        HealthServer(worker.health, "127.0.0.1", assignment.metrics_port, {"/metrics": exporter.metrics}).start()
+        exporter = Exporter(config.alias, elects=True, claims=worker.claim_stats, runner=runner)
+        HealthServer(worker.health, "127.0.0.1", config.metrics_port, {"/metrics": exporter.metrics}).start()
     try:
         worker.run()
     finally:
-        ended.set()
-        if assignment.has_duties:
+        finished.set()
+        if config.runs_maintenance:
             runner.join()
 
 
-def _register(assignment: Assignment, pipe: connection.Connection) -> None:
+def _register(config: WorkerConfig, pipe: connection.Connection) -> None:
     for job_type in registry.all():
         if job_type.limits:
             # The baselines run without any limit, including the project's own.
             registry.forget(job_type.name)
-    if assignment.handler == "process":
+    if config.handler == "process":
         import_module(PROCESS_JOB)
         return
-    handler = _make_handler(assignment, pipe)
-    if assignment.handler in _HELD_OPTIONS:
-        registry.register(
-            JobType(name=HELD_TYPE, handler=work_briefly, queue=QUEUE, **_HELD_OPTIONS[assignment.handler])
-        )
-    options = _OPTIONS.get(assignment.handler, {})
+    handler = _make_handler(config, pipe)
+    if config.handler in _HELD_OPTIONS:
+        registry.register(JobType(name=HELD_TYPE, handler=work_briefly, queue=QUEUE, **_HELD_OPTIONS[config.handler]))
+    options = _OPTIONS.get(config.handler, {})
     registry.register(JobType(name=JOB_TYPE, handler=handler, queue=QUEUE, retry_policy=Constant(0), **options))
 
 
-def _make_handler(assignment: Assignment, pipe: connection.Connection) -> Callable[..., Any]:
-    match assignment.handler:
+def _make_handler(config: WorkerConfig, pipe: connection.Connection) -> Callable[..., Any]:
+    match config.handler:
         case "clock":
             return make_clock_handler(pipe)
         case "tenant" | "full-key" | "parked":
@@ -159,9 +157,9 @@ def _make_handler(assignment: Assignment, pipe: connection.Connection) -> Callab
         case "failing":
             return make_failing_handler()
         case "orm" | "atomic":
-            return make_orm_handler(assignment.alias)
+            return make_orm_handler(config.alias)
         case "async":
-            return do_nothing_on_the_loop
+            return do_nothing_async
     return do_nothing
 
 

@@ -6,18 +6,16 @@ from functools import cached_property
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
-from django_pgbroker.domain.failures.classification import ErrorRules, read_error_rules
-from django_pgbroker.domain.failures.error_classes import ErrorName
+from django_pgbroker.domain.failures.classification import ErrorName, ErrorRules, read_error_rules
 from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT, TenantSettings
 from django_pgbroker.domain.names import OUTBOX_QUEUE, find_route
-from django_pgbroker.domain.options import read_number
-from django_pgbroker.domain.queue_databases import id_range_of
-from django_pgbroker.domain.queue_settings import MAX_AGEING_SECONDS, QueueSettings
+from django_pgbroker.domain.queue_settings import MAX_AGEING_SECONDS, QueueSettings, id_range_of
 from django_pgbroker.domain.retention import MAX_DAYS, RetentionPolicy
+from django_pgbroker.domain.validation import parse_id
 
 if TYPE_CHECKING:
     from django_pgbroker.domain.destinations import Destination
-    from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule
+    from django_pgbroker.domain.schedules.declared import DeclaredSchedule
 
 MAX_TIMEOUT_SECONDS = 30 * 24 * 3600
 #: An open transaction holds back VACUUM.
@@ -342,7 +340,7 @@ class Settings:
 
     def database_of_id(self, row_id: object) -> str:
         """Return the alias of the database that issued a job ID or run group ID."""
-        number = (read_number(row_id) if isinstance(row_id, int | str) else None) or 0
+        number = (parse_id(row_id) if isinstance(row_id, int | str) else None) or 0
         return next((alias for alias in self.databases[1:] if number in id_range_of(alias)), self.database)
 
     def is_pooled(self, alias: str) -> bool:

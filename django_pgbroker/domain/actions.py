@@ -6,16 +6,15 @@ The order of the declarations is the order of ``Meta.permissions``, so changing 
 from dataclasses import replace
 from typing import Any
 
-from django_pgbroker.domain.action import Action, Kind, Parameter
-from django_pgbroker.domain.failures.breaker_states import BreakerState
+from django_pgbroker.domain.action_types import Action, Kind, Parameter, Role
+from django_pgbroker.domain.failures.breakers import BreakerState
+from django_pgbroker.domain.formatting import gettext_noop as _
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.limits.rules import MAX_RATE, MAX_RUNNING, MAX_WEIGHT, LimitKind
 from django_pgbroker.domain.names import DEFAULT_TENANT
-from django_pgbroker.domain.options import MAX_TEXT_LENGTH
 from django_pgbroker.domain.queue_settings import MAX_AGEING_SECONDS
-from django_pgbroker.domain.roles import Role
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.translation import gettext_noop as _
+from django_pgbroker.domain.validation import MAX_TEXT_LENGTH
 
 MAX_NOTE_LENGTH = 2_000
 
@@ -49,7 +48,7 @@ _KEEP_ATTEMPTS = Parameter(
 
 CANCEL_JOB = Action(
     "job.cancel", _("Cancel"), _("cancelled"), "cancel_job", Role.OPERATOR,
-    function=f"{_OPERATIONS}.job_verbs.cancel_jobs", states=_WAITING | {JobState.RUNNING},
+    function=f"{_OPERATIONS}.actions.jobs.cancel_jobs", states=_WAITING | {JobState.RUNNING},
     title=_("Cancel %(target)s"), prompt=_("Are you sure you want to cancel %(target)s?"),
     consequence=_("Waiting jobs are cancelled immediately. Running jobs are asked to stop."),
     needs_reason=True, tone="danger",
@@ -57,13 +56,13 @@ CANCEL_JOB = Action(
 )
 RUN_JOB_NOW = Action(
     "job.run_now", _("Run now"), _("queued to run now"), "run_job_now", Role.OPERATOR,
-    function=f"{_OPERATIONS}.job_verbs.run_jobs_now", states=frozenset({JobState.SCHEDULED}),
+    function=f"{_OPERATIONS}.actions.jobs.run_jobs_now", states=frozenset({JobState.SCHEDULED}),
     title=_("Run %(target)s now"), prompt=_("Are you sure you want to run %(target)s now?"),
     help="Make scheduled jobs due now.", examples="--queue mail --yes",
 )
 RETRY_JOB = Action(
     "job.retry", _("Retry now"), _("queued for retry"), "retry_job", Role.OPERATOR,
-    function=f"{_OPERATIONS}.job_verbs.retry_jobs", states=_FAILED | {JobState.SCHEDULED},
+    function=f"{_OPERATIONS}.actions.jobs.retry_jobs", states=_FAILED | {JobState.SCHEDULED},
     # Selecting dead letters with a filter requires the permission to redrive.
     by_filter=frozenset({JobState.SCHEDULED}),
     title=_("Retry %(target)s now"), prompt=_("Are you sure you want to retry %(target)s now?"),
@@ -74,7 +73,7 @@ RETRY_JOB = Action(
 )
 POSTPONE_JOB = Action(
     "job.postpone", _("Postpone"), _("postponed"), "postpone_job", Role.OPERATOR,
-    function=f"{_OPERATIONS}.job_verbs.postpone_jobs", states=frozenset({JobState.PENDING, JobState.SCHEDULED}),
+    function=f"{_OPERATIONS}.actions.jobs.postpone_jobs", states=frozenset({JobState.PENDING, JobState.SCHEDULED}),
     parameters=(Parameter("until", Kind.START, help="Don't run the jobs before this time.", required=True),),
     title=_("Postpone %(target)s"),
     help="Postpone jobs. Jobs that would expire first are refused.",
@@ -82,7 +81,7 @@ POSTPONE_JOB = Action(
 )
 SET_JOB_PRIORITY = Action(
     "job.set_priority", _("Change priority"), _("reprioritized"), "set_job_priority", Role.OPERATOR,
-    function=f"{_OPERATIONS}.job_verbs.set_job_priorities", states=_WAITING,
+    function=f"{_OPERATIONS}.actions.jobs.set_job_priorities", states=_WAITING,
     parameters=(Parameter(
         "priority", Kind.PRIORITY, _("Priority"),
         _("From -100 to 100, or a named level. Jobs with a higher priority run first."), flag="--to", required=True,
@@ -93,7 +92,7 @@ SET_JOB_PRIORITY = Action(
 )
 MOVE_JOB = Action(
     "job.move", _("Move to queue"), _("moved"), "move_job", Role.OPERATOR,
-    function=f"{_OPERATIONS}.job_verbs.move_jobs", states=_WAITING,
+    function=f"{_OPERATIONS}.actions.jobs.move_jobs", states=_WAITING,
     parameters=(Parameter(
         "queue", Kind.QUEUE, _("Queue"), _("The existing queue to move the jobs to."), flag="--to", required=True,
     ),),
@@ -102,7 +101,7 @@ MOVE_JOB = Action(
 )
 RELEASE_JOB = Action(
     "job.release", _("Release"), _("released"), "release_job", Role.OPERATOR,
-    function=f"{_OPERATIONS}.job_verbs.release_jobs", states=frozenset({JobState.PARKED, JobState.BLOCKED}),
+    function=f"{_OPERATIONS}.actions.jobs.release_jobs", states=frozenset({JobState.PARKED, JobState.BLOCKED}),
     # Releasing a blocked job drops its dependencies, so blocked jobs must be selected by ID.
     by_filter=frozenset({JobState.PARKED}),
     title=_("Release %(target)s"), prompt=_("Are you sure you want to release %(target)s?"),
@@ -116,14 +115,14 @@ RELEASE_JOB = Action(
 )
 EDIT_JOB = Action(
     "job.edit", _("Edit arguments"), _("edited"), "edit_job", Role.ADMIN,
-    function=f"{_OPERATIONS}.job_verbs.edit_job", states=_WAITING | {JobState.DEAD}, by_filter=_NONE,
+    function=f"{_OPERATIONS}.actions.jobs.edit_job", states=_WAITING | {JobState.DEAD}, by_filter=_NONE,
     parameters=(replace(_ARGUMENTS, required=True),),
     help="Replace the arguments of a waiting or dead job. If they change, its saved steps run again.",
     examples="4711 --arguments '{\"order_id\": 8}'",
 )
 CLONE_JOB = Action(
     "job.clone", _("Clone"), _("cloned"), "clone_job", Role.ADMIN,
-    function=f"{_OPERATIONS}.job_verbs.clone_job", states=frozenset(JobState), by_filter=_NONE,
+    function=f"{_OPERATIONS}.actions.jobs.clone_job", states=frozenset(JobState), by_filter=_NONE,
     parameters=(
         Parameter("queue", Kind.QUEUE, help="Enqueue the copy in this queue instead of the original's."),
         Parameter("priority", Kind.PRIORITY, help="Give the copy this priority instead of the original's."),
@@ -133,14 +132,14 @@ CLONE_JOB = Action(
 )
 REVEAL_JOB = Action(
     "job.reveal", _("Reveal arguments"), _("revealed"), "reveal_job", Role.ADMIN,
-    function=f"{_OPERATIONS}.reveal.reveal_job", needs_reason=True,
+    function=f"{_OPERATIONS}.actions.reveal.reveal_job", needs_reason=True,
     help="Print a job's sensitive arguments, and record that in the audit log.", examples="4711 --reason 'ticket 812'",
 )
 #: The audit name for ``pgbroker_reencrypt``.
 REENCRYPT_JOB = Action("job.reencrypt", _("Re-encrypt"), _("re-encrypted"), "edit_job", Role.ADMIN)
 ENQUEUE_JOB = Action(
     "job.enqueue", _("Enqueue"), _("enqueued"), "enqueue_job", Role.ADMIN,
-    function=f"{_OPERATIONS}.enqueue_by_hand.enqueue_by_name",
+    function=f"{_OPERATIONS}.enqueue.manual.enqueue_manually",
     parameters=(
         replace(_ARGUMENTS, default={}),
         Parameter("queue", Kind.QUEUE, help="Use this queue instead of the job type's."),
@@ -158,7 +157,7 @@ ENQUEUE_JOB = Action(
 #: Has its own command, ``pgbroker_redrive``.
 REDRIVE_JOB = Action(
     "job.redrive", _("Redrive"), _("redriven"), "redrive_job", Role.ADMIN,
-    function=f"{_OPERATIONS}.job_verbs.redrive_jobs", states=_FAILED,
+    function=f"{_OPERATIONS}.actions.jobs.redrive_jobs", states=_FAILED,
     parameters=(_KEEP_ATTEMPTS, Parameter(
         "per_second", Kind.NUMBER, _("Maximum jobs per second"),
         _("Limit the rate, which can be a fraction. A rate-limited redrive runs as a background job."),
@@ -169,7 +168,7 @@ REDRIVE_JOB = Action(
 )
 DISCARD_JOB = Action(
     "job.discard", _("Discard"), _("discarded"), "discard_job", Role.ADMIN,
-    function=f"{_OPERATIONS}.job_verbs.discard_jobs", states=frozenset({JobState.DEAD}),
+    function=f"{_OPERATIONS}.actions.jobs.discard_jobs", states=frozenset({JobState.DEAD}),
     title=_("Discard %(target)s"), prompt=_("Are you sure you want to discard %(target)s?"),
     consequence=_("Discarded jobs are marked as cancelled and are deleted when their retention period ends."),
     needs_reason=True, tone="danger",
@@ -181,7 +180,8 @@ DISCARD_JOB = Action(
 
 PAUSE_QUEUE = Action(
     "queue.pause", _("Pause"), _("paused"), "pause_queue", Role.OPERATOR,
-    function=f"{_OPERATIONS}.queues.pause_queue", unchanged=_("%(target)s is already paused with these options."),
+    function=f"{_OPERATIONS}.actions.queues.pause_queue",
+    unchanged=_("%(target)s is already paused with these options."),
     parameters=(Parameter(
         "until", Kind.TIME, _("Resume automatically at"), _("When to resume. By default, the queue stays paused."),
     ),),
@@ -192,13 +192,14 @@ PAUSE_QUEUE = Action(
 )
 RESUME_QUEUE = Action(
     "queue.resume", _("Resume"), _("resumed"), "pause_queue", Role.OPERATOR,
-    function=f"{_OPERATIONS}.queues.resume_queue", unchanged=_("%(target)s is not paused."),
+    function=f"{_OPERATIONS}.actions.queues.resume_queue", unchanged=_("%(target)s is not paused."),
     title=_("Resume %(target)s"), condition=lambda queue: queue.is_paused,
     help="Resume a paused queue.", examples="mail",
 )
 SET_QUEUE = Action(
     "queue.set", _("Change settings"), _("changed"), "set_queue", Role.ADMIN,
-    function=f"{_OPERATIONS}.queues.set_queue", admin_function=f"{_OPERATIONS}.reorder_job.set_queue_in_background",
+    function=f"{_OPERATIONS}.actions.queues.set_queue",
+    admin_function=f"{_OPERATIONS}.actions.queues.set_queue_in_background",
     parameters=(Parameter(
         "ageing_seconds", Kind.INTEGER, _("Ageing interval in seconds"),
         _("Waiting this many seconds counts as one priority level. Use 0 to ignore priorities and run the oldest job "
@@ -212,7 +213,7 @@ SET_QUEUE = Action(
 )
 PURGE_QUEUE = Action(
     "queue.purge", _("Purge"), _("purged"), "purge_queue", Role.ADMIN,
-    function=f"{_OPERATIONS}.job_verbs.purge_queue", states=frozenset({JobState.PENDING}),
+    function=f"{_OPERATIONS}.actions.jobs.purge_queue", states=frozenset({JobState.PENDING}),
     title=_("Purge %(target)s"), prompt=_("Are you sure you want to purge %(target)s?"),
     consequence=_(
         "All pending jobs in the queue are cancelled. Scheduled, blocked, parked and running jobs are not affected."
@@ -230,7 +231,7 @@ _WORKER_QUEUE = Parameter(
 
 DRAIN_WORKER = Action(
     "worker.drain", _("Drain"), _("asked to drain"), "drain_worker", Role.OPERATOR,
-    function=f"{_OPERATIONS}.workers.drain_worker",
+    function=f"{_OPERATIONS}.actions.workers.drain_worker",
     title=_("Drain %(target)s"), prompt=_("Are you sure you want to drain %(target)s?"),
     consequence=_("The worker stops claiming jobs, finishes its running jobs and exits."),
     condition=_accepts_jobs, tone="caution",
@@ -238,7 +239,7 @@ DRAIN_WORKER = Action(
 )
 STOP_WORKER = Action(
     "worker.stop", _("Stop"), _("asked to stop"), "stop_worker", Role.ADMIN,
-    function=f"{_OPERATIONS}.workers.stop_worker",
+    function=f"{_OPERATIONS}.actions.workers.stop_worker",
     title=_("Stop %(target)s"), prompt=_("Are you sure you want to stop %(target)s?"),
     consequence=_(
         "Its running jobs are interrupted and run again on another worker. This does not count as an attempt."
@@ -250,7 +251,7 @@ STOP_WORKER = Action(
 )
 RESIZE_WORKER = Action(
     "worker.resize", _("Resize"), _("asked to resize"), "resize_worker", Role.OPERATOR,
-    function=f"{_OPERATIONS}.workers.resize_worker",
+    function=f"{_OPERATIONS}.actions.workers.resize_worker",
     parameters=(Parameter(
         "concurrency", Kind.INTEGER, _("Concurrency"),
         _("The number of jobs to run at once. Applies to threads, or to async tasks if the worker has no threads, or "
@@ -264,7 +265,7 @@ RESIZE_WORKER = Action(
 )
 PAUSE_ON_WORKER = Action(
     "worker.pause_queue", _("Pause queue"), _("asked to pause the queue"), "pause_queue_on_worker", Role.OPERATOR,
-    function=f"{_OPERATIONS}.workers.pause_queue_on_worker",
+    function=f"{_OPERATIONS}.actions.workers.pause_queue_on_worker",
     parameters=(replace(_WORKER_QUEUE, choices=_active_queues),),
     title=_("Pause a queue on %(target)s"), consequence=_("Other workers continue to process the queue."),
     condition=lambda worker: _accepts_jobs(worker) and bool(_active_queues(worker)),
@@ -273,7 +274,7 @@ PAUSE_ON_WORKER = Action(
 )
 RESUME_ON_WORKER = Action(
     "worker.resume_queue", _("Resume queue"), _("asked to resume the queue"), "pause_queue_on_worker", Role.OPERATOR,
-    function=f"{_OPERATIONS}.workers.resume_queue_on_worker",
+    function=f"{_OPERATIONS}.actions.workers.resume_queue_on_worker",
     parameters=(replace(_WORKER_QUEUE, choices=lambda worker: worker.paused_queues),),
     title=_("Resume a queue on %(target)s"),
     condition=lambda worker: _accepts_jobs(worker) and bool(worker.paused_queues),
@@ -322,7 +323,7 @@ CLOSE_BREAKER = Action(
 
 SET_LIMIT = Action(
     "limit.set", _("Set"), _("set"), "set_limit", Role.OPERATOR,
-    function=f"{_OPERATIONS}.limits.changes.set_limit", unchanged=_("%(target)s already has these values."),
+    function=f"{_OPERATIONS}.limits.actions.set_limit", unchanged=_("%(target)s already has these values."),
     parameters=(
         Parameter(
             "concurrency", Kind.INTEGER, _("Concurrency"),
@@ -352,7 +353,7 @@ SET_LIMIT = Action(
 )
 RESET_LIMIT = Action(
     "limit.reset", _("Reset"), _("reset"), "set_limit", Role.OPERATOR,
-    function=f"{_OPERATIONS}.limits.changes.reset_limit", unchanged=_("%(target)s is not overridden."),
+    function=f"{_OPERATIONS}.limits.actions.reset_limit", unchanged=_("%(target)s is not overridden."),
     parameters=(Parameter(
         "kind", Kind.NAME, _("Kind"), _("The value to reset: concurrency, rate or weight."),
         choices=lambda limit: [LimitKind(limit.kind).label],
@@ -436,7 +437,7 @@ RELEASE_ERROR = Action(
 
 CANCEL_GROUP = Action(
     "run_group.cancel", _("Cancel"), _("cancelled"), "cancel_run_group", Role.OPERATOR,
-    function=f"{_OPERATIONS}.workflows.group_verbs.cancel_group", states=CANCEL_JOB.states, by_filter=_NONE,
+    function=f"{_OPERATIONS}.workflows.group_actions.cancel_group", states=CANCEL_JOB.states, by_filter=_NONE,
     title=_("Cancel %(target)s"), prompt=_("Are you sure you want to cancel %(target)s?"),
     consequence=_(
         "Waiting jobs are cancelled immediately, running jobs are asked to stop, and no more jobs can be added. If the "
@@ -448,7 +449,7 @@ CANCEL_GROUP = Action(
 )
 REDRIVE_GROUP = Action(
     "run_group.redrive", _("Redrive"), _("redriven"), "redrive_run_group", Role.ADMIN,
-    function=f"{_OPERATIONS}.workflows.group_verbs.redrive_group", states=_FAILED, by_filter=_NONE,
+    function=f"{_OPERATIONS}.workflows.group_actions.redrive_group", states=_FAILED, by_filter=_NONE,
     parameters=(_KEEP_ATTEMPTS,),
     title=_("Redrive %(target)s"), prompt=_("Are you sure you want to redrive %(target)s?"),
     consequence=_("Its dead, cancelled and expired jobs return to their queues, including those in nested groups."),
@@ -458,7 +459,7 @@ REDRIVE_GROUP = Action(
 )
 SEAL_GROUP = Action(
     "run_group.seal", _("Seal"), _("sealed"), "seal_run_group", Role.OPERATOR,
-    function=f"{_OPERATIONS}.workflows.group_verbs.seal_group", unchanged=_("%(target)s is already sealed."),
+    function=f"{_OPERATIONS}.workflows.group_actions.seal_group", unchanged=_("%(target)s is already sealed."),
     title=_("Seal %(target)s"),
     consequence=_("No more jobs can be added to a sealed run group, which allows it to finish."),
     condition=lambda group: group.sealed_at is None, is_primary=True,
@@ -490,20 +491,20 @@ SEND_SIGNAL = Action(
 
 CREATE_SCHEDULE = Action(
     "schedule.create", _("Create"), _("created"), "edit_schedule", Role.ADMIN,
-    function=f"{_OPERATIONS}.schedules.schedule_verbs.create_schedule",
+    function=f"{_OPERATIONS}.schedules.actions.create_schedule",
     help="Create a schedule, starting from now.",
     examples="nightly-report --job shop.report --cron '0 7 * * mon-fri' --tz Europe/Berlin",
 )
 EDIT_SCHEDULE = Action(
     "schedule.edit", _("Edit"), _("edited"), "edit_schedule", Role.ADMIN,
-    function=f"{_OPERATIONS}.schedules.schedule_verbs.edit_schedule",
+    function=f"{_OPERATIONS}.schedules.actions.edit_schedule",
     unchanged=_("%(target)s already has this definition."),
     help="Change a schedule. Options you omit keep their values. A new timing applies from now.",
     examples="nightly-report --cron '0 8 * * *'",
 )
 ENABLE_SCHEDULE = Action(
     "schedule.enable", _("Enable"), _("enabled"), "toggle_schedule", Role.OPERATOR,
-    function=f"{_OPERATIONS}.schedules.schedule_verbs.enable_schedule", unchanged=_("%(target)s is already enabled."),
+    function=f"{_OPERATIONS}.schedules.actions.enable_schedule", unchanged=_("%(target)s is already enabled."),
     title=_("Enable %(target)s"), prompt=_("Are you sure you want to enable %(target)s?"),
     consequence=_("Occurrences that were due while a schedule was disabled are not run."),
     condition=lambda schedule: not schedule.is_enabled and schedule.removed_at is None, is_bulk=True,
@@ -511,7 +512,7 @@ ENABLE_SCHEDULE = Action(
 )
 DISABLE_SCHEDULE = Action(
     "schedule.disable", _("Disable"), _("disabled"), "toggle_schedule", Role.OPERATOR,
-    function=f"{_OPERATIONS}.schedules.schedule_verbs.disable_schedule", unchanged=_("%(target)s is already disabled."),
+    function=f"{_OPERATIONS}.schedules.actions.disable_schedule", unchanged=_("%(target)s is already disabled."),
     title=_("Disable %(target)s"), prompt=_("Are you sure you want to disable %(target)s?"),
     consequence=_("A disabled schedule creates no occurrences. Jobs that it has already created are not affected."),
     condition=lambda schedule: schedule.is_enabled, needs_reason=True, is_bulk=True,
@@ -519,7 +520,7 @@ DISABLE_SCHEDULE = Action(
 )
 RUN_SCHEDULE = Action(
     "schedule.run_now", _("Run now"), _("triggered"), "run_schedule_now", Role.OPERATOR,
-    function=f"{_OPERATIONS}.schedules.schedule_runs.run_schedule_now",
+    function=f"{_OPERATIONS}.schedules.manual_runs.run_schedule_now",
     title=_("Run %(target)s now"), prompt=_("Are you sure you want to run %(target)s now?"),
     consequence=_("Each schedule runs once immediately. Its regular run times do not change."),
     is_primary=True, is_bulk=True,
@@ -527,13 +528,13 @@ RUN_SCHEDULE = Action(
 )
 BACKFILL_SCHEDULE = Action(
     "schedule.backfill", _("Backfill"), _("backfilled"), "backfill_schedule", Role.ADMIN,
-    function=f"{_OPERATIONS}.schedules.schedule_runs.backfill_schedule",
+    function=f"{_OPERATIONS}.schedules.manual_runs.backfill_schedule",
     help="Create the missing occurrences in a past time range. Either all are created or none.",
     examples="nightly-report --from 2026-11-01T00:00Z --to 2026-11-08T00:00Z --dry-run",
 )
 DELETE_SCHEDULE = Action(
     "schedule.delete", _("Delete"), _("deleted"), "edit_schedule", Role.ADMIN,
-    function=f"{_OPERATIONS}.schedules.schedule_verbs.delete_schedule",
+    function=f"{_OPERATIONS}.schedules.actions.delete_schedule",
     title=_("Delete %(target)s"), prompt=_("Are you sure you want to delete %(target)s?"),
     consequence=_(
         "The schedule is deleted now and its history is removed later. Jobs and run groups that it created are kept."

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple, Union, get_args, get_origin
 
 from django_pgbroker.domain.errors import ConfigurationError, InvalidArguments, show_value
+from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.options import OPTION_NAMES
 from django_pgbroker.domain.payload import RESERVED_KEYS
-from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.typed.annotations import is_typed
 from django_pgbroker.domain.wrappers import find_parameters, inspect_signature
 
@@ -54,7 +54,7 @@ class HandlerSignature:
 
     parameters: tuple[Parameter, ...]
     positional: tuple[str, ...]
-    is_open: bool
+    accepts_kwargs: bool
     takes_context: bool
     other_annotations: tuple[tuple[str, object], ...] = ()
 
@@ -62,7 +62,7 @@ class HandlerSignature:
     def names(self) -> list[str]:
         return [parameter.name for parameter in self.parameters]
 
-    def find_misfit(self, arguments: Mapping[str, object]) -> str | None:
+    def find_mismatch(self, arguments: Mapping[str, object]) -> str | None:
         """Describe a missing or unexpected argument. Return ``None`` if there is none."""
         known = 0
         for name, is_required, _, _ in self.parameters:
@@ -70,13 +70,13 @@ class HandlerSignature:
                 known += 1
             elif is_required:
                 return f"The required argument {name!r} is missing."
-        if known == len(arguments) or self.is_open:
+        if known == len(arguments) or self.accepts_kwargs:
             return None
         return f"The handler has no parameter {show_value(min(arguments.keys() - self.names))}."
 
 
 #: The signature of a handler that accepts any keyword arguments.
-ANY_ARGUMENTS = HandlerSignature(parameters=(), positional=(), is_open=True, takes_context=False)
+ANY_ARGUMENTS = HandlerSignature(parameters=(), positional=(), accepts_kwargs=True, takes_context=False)
 
 
 def read_signature(handler: Callable[..., Any]) -> HandlerSignature:
@@ -86,7 +86,7 @@ def read_signature(handler: Callable[..., Any]) -> HandlerSignature:
         ConfigurationError: The signature can't be inspected, or a parameter can't be passed by keyword.
     """
     try:
-        parameters, returned = find_parameters(handler), inspect_signature(handler).return_annotation
+        parameters, return_annotation = find_parameters(handler), inspect_signature(handler).return_annotation
     except (TypeError, ValueError) as error:
         raise ConfigurationError(
             f"Could not read the signature of {handler!r}: {error}. Wrap it in a function."
@@ -107,10 +107,10 @@ def read_signature(handler: Callable[..., Any]) -> HandlerSignature:
             for each in named
         ),
         positional=tuple(each.name for each in named if each.kind is not each.KEYWORD_ONLY),
-        is_open=len(named) < len(given),
+        accepts_kwargs=len(named) < len(given),
         takes_context=len(given) < len(parameters),
         other_annotations=(
-            ("return", returned),
+            ("return", return_annotation),
             *(("**", each.annotation) for each in given if each.kind is each.VAR_KEYWORD),
         ),
     )
@@ -143,21 +143,21 @@ def bind_arguments(
             known += 1
             _check_argument(job_type, parameter, bound[parameter.name])
         elif parameter.is_required:
-            _check_strangers(job_type, signature, bound)
+            _check_unknown_arguments(job_type, signature, bound)
             raise InvalidArguments(job_type, parameter.name, MISSING)
     if known < len(bound):
-        _check_strangers(job_type, signature, bound)
+        _check_unknown_arguments(job_type, signature, bound)
     return bound
 
 
-def _check_strangers(job_type: str, signature: HandlerSignature, bound: Mapping[str, object]) -> None:
+def _check_unknown_arguments(job_type: str, signature: HandlerSignature, bound: Mapping[str, object]) -> None:
     names = signature.names
     for name in bound:
-        if name not in names and not signature.is_open:
-            raise InvalidArguments(job_type, str(name), _describe_stranger(str(name), names))
+        if name not in names and not signature.accepts_kwargs:
+            raise InvalidArguments(job_type, str(name), _describe_unknown_argument(str(name), names))
 
 
-def _describe_stranger(name: str, named: Sequence[str]) -> str:
+def _describe_unknown_argument(name: str, named: Sequence[str]) -> str:
     if name in OPTION_NAMES:
         return (
             f"The handler has no such parameter. To set the job option, use .using({name}=...).enqueue(...) "
@@ -170,17 +170,17 @@ def _check_argument(job_type: str, parameter: Parameter, value: object) -> None:
     if (
         type(value) is not parameter.annotation
         and type(value) is not Encrypted
-        and not _fits(value, parameter.annotation)
+        and not _matches_annotation(value, parameter.annotation)
     ):
-        wanted = inspect.formatannotation(parameter.annotation)
-        raise InvalidArguments(job_type, parameter.name, f"Expected {wanted}, got {type(value).__name__}.")
+        expected = inspect.formatannotation(parameter.annotation)
+        raise InvalidArguments(job_type, parameter.name, f"Expected {expected}, got {type(value).__name__}.")
 
 
-def _fits(value: object, annotation: object) -> bool:
+def _matches_annotation(value: object, annotation: object) -> bool:
     """Return whether a value matches an annotation. Only JSON types are checked here."""
     origin = get_origin(annotation)
     if origin in (Union, types.UnionType):
-        return any(_fits(value, part) for part in get_args(annotation))
+        return any(_matches_annotation(value, part) for part in get_args(annotation))
     if origin is Literal:
         return value in get_args(annotation)
     kind = type(None) if annotation is None else origin or annotation

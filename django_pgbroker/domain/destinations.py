@@ -12,8 +12,8 @@ from urllib.parse import SplitResult, parse_qsl, unquote, urlsplit
 
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName
 from django_pgbroker.domain.names import check_queue_name, suggest
-from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.redaction import Secrets, find_secret_options
+from django_pgbroker.domain.validation import plain
 
 MAX_TIMEOUT_SECONDS = 60
 _MIN_SECRET_BYTES = 24

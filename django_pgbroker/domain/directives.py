@@ -4,7 +4,7 @@ from datetime import UTC, datetime, timedelta
 from typing import TypeGuard
 
 from django_pgbroker.domain.errors import show_value
-from django_pgbroker.domain.plain import plain
+from django_pgbroker.domain.validation import plain
 
 _MIN_SNOOZE_SECONDS = 1
 
@@ -39,7 +39,7 @@ class Retry(Directive):
 
     def __init__(self, after: float | timedelta | None = None, reason: object = "") -> None:
         super().__init__(reason)
-        if after is not None and not _is_wait(after, 0):
+        if after is not None and not _is_valid_delay(after, 0):
             raise ValueError(
                 "Retry(after=...) must be a non-negative number of seconds, a timedelta or None, got "
                 f"{show_value(after)}."
@@ -75,7 +75,7 @@ class Snooze(Directive):
             if seconds is not None:
                 raise ValueError("Snooze() accepts either seconds or until, not both.")
             seconds = _read_until(until)
-        if not _is_wait(seconds, _MIN_SNOOZE_SECONDS):
+        if not _is_valid_delay(seconds, _MIN_SNOOZE_SECONDS):
             raise ValueError(
                 f"Snooze() requires a number of seconds or a timedelta of at least 1 second, got {show_value(seconds)}."
             )
@@ -108,9 +108,9 @@ class TransactionEnded(Discard):
         )
 
 
-def _is_wait(value: object, least_seconds: float) -> TypeGuard[float | timedelta]:
+def _is_valid_delay(value: object, min_seconds: float) -> TypeGuard[float | timedelta]:
     seconds = value.total_seconds() if isinstance(value, timedelta) else value
-    return isinstance(seconds, int | float) and not isinstance(seconds, bool) and seconds >= least_seconds
+    return isinstance(seconds, int | float) and not isinstance(seconds, bool) and seconds >= min_seconds
 
 
 def _read_until(until: object) -> float:

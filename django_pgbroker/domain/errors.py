@@ -1,6 +1,10 @@
 """Exceptions and warnings, except database errors. Each exception has a stable ``code`` that callers can rely on."""
 
-from django_pgbroker.domain.plurals import counted
+import os
+import warnings
+from pathlib import Path
+
+from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.text import abridge, bounded_repr
 
 #: No message is this long unless it quotes a huge value.
@@ -451,3 +455,14 @@ class ScheduleExists(PgbrokerError):
     """The tenant already has a schedule with this name."""
 
     code = "schedule_exists"
+
+
+_OWN_FILES = (f"{Path(__file__).parents[1]}{os.sep}",)
+
+
+def warn_caller(message: str, category: type[Warning] = RuntimeWarning) -> None:
+    """Issue a warning that points to the calling line in the project.
+
+    Python shows a warning once for each text and calling line, so ``message`` should not contain an ID.
+    """
+    warnings.warn(message, category, skip_file_prefixes=_OWN_FILES)

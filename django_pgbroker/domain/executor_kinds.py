@@ -22,13 +22,15 @@ def read_executor(value: object) -> ExecutorKind | None:
         raise InvalidOption(f"executor must be one of {names}, got {show_value(value)}.") from None
 
 
-def choose_executor(own: ExecutorKind | None, of_queue: ExecutorKind | None, *, is_async: bool) -> ExecutorKind:
+def choose_executor(
+    type_executor: ExecutorKind | None, queue_executor: ExecutorKind | None, *, is_async: bool
+) -> ExecutorKind:
     """Return the executor for a job type in a queue. The job type's option overrides the queue's.
 
     A queue's ``async`` executor applies only to coroutine functions.
     """
-    if own is not None:
-        return own
-    if of_queue is not None and of_queue is not ExecutorKind.ASYNC:
-        return of_queue
+    if type_executor is not None:
+        return type_executor
+    if queue_executor is not None and queue_executor is not ExecutorKind.ASYNC:
+        return queue_executor
     return ExecutorKind.ASYNC if is_async else ExecutorKind.THREAD

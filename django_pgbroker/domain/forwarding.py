@@ -10,11 +10,11 @@ from datetime import datetime, timedelta
 from typing import Any
 from uuid import uuid4
 
+from django_pgbroker.domain.internal_headers import FORWARD_HEADER, SEQUENCE_HEADER, TASK_HEADER
 from django_pgbroker.domain.job_spec import JobSpec, NewJob
 from django_pgbroker.domain.limits.deduplication import JobKey, KeyRule, make_idempotency_key
 from django_pgbroker.domain.names import FORWARD_PREFIX, OUTBOX_QUEUE
-from django_pgbroker.domain.options import Instant
-from django_pgbroker.domain.own_headers import FORWARD_HEADER, SEQUENCE_HEADER, TASK_HEADER
+from django_pgbroker.domain.validation import TimeSpec
 
 #: With the default backoff, these attempts take more than a day.
 _MAX_ATTEMPTS = 1000
@@ -25,7 +25,7 @@ _KEY_SECONDS = 30 * 86_400
 
 #: Every field of ``JobSpec`` is forwarded, except the tenant, which the forwarding job has, and those set on insert.
 _OPTIONS = [name for name in JobSpec._fields if name not in ("tenant", "run_group_id", "unmet")]
-_TIME_OPTIONS = [name for name in _OPTIONS if isinstance(JobSpec._field_defaults.get(name), Instant)]
+_TIME_OPTIONS = [name for name in _OPTIONS if isinstance(JobSpec._field_defaults.get(name), TimeSpec)]
 
 
 def forwarding_target(job_type: str) -> str | None:
@@ -82,11 +82,11 @@ def unwrap(
 ) -> NewJob:
     """Return the real job. Its delay, expiry and deadline count from ``enqueued_at()``."""
 
-    def read_time(seconds: float | None, at: str | None) -> Instant:
+    def read_time(seconds: float | None, at: str | None) -> TimeSpec:
         times = [] if at is None else [datetime.fromisoformat(at)]
         if seconds is not None:
             times.append(enqueued_at() + timedelta(seconds=seconds))
-        return Instant(at=max(times, default=None))
+        return TimeSpec(at=max(times, default=None))
 
     given = JobSpec._field_defaults | envelope  # An older release doesn't write the options that were added since.
     options = {name: given[name] for name in _OPTIONS} | {name: read_time(*given[name]) for name in _TIME_OPTIONS}

@@ -8,9 +8,15 @@ from typing import Any, Self
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.names import check_job_type_name, check_queue_name, check_tenant_name, suggest
-from django_pgbroker.domain.options import read_fingerprint, read_text, read_time, write_fingerprint
-from django_pgbroker.domain.plain import make_fields_plain, plain
 from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.validation import (
+    make_fields_plain,
+    plain,
+    read_fingerprint,
+    read_text,
+    read_time,
+    write_fingerprint,
+)
 
 _TIMES = ("created_after", "created_before", "finished_after", "finished_before")
 _MAX_STATES = 100
@@ -93,7 +99,7 @@ class JobFilter:
     @property
     def chosen_states(self) -> frozenset[JobState]:
         """The values of `states` as a set of `JobState` members."""
-        return frozenset(read_state(word) for word in self.states)
+        return frozenset(read_state(label) for label in self.states)
 
     @property
     def is_about_the_end(self) -> bool:
@@ -132,9 +138,9 @@ def _read_states(given: object) -> tuple[str, ...]:
     return states
 
 
-def read_state(word: str) -> JobState:
+def read_state(label: str) -> JobState:
     """Return the job state with this name, or raise ``InvalidOption``."""
     labels = {state.label: state for state in JobState}
-    if word not in labels:
-        raise InvalidOption(f"Unknown job state {word!r}. {suggest(str(word), labels)}")
-    return labels[word]
+    if label not in labels:
+        raise InvalidOption(f"Unknown job state {label!r}. {suggest(str(label), labels)}")
+    return labels[label]

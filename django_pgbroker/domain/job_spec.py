@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from django_pgbroker.domain.limits.deduplication import JobKey
-from django_pgbroker.domain.options import NOT_GIVEN, Instant
+from django_pgbroker.domain.validation import NOT_GIVEN, TimeSpec
 from django_pgbroker.domain.workflows.dependencies import Links
 from django_pgbroker.domain.workflows.dependency_states import OnFailure
 
@@ -25,9 +25,9 @@ class JobSpec(NamedTuple):
     priority: int
     max_attempts: int
     timeout_seconds: int
-    available: Instant = NOT_GIVEN
-    expires: Instant = NOT_GIVEN
-    deadline: Instant = NOT_GIVEN
+    available: TimeSpec = NOT_GIVEN
+    expires: TimeSpec = NOT_GIVEN
+    deadline: TimeSpec = NOT_GIVEN
     correlation_id: str | None = None
     created_by: str | None = None
     run_group_id: int | None = None

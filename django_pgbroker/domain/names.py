@@ -6,7 +6,7 @@ from difflib import get_close_matches
 from fnmatch import fnmatchcase
 
 from django_pgbroker.domain.errors import InvalidName, show_value
-from django_pgbroker.domain.plain import plain
+from django_pgbroker.domain.validation import plain
 
 DEFAULT_TENANT = "default"
 
@@ -20,7 +20,7 @@ REORDER_JOB_TYPE = "pgbroker.reorder_queue"
 RELEASE_JOB_TYPE = "pgbroker.release_error"
 
 #: Internal job types. Their jobs can't be edited, cloned or redriven.
-OWN_JOB_TYPES = frozenset({BULK_JOB_TYPE, GROUP_JOB_TYPE, REORDER_JOB_TYPE, RELEASE_JOB_TYPE})
+INTERNAL_JOB_TYPES = frozenset({BULK_JOB_TYPE, GROUP_JOB_TYPE, REORDER_JOB_TYPE, RELEASE_JOB_TYPE})
 
 #: The queue of outbox messages and forwarding jobs. Every database has its own.
 OUTBOX_QUEUE = "outbox"
@@ -76,7 +76,7 @@ def is_delivery(job_type: str) -> bool:
 
 def is_built_in(job_type: str) -> bool:
     """Return whether django_pgbroker itself declares a job type."""
-    return job_type in OWN_JOB_TYPES or is_delivery(job_type)
+    return job_type in INTERNAL_JOB_TYPES or is_delivery(job_type)
 
 
 def find_route(name: str, routes: Mapping[str, str]) -> str | None:

@@ -1,30 +1,31 @@
-"""The options of one job, and the validation of option values."""
+"""The options of one job, including its priority and tags, and the error messages for unknown options."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import make_dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import datetime
 from itertools import islice
-from typing import Any, Literal, NamedTuple, TypedDict
+from typing import Any, Literal, Protocol, TypedDict
 from uuid import UUID
 
 from django_pgbroker.domain.celery_hints import JOB_HINTS
 from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.names import suggest
-from django_pgbroker.domain.plain import make_fields_plain, plain
+from django_pgbroker.domain.validation import (
+    Duration,
+    TimeOrDuration,
+    make_fields_plain,
+    plain,
+    read_duration,
+    read_required_text,
+    read_time,
+    read_time_spec,
+)
 
-type Duration = timedelta | float
-type Moment = datetime | timedelta | float
-
-MAX_DELAY = timedelta(days=36_525)
-MAX_TEXT_LENGTH = 200
 MAX_TAGS = 100
 
-#: The largest ID that the database can assign to a job, a worker or any other row.
-MAX_ID = 2**63 - 1
-
 #: The names that other libraries use for our options, for error messages.
-_OTHER_WORDS = {
+_OPTION_SYNONYMS = {
     "alias": "using",
     "backoff": "retry",
     "countdown": "delay",
@@ -50,9 +51,9 @@ class EnqueueOptions(TypedDict, total=False):
     priority: int | str | None
     delay: Duration | None
     run_at: datetime | None
-    expires: Moment | None
+    expires: TimeOrDuration | None
     timeout: Duration | None
-    deadline: Moment | None
+    deadline: TimeOrDuration | None
     max_attempts: int | None
     retry: RetryPolicy | None
     tenant: str | None
@@ -91,9 +92,9 @@ class JobOptions(_OptionFields):  # type: ignore[misc]
             raise InvalidOption("delay and run_at cannot be used together.")
         if self.expires is None and self.deadline is None:
             return
-        begin = self.delay if self.delay is not None else self.run_at
+        start = self.delay if self.delay is not None else self.run_at
         for name in ("expires", "deadline"):
-            _check_after(name, getattr(self, name), begin)
+            _check_after(name, getattr(self, name), start)
 
 
 NO_OPTIONS = JobOptions()
@@ -105,15 +106,17 @@ OPTION_NAMES = (*EnqueueOptions.__annotations__, "using")
 def describe_unknown_job_option(name: str, place: str) -> str:
     """Describe an unknown option of one job. It may be an argument of the handler, which belongs in ``place``."""
     message = describe_unknown(name, OPTION_NAMES)
-    return message if name in _OTHER_WORDS or name in JOB_HINTS else f"{message} Pass the handler's arguments {place}."
+    return (
+        message if name in _OPTION_SYNONYMS or name in JOB_HINTS else f"{message} Pass the handler's arguments {place}."
+    )
 
 
 def describe_unknown(name: str, known: Iterable[str]) -> str:
     """Return the error message for an unknown option, with a suggestion from ``known``."""
     options = sorted(known)
-    meant = _OTHER_WORDS.get(name)
-    if meant in options:
-        hint = f"Did you mean {meant!r}?"
+    synonym = _OPTION_SYNONYMS.get(name)
+    if synonym in options:
+        hint = f"Did you mean {synonym!r}?"
     elif name in JOB_HINTS and "max_attempts" in options:  # Run groups and tenants have other options.
         hint = JOB_HINTS[name]
     else:
@@ -121,142 +124,85 @@ def describe_unknown(name: str, known: Iterable[str]) -> str:
     return f"Unknown option {show_value(name)}. {hint or 'Choices are: ' + ', '.join(map(repr, options)) + '.'}"
 
 
-class Instant(NamedTuple):
-    """A validated time: either seconds from now on the database's clock, or an aware datetime. Both may be ``None``."""
-
-    seconds: float | None = None
-    at: datetime | None = None
-
-
-NOT_GIVEN = Instant()
-
-
-def read_duration(name: str, value: Any) -> float:
-    """Return a timedelta or a number as seconds, from 0 to 100 years."""
-    seconds = value.total_seconds() if isinstance(value, timedelta) else value
-    if isinstance(seconds, bool) or not isinstance(seconds, int | float):
-        raise InvalidOption(f"{name} must be a timedelta or a number of seconds, got {show_value(value)}.")
-    if not 0 <= seconds <= MAX_DELAY.total_seconds():
-        raise InvalidOption(f"{name} must be between 0 seconds and 100 years, got {show_value(value)}.")
-    return float(seconds)
-
-
-def read_time(name: str, value: Any) -> datetime:
-    """Return an aware datetime in UTC. It must be at most 100 years in the future."""
-    if not isinstance(value, datetime):
-        raise InvalidOption(f"{name} must be an aware datetime, got {show_value(value)}.")
-    if value.utcoffset() is None:
-        raise InvalidOption(
-            f"{name} must be an aware datetime, but {value.isoformat()} has no time zone. Use "
-            "django.utils.timezone.make_aware()."
-        )
-    try:
-        instant = value.astimezone(UTC)
-        is_near = instant <= datetime.now(UTC) + MAX_DELAY
-    except OverflowError:
-        is_near = False
-    if not is_near:
-        raise InvalidOption(f"{name} must be at most 100 years in the future, got {value.isoformat()}.")
-    return instant
-
-
-def read_moment(name: str, value: Any) -> Instant:
-    """Validate a duration from now, an aware datetime or ``None``."""
-    if value is None:
-        return NOT_GIVEN
-    if isinstance(value, datetime):
-        return Instant(at=read_time(name, value))
-    return Instant(seconds=read_duration(name, value))
-
-
-def read_seconds(name: str, value: Any, low: int, high: int) -> int:
-    """Return a timedelta or a number as whole seconds, from ``low`` to ``high``."""
-    if type(value) is int and low <= value <= high:
-        return value
-    number = value.total_seconds() if isinstance(value, timedelta) else value
-    if not _is_whole(number) or not low <= number <= high:
-        raise InvalidOption(
-            f"{name} must be a whole number of seconds between {low:,} and {high:,}, got {show_value(value)}."
-        )
-    return int(plain(number))
-
-
-def read_whole(name: str, value: Any, low: int, high: int) -> int:
-    """Return an integer from ``low`` to ``high``."""
-    if type(value) is int and low <= value <= high:
-        return value
-    if not _is_whole(value) or not low <= value <= high:
-        raise InvalidOption(f"{name} must be an integer between {low:,} and {high:,}, got {show_value(value)}.")
-    return int(plain(value))
-
-
-def _is_whole(number: object) -> bool:
-    return type(plain(number)) is int or (type(number) is float and number.is_integer())
-
-
-def read_text(name: str, value: Any) -> str | None:
-    """Return a string of 1 to 200 printable characters, or ``None``."""
-    if value is None:
-        return None
-    if not isinstance(value, str) or not 0 < len(value) <= MAX_TEXT_LENGTH or not value.isprintable():
-        raise InvalidOption(
-            f"{name} must be a string of 1 to {MAX_TEXT_LENGTH} printable characters, got {show_value(value)}."
-        )
-    return str.__str__(value)
-
-
-def read_required_text(name: str, value: Any) -> str:
-    """Like ``read_text()``, but reject ``None``."""
-    text = read_text(name, value)
-    if text is None:
-        raise InvalidOption(f"{name} must be a string of 1 to {MAX_TEXT_LENGTH} printable characters, got None.")
-    return text
-
-
-def _check_after(name: str, limit: Any, begin: Any) -> None:
+def _check_after(name: str, limit: Any, start: Any) -> None:
     # Comparing a duration with a datetime needs the database's clock. If such a limit is too early, the job expires.
-    if limit is None or begin is None or isinstance(limit, datetime) is not isinstance(begin, datetime):
+    if limit is None or start is None or isinstance(limit, datetime) is not isinstance(start, datetime):
         return
-    read_moment(name, limit)
-    read_moment("delay or run_at", begin)
+    read_time_spec(name, limit)
+    read_time_spec("delay or run_at", start)
     if isinstance(limit, datetime):
-        is_late = read_time(name, limit) <= read_time("run_at", begin)
+        is_late = read_time(name, limit) <= read_time("run_at", start)
     else:
-        is_late = read_duration(name, limit) <= read_duration("delay", begin)
+        is_late = read_duration(name, limit) <= read_duration("delay", start)
     if is_late:
         raise InvalidOption(
-            f"{name} ({limit!r}) must be later than the job's earliest start ({begin!r}), or the job could never run."
+            f"{name} ({limit!r}) must be later than the job's earliest start ({start!r}), or the job could never run."
         )
 
 
-def read_number(meant: int | str) -> int | None:
-    """Return the ID for an integer or for text such as ``7`` or ``#7``, or ``None`` if it can't be an ID."""
-    if isinstance(meant, int):
-        return plain(meant) if 0 < meant <= MAX_ID else None
-    text = meant.removeprefix("#").lstrip("0")
-    is_number = text.isascii() and text.isdigit() and len(text) < 20 and int(text) <= MAX_ID
-    return int(text) if is_number else None
+LOWEST_PRIORITY = -100
+HIGHEST_PRIORITY = 100
 
 
-def read_handle_id(kind: str, value: Any) -> int:
-    """Return the ID of a handle, which may be a string of digits. A number that no row can have becomes 0."""
-    is_digits = isinstance(value, str) and value.isascii() and value.strip().isdigit()
-    if not (is_digits or _is_whole(value)):
-        raise InvalidOption(f"{kind} IDs are integers, got {show_value(value)}. Use the id attribute of the handle.")
-    return read_number(value.strip() if is_digits else int(value)) or 0
+def resolve_priority(priority: int | str, levels: Mapping[str, int]) -> int:
+    """Return the number for a priority from -100 to 100 or for the name of a level. Higher priorities run first."""
+    priority = plain(priority)
+    if isinstance(priority, str):
+        if priority not in levels:
+            raise InvalidOption(
+                f"priority {priority!r} is not defined in PGBROKER['PRIORITY_LEVELS']. "
+                f"{suggest(priority, levels)}".rstrip()
+            )
+        return levels[priority]
+    if type(priority) is not int or not LOWEST_PRIORITY <= priority <= HIGHEST_PRIORITY:
+        named = f" or one of the levels {', '.join(map(repr, sorted(levels)))}" if levels else ""
+        raise InvalidOption(
+            f"priority must be an integer between {LOWEST_PRIORITY} and {HIGHEST_PRIORITY}{named}, got "
+            f"{show_value(priority)}."
+        )
+    return priority
 
 
-def write_fingerprint(fingerprint: int) -> str:
-    """Format a fingerprint as 16 hexadecimal digits."""
-    return f"{fingerprint:016x}"
+class ModelInstance(Protocol):
+    """A Django model instance, or a lazy object that wraps one."""
+
+    @property
+    def pk(self) -> Any: ...
 
 
-def read_fingerprint(value: object) -> int:
-    """Return a fingerprint that is given as 16 hexadecimal digits or as an integer."""
-    value = plain(value)
-    number = value if isinstance(value, int) and not isinstance(value, bool) else 0
-    if isinstance(value, str) and len(value) == 16 and set(value) <= set("0123456789abcdefABCDEF"):
-        number = int(value, 16)
-    if not 0 < number <= MAX_ID:
-        raise InvalidOption(f"A fingerprint must be 16 hexadecimal digits, got {show_value(value)}.")
-    return number
+type Tag = str | ModelInstance
+
+
+def read_tag(value: Any) -> str:
+    """Return a string unchanged, and ``shop.order:42`` for a model instance."""
+    if isinstance(value, str):
+        return read_required_text("A tag", value)
+    if not _is_model_instance(value):
+        raise InvalidOption(f"A tag must be a string or a saved model instance, got {show_value(value)}.")
+    meta = value._meta.concrete_model._meta
+    # An instance keeps its key as it was assigned, such as a UUID as a string without hyphens.
+    key = [field.to_python(getattr(value, field.attname)) for field in meta.pk_fields]
+    if None in key:
+        raise _unsaved_error(value)
+    return read_required_text("A tag", f"{meta.label_lower}:{','.join(map(str, key))}")
+
+
+def read_tags(given: Any) -> tuple[str, ...]:
+    """Return the sorted, distinct tags of a ``tags`` option, which is one tag or an iterable of them."""
+    # Not isinstance(): a lazy object has __iter__() whatever it wraps.
+    is_iterable = issubclass(given.__class__, Iterable) and not isinstance(given, str | bytes | Mapping)
+    values = list(islice(given, MAX_TAGS + 1)) if is_iterable and not _is_model_instance(given) else [given]
+    if len(values) > MAX_TAGS:
+        raise InvalidOption(f"tags accepts at most {MAX_TAGS} tags.")
+    for value in values:
+        if _is_model_instance(value) and value._state.adding:
+            raise _unsaved_error(value)
+    return tuple(sorted({read_tag(value) for value in values}))
+
+
+def _is_model_instance(value: object) -> bool:
+    return hasattr(value, "_meta") and hasattr(value, "_state")
+
+
+def _unsaved_error(instance: Any) -> InvalidOption:
+    return InvalidOption(f"An unsaved {instance._meta.label} instance cannot be used as a tag. Save it first.")

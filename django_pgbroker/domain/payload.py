@@ -20,7 +20,7 @@ from django_pgbroker.domain.text import abridge, bounded_repr
 DEFAULT_LIMIT_BYTES = 65_536
 #: The limit for arguments that are offloaded to a file storage.
 MAX_PAYLOAD_BYTES = 100 * 1024 * 1024
-DEEPEST_LEVEL = 100
+MAX_DEPTH = 100
 #: About 4,200 digits. Python refuses to parse more than 4,300.
 MAX_INTEGER_BITS = 14_000
 
@@ -31,7 +31,7 @@ ENCRYPTED_KEY = "pgbroker.encrypted"
 RESERVED_KEYS = frozenset({TYPES_KEY, VALUE_KEY, FILE_KEY, ENCRYPTED_KEY})
 
 _MAX_PLAIN = 1 << 64
-_SMALLEST_PLAIN = -_MAX_PLAIN
+_MIN_PLAIN = -_MAX_PLAIN
 _PLAIN_KEY = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,199}")
 _TRUNCATED = " … [truncated, {length} characters in all]"
 
@@ -67,7 +67,7 @@ def encode_arguments(arguments: Mapping[str, object], limit: int = DEFAULT_LIMIT
     return _encode_within(arguments if type(arguments) is dict else dict(arguments), "arguments", limit)
 
 
-def encode_memory(value: object, path: str, limit: int = DEFAULT_LIMIT_BYTES) -> str:
+def encode_saved_value(value: object, path: str, limit: int = DEFAULT_LIMIT_BYTES) -> str:
     """Like ``encode_arguments()``, for a step's result or a cursor. ``path`` names the value in errors."""
     return _encode_within(value, path, limit)
 
@@ -77,7 +77,7 @@ def read_json(text: str, **options: Any) -> Any:
     try:
         return json.loads(text, **options)
     except RecursionError:
-        raise ValueError(f"The value is nested more than {DEEPEST_LEVEL} levels deep") from None
+        raise ValueError(f"The value is nested more than {MAX_DEPTH} levels deep") from None
 
 
 def sanitise_text(text: str, limit: int) -> str:
@@ -109,7 +109,7 @@ def member_path(path: str, key: str) -> str:
 
 def encode_plain(value: object, limit: int) -> str | None:
     """Return JSON text for the most common values, or ``None`` if the value needs an ``Encoder``."""
-    text = _join_plain(value, DEEPEST_LEVEL, limit)
+    text = _join_plain(value, MAX_DEPTH, limit)
     if text is not None and r"\u0000" not in text:
         if text.isascii():
             if len(text) <= limit:
@@ -130,7 +130,7 @@ def _join_plain(value: object, levels: int, room: int) -> str | None:
     if kind is dict and levels:
         return _join_dict(value, levels - 1, room)  # type: ignore[arg-type]
     if kind is int:
-        return str(value) if _SMALLEST_PLAIN < value < _MAX_PLAIN else None  # type: ignore[operator]
+        return str(value) if _MIN_PLAIN < value < _MAX_PLAIN else None  # type: ignore[operator]
     if kind is list and levels:
         return _join_list(value, levels - 1, room)  # type: ignore[arg-type]
     if kind is bool:
@@ -141,7 +141,7 @@ def _join_plain(value: object, levels: int, room: int) -> str | None:
 def _join_list(items: list[object], levels: int, room: int) -> str | None:
     parts = []
     for item in items:
-        is_small = type(item) is int and _SMALLEST_PLAIN < item < _MAX_PLAIN
+        is_small = type(item) is int and _MIN_PLAIN < item < _MAX_PLAIN
         text = str(item) if is_small else _join_plain(item, levels, room)
         if text is None or (room := room - len(text) - 1) < 0:
             return None
@@ -156,7 +156,7 @@ def _join_dict(members: dict[object, object], levels: int, room: int) -> str | N
             return None
         if type(member) is str and len(member) <= room:
             text = f"{encode_basestring(key)}:{encode_basestring(member)}"
-        elif type(member) is int and _SMALLEST_PLAIN < member < _MAX_PLAIN:
+        elif type(member) is int and _MIN_PLAIN < member < _MAX_PLAIN:
             text = f"{encode_basestring(key)}:{member}"
         elif inner := _join_plain(member, levels, room):
             text = f"{encode_basestring(key)}:{inner}"
@@ -207,9 +207,9 @@ class Encoder:
         """Return the ancestors of a container's items."""
         if id(value) in ancestors:
             raise InvalidPayload(path, "The value contains itself. Remove the circular reference.")
-        if len(ancestors) >= DEEPEST_LEVEL:
+        if len(ancestors) >= MAX_DEPTH:
             raise InvalidPayload(
-                abridge(path, 200), f"The value is nested more than {DEEPEST_LEVEL} levels deep. Flatten it."
+                abridge(path, 200), f"The value is nested more than {MAX_DEPTH} levels deep. Flatten it."
             )
         return (*ancestors, id(value))
 

@@ -45,10 +45,10 @@ def make_progress(done: object, total: object = None, stage: object = None) -> P
     """
     if stage is not None and not isinstance(stage, str):
         raise InvalidOption(f"progress(): stage must be a string or None, got {show_value(stage)}.")
-    wanted = None if total is None else _read_number("total", total)
-    if wanted == 0:
+    total_units = None if total is None else _read_number("total", total)
+    if total_units == 0:
         raise InvalidOption("progress(): total must be greater than 0, got 0. Use None if the total is unknown.")
-    return Progress(_read_number("done", done), wanted, stage and sanitise_text(stage, STAGE_LIMIT))
+    return Progress(_read_number("done", done), total_units, stage and sanitise_text(stage, STAGE_LIMIT))
 
 
 def _read_number(name: str, value: object) -> float:

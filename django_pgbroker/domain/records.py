@@ -1,6 +1,8 @@
 """The records that the store, the worker and maintenance tasks exchange, such as claimed jobs and their results."""
 
-from typing import NamedTuple
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, NamedTuple
 
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.states import JobState, Outcome
@@ -181,10 +183,10 @@ class Promotion(NamedTuple):
     moved: int
     next_due_seconds: float | None
     promoted_to: float | None = None
-    put_off: int = 0
+    postponed: int = 0
 
 
-class Gates(NamedTuple):
+class Suspensions(NamedTuple):
     """The current effects of circuit breakers, quarantines and muted errors.
 
     Args:
@@ -194,14 +196,14 @@ class Gates(NamedTuple):
         quarantined, muted: Error fingerprints.
     """
 
-    barred_types: frozenset[int] = frozenset()
-    barred_queues: frozenset[int] = frozenset()
+    suspended_types: frozenset[int] = frozenset()
+    suspended_queues: frozenset[int] = frozenset()
     probes: frozenset[int] = frozenset()
     quarantined: frozenset[int] = frozenset()
     muted: frozenset[int] = frozenset()
 
 
-class Orders(NamedTuple):
+class ControlCommands(NamedTuple):
     """The commands and state that a worker receives with each heartbeat.
 
     Args:
@@ -215,4 +217,37 @@ class Orders(NamedTuple):
     epoch_seconds: float
     concurrency: int | None = None
     paused_queues: frozenset[str] = frozenset()
-    gates: Gates = Gates()
+    suspensions: Suspensions = Suspensions()
+
+
+@dataclass(frozen=True, slots=True)
+class JobFailure:
+    """Details of an unsuccessful attempt, passed to the `on_failure`, `on_dead` and `on_lost` hooks of `@job`.
+
+    Attributes:
+        job_id: The job's ID.
+        job_type: The name of the job type.
+        queue: The name of the queue.
+        tenant: The name of the tenant.
+        attempt: The attempt number, starting at 1.
+        outcome: How the attempt finished. `outcome.label` is a string such as `"failed"` or `"timed_out"`.
+        next_state: The job's new state. In `on_lost`, this state was not applied.
+        reason: The reason recorded in the job's history.
+        error: The exception's `error_class`, `message`, `traceback` and `fingerprint`, if there was one.
+        delay_seconds: The delay before the next attempt.
+        run_seconds: How long the handler ran, or `None` if unknown.
+        arguments: The job's arguments by name, or `None` if the job was reclaimed from its worker.
+    """
+
+    job_id: int
+    job_type: str
+    queue: str
+    tenant: str
+    attempt: int
+    outcome: Outcome
+    next_state: JobState
+    reason: str | None
+    error: ErrorRecord | None
+    delay_seconds: float
+    run_seconds: float | None
+    arguments: Mapping[str, Any] | None

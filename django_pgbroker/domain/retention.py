@@ -7,8 +7,8 @@ from typing import Any, Self
 
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName, show_value
 from django_pgbroker.domain.names import check_job_type_name, check_queue_name, check_tenant_name, suggest
-from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.validation import plain
 
 MAX_DAYS = 3_650
 

@@ -1,6 +1,7 @@
-"""The stored form of sensitive arguments: ``{"order_id": 7, "pgbroker.encrypted": {"card": "<Fernet token>"}}``.
+"""Sensitive arguments: their options, their encryption keys and their stored form. No message may quote a key.
 
-A token is not stored under its argument's name, so a worker from an earlier release cannot mistake it for the value.
+The stored form is ``{"order_id": 7, "pgbroker.encrypted": {"card": "<Fernet token>"}}``. A token is not stored under
+its argument's name, so a worker from an earlier release cannot mistake it for the value.
 """
 
 import re
@@ -11,11 +12,11 @@ from typing import Any, NamedTuple, Self
 from django_pgbroker.domain.arguments import CONTEXT_ARGUMENT, Encrypted, HandlerSignature
 from django_pgbroker.domain.errors import ConfigurationError, InvalidPayload, show_value
 from django_pgbroker.domain.names import suggest
-from django_pgbroker.domain.payload import DEEPEST_LEVEL, ENCRYPTED_KEY, RESERVED_KEYS, TYPES_KEY, member_path
-from django_pgbroker.domain.plain import plain
+from django_pgbroker.domain.payload import ENCRYPTED_KEY, MAX_DEPTH, RESERVED_KEYS, TYPES_KEY, member_path
 from django_pgbroker.domain.redaction import REDACTED
-from django_pgbroker.domain.typed.decoding import split_types
-from django_pgbroker.domain.typed.records import dump_record, is_pydantic, is_record
+from django_pgbroker.domain.typed.serialization import split_types
+from django_pgbroker.domain.typed.supported_types import dump_record, is_pydantic, is_record
+from django_pgbroker.domain.validation import plain
 
 #: Starts the reason of a job that a worker could not decrypt. ``acknowledge_jobs`` doesn't count it as a snooze.
 WAITING_FOR_KEY = "waiting for an encryption key: "
@@ -115,7 +116,7 @@ def read_sensitive(given: object, signature: HandlerSignature) -> frozenset[str]
             f'sensitive must be a list of argument names, such as ["card"], got {show_value(given)}.'
         )
     for name in given:
-        if name in {CONTEXT_ARGUMENT, *RESERVED_KEYS} or not (name in signature.names or signature.is_open):
+        if name in {CONTEXT_ARGUMENT, *RESERVED_KEYS} or not (name in signature.names or signature.accepts_kwargs):
             raise ConfigurationError(
                 f"sensitive refers to {name!r}, which is not an argument of the handler. "
                 f"{suggest(name, signature.names)}".rstrip()
@@ -128,7 +129,7 @@ def looks_like_credential(name: str, kind: object) -> bool:
     return kind is not bool and _CREDENTIAL.search(name) is not None
 
 
-def list_texts(value: Any, levels: int = DEEPEST_LEVEL) -> Iterator[str]:
+def list_texts(value: Any, levels: int = MAX_DEPTH) -> Iterator[str]:
     """Yield the text of each part of a value. Dict keys that look like field names are left out."""
     if value is None or isinstance(value, bool) or not levels:
         return
@@ -158,3 +159,28 @@ def hiding_invalid(names: Collection[str]) -> Iterator[None]:
                 error.hint = error.hint.replace(text, REDACTED)
             error.args, error.__cause__, error.__context__ = (error.path, error.hint), None, None
         raise
+
+
+type Keys = tuple[str, ...]
+
+_FERNET_KEY = re.compile(r"[A-Za-z0-9_+/-]{43}=")
+
+
+def read_keys_setting(value: object) -> Keys | str:
+    """Return the keys, or the dotted path of the function that returns them."""
+    if isinstance(value, str) and "." in value and all(map(str.isidentifier, value.split("."))):
+        return value
+    return read_keys("PGBROKER['ENCRYPTION_KEYS']", value)
+
+
+def read_keys(place: str, value: object) -> Keys:
+    if not isinstance(value, list | tuple | None):
+        raise ConfigurationError(f"{place} must be a list of Fernet keys, got a {type(value).__name__}.")
+    keys = [key.decode("latin-1") if isinstance(key, bytes) else key for key in value or ()]
+    for index, key in enumerate(keys):
+        if not isinstance(key, str) or not _FERNET_KEY.fullmatch(key.strip()):
+            raise ConfigurationError(
+                f"{place} has an invalid key at index {index}. Create one with "
+                "cryptography.fernet.Fernet.generate_key()."
+            )
+    return tuple(key.strip() for key in keys)

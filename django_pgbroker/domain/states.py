@@ -95,15 +95,15 @@ UNCOUNTED_OUTCOMES = frozenset({Outcome.RELEASED, Outcome.SNOOZED, Outcome.INTER
 #: Starts the reason for postponing a job whose arguments don't fit the worker. ``acknowledge_jobs`` reads it.
 WAITING_FOR_DEPLOY = "waiting for a deploy: "
 
-_ENDS_UNRUN = frozenset({JobState.CANCELLED, JobState.EXPIRED})
-_RETURNS = frozenset({JobState.PENDING, JobState.SCHEDULED, JobState.BLOCKED})
+_FINISHED_WITHOUT_RUNNING = frozenset({JobState.CANCELLED, JobState.EXPIRED})
+_REDRIVE_TARGETS = frozenset({JobState.PENDING, JobState.SCHEDULED, JobState.BLOCKED})
 
 #: Every legal transition. A state that is not a key here is final.
 TRANSITIONS: dict[JobState, frozenset[JobState]] = {
-    JobState.PENDING: frozenset({JobState.RUNNING, JobState.SCHEDULED, JobState.PARKED}) | _ENDS_UNRUN,
-    JobState.SCHEDULED: frozenset({JobState.PENDING}) | _ENDS_UNRUN,
-    JobState.BLOCKED: frozenset({JobState.PENDING, JobState.SCHEDULED}) | _ENDS_UNRUN,
-    JobState.PARKED: frozenset({JobState.PENDING, JobState.SCHEDULED}) | _ENDS_UNRUN,
+    JobState.PENDING: frozenset({JobState.RUNNING, JobState.SCHEDULED, JobState.PARKED}) | _FINISHED_WITHOUT_RUNNING,
+    JobState.SCHEDULED: frozenset({JobState.PENDING}) | _FINISHED_WITHOUT_RUNNING,
+    JobState.BLOCKED: frozenset({JobState.PENDING, JobState.SCHEDULED}) | _FINISHED_WITHOUT_RUNNING,
+    JobState.PARKED: frozenset({JobState.PENDING, JobState.SCHEDULED}) | _FINISHED_WITHOUT_RUNNING,
     JobState.RUNNING: frozenset(
         {
             JobState.PENDING,
@@ -116,9 +116,9 @@ TRANSITIONS: dict[JobState, frozenset[JobState]] = {
     ),
     # A redrive keeps the job's ID and restores the dependents that were cancelled because of it. Discarding a dead
     # letter cancels it.
-    JobState.DEAD: frozenset({JobState.CANCELLED}) | _RETURNS,
-    JobState.CANCELLED: _RETURNS,
-    JobState.EXPIRED: _RETURNS,
+    JobState.DEAD: frozenset({JobState.CANCELLED}) | _REDRIVE_TARGETS,
+    JobState.CANCELLED: _REDRIVE_TARGETS,
+    JobState.EXPIRED: _REDRIVE_TARGETS,
 }
 
 

@@ -29,10 +29,10 @@ class Stop(NamedTuple):
     @property
     def is_forced(self) -> bool:
         """Whether the worker interrupts the handler, instead of only asking it to stop."""
-        return self.kind in (StopKind.CANCELLED, StopKind.TIMED_OUT) or self == CUT_OFF
+        return self.kind in (StopKind.CANCELLED, StopKind.TIMED_OUT) or self == LEASE_NOT_RENEWED
 
 
-CUT_OFF = Stop(StopKind.LOST, "lease could not be renewed in time")
+LEASE_NOT_RENEWED = Stop(StopKind.LOST, "lease could not be renewed in time")
 
 
 class JobStopped(BaseException):

@@ -12,7 +12,7 @@ from django_pgbroker.domain.redaction import redact
 #: The limits of a value that is passed to ``repr()``. A shared part counts each time it appears.
 _MAX_PARTS = 20_000
 _MAX_CHARACTERS = 1_000_000
-_DEEPEST_LEVEL = 100
+_MAX_DEPTH = 100
 
 #: These format the exception's ``args``. Any other ``__str__`` is the application's own code.
 _FORMATS_ARGS = (BaseException.__str__, KeyError.__str__, AttributeError.__str__, OSError.__str__)
@@ -89,7 +89,7 @@ def _is_small(value: object) -> bool:
             characters += len(part)  # type: ignore[arg-type]
         elif id(part) not in ancestors:
             ancestors.add(id(part))
-            if len(ancestors) > _DEEPEST_LEVEL or not all(map(visit, _list_parts(part))):
+            if len(ancestors) > _MAX_DEPTH or not all(map(visit, _list_parts(part))):
                 return False
             ancestors.remove(id(part))
         return parts <= _MAX_PARTS and characters <= _MAX_CHARACTERS

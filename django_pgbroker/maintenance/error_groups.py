@@ -1,12 +1,12 @@
 """Maintain error groups: aggregate new errors and delete old groups."""
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.maintenance.duty import MaintenanceTask, OnDemandTask, TickResult
-from django_pgbroker.store.failures.error_groups import fold_error_deltas, prune_error_groups
+from django_pgbroker.maintenance.base import MaintenanceTask, OnDemandTask, TickResult
+from django_pgbroker.store.failures.error_groups import aggregate_error_deltas, prune_error_groups
 from django_pgbroker.store.gateway import Gateway
 
 
-class ErrorGrouper(OnDemandTask):
+class ErrorAggregator(OnDemandTask):
     """Add new errors to their groups. Doing this here keeps acknowledgements from contending for a group's row."""
 
     name = "error_grouper"
@@ -15,11 +15,11 @@ class ErrorGrouper(OnDemandTask):
     is_routine = True
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        folded = fold_error_deltas(gateway, batch)
-        return TickResult(folded, has_more=folded >= batch)
+        count = aggregate_error_deltas(gateway, batch)
+        return TickResult(count, has_more=count >= batch)
 
 
-class ErrorPruner(MaintenanceTask):
+class ErrorGroupPruner(MaintenanceTask):
     """Delete error groups that haven't been seen for as long as job history is kept."""
 
     name = "error_pruner"

@@ -1,12 +1,19 @@
-"""Keep limits and fair queues moving when no worker's poll cycle does."""
+"""Tasks that keep limits and fair queues moving when no worker's poll does, and delete unused keys."""
 
 from collections import Counter
 
-from django_pgbroker.maintenance.duty import MaintenanceTask, OnDemandTask, TickResult
+from django_pgbroker.maintenance.base import MaintenanceTask, OnDemandTask, TickResult
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.limits.admission import read_woken, send_wake_parked_jobs
+from django_pgbroker.store.limits.admission import (
+    find_awaited_keys,
+    prune_limit_keys,
+    read_woken,
+    send_wake_parked_jobs,
+    wake_misplaced_jobs,
+)
+from django_pgbroker.store.limits.deduplication import PrunePosition, prune_keys
 from django_pgbroker.store.limits.fair_queues import index_fair_heads
-from django_pgbroker.store.limits.keys import find_awaited_keys, prune_limit_keys, wake_misplaced_jobs
+from django_pgbroker.store.limits.quotas import prune_enqueue_counts
 
 
 class LimitSweeper(OnDemandTask):
@@ -63,3 +70,21 @@ class FairIndexer(OnDemandTask):
         """Check the first ``batch`` pending jobs of each fair queue."""
         indexed = index_fair_heads(gateway, batch)
         return TickResult(sum(indexed.values()), woken_queues=frozenset(indexed))
+
+
+class JobKeyPruner(MaintenanceTask):
+    """Delete free deduplication keys and old enqueue counts. This only saves space, as both are ignored anyway."""
+
+    name = "job_key_pruner"
+    interval_seconds = 60
+    batch_size = 5_000
+    is_routine = True
+
+    def __init__(self) -> None:
+        self._position: PrunePosition | None = None
+
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
+        """Check the next ``batch`` keys, and delete up to ``batch`` counts."""
+        keys, self._position = prune_keys(gateway, self._position or PrunePosition(), batch)
+        counts = prune_enqueue_counts(gateway, batch)
+        return TickResult(keys + counts, has_more=self._position is not None or counts >= batch)

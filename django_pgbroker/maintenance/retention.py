@@ -1,20 +1,137 @@
-"""Drop or detach old history partitions."""
+"""Tasks that delete old history, audit entries and payload files."""
+
+from collections.abc import Callable
+from contextlib import closing
+from datetime import datetime, timedelta
 
 import psycopg
 from psycopg.errors import LockNotAvailable
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
-from django_pgbroker.maintenance.duty import MaintenanceTask, TickResult
-from django_pgbroker.maintenance.retention_rules import AuditPruner, RetentionRules
+from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.domain.retention import RetentionPolicy
+from django_pgbroker.maintenance.base import MaintenanceTask, TickResult
+from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.payload_files import delete_file, list_files
+from django_pgbroker.store.database_roles import require_worker_access
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.retention import OldPartition, drop_partition, find_old_partitions, prune_default_rows
+from django_pgbroker.store.job_locks import find_existing
+from django_pgbroker.store.payloads import find_folder
+from django_pgbroker.store.personal_data.holds import lock_holds
+from django_pgbroker.store.retention import (
+    JobPartition,
+    OldPartition,
+    Pass,
+    drop_partition,
+    find_old_partitions,
+    list_job_partitions,
+    prune_audit_log,
+    prune_default_rows,
+    purge_batch,
+    refresh_passes,
+    save_pass,
+)
+from django_pgbroker.store.workflows.pruning import (
+    PruneResult,
+    prune_edges,
+    prune_job_names,
+    prune_run_groups,
+    prune_schedule_runs,
+    prune_signals,
+    prune_tags,
+)
+
+_BETWEEN_PASSES = timedelta(days=1)
+
+
+class HistoryPruner(MaintenanceTask):
+    """Apply the periods in ``PGBROKER["RETENTION"]`` that need row deletes.
+
+    The history has no index on ``finished_at``, because every acknowledgement would pay for it. Instead, a partition is
+    read in ID order once a day, and only on the days when some of its jobs can reach the end of a period. Progress is
+    stored with each batch, so any process can continue a pass.
+    """
+
+    name = "retention_rules"
+    interval_seconds = 600
+    batch_size = 2000
+    is_routine = True
+
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
+        """Read the next ``batch`` jobs of one partition."""
+        policy = get_settings().retention_policy
+        if not policy.has_row_periods or lock_holds(gateway):
+            return TickResult(0)
+        (now,) = gateway.fetch_one("read_clock")
+        partitions = list_job_partitions(gateway)
+        passes = refresh_passes(gateway, policy, partitions)
+        for partition in partitions:
+            if progress := _find_next_pass(policy, partition, passes.get(partition.name), now):
+                changed, progress = purge_batch(gateway, policy, partition, progress, batch)
+                save_pass(gateway, policy, partition, progress)
+                return TickResult(changed, has_more=True)
+        return TickResult(0)
+
+
+class AuditPruner(MaintenanceTask):
+    name = "audit_pruner"
+    interval_seconds = 3600
+
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
+        """Delete up to ``batch`` entries that are older than ``audit_days``."""
+        try:
+            deleted = _prune_audit_log(gateway, batch)
+        except ConfigurationError as error:
+            # A task that keeps failing would make every worker report itself as unhealthy.
+            telemetry.warning("retention.audit_refused", str(error))
+            return TickResult(0)
+        return TickResult(deleted, has_more=deleted > 0)
+
+
+def apply_rules_now(alias: str) -> None:
+    """Prune the history and the audit log now. Row locks make this safe while the tasks are running elsewhere."""
+    policy = get_settings().retention_policy
+    gateway = open_gateway(alias, "maintenance retention")
+    with closing(gateway.connection):
+        (now,) = gateway.fetch_one("read_clock")
+        for partition in list_job_partitions(gateway):
+            progress = _find_next_pass(policy, partition, None, now)
+            while progress and progress.after_id is not None:
+                with gateway.transaction():
+                    if lock_holds(gateway):
+                        return
+                    _, progress = purge_batch(gateway, policy, partition, progress, HistoryPruner.batch_size)
+        while True:
+            with gateway.transaction():
+                if not _prune_audit_log(gateway, AuditPruner.batch_size):
+                    return
+
+
+def _prune_audit_log(gateway: Gateway, batch: int) -> int:
+    days = get_settings().retention_policy.audit_days
+    return 0 if days is None or lock_holds(gateway) else prune_audit_log(gateway, days, batch)
+
+
+def _find_next_pass(policy: RetentionPolicy, partition: JobPartition, last: Pass | None, now: datetime) -> Pass | None:
+    if last and last.after_id is not None:
+        return last
+    if last and now - last.started_at < _BETWEEN_PASSES:
+        return None
+    for days in policy.list_row_periods(dead=partition.is_dead):
+        period = timedelta(days=days)
+        has_begun = partition.lower is None or partition.lower < now - period
+        is_done = last and not last.has_skipped and partition.upper and partition.upper <= last.started_at - period
+        if has_begun and not is_done:
+            return Pass(now)
+    return None
+
 
 #: Lets other tasks run in between when there are many partitions to drop.
-_PARTITIONS_A_TICK = 8
+_PARTITIONS_PER_TICK = 8
 
 
-class Retention(MaintenanceTask):
+class PartitionPruner(MaintenanceTask):
     """Drop or detach old history partitions. Dead letters have their own partition, which is never dropped."""
 
     name = "retention"
@@ -34,36 +151,36 @@ class Retention(MaintenanceTask):
         if days is None:
             return TickResult(0)
         old = find_old_partitions(gateway, days)
-        dropped, refusal = _drop(gateway, old[:_PARTITIONS_A_TICK], days, detach=policy.detach)
+        dropped, failure = _drop_partitions(gateway, old[:_PARTITIONS_PER_TICK], days, detach=policy.detach)
         # Do this last: a default partition that holds the whole history may be too large to scan before the timeout.
         pruned = prune_default_rows(gateway, days, batch) if policy.default_partition_days else 0
-        if refusal is not None:
-            raise refusal
-        return TickResult(pruned + dropped, has_more=pruned >= batch or len(old) > _PARTITIONS_A_TICK)
+        if failure is not None:
+            raise failure
+        return TickResult(pruned + dropped, has_more=pruned >= batch or len(old) > _PARTITIONS_PER_TICK)
 
 
-def _drop(
+def _drop_partitions(
     gateway: Gateway, partitions: list[OldPartition], days: int, *, detach: bool
 ) -> tuple[int, psycopg.Error | None]:
     """Return the number of partitions dropped, and the error of one that couldn't be dropped, if any."""
     dropped = 0
-    refusal: psycopg.Error | None = None
+    failure: psycopg.Error | None = None
     for partition in partitions:
         try:
             if drop_partition(gateway, partition, days, detach=detach):
                 dropped += 1
-                _tell(partition, days, detach=detach)
+                _log_dropped(partition, days, detach=detach)
         except LockNotAvailable as error:
             # Let the runner retry after a backoff, because each wait for the lock blocks acknowledgements.
-            return dropped, refusal or error
+            return dropped, failure or error
         except psycopg.Error as error:
             if gateway.connection.closed:
                 raise
-            refusal = error
-    return dropped, refusal
+            failure = error
+    return dropped, failure
 
 
-def _tell(partition: OldPartition, days: int, *, detach: bool) -> None:
+def _log_dropped(partition: OldPartition, days: int, *, detach: bool) -> None:
     telemetry.info(
         "retention.dropped",
         f"{'Detached' if detach else 'Dropped'} an expired history partition.",
@@ -76,4 +193,91 @@ def _tell(partition: OldPartition, days: int, *, detach: bool) -> None:
     )
 
 
-RETENTION_TASKS: tuple[type[MaintenanceTask], ...] = (Retention, RetentionRules, AuditPruner)
+RETENTION_TASKS: tuple[type[MaintenanceTask], ...] = (PartitionPruner, HistoryPruner, AuditPruner)
+
+
+class PayloadFilePruner(MaintenanceTask):
+    """Delete the files in ``PAYLOAD_STORAGE`` whose jobs were deleted or rolled back.
+
+    This needs no lock: a deleted job never comes back, and deleting a file twice is harmless.
+    """
+
+    name = "payload_file_pruner"
+    interval_seconds = 3600
+    # Each deletion can be a network request.
+    batch_size = 50
+    in_transaction = False
+
+    def __init__(self) -> None:
+        self._files: list[tuple[int, str]] = []
+        self.calls_service = get_settings().payload_storage is not None
+
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
+        """Check the next ``batch`` files."""
+        if get_settings().payload_storage is None:
+            return TickResult(0)
+        self._files = self._files or _list_files(gateway)
+        files = self._files[-batch:]
+        del self._files[-batch:]
+        existing = find_existing(gateway, [job_id for job_id, _ in files])
+        # A job that row-level security hides would look deleted.
+        require_worker_access(gateway)
+        unused = [(job_id, name) for job_id, name in files if job_id not in existing]
+        for index, (_, name) in enumerate(unused):
+            try:
+                delete_file(name)
+            except Exception:
+                # Only this file waits for the next listing.
+                self._files += unused[index + 1 :]
+                raise
+        return TickResult(len(unused), has_more=bool(self._files))
+
+
+def _list_files(gateway: Gateway) -> list[tuple[int, str]]:
+    """Return the job ID and name of each file whose transaction has finished."""
+    folder, horizon = find_folder(gateway)
+    return [(file.job_id, file.name) for file in list_files(folder) if file.transaction < horizon]
+
+
+#: Edges come first, because a group is kept while an edge refers to it.
+_WORKFLOW_PRUNERS: tuple[Callable[[Gateway, int, int, int], PruneResult], ...] = (
+    prune_edges,
+    prune_job_names,
+    prune_signals,
+    prune_run_groups,
+    prune_schedule_runs,
+    prune_tags,
+)
+
+
+class WorkflowPruner(MaintenanceTask):
+    """Delete the edges, names, tags, signals, run groups and occurrences of jobs whose history was deleted.
+
+    Each tick scans the next window of each table, from the oldest row to the newest that can be deleted.
+    """
+
+    name = "workflow_pruner"
+    interval_seconds = 600
+
+    def __init__(self) -> None:
+        self._reached = [0] * len(_WORKFLOW_PRUNERS)
+        self._is_done = [False] * len(_WORKFLOW_PRUNERS)
+
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
+        """Check up to ``batch`` rows of each table that this pass hasn't finished."""
+        policy = get_settings().retention_policy
+        if policy.days is None or policy.partition_days is None or lock_holds(gateway):
+            return TickResult(0)
+        rows = 0
+        for number, prune in enumerate(_WORKFLOW_PRUNERS):
+            if not self._is_done[number]:
+                # Rows that belong to jobs are only left behind when a partition is dropped.
+                days = policy.days if prune in {prune_signals, prune_schedule_runs} else policy.partition_days
+                pruned = prune(gateway, self._reached[number], days, batch)
+                rows += pruned.rows
+                self._reached[number] = pruned.reached
+                self._is_done[number] = not pruned.reached
+        has_more = not all(self._is_done)
+        if not has_more:
+            self._is_done = [False] * len(_WORKFLOW_PRUNERS)
+        return TickResult(rows, has_more=has_more)

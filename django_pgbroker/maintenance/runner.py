@@ -12,30 +12,27 @@ import psycopg
 from psycopg import errors
 
 from django_pgbroker import telemetry
-from django_pgbroker.maintenance.duty import MaintenanceTask, TickResult
-from django_pgbroker.maintenance.grace_period import GracePeriod
-from django_pgbroker.maintenance.pace import Pace
-from django_pgbroker.maintenance.work_check import WorkCheck
-from django_pgbroker.runtime.announcer import announce
-from django_pgbroker.runtime.backoff_timer import BackoffTimer
+from django_pgbroker.maintenance.base import GracePeriod, MaintenanceTask, TickResult
+from django_pgbroker.maintenance.timing import TaskTimer, WorkCheck
+from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.runtime.connections import open_gateway, require_primary
-from django_pgbroker.runtime.gates_news import announce_gates
-from django_pgbroker.store.duty_lock import try_duty_lock
+from django_pgbroker.runtime.notifier import notify_breakers, notify_workers
 from django_pgbroker.store.errors import is_read_only
 from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.maintenance import try_task_lock
 from django_pgbroker.tenancy import all_tenants
 
 #: The number of full batches that a task may process in a row before the other tasks run.
-_ROUNDS = 10
+_MAX_CONSECUTIVE_TICKS = 10
 
 #: Short, because a task can simply retry.
 _LOCK_TIMEOUT = "2s"
 
 #: How long a running statement may delay shutdown before it is cancelled.
-_PATIENCE_SECONDS = 3.0
+_SHUTDOWN_WAIT_SECONDS = 3.0
 
 #: How often the main thread checks whether it should stop.
-_GLANCE_SECONDS = 0.2
+_STOP_CHECK_SECONDS = 0.2
 
 #: A task that takes this long is stuck. Each of its statements times out much sooner.
 STALLED_SECONDS = 120.0
@@ -43,7 +40,7 @@ STALLED_SECONDS = 120.0
 _TIMEOUTS = (errors.QueryCanceled, errors.LockNotAvailable)
 
 
-class DutyReport(NamedTuple):
+class TaskReport(NamedTuple):
     """The result of one task in ``run_once()``. ``moved`` is ``None`` if another process was running the task."""
 
     name: str
@@ -75,33 +72,33 @@ class MaintenanceRunner:
     """
 
     def __init__(
-        self, alias: str, duties: Sequence[type[MaintenanceTask]], stopping: threading.Event, *, label: str = ""
+        self, alias: str, tasks: Sequence[type[MaintenanceTask]], stopping: threading.Event, *, label: str = ""
     ) -> None:
         self._alias = alias
         self._label = label
         self._isolated: list[MaintenanceRunner] = []
         self._has_logged_stall = False
-        self._paces = [Pace(duty()) for duty in duties]
+        self._timers = [TaskTimer(task()) for task in tasks]
         self._grace = GracePeriod()
-        for pace in self._paces:
-            pace.duty.grace = self._grace
+        for timer in self._timers:
+            timer.task.grace = self._grace
         self._work_check = WorkCheck()
         self._stopping = stopping
         self._role = f"maintenance {label}".strip()
         self._gateway: Gateway | None = None
-        self._is_away = False
+        self._is_disconnected = False
         self._succeeded_at = -math.inf
         self._busy_since = time.monotonic()
-        self.totals = {pace.duty.name: TaskTotals() for pace in self._paces}
+        self.totals = {timer.task.name: TaskTotals() for timer in self._timers}
         self._reconnect = BackoffTimer()
         self._thread = threading.Thread(target=self._run, name="pgbroker-maintenance", daemon=True)
 
     def start(self) -> None:
         """Start the loop. A task that calls another service gets its own, which affects neither health nor shutdown."""
-        for pace in list(self._paces):
-            if pace.duty.calls_service and len(self._paces) > 1:
-                self._paces.remove(pace)
-                runner = MaintenanceRunner(self._alias, [type(pace.duty)], self._stopping, label=self._label)
+        for timer in list(self._timers):
+            if timer.task.calls_service and len(self._timers) > 1:
+                self._timers.remove(timer)
+                runner = MaintenanceRunner(self._alias, [type(timer.task)], self._stopping, label=self._label)
                 self._isolated.append(runner)
                 self.totals |= runner.totals
                 runner.start()
@@ -109,9 +106,9 @@ class MaintenanceRunner:
 
     def describe_failure(self) -> str | None:
         """Return why maintenance is not running, or ``None``. Any thread can call this."""
-        if self._is_away:
+        if self._is_disconnected:
             return "maintenance cannot write to the database"
-        failing = [pace.duty.name for pace in self._paces if pace.is_failing]
+        failing = [timer.task.name for timer in self._timers if timer.is_failing]
         return f"maintenance tasks keep failing: {', '.join(failing)}" if failing else None
 
     def liveness_failure(self) -> str | None:
@@ -139,7 +136,7 @@ class MaintenanceRunner:
         """
         self.start()
         while self._thread.is_alive() and not self._stopping.is_set():
-            self._thread.join(_GLANCE_SECONDS)
+            self._thread.join(_STOP_CHECK_SECONDS)
         if not self._stopping.is_set():
             raise RuntimeError("The maintenance loop crashed. See the traceback above and restart the process.")
         if not self.join():
@@ -147,20 +144,20 @@ class MaintenanceRunner:
 
     def join(self, timeout_seconds: float = 10.0) -> bool:
         """Wait for the thread after ``stopping`` is set, cancelling a slow statement. Return whether it stopped."""
-        self._thread.join(min(_PATIENCE_SECONDS, timeout_seconds))
+        self._thread.join(min(_SHUTDOWN_WAIT_SECONDS, timeout_seconds))
         gateway = self._gateway
         if self._thread.is_alive() and gateway is not None and not gateway.connection.closed:
-            gateway.connection.cancel_safe(timeout=_PATIENCE_SECONDS)
-            self._thread.join(max(timeout_seconds - _PATIENCE_SECONDS, 0))
+            gateway.connection.cancel_safe(timeout=_SHUTDOWN_WAIT_SECONDS)
+            self._thread.join(max(timeout_seconds - _SHUTDOWN_WAIT_SECONDS, 0))
         return not self._thread.is_alive()
 
     def _run(self) -> None:
         try:
             while not self._stopping.is_set():
-                pace = min(self._paces, key=lambda each: each.due_at)
-                if not self._wait(pace.wait_seconds):
-                    self._take_turn(pace)
-                    if pace.duty.calls_service:
+                timer = min(self._timers, key=lambda each: each.due_at)
+                if not self._wait(timer.wait_seconds):
+                    self._run_task(timer)
+                    if timer.task.calls_service:
                         self._disconnect()
                 for runner in self._isolated:
                     runner._log_stall()
@@ -171,7 +168,7 @@ class MaintenanceRunner:
         is_stalled = self.liveness_failure() is not None
         if is_stalled and not self._has_logged_stall:
             message = "A maintenance task is still waiting for another service. Check the service and its timeouts."
-            telemetry.warning("maintenance.stalled", message, duty=self._paces[0].duty.name)
+            telemetry.warning("maintenance.stalled", message, duty=self._timers[0].task.name)
         self._has_logged_stall = is_stalled
 
     def _wait(self, seconds: float) -> bool:
@@ -180,104 +177,104 @@ class MaintenanceRunner:
         self._busy_since = time.monotonic() + seconds
         return self._stopping.wait(seconds)
 
-    def run_once(self) -> list[DutyReport]:
+    def run_once(self) -> list[TaskReport]:
         """Run each task in order until it has no work left.
 
         Raises:
             psycopg.Error: The first error. The work of the earlier tasks is committed.
         """
         try:
-            return [self._run_to_the_end(pace) for pace in self._paces]
+            return [self._run_until_done(timer) for timer in self._timers]
         finally:
             self._disconnect()
 
-    def _run_to_the_end(self, pace: Pace) -> DutyReport:
+    def _run_until_done(self, timer: TaskTimer) -> TaskReport:
         moved: int | None = None
         while not self._stopping.is_set():
-            swept = self._sweep(self._connect(), pace)
-            if swept is None:
+            result = self._run_tick(self._connect(), timer)
+            if result is None:
                 break
-            moved = (moved or 0) + swept.moved
-            if not (swept.has_more or swept.waits_for_grace):
+            moved = (moved or 0) + result.moved
+            if not (result.has_more or result.waits_for_grace):
                 break
-            self._wait(self._grace.seconds_left if swept.waits_for_grace else 0.0)
-        return DutyReport(pace.duty.name, moved)
+            self._wait(self._grace.seconds_left if result.waits_for_grace else 0.0)
+        return TaskReport(timer.task.name, moved)
 
-    def _take_turn(self, pace: Pace) -> None:
+    def _run_task(self, timer: TaskTimer) -> None:
         try:
             gateway = self._connect()
         except Exception as error:  # DNS, the driver or the settings can raise anything.
             self._wait_for_database(error)
             return
         try:
-            if not pace.must_run and self._work_check.can_skip(gateway, pace.duty):
+            if not timer.must_run and self._work_check.can_skip(gateway, timer.task):
                 # Waiting for the task's own interval would add the age of the check to its latency.
-                pace.due_at = self._work_check.expires_at
-                self._note_database_is_there()
+                timer.due_at = self._work_check.expires_at
+                self._mark_connected()
             else:
-                pace.come_again(has_more=self._sweep_in_rounds(gateway, pace))
+                timer.reschedule(has_more=self._run_ticks(gateway, timer))
         except Exception as error:  # One failing task must not stop the others.
             if self._stopping.is_set():
                 return
             if gateway.connection.closed or is_read_only(error):
                 self._wait_for_database(error)
             else:
-                self._back_off(pace, error)
+                self._back_off(timer, error)
 
-    def _sweep_in_rounds(self, gateway: Gateway, pace: Pace) -> bool:
-        for _ in range(_ROUNDS):
-            swept = self._sweep(gateway, pace)
-            self._note_database_is_there()
-            if swept is None or not swept.has_more:
+    def _run_ticks(self, gateway: Gateway, timer: TaskTimer) -> bool:
+        for _ in range(_MAX_CONSECUTIVE_TICKS):
+            result = self._run_tick(gateway, timer)
+            self._mark_connected()
+            if result is None or not result.has_more:
                 return False
             if self._stopping.is_set():
                 break
         return True
 
-    def _sweep(self, gateway: Gateway, pace: Pace) -> TickResult | None:
-        began = self._busy_since = time.monotonic()
+    def _run_tick(self, gateway: Gateway, timer: TaskTimer) -> TickResult | None:
+        started_at = self._busy_since = time.monotonic()
         with all_tenants():
-            swept = _tick(gateway, pace.duty, pace.batch)
-        if swept is not None:
-            self._tell(pace, swept, time.monotonic() - began)
-        return swept
+            result = _tick(gateway, timer.task, timer.batch)
+        if result is not None:
+            self._report(timer, result, time.monotonic() - started_at)
+        return result
 
-    def _tell(self, pace: Pace, swept: TickResult, seconds: float) -> None:
+    def _report(self, timer: TaskTimer, result: TickResult, seconds: float) -> None:
         """Send notifications and log. Call this after the commit, or workers would poll before the jobs are visible."""
-        duty, totals = pace.duty, self.totals[pace.duty.name]
+        task, totals = timer.task, self.totals[timer.task.name]
         totals.runs += 1
-        totals.rows += swept.moved
+        totals.rows += result.moved
         totals.seconds += seconds
-        if pace.record_success():
-            telemetry.info("maintenance.recovered", "Maintenance task recovered.", duty=duty.name)
-        for queue in sorted(swept.woken_queues):
-            announce(self._alias, queue)
-        if swept.breakers_changed:
-            announce_gates(self._alias)
-        for report in swept.reports:
+        if timer.record_success():
+            telemetry.info("maintenance.recovered", "Maintenance task recovered.", duty=task.name)
+        for queue in sorted(result.woken_queues):
+            notify_workers(self._alias, queue)
+        if result.breakers_changed:
+            notify_breakers(self._alias)
+        for report in result.reports:
             report()
-        if swept.moved:
-            tell = telemetry.debug if duty.is_routine else telemetry.info
-            tell(
+        if result.moved:
+            log = telemetry.debug if task.is_routine else telemetry.info
+            log(
                 "maintenance.ran",
                 "Maintenance task finished.",
-                duty=duty.name,
-                moved=swept.moved,
+                duty=task.name,
+                moved=result.moved,
                 milliseconds=round(seconds * 1000, 1),
             )
 
-    def _back_off(self, pace: Pace, error: Exception) -> None:
-        self.totals[pace.duty.name].failures += 1
+    def _back_off(self, timer: TaskTimer, error: Exception) -> None:
+        self.totals[timer.task.name].failures += 1
         is_timeout = isinstance(error, _TIMEOUTS)
-        if pace.record_failure(is_timeout):
+        if timer.record_failure(is_timeout):
             telemetry.emit(
                 logging.WARNING if isinstance(error, psycopg.OperationalError) else logging.ERROR,
                 "maintenance.failed",
                 f"Maintenance task failed and will be retried: {_first_line(error)}",
                 exc_info=None if isinstance(error, psycopg.Error) else error,
-                duty=pace.duty.name,
-                failures=pace.failures,
-                batch=pace.batch,
+                duty=timer.task.name,
+                failures=timer.failures,
+                batch=timer.batch,
             )
 
     def _connect(self) -> Gateway:
@@ -285,8 +282,8 @@ class MaintenanceRunner:
             self._gateway = open_gateway(self._alias, self._role, lock_timeout=_LOCK_TIMEOUT)
             require_primary(self._gateway.connection)
             self._work_check = WorkCheck()
-            away_seconds = time.monotonic() - self._succeeded_at
-            self._grace.restart(is_after_outage=self._is_away and away_seconds > self._grace.seconds)
+            outage_seconds = time.monotonic() - self._succeeded_at
+            self._grace.restart(is_after_outage=self._is_disconnected and outage_seconds > self._grace.seconds)
         return self._gateway
 
     def _disconnect(self) -> None:
@@ -296,28 +293,28 @@ class MaintenanceRunner:
 
     def _wait_for_database(self, error: Exception) -> None:
         self._disconnect()
-        if not self._is_away:
+        if not self._is_disconnected:
             telemetry.warning(
                 "maintenance.database_lost",
                 f"Maintenance is paused until the database is available: {_first_line(error)}",
             )
-        self._is_away = True
+        self._is_disconnected = True
         self._stopping.wait(self._reconnect.next_seconds())
 
-    def _note_database_is_there(self) -> None:
+    def _mark_connected(self) -> None:
         """Call this after a successful transaction. A server can accept connections and then drop them."""
-        if self._is_away:
+        if self._is_disconnected:
             telemetry.info("maintenance.database_back", "Database connection restored. Resuming maintenance.")
-        self._is_away = False
+        self._is_disconnected = False
         self._succeeded_at = time.monotonic()
         self._reconnect.reset()
 
 
-def _tick(gateway: Gateway, duty: MaintenanceTask, batch: int) -> TickResult | None:
-    if not duty.in_transaction:
-        return duty.tick(gateway, batch)
+def _tick(gateway: Gateway, task: MaintenanceTask, batch: int) -> TickResult | None:
+    if not task.in_transaction:
+        return task.tick(gateway, batch)
     with gateway.transaction():
-        return duty.tick(gateway, batch) if try_duty_lock(gateway, duty.name) else None
+        return task.tick(gateway, batch) if try_task_lock(gateway, task.name) else None
 
 
 def _first_line(error: Exception) -> str:

@@ -1,4 +1,4 @@
-"""Enqueue the jobs and run groups of schedules that are due."""
+"""Tasks that enqueue the jobs and run groups of due schedules."""
 
 import time
 from collections.abc import Callable
@@ -8,24 +8,70 @@ from functools import partial
 from django.db import DatabaseError, connections
 
 from django_pgbroker import telemetry
-from django_pgbroker.maintenance.duty import OnDemandTask, TickResult
-from django_pgbroker.maintenance.replanning import Replanning
-from django_pgbroker.operations.schedules.scheduling import make_due_occurrences, retry_failed_schedules
-from django_pgbroker.operations.schedules.tick_report import FailedSchedule, MissedOccurrences, ScheduleTick
+from django_pgbroker.domain.errors import InvalidSchedule
+from django_pgbroker.domain.schedules.planning import read_definition
+from django_pgbroker.maintenance.base import OnDemandTask, TickResult
+from django_pgbroker.operations.schedules.scheduler import create_due_occurrences, retry_failed_schedules
+from django_pgbroker.operations.schedules.tick_transaction import FailedSchedule, MissedOccurrences, ScheduleTick
 from django_pgbroker.runtime.django_connections import discard_connection
 from django_pgbroker.runtime.service_calls import service_timeout
 from django_pgbroker.store.errors import is_read_only
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.maintenance_work import Work
-from django_pgbroker.store.schedules.failed_schedules import find_failed_schedules
-from django_pgbroker.store.schedules.occurrences import has_due_schedules
-from django_pgbroker.store.schedules.schedule_plans import rewind_schedules
+from django_pgbroker.store.maintenance import Work
+from django_pgbroker.store.schedules.next_runs import (
+    PlannedSchedule,
+    Replanned,
+    find_planned_schedules,
+    replan_schedules,
+    rewind_schedules,
+)
+from django_pgbroker.store.schedules.occurrences import find_failed_schedules, has_due_schedules
+
+
+class Replanner:
+    """One pass that recalculates the next run of every schedule, because time zone rules may have changed.
+
+    It runs when a process starts, since new rules only arrive with a new process.
+    """
+
+    def __init__(self) -> None:
+        self._after = 0
+        self.is_done = False
+
+    def process_page(self, gateway: Gateway, batch: int) -> TickResult:
+        """Recalculate the next ``batch`` schedules. After an error, the same page is processed again."""
+        found = find_planned_schedules(gateway, self._after, batch)
+        changes = [(each, next_run) for each in found if (next_run := _calculate_next_run(each)) != each.next_run_at]
+        replanned = replan_schedules(gateway, changes) if changes else []
+        self.is_done = len(found) < batch
+        self._after = found[-1].id if found else 0
+        return TickResult(
+            len(replanned), has_more=True, reports=tuple(partial(_log_replanned, each) for each in replanned)
+        )
+
+
+def _calculate_next_run(schedule: PlannedSchedule) -> datetime | None:
+    try:
+        return read_definition(schedule.definition).recurrence.next_after(schedule.counts_from)
+    except InvalidSchedule:
+        return schedule.next_run_at  # The error is reported when the schedule is due.
+
+
+def _log_replanned(replanned: Replanned) -> None:
+    telemetry.warning(
+        "schedule.replanned",
+        "Updated the schedule's next run because the rules of its time zone changed.",
+        schedule=replanned.name,
+        former=str(replanned.former),
+        next_run_at=str(replanned.next_run_at),
+    )
+
 
 #: The interval of full scans, and so the longest delay in noticing a schedule that a long transaction stored.
-_LOOK_BACK_SECONDS = 10.0
+_FULL_SCAN_SECONDS = 10.0
 
 #: If the clock goes back by less than this, schedules wait for it to catch up.
-_STEP_BACK = timedelta(minutes=1)
+_CLOCK_TOLERANCE = timedelta(minutes=1)
 
 #: A schedule fails and is retried if its payload storage or key function takes longer. The other schedules wait.
 SERVICE_TIMEOUT_SECONDS = 5.0
@@ -44,34 +90,34 @@ class Scheduler(OnDemandTask):
     in_transaction = False
 
     def __init__(self) -> None:
-        self._replanning = Replanning()
-        self._quiet_since: datetime | None = None
-        self._look_back_at = float("-inf")
-        self._seen: datetime | None = None
+        self._replanning = Replanner()
+        self._idle_since: datetime | None = None
+        self._full_scan_at = float("-inf")
+        self._last_database_time: datetime | None = None
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
         if not self._replanning.is_done:
-            return self._begin(gateway, batch)
+            return self._replan_page(gateway, batch)
         if self._is_due(gateway):
-            return _run_tick(gateway.alias, partial(make_due_occurrences, gateway.alias, batch))
+            return _run_tick(gateway.alias, partial(create_due_occurrences, gateway.alias, batch))
         return TickResult(0)
 
     def can_skip(self, work: Work) -> bool:
         """Keep watching the database's clock while the task is skipped."""
         if not self._replanning.is_done or self._has_clock_gone_back(work.now):
             return False
-        self._seen = work.now
+        self._last_database_time = work.now
         return super().can_skip(work)
 
     def _has_clock_gone_back(self, now: datetime) -> bool:
-        return self._seen is not None and now < self._seen - _STEP_BACK
+        return self._last_database_time is not None and now < self._last_database_time - _CLOCK_TOLERANCE
 
-    def _begin(self, gateway: Gateway, batch: int) -> TickResult:
+    def _replan_page(self, gateway: Gateway, batch: int) -> TickResult:
         """Recalculate a page of schedules. After the last page, rewind the schedules that count from a future time."""
-        swept = self._replanning.take_page(gateway, batch)
+        result = self._replanning.process_page(gateway, batch)
         if self._replanning.is_done:
             self._rewind(gateway)
-        return swept
+        return result
 
     def _is_due(self, gateway: Gateway) -> bool:
         """Return whether any schedule is due.
@@ -79,14 +125,14 @@ class Scheduler(OnDemandTask):
         While an old snapshot is held, the index keeps dead entries for past wake times. Most polls avoid them by
         starting where the last empty poll ended. A periodic full scan finds schedules that were committed late.
         """
-        is_whole = self._quiet_since is None or time.monotonic() >= self._look_back_at
-        is_due, now = has_due_schedules(gateway, None if is_whole else self._quiet_since)
+        is_full_scan = self._idle_since is None or time.monotonic() >= self._full_scan_at
+        is_due, now = has_due_schedules(gateway, None if is_full_scan else self._idle_since)
         if self._has_clock_gone_back(now):
             is_due = self._rewind(gateway) or is_due
-        if is_whole:
-            self._look_back_at = time.monotonic() + _LOOK_BACK_SECONDS
-        self._quiet_since = None if is_due else now
-        self._seen = now
+        if is_full_scan:
+            self._full_scan_at = time.monotonic() + _FULL_SCAN_SECONDS
+        self._idle_since = None if is_due else now
+        self._last_database_time = now
         return is_due
 
     @staticmethod
@@ -120,12 +166,12 @@ class ScheduleRetrier(OnDemandTask):
         untried = sorted(failed - self._tried)[:batch]
         if not untried:
             return TickResult(0)
-        swept = _run_tick(gateway.alias, partial(retry_failed_schedules, gateway.alias, [each for each, _ in untried]))
+        result = _run_tick(gateway.alias, partial(retry_failed_schedules, gateway.alias, [each for each, _ in untried]))
         self._tried.update(untried)
-        return swept
+        return result
 
 
-def _run_tick(alias: str, make: Callable[[], ScheduleTick | None]) -> TickResult:
+def _run_tick(alias: str, run: Callable[[], ScheduleTick | None]) -> TickResult:
     """Call ``run``, which uses this thread's Django connection, and convert its result."""
     connection = connections[alias]
     if not connection.in_atomic_block and not connection.get_autocommit():
@@ -133,7 +179,7 @@ def _run_tick(alias: str, make: Callable[[], ScheduleTick | None]) -> TickResult
         connection.set_autocommit(True)
     try:
         with service_timeout(SERVICE_TIMEOUT_SECONDS):
-            tick = make()
+            tick = run()
     except DatabaseError as error:
         if is_read_only(error):
             discard_connection(connection)
@@ -142,12 +188,12 @@ def _run_tick(alias: str, make: Callable[[], ScheduleTick | None]) -> TickResult
         connection.close_if_unusable_or_obsolete()
     if tick is None:
         return TickResult(0)
-    reports = [partial(_tell_failure, each) for each in tick.failed]
-    reports += [partial(_tell_missed, each) for each in tick.missed]
+    reports = [partial(_log_failure, each) for each in tick.failed]
+    reports += [partial(_log_missed, each) for each in tick.missed]
     return TickResult(tick.made, tick.has_more, frozenset(tick.woken_queues), reports=tuple(reports))
 
 
-def _tell_failure(failed: FailedSchedule) -> None:
+def _log_failure(failed: FailedSchedule) -> None:
     telemetry.warning(
         "schedule.failed",
         f"Could not enqueue a scheduled run. Retrying. Error: {failed.reason}",
@@ -157,13 +203,10 @@ def _tell_failure(failed: FailedSchedule) -> None:
     )
 
 
-def _tell_missed(missed: MissedOccurrences) -> None:
+def _log_missed(missed: MissedOccurrences) -> None:
     telemetry.info(
         "schedule.missed",
-        (
-            f"{missed.missed}. "
-            f"{'Enqueued a catch-up run' if missed.is_made_up_for else 'Skipped by the misfire policy'}."
-        ),
+        (f"{missed.missed}. {'Enqueued a catch-up run' if missed.is_caught_up else 'Skipped by the misfire policy'}."),
         schedule=missed.name,
         tenant=missed.tenant,
         count=missed.missed.count,

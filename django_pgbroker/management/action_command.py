@@ -1,39 +1,127 @@
-"""The base class for commands that offer operator actions. Subcommands are generated from ``domain.actions``."""
+"""The base class for commands that offer operator actions, with dry runs, confirmation and result output.
+
+The subcommands are generated from ``domain.actions``.
+"""
 
 import os
 import sys
 from argparse import Namespace
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from typing import Any
 
 from django.contrib.auth import get_user_model
 from django.core.management.base import CommandError, CommandParser, OutputWrapper
+from django.db import transaction
 from django.utils import translation
 
-from django_pgbroker.domain.action import Action
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.action_report import RefusalKind, VerbReport
+from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import actions_on
 from django_pgbroker.domain.errors import VerbRefused
 from django_pgbroker.domain.job_filter import JobFilter
-from django_pgbroker.domain.options import MAX_TEXT_LENGTH
+from django_pgbroker.domain.names import FORWARD_PREFIX
 from django_pgbroker.domain.text import make_printable
-from django_pgbroker.domain.verb_report import VerbReport
-from django_pgbroker.management.action_options import add_parameter, read_parameters
-from django_pgbroker.management.action_output import encode_report, exit_code_of, report_rows, summarize
-from django_pgbroker.management.broker_command import BrokerCommand, Run
-from django_pgbroker.management.dry_run import rolling_back
-from django_pgbroker.management.exit_codes import ExitCode
-from django_pgbroker.management.job_selection import read_selection
-from django_pgbroker.management.listing import write_json, write_rows
-from django_pgbroker.operations.action_results import ResultText, load_function
-from django_pgbroker.operations.actors import Person
-from django_pgbroker.operations.job_changes import Matches, count_matching
+from django_pgbroker.domain.validation import MAX_TEXT_LENGTH
+from django_pgbroker.management.base import BrokerCommand, Run
+from django_pgbroker.management.errors import ExitCode
+from django_pgbroker.management.options.actions import add_parameter, read_parameters
+from django_pgbroker.management.options.jobs import read_selection
+from django_pgbroker.management.output.text import write_json, write_rows
+from django_pgbroker.models import ArchivedJob, Job
+from django_pgbroker.operations.actions.job_selection import Matches, count_matching
+from django_pgbroker.operations.actions.results import ResultText, load_function
+from django_pgbroker.operations.actors import UserLike
+from django_pgbroker.runtime.names import rolling_back_new_names
 
 try:
     import pwd
 except ImportError:  # Windows
     pwd = None  # type: ignore[assignment]
+
+_IDS_IN_SUMMARY = 10
+
+
+def exit_code_of(report: VerbReport) -> ExitCode:
+    """Return the exit status for a report."""
+    if report.changed or report.requested or report.background_job_id:
+        return ExitCode.PARTIAL if report.refused else ExitCode.DONE
+    kinds = {refusal.kind for refusal in report.refusals}
+    return ExitCode.NOT_PERMITTED if kinds == {RefusalKind.NOT_PERMITTED} else ExitCode.NOTHING
+
+
+def summarize(text: ResultText, report: VerbReport) -> str:
+    """Return the result messages, followed by the changed IDs or by the commands for the background job."""
+    parts = [message.text for message in text.describe(report)]
+    if report.refused and not (report.changed or report.requested or report.background_job_id):
+        parts.append("Nothing was changed.")
+    if len(report.ids) > 1:
+        more = ", …" if len(report.ids) > _IDS_IN_SUMMARY else ""
+        parts.append(f"Affected IDs: {', '.join(map(str, report.ids[:_IDS_IN_SUMMARY]))}{more}")
+    if (job_id := report.background_job_id) and not text.is_dry_run:
+        if report.obstacle:
+            parts.append("Fix that, or cancel it and use --foreground.")
+        parts.append(
+            f"Run `manage.py pgbroker_jobs show {job_id}` to inspect it, or `manage.py pgbroker_jobs cancel {job_id}` "
+            "to stop it."
+        )
+    return make_printable(" ".join(parts))
+
+
+def report_rows(text: ResultText, report: VerbReport, target: str) -> list[tuple[str, str, str]]:
+    """Return the rows of piped output: object, outcome and reason. ``target`` is the object if there are no IDs."""
+    changed = "would change" if text.is_dry_run else "changed"
+    created = () if text.is_dry_run else report.created
+    if report.background_job_id:
+        rows = [("" if text.is_dry_run else str(report.background_job_id), "background", summarize(text, report))]
+    elif text.is_duplicate:
+        rows = [(str(report.ids[0]), "duplicate", "")]
+    elif report.ids or created or not report.changed:
+        rows = [(str(each), "original" if report.created else changed, "") for each in report.ids]
+    else:
+        rows = [(target, changed, "")]
+    rows += [(str(each), "created", "") for each in created]
+    return rows + [(str(refusal.job_id), "refused", refusal.why) for refusal in report.refusals]
+
+
+def encode_report(report: VerbReport, *, is_dry_run: bool) -> dict[str, Any]:
+    """Return the JSON object for a report. New IDs from a dry run were rolled back and are omitted."""
+    return {
+        "verb": report.verb,
+        "is_dry_run": is_dry_run,
+        "changed": report.changed,
+        "requested": report.requested,
+        "ids": list(report.ids),
+        "created": [] if is_dry_run else list(report.created),
+        "refused": report.refused,
+        "refusals": [{"id": each.job_id, "kind": each.kind.value, "why": each.why} for each in report.refusals],
+        "is_background": report.background_job_id is not None,
+        "background_job_id": None if is_dry_run else report.background_job_id,
+        "obstacle": report.obstacle,
+    }
+
+
+@contextmanager
+def rolling_back(alias: str, job_ids: Sequence[int]) -> Iterator[None]:
+    """Run the block in a transaction that is rolled back.
+
+    An action on a forwarding job also changes the real job, so it needs a transaction in every database.
+    """
+    settings = get_settings()
+    is_forwarded = settings.has_several_databases and any(
+        model.objects.using(alias).filter(pk__in=job_ids, job_type__name__startswith=FORWARD_PREFIX).exists()
+        for model in (Job, ArchivedJob)
+    )
+    aliases = {alias, *(settings.databases if is_forwarded else ())}
+    with rolling_back_new_names(*aliases), ExitStack() as stack:
+        for each in aliases:
+            stack.enter_context(transaction.atomic(using=each))
+            # This also discards the notifications.
+            stack.callback(transaction.set_rollback, True, using=each)
+        yield
+
 
 #: An action's function with its parameters and actor bound. It takes the target.
 type Call = Callable[..., Any]
@@ -133,7 +221,7 @@ class ActionCommand(BrokerCommand):
     def run(self, options: Namespace) -> None:
         """Perform the action that the command line names."""
         action = options.action
-        options.actor = name_system() if options.username is None else _find_user(options.username)
+        options.actor = system_actor_name() if options.username is None else _find_user(options.username)
         # Only the output is untranslated: LocaleMiddleware stores the active language with new jobs.
         function = translation.override(self._caller_language)(load_function(action))
         call = partial(
@@ -225,7 +313,7 @@ class ActionCommand(BrokerCommand):
             if options.dry_run:
                 self._print(options, text, report)
                 return
-            if exit_code_of(report) in {ExitCode.DONE, ExitCode.IN_PART}:
+            if exit_code_of(report) in {ExitCode.DONE, ExitCode.PARTIAL}:
                 confirm(self.stderr, f"{summarize(text, report)} {options.action.label}?")
             text.is_dry_run = False
         self._print(options, text, run(call))
@@ -267,12 +355,12 @@ def confirm(stderr: OutputWrapper, question: str) -> None:
         raise CommandError("Not confirmed. Nothing was changed.", returncode=ExitCode.NOT_PERMITTED)
 
 
-def _find_user(username: str) -> Person:
+def _find_user(username: str) -> UserLike:
     users = get_user_model()
     if not username.isprintable():
         raise CommandError("--as: The username contains unprintable characters.", returncode=ExitCode.ERROR)
     try:
-        found: Person = users._default_manager.get(**{users.USERNAME_FIELD: username})
+        found: UserLike = users._default_manager.get(**{users.USERNAME_FIELD: username})
     except users.DoesNotExist:
         raise CommandError(
             f"--as: User {username!r} does not exist. Omit --as to act as the system.", returncode=ExitCode.ERROR
@@ -280,7 +368,7 @@ def _find_user(username: str) -> Person:
     return found
 
 
-def name_system() -> str:
+def system_actor_name() -> str:
     """Return the actor name for this process's OS account. Environment variables are not trusted for this."""
     account = f"uid {os.getuid()}" if pwd else "unknown"
     with suppress(KeyError, OSError):

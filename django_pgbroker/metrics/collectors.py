@@ -11,8 +11,8 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.metrics.samples import Samples
-from django_pgbroker.operations.latency import measure_latencies
-from django_pgbroker.operations.queue_status import DEPTH_STATES
+from django_pgbroker.operations.queries.activity import measure_latencies
+from django_pgbroker.operations.queries.queue_status import DEPTH_STATES
 from django_pgbroker.store import database_health, metrics
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.worker.claim_stats import ClaimStats
@@ -88,7 +88,7 @@ def _collect_jobs(samples: Samples, gateway: Gateway, sources: _Sources) -> None
         _collect_totals(samples, gateway, labels)
 
 
-def _collect_queues(samples: Samples, queues: list[metrics.QueueFigures], labels: Mapping[int, str]) -> None:
+def _collect_queues(samples: Samples, queues: list[metrics.QueueMetrics], labels: Mapping[int, str]) -> None:
     groups = defaultdict(list)
     for queue in queues:
         groups[labels[queue.id]].append(queue)

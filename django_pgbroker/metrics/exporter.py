@@ -16,10 +16,10 @@ from django_pgbroker.domain.names import check_queue_name
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.metrics.collectors import collect_claims, collect_database, collect_maintenance
 from django_pgbroker.metrics.samples import CONTENT_TYPE, Samples
-from django_pgbroker.operations.overview import STALE_AFTER_SECONDS
+from django_pgbroker.operations.queries.overview import STALE_AFTER_SECONDS
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.metrics import QueueFigures, read_cluster, read_queues, try_exporter_lock
+from django_pgbroker.store.metrics import QueueMetrics, read_cluster, read_queues, try_exporter_lock
 from django_pgbroker.worker.claim_stats import ClaimStats
 from django_pgbroker.worker.health import Response, json_response
 
@@ -159,7 +159,7 @@ class Exporter:
         self._gateway, self._active_until = None, -math.inf
 
 
-def _count_work(queue: QueueFigures) -> tuple[int, float]:
+def _count_work(queue: QueueMetrics) -> tuple[int, float]:
     """Return how many jobs a worker could take, and how long the oldest has waited."""
     jobs, seconds = (0, 0.0) if queue.is_held else (queue.pending, queue.oldest_pending_seconds)
     return (jobs, seconds) if queue.probe_seconds is None else (jobs + 1, max(seconds, queue.probe_seconds))

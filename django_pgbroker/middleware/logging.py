@@ -14,7 +14,7 @@ class LoggingMiddleware(AroundMiddleware):
     """Log the start and end of every handler to `django_pgbroker.jobs.<job type>` at `INFO` level."""
 
     def around(self, ctx: JobContext) -> AbstractContextManager[None]:
-        return _told(ctx) if _find_logger(ctx.job_type).isEnabledFor(logging.INFO) else NOTHING
+        return _logging(ctx) if _find_logger(ctx.job_type).isEnabledFor(logging.INFO) else NOTHING
 
 
 @cache
@@ -24,8 +24,8 @@ def _find_logger(job_type: str) -> logging.Logger:
 
 
 @contextmanager
-def _told(ctx: JobContext) -> Iterator[None]:
-    began = perf_counter()
+def _logging(ctx: JobContext) -> Iterator[None]:
+    started = perf_counter()
     ctx.logger.info("Handler started (job=%s attempt=%s)", ctx.id, ctx.attempt, extra={"event": "handler.started"})
     how = "finished"
     try:
@@ -34,7 +34,7 @@ def _told(ctx: JobContext) -> Iterator[None]:
         how = f"raised {type(error).__name__}"
         raise
     finally:
-        seconds = perf_counter() - began
+        seconds = perf_counter() - started
         ctx.logger.info(
             "Handler %s after %.3fs (job=%s attempt=%s)",
             how,

@@ -11,7 +11,7 @@ from typing import Any
 from django.core.exceptions import MiddlewareNotUsed
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.failures.error_classes import name_class
+from django_pgbroker.domain.failures.classification import name_class
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob

@@ -12,8 +12,8 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.schema_locks import MIGRATE_LOCK
 from django_pgbroker.migrations._schema_change import HOW_TO_DISCARD, build_schema, restore_roles
 from django_pgbroker.migrations._schema_version import read_version
-from django_pgbroker.operations.database_roles import read_access
-from django_pgbroker.operations.installation import has_stored_work, is_installed, prepare_database
+from django_pgbroker.operations.setup.database_roles import read_access
+from django_pgbroker.operations.setup.installation import has_stored_work, is_installed, prepare_database
 
 
 def reconcile_schema(*, sender: AppConfig, using: str, **_: Any) -> None:

@@ -17,7 +17,7 @@ from django.db.migrations.state import ProjectState
 from django_pgbroker.domain.dbroles.comparison import Difference
 from django_pgbroker.domain.schema_locks import LOCK_TABLES, LOCK_TIMEOUT, MIGRATE_LOCK
 from django_pgbroker.migrations._schema_version import read_version, write_version
-from django_pgbroker.operations.database_roles import apply_roles, read_access
+from django_pgbroker.operations.setup.database_roles import apply_roles, read_access
 from django_pgbroker.tenancy import all_tenants
 
 _FOLDER = Path(__file__).parent / "sql"

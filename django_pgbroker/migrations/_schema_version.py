@@ -4,7 +4,7 @@ import re
 
 from django.db.backends.base.schema import BaseDatabaseSchemaEditor
 
-from django_pgbroker.operations.installation import read_schema_comment
+from django_pgbroker.operations.setup.installation import read_schema_comment
 
 _PREFIX = "django_pgbroker migration "
 

@@ -2,7 +2,7 @@
 
 from django.db.models import Func
 
-from django_pgbroker.models.moment import Moment
+from django_pgbroker.models.fields import UTCDateTimeField
 
 
 class Clock(Func):
@@ -10,4 +10,4 @@ class Clock(Func):
 
     function = "pgbroker.clock"
     arity = 0
-    output_field = Moment()
+    output_field = UTCDateTimeField()

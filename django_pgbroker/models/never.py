@@ -4,10 +4,10 @@ from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from django_pgbroker.models.moment import Moment
+from django_pgbroker.models.fields import UTCDateTimeField
 
 
-class TimestampOrNever(Moment):
+class TimestampOrNever(UTCDateTimeField):
     """A ``timestamptz not null`` whose ``infinity`` reads as ``None`` and whose ``None`` is stored as ``infinity``."""
 
     def select_format(self, compiler: Any, sql: str, params: Any) -> tuple[str, Any]:

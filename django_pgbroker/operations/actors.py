@@ -4,10 +4,10 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
-from django_pgbroker.domain.options import read_text
+from django_pgbroker.domain.validation import read_text
 
 
-class Person(Protocol):
+class UserLike(Protocol):
     """An instance of the project's user model."""
 
     pk: Any
@@ -21,7 +21,7 @@ class Person(Protocol):
 
 
 #: The values that callers can pass as ``actor=``.
-type Acting = str | Person
+type ActorLike = str | UserLike
 
 
 @dataclass(frozen=True)
@@ -38,10 +38,10 @@ class Actor:
     name: str
     source: str
     reason: str | None = None
-    user: Person | None = None
+    user: UserLike | None = None
 
 
-def read_actor(actor: Acting, source: str, reason: str | None) -> Actor:
+def read_actor(actor: ActorLike, source: str, reason: str | None) -> Actor:
     """Validate the ``actor``, ``source`` and ``reason`` arguments of an action. A name instead of a user is trusted.
 
     Raises:

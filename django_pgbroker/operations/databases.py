@@ -8,12 +8,12 @@ from django.db import connections
 from django_pgbroker.conf import current_database, get_settings, selected_database
 from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, UnknownJobType, UnknownQueue, show_value
 from django_pgbroker.domain.names import suggest
-from django_pgbroker.domain.plain import plain
+from django_pgbroker.domain.validation import plain
 from django_pgbroker.runtime.django_connections import has_open_transaction
 from django_pgbroker.store.gateway import CallerGateway, autocommit
 
 #: Keys of a database's settings, and the connection options that can take their place.
-_PLACE = {"NAME": "dbname", "HOST": "host", "PORT": "port"}
+_ADDRESS_KEYS = {"NAME": "dbname", "HOST": "host", "PORT": "port"}
 
 _REQUEST_LOCK_TIMEOUT_MILLISECONDS = 3_000
 
@@ -100,11 +100,11 @@ def is_same_database(alias: str, other: str) -> bool:
     """Return whether the settings of two aliases point to the same database."""
     if alias == other:
         return True
-    return {alias, other} <= set(connections.settings) and _place_of(alias) == _place_of(other)
+    return {alias, other} <= set(connections.settings) and _address_of(alias) == _address_of(other)
 
 
-def _place_of(alias: str) -> tuple[str, ...]:
+def _address_of(alias: str) -> tuple[str, ...]:
     config = connections[alias].settings_dict
     options = config["OPTIONS"]
-    values = [config.get(key) or options.get(option) for key, option in _PLACE.items()]
+    values = [config.get(key) or options.get(option) for key, option in _ADDRESS_KEYS.items()]
     return tuple(str(value or "") for value in (*values, options.get("hostaddr"), options.get("service")))

@@ -15,11 +15,11 @@ from django_pgbroker.domain.errors import InvalidArguments, InvalidOption
 from django_pgbroker.domain.options import (
     NO_OPTIONS,
     OPTION_NAMES,
-    Duration,
     EnqueueOptions,
     JobOptions,
     describe_unknown_job_option,
 )
+from django_pgbroker.domain.validation import Duration
 from django_pgbroker.registry import JobType
 
 # Every process imports this module for ``@job``, so the code that enqueues is imported on first use.
@@ -56,7 +56,7 @@ class Producer[**P, R]:
 
         Raises the same exceptions as the `enqueue()` function.
         """
-        from django_pgbroker.operations.enqueue import store_job
+        from django_pgbroker.operations.enqueue.api import store_job
 
         return store_job(self.job_type, self.job_type.bind(args, kwargs), self.options, self.alias)
 
@@ -66,7 +66,7 @@ class Producer[**P, R]:
 
     def enqueue_many(self, arguments: Iterable[Mapping[str, Any]]) -> "list[JobHandle[R]]":
         """Enqueue a job with these options for each dict of handler arguments, and return the handles in order."""
-        from django_pgbroker.operations.enqueue_many import enqueue_dicts
+        from django_pgbroker.operations.enqueue.many import enqueue_dicts
 
         return enqueue_dicts(self.job_type, arguments, self.options, self.alias)
 
@@ -119,7 +119,7 @@ class DeclaredJob[**P, R](JobType):
             handle = send_receipt.enqueue(order_id=42)
             ```
         """
-        from django_pgbroker.operations.enqueue import store_job
+        from django_pgbroker.operations.enqueue.api import store_job
 
         return store_job(self, self.bind(args, kwargs), NO_OPTIONS, None)
 

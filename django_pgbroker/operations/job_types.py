@@ -27,27 +27,20 @@ from django_pgbroker.domain.failures.breakers import CircuitBreaker, read_breake
 from django_pgbroker.domain.failures.retry_by_error import read_policy
 from django_pgbroker.domain.limits.declared import ConcurrencyOption, RateLimitOption
 from django_pgbroker.domain.limits.deduplication import Debounce, Unique
-from django_pgbroker.domain.limits.rules import blaming
+from django_pgbroker.domain.limits.rules import prefixing_errors
 from django_pgbroker.domain.names import check_queue_name
-from django_pgbroker.domain.options import (
-    Duration,
-    describe_unknown,
-    read_seconds,
-    read_whole,
-)
-from django_pgbroker.domain.plain import plain
-from django_pgbroker.domain.priorities import resolve_priority
-from django_pgbroker.domain.tags import Tag, read_tags
+from django_pgbroker.domain.options import Tag, describe_unknown, read_tags, resolve_priority
 from django_pgbroker.domain.typed.handler_types import Upcaster
+from django_pgbroker.domain.validation import Duration, plain, read_integer, read_seconds
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.operations.declared_job import DeclaredJob, Producer
 from django_pgbroker.operations.job_typing import JobDecorator
 from django_pgbroker.registry import ErrorNames, Hook, JobType, registry
 
 if TYPE_CHECKING:
-    from django_pgbroker.domain.schedules.declared_schedules import JobSchedule
+    from django_pgbroker.domain.schedules.declared import JobSchedule
 
-_read_schedules = lazy_function("django_pgbroker.domain.schedules.declared_schedules.read_job_schedules")
+_read_schedules = lazy_function("django_pgbroker.domain.schedules.declared.read_job_schedules")
 
 _MAX_ALIASES = 1_000
 
@@ -210,16 +203,16 @@ def job(
     ):
         _check_count(name, option, value, low, high)
     schedules = () if schedule is None else _read_schedules(name, schedule)
-    rules, deaths = read_breaker(f"Job type {name!r}", breaker), _read_deaths(name, quarantine_after)
-    timeout_seconds = _read_span(name, "timeout", timeout)
-    heartbeat_timeout_seconds = _read_span(name, "heartbeat_timeout", heartbeat_timeout)
-    statement_timeout_seconds = _read_limit(name, "statement_timeout", statement_timeout)
-    lock_timeout_seconds = _read_limit(name, "lock_timeout", lock_timeout)
+    rules, deaths = read_breaker(f"Job type {name!r}", breaker), _read_quarantine_after(name, quarantine_after)
+    timeout_seconds = _read_duration(name, "timeout", timeout)
+    heartbeat_timeout_seconds = _read_duration(name, "heartbeat_timeout", heartbeat_timeout)
+    statement_timeout_seconds = _read_sql_timeout(name, "statement_timeout", statement_timeout)
+    lock_timeout_seconds = _read_sql_timeout(name, "lock_timeout", lock_timeout)
     executor_kind = _read_executor(name, executor)
     former_names = tuple(map(plain, islice(aliases, _MAX_ALIASES + 1)))
     if len(former_names) > _MAX_ALIASES:
         raise ConfigurationError(f"Job type {name!r}: aliases accepts at most {_MAX_ALIASES:,} names.")
-    with blaming(f"Job type {name!r}"):
+    with prefixing_errors(f"Job type {name!r}"):
         fixed_tags = () if tags is None else read_tags(tags)
 
     def declare[**P, R](handler: Callable[P, R]) -> DeclaredJob[P, R]:
@@ -262,7 +255,7 @@ def job(
             sensitive=sensitive,
         )
         _check_scheduled_arguments(declared)
-        _look_like(declared, handler)
+        _copy_metadata(declared, handler)
         return registry.register(declared)
 
     return declare
@@ -286,7 +279,7 @@ def _check_scheduled_arguments(declared: JobType) -> None:
                 ) from None
 
 
-def _look_like(declared: JobType, handler: Callable[..., Any]) -> None:
+def _copy_metadata(declared: JobType, handler: Callable[..., Any]) -> None:
     for attribute in functools.WRAPPER_ASSIGNMENTS:
         if hasattr(handler, attribute):
             object.__setattr__(declared, attribute, getattr(handler, attribute))
@@ -314,7 +307,7 @@ def _read_retry(name: str, value: object) -> RetryPolicy:
 def _check_count(name: str, option: str, value: int | None, low: int, high: int) -> None:
     try:
         if value is not None:
-            read_whole(option, value, low, high)
+            read_integer(option, value, low, high)
     except InvalidOption as error:
         raise ConfigurationError(f"Job type {name!r}: {error}") from None
 
@@ -331,9 +324,9 @@ def _read_atomic(name: str, value: object, timeout_seconds: int | None) -> bool:
     return value
 
 
-def _read_deaths(name: str, value: int | None) -> int | None:
+def _read_quarantine_after(name: str, value: int | None) -> int | None:
     try:
-        return None if value is None else read_whole("quarantine_after", value, 1, MAX_ATTEMPTS)
+        return None if value is None else read_integer("quarantine_after", value, 1, MAX_ATTEMPTS)
     except InvalidOption as error:
         raise ConfigurationError(f"Job type {name!r}: {error}") from None
 
@@ -345,7 +338,7 @@ def _read_executor(name: str, value: object) -> ExecutorKind | None:
         raise ConfigurationError(f"Job type {name!r}: {error}") from None
 
 
-def _read_limit(name: str, option: str, value: Duration | None) -> float | None:
+def _read_sql_timeout(name: str, option: str, value: Duration | None) -> float | None:
     """Validate a PostgreSQL timeout. The server counts in milliseconds, and 0 would disable the timeout."""
     seconds = value.total_seconds() if isinstance(value, timedelta) else value
     if seconds is None:
@@ -359,7 +352,7 @@ def _read_limit(name: str, option: str, value: Duration | None) -> float | None:
     return seconds
 
 
-def _read_span(name: str, option: str, value: Duration | None) -> int | None:
+def _read_duration(name: str, option: str, value: Duration | None) -> int | None:
     try:
         return None if value is None else read_seconds(option, value, 1, MAX_TIMEOUT_SECONDS)
     except InvalidOption as error:

@@ -79,7 +79,7 @@ def reindex(
         if not store.try_session_lock(builder, REINDEX_LOCK):
             raise ReindexBusy("Another process is rebuilding the indexes.")
         store.abort_on_disconnect(builder)
-        with _giving_way(builder, should_stop):
+        with _yielding_to_waiters(builder, should_stop):
             for index in find_due_indexes(builder, scheduled=scheduled):
                 report(_repair(builder, index))
 
@@ -96,7 +96,7 @@ def _repair(builder: Gateway, index: IndexChange) -> IndexChange:
 
 
 @contextmanager
-def _giving_way(builder: Gateway, should_stop: Callable[[], bool]) -> Iterator[None]:
+def _yielding_to_waiters(builder: Gateway, should_stop: Callable[[], bool]) -> Iterator[None]:
     """Keep migrations out during the block, and cancel the builder's statements as soon as a session has to wait.
 
     A second session holds the migration lock. If the builder held it, a migration would wait for the builder while the

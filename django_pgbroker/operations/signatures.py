@@ -10,7 +10,7 @@ from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.options import NO_OPTIONS, JobOptions
 from django_pgbroker.domain.sensitive import redact_stored
 from django_pgbroker.lazy import lazy_function
-from django_pgbroker.operations.enqueue import store_job
+from django_pgbroker.operations.enqueue.api import store_job
 from django_pgbroker.operations.handles import JobHandle, Result_co
 from django_pgbroker.registry import JobType
 

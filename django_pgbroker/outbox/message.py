@@ -11,7 +11,7 @@ from django_pgbroker.domain.destinations import Destination
 from django_pgbroker.domain.directives import Discard
 from django_pgbroker.domain.errors import InvalidArguments, InvalidPayload, PayloadTooLarge, show_value
 from django_pgbroker.domain.names import OUTBOX_PREFIX, suggest
-from django_pgbroker.domain.payload import encode_memory
+from django_pgbroker.domain.payload import encode_saved_value
 from django_pgbroker.runtime.payloads import explain_size_limit, find_size_limit
 
 #: Valid in an HTTP header, and as an SQS group or deduplication ID.
@@ -50,7 +50,7 @@ def check_payload(destination: Destination, payload: object) -> None:
     """Job arguments allow more types than JSON, but a consumer couldn't restore them."""
     settings = get_settings()
     try:
-        encode_memory(payload, "payload", find_size_limit(settings))
+        encode_saved_value(payload, "payload", find_size_limit(settings))
     except PayloadTooLarge as error:
         raise explain_size_limit(error, settings) from None
     if destination.celery:

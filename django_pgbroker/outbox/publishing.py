@@ -8,13 +8,13 @@ from django.core.exceptions import SynchronousOnlyOperation
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.destinations import Destination
 from django_pgbroker.domain.errors import UnknownDestination, show_value
+from django_pgbroker.domain.internal_headers import SEQUENCE_HEADER
 from django_pgbroker.domain.names import OUTBOX_PREFIX, OUTBOX_QUEUE, suggest
-from django_pgbroker.domain.options import JobOptions, read_text
-from django_pgbroker.domain.own_headers import SEQUENCE_HEADER
-from django_pgbroker.domain.plain import plain
-from django_pgbroker.operations.enqueue import enqueue_jobs
+from django_pgbroker.domain.options import JobOptions
+from django_pgbroker.domain.validation import plain, read_text
+from django_pgbroker.operations.enqueue.api import enqueue_jobs
+from django_pgbroker.operations.enqueue.prepare import prepare_job
 from django_pgbroker.operations.handles import JobHandle
-from django_pgbroker.operations.pipeline.prepare import prepare_job
 from django_pgbroker.outbox.message import check_payload
 from django_pgbroker.registry import registry
 

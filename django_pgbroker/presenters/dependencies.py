@@ -7,8 +7,8 @@ from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
 from django_pgbroker.domain.workflows.dependency_states import GroupState
-from django_pgbroker.domain.workflows.edges import Edge, JobLabel, Standing, describe_wanted
-from django_pgbroker.operations.workflows.dependency_overview import SHOWN_EDGES, JobDependencies
+from django_pgbroker.domain.workflows.graph import EdgeDetail, EdgeStatus, JobLabel, describe_wanted
+from django_pgbroker.operations.workflows.dependency_graph import SHOWN_EDGES, JobDependencies
 from django_pgbroker.presenters.text import format_count, job_label, run_group_label
 from django_pgbroker.presenters.values import (
     Badge,
@@ -24,11 +24,11 @@ from django_pgbroker.presenters.values import (
 )
 
 _TONES = {
-    Standing.SATISFIED: "completed",
-    Standing.RELEASED: "parked",
-    Standing.HELD: "parked",
-    Standing.WAITING: "scheduled",
-    Standing.NOT_MET: "cancelled",
+    EdgeStatus.SATISFIED: "completed",
+    EdgeStatus.RELEASED: "parked",
+    EdgeStatus.HELD: "parked",
+    EdgeStatus.WAITING: "scheduled",
+    EdgeStatus.NOT_MET: "cancelled",
 }
 
 
@@ -54,7 +54,7 @@ def describe_unmet(unmet: int, found: JobDependencies) -> Joined | None:
     if not unmet:
         return None
     count = ngettext("%(count)s dependency", "%(count)s dependencies", unmet) % {"count": format_count(unmet)}
-    edges = [edge for edge in found.waits_for if edge.standing in {Standing.WAITING, Standing.HELD}][:3]
+    edges = [edge for edge in found.waits_for if edge.status in {EdgeStatus.WAITING, EdgeStatus.HELD}][:3]
     named = [
         Joined("", [parent, " (", Label(state.label) if isinstance(state, Badge) else state, ")"])
         for parent, state in (_parent(edge, found) for edge in edges)
@@ -66,9 +66,9 @@ def group_badge(state: GroupState) -> Badge:
     return Badge(state.label, "running" if state is GroupState.OPEN else "")
 
 
-def edge_cells(edge: Edge) -> tuple[Badge, Label]:
+def edge_cells(edge: EdgeDetail) -> tuple[Badge, Label]:
     """Return the status and the failure policy of a dependency."""
-    return Badge(edge.standing.value, _TONES.get(edge.standing, "")), Label(edge.on_failure.label)
+    return Badge(edge.status.value, _TONES.get(edge.status, "")), Label(edge.on_failure.label)
 
 
 def job_cells(job_id: int, labels: Mapping[int, JobLabel]) -> tuple[Link, Any, Any]:
@@ -81,7 +81,7 @@ def job_cells(job_id: int, labels: Mapping[int, JobLabel]) -> tuple[Link, Any, A
     return Link("job", job_id, text), name(label.job_type), Badge(label.state.label)
 
 
-def _parent(edge: Edge, found: JobDependencies, tenant: str | None = None) -> tuple[Any, Any]:
+def _parent(edge: EdgeDetail, found: JobDependencies, tenant: str | None = None) -> tuple[Any, Any]:
     if edge.depends_on_job_id is not None:
         link, _job_type, state = job_cells(edge.depends_on_job_id, found.labels)
         return link, state
@@ -96,6 +96,6 @@ def _parent(edge: Edge, found: JobDependencies, tenant: str | None = None) -> tu
     if edge.sent_at:
         return signal, Badge("sent", "completed")
     state = Badge("not sent", "parked")
-    if tenant and edge.standing is Standing.WAITING:
+    if tenant and edge.status is EdgeStatus.WAITING:
         return signal, Joined("", [state, SendSignal(edge.signal, tenant)])
     return signal, state

@@ -2,7 +2,7 @@
 
 from django.utils.translation import gettext as _
 
-from django_pgbroker.domain.options import write_fingerprint
+from django_pgbroker.domain.validation import write_fingerprint
 from django_pgbroker.operations.failures.error_groups import SHOWN_MEMBERS, ErrorDetail
 from django_pgbroker.presenters.jobs import describe_attempts
 from django_pgbroker.presenters.text import format_count
@@ -11,11 +11,11 @@ from django_pgbroker.presenters.values import (
     Section,
     Styled,
     Table,
-    decision,
     error_excerpt,
     job_link,
     name,
     named_link,
+    operator_decision,
 )
 
 
@@ -39,8 +39,8 @@ def error_group_sections(detail: ErrorDetail) -> list[Section]:
     return [
         Section(_("Error"), fields, text=group.message, is_prose=True),
         Section(_("Note"), note, text=group.note, is_prose=True),
-        decision(_("Muted"), group.muted_at, group.muted_by, group.mute_reason),
-        decision(_("Quarantined"), group.quarantined_at, group.quarantined_by, group.quarantine_reason),
+        operator_decision(_("Muted"), group.muted_at, group.muted_by, group.mute_reason),
+        operator_decision(_("Quarantined"), group.quarantined_at, group.quarantined_by, group.quarantine_reason),
         Section(_("Sample traceback"), sample, text=group.traceback),
         _members(detail),
         _dead_letters(detail),

@@ -9,12 +9,12 @@ from typing import Any, Literal
 from django.utils.translation import gettext as _
 
 from django_pgbroker.domain.forwarding import forwarding_target
-from django_pgbroker.domain.options import write_fingerprint
 from django_pgbroker.domain.payload import FILE_KEY
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.states import JobState, Outcome, ParkedReason
-from django_pgbroker.domain.typed.decoding import split_types
-from django_pgbroker.operations.job_detail import SHOWN_ROWS, JobDetail
+from django_pgbroker.domain.typed.serialization import split_types
+from django_pgbroker.domain.validation import write_fingerprint
+from django_pgbroker.operations.queries.job_detail import SHOWN_ROWS, JobDetail
 from django_pgbroker.presenters.dependencies import dependency_sections, describe_unmet
 from django_pgbroker.presenters.limits import wait_sections
 from django_pgbroker.presenters.text import format_amount, pretty_json

@@ -8,11 +8,11 @@ from django.utils.text import capfirst
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext, pgettext
 
-from django_pgbroker.domain.durations import describe_seconds
+from django_pgbroker.domain.formatting import describe_seconds
 from django_pgbroker.domain.limits.declared import LimitValue
 from django_pgbroker.domain.limits.rules import LimitKind, LimitScope
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.operations.limits.changes import queue_or_tenant
+from django_pgbroker.operations.limits.actions import queue_or_tenant
 from django_pgbroker.operations.limits.overview import (
     Count,
     KeyUsage,

@@ -6,7 +6,7 @@ from typing import Any
 from django.utils.translation import gettext as _
 
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.workflows.edges import Edge
+from django_pgbroker.domain.workflows.graph import EdgeDetail
 from django_pgbroker.operations.workflows.group_overview import MAX_COUNTED, SHOWN_ROWS, GroupDetail, GroupOverview
 from django_pgbroker.presenters.dependencies import edge_cells, group_badge, job_cells
 from django_pgbroker.presenters.text import format_count
@@ -57,15 +57,15 @@ def run_group_sections(detail: GroupDetail) -> list[Section]:
 
 
 def group_status(overview: GroupOverview) -> Joined:
-    return Joined(" ", [group_badge(overview.state), *_marks(overview)])
+    return Joined(" ", [group_badge(overview.state), *_flags(overview)])
 
 
 def group_bar(overview: GroupOverview) -> Bar | None:
     return Bar(overview.counts.percent, counts=overview.counts) if overview.counts.members else None
 
 
-def _marks(overview: GroupOverview) -> list[Badge]:
-    return [Badge(mark, "failed" if mark == "overdue" else "parked") for mark in overview.marks]
+def _flags(overview: GroupOverview) -> list[Badge]:
+    return [Badge(mark, "failed" if mark == "overdue" else "parked") for mark in overview.flags]
 
 
 def _fields(detail: GroupDetail) -> list[Field]:
@@ -96,7 +96,7 @@ def _members(title: str, jobs: Sequence[Any], remark: Any, permission: str) -> S
     return Section(title, table=table, remark=remark, permission=permission)
 
 
-def _dependents(title: str, edges: Sequence[Edge], detail: GroupDetail) -> Section:
+def _dependents(title: str, edges: Sequence[EdgeDetail], detail: GroupDetail) -> Section:
     rows = []
     for edge in edges:
         link, job_type, state = job_cells(edge.job_id, detail.labels)
@@ -119,7 +119,7 @@ def _nested(groups: Sequence[GroupOverview]) -> Section:
             group_bar(each),
             each.sentence,
             each.group.created_at,
-            joined(", ", _marks(each)),
+            joined(", ", _flags(each)),
             job_link(each.counts.culprit_id),
         )
         for each in groups

@@ -8,17 +8,17 @@ from typing import Any
 from django.utils.text import capfirst
 from django.utils.translation import gettext as _
 
-from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.errors import InvalidSchedule
-from django_pgbroker.domain.schedules.group_template import GroupTemplate
+from django_pgbroker.domain.formatting import describe_seconds
+from django_pgbroker.domain.schedules.descriptions import POLICY_LABELS, describe_owner, describe_target
 from django_pgbroker.domain.schedules.recurrence import Occurrence
-from django_pgbroker.domain.schedules.schedule_filter import ScheduleStanding
-from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec, read_schedule
-from django_pgbroker.domain.schedules.schedule_words import POLICY_LABELS, describe_owner, describe_target
+from django_pgbroker.domain.schedules.spec import ScheduleSpec, read_schedule
+from django_pgbroker.domain.schedules.status import ScheduleStatus
+from django_pgbroker.domain.schedules.targets import GroupTemplate
 from django_pgbroker.domain.schedules.time_zones import UTC_NAME, find_zone
-from django_pgbroker.operations.schedules.schedule_history import MAX_IN_STRIP, RunOverview
-from django_pgbroker.operations.schedules.schedule_overview import ScheduleDetail, ScheduleOverview
-from django_pgbroker.operations.schedules.schedule_preview import SchedulePreview
+from django_pgbroker.operations.schedules.history import MAX_HEATMAP_RUNS, RunOverview
+from django_pgbroker.operations.schedules.overview import ScheduleDetail, ScheduleOverview
+from django_pgbroker.operations.schedules.preview import SchedulePreview
 from django_pgbroker.presenters.text import format_count, pretty_json, run_group_label
 from django_pgbroker.presenters.values import (
     Badge,
@@ -31,9 +31,9 @@ from django_pgbroker.presenters.values import (
     Section,
     Styled,
     Table,
-    decision,
     job_link,
     name,
+    operator_decision,
     optional,
 )
 from django_pgbroker.runtime.encryption import redact_arguments
@@ -114,12 +114,12 @@ def _notices(overview: ScheduleOverview) -> list[Section]:
         remark %= {"owner": describe_owner(row.owner)}
         notices.append(Section(_("Removed from code"), [(_("Since"), row.removed_at)], remark=remark, tone="amber"))
     if not row.is_enabled:
-        notices.append(decision(_("Disabled"), row.disabled_at, row.disabled_by, row.disabled_reason, "amber"))
+        notices.append(operator_decision(_("Disabled"), row.disabled_at, row.disabled_by, row.disabled_reason, "amber"))
     if row.failures:
         fields = [(_("Consecutive failures"), row.failures), (_("Last failure"), row.failed_at)]
         fields += optional((_("Next retry"), None if overview.is_inactive else row.wake_at))
         notices.append(Section(_("Failing"), fields, text=row.failure, is_prose=True, tone="red"))
-    if overview.standing is ScheduleStanding.LATE:
+    if overview.status is ScheduleStatus.LATE:
         remark = _(
             "This schedule is overdue by %(duration)s. Check that pgbroker_scheduler, or a worker without "
             "--no-maintenance, is running."
@@ -132,7 +132,7 @@ def _fields(overview: ScheduleOverview) -> list[Field]:
     row = overview.schedule
     owner = _("declared in %(owner)s") % {"owner": describe_owner(row.owner)} if row.owner else _("created manually")
     return [
-        (_("State"), schedule_badge(overview.standing.value)),
+        (_("State"), schedule_badge(overview.status.value)),
         (_("Next run"), overview.next_run_at and ExactTime(overview.next_run_at)),
         (_("Last run"), row.last_run_at),
         (_("Delay"), row.last_lateness),
@@ -194,8 +194,10 @@ def _calendar(detail: ScheduleDetail, zone: str) -> list[Section]:
     if not (detail.runs and detail.heatmap and detail.heatmap.days):
         return []
     remark = _("Weeks start on Monday. Dates are in %(zone)s.") % {"zone": zone}
-    if detail.heatmap.is_cut:
-        remark += " " + _("Only the latest %(count)s occurrences are counted.") % {"count": format_count(MAX_IN_STRIP)}
+    if detail.heatmap.is_truncated:
+        remark += " " + _("Only the latest %(count)s occurrences are counted.") % {
+            "count": format_count(MAX_HEATMAP_RUNS)
+        }
     return [Section(_("Recent weeks"), drawing=detail.heatmap, remark=remark, permission="view_schedulerun")]
 
 

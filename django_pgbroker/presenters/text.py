@@ -26,7 +26,7 @@ def format_count(count: int) -> str:
     return number_format(count, force_grouping=True)
 
 
-def count_words(count: int, kind: str) -> str:
+def format_counted(count: int, kind: str) -> str:
     """Return ``1 job`` or ``3 jobs``. ``kind`` is the untranslated singular noun."""
     return _COUNTS[kind] % {"number": count, "count": format_count(count)}
 

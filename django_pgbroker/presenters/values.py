@@ -152,7 +152,9 @@ def error_excerpt(error_class: str | None, message: str | None) -> Styled | None
     return Styled("excerpt", text) if text else None
 
 
-def decision(title: str, when: datetime | None, actor: str | None, reason: str | None, tone: str = "") -> Section:
+def operator_decision(
+    title: str, when: datetime | None, actor: str | None, reason: str | None, tone: str = ""
+) -> Section:
     """Return a section with the actor who muted, quarantined or disabled an object. It is empty without ``when``."""
     return Section(title, [(_("Since"), when), (_("By"), actor), (_("Reason"), reason)] if when else (), tone=tone)
 

@@ -40,16 +40,16 @@ class BoundedConnection(psycopg.Connection[tuple[Any, ...]]):
 
     def _bound(self, gen: PQGen[RV]) -> PQGen[RV]:
         try:
-            wanted = next(gen)
-            heard_at = time.monotonic()
+            events = next(gen)
+            received_at = time.monotonic()
             while True:
                 # psycopg resumes this ten times a second, even if nothing is ready.
-                ready = yield wanted
-                if ready and (time.monotonic() - heard_at < _SHORT_WAIT_SECONDS or self._is_ready(wanted)):
-                    heard_at = time.monotonic()
+                ready = yield events
+                if ready and (time.monotonic() - received_at < _SHORT_WAIT_SECONDS or self._is_ready(events)):
+                    received_at = time.monotonic()
                 else:
-                    self._check_silence(time.monotonic() - heard_at)
-                wanted = gen.send(ready)
+                    self._check_silence(time.monotonic() - received_at)
+                events = gen.send(ready)
         except StopIteration as end:
             value: RV = end.value
             return value

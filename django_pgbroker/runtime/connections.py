@@ -13,8 +13,8 @@ from psycopg.types.numeric import Int8Dumper
 from django_pgbroker.conf import get_settings
 from django_pgbroker.runtime.bounded_connection import BoundedConnection
 from django_pgbroker.runtime.pooled_gateway import PooledGateway
-from django_pgbroker.store.frozen_sessions import FROZEN_SECONDS
 from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.sessions import FROZEN_SECONDS
 
 #: PostgreSQL keeps 63 bytes of an application name.
 _NAME_LIMIT = 63
@@ -115,11 +115,11 @@ def _connect(wrapper: BaseDatabaseWrapper, role: str, *, is_pooled: bool) -> Bou
 
 
 def _compose_settings(
-    connection: BoundedConnection, wrapper: BaseDatabaseWrapper, wishes: dict[str, str], *, is_local: bool
+    connection: BoundedConnection, wrapper: BaseDatabaseWrapper, overrides: dict[str, str], *, is_local: bool
 ) -> sql.Composed:
     """Return a statement that applies the settings to the session, or with ``is_local`` to the transaction."""
     assumed_role = wrapper.settings_dict.get("OPTIONS", {}).get("assume_role")
-    values = {**({"role": assumed_role} if assumed_role else {}), **_SESSION_SETTINGS, **wishes}
+    values = {**({"role": assumed_role} if assumed_role else {}), **_SESSION_SETTINGS, **overrides}
     if connection.info.server_version < _TRANSACTION_TIMEOUT_SINCE:
         values.pop("transaction_timeout", None)
     assignments = sql.SQL(", ").join(
@@ -141,13 +141,13 @@ def _set_up(connection: BoundedConnection, settings: sql.Composed) -> None:
 
 
 #: The SQLSTATEs for a prepared statement that already exists or is missing, which indicate a shared session.
-_STRANGE_PREPARED = ("42P05", "26000")
+_PREPARED_STATEMENT_ERRORS = ("42P05", "26000")
 
 
 def describe_error(error: Exception) -> str:
     """Return an error's message, with a hint if the likely cause is a pooler."""
     text = str(error).strip()
-    if getattr(error, "sqlstate", None) in _STRANGE_PREPARED:
+    if getattr(error, "sqlstate", None) in _PREPARED_STATEMENT_ERRORS:
         text += (
             " (The database appears to be behind a pooler in transaction mode. Set PGBROKER['TRANSACTION_POOLER'] "
             "to True, or connect directly.)"

@@ -11,11 +11,10 @@ from typing import Any
 from django.views.decorators.debug import sensitive_variables
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.encryption_keys import Keys, read_keys
 from django_pgbroker.domain.errors import ConfigurationError, EncryptionKeyUnavailable, show_value
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY
 from django_pgbroker.domain.redaction import REDACTED
-from django_pgbroker.domain.sensitive import StoredArguments, list_sensitive, redact_stored
+from django_pgbroker.domain.sensitive import Keys, StoredArguments, list_sensitive, read_keys, redact_stored
 from django_pgbroker.plugins import load_function
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.service_calls import call_service

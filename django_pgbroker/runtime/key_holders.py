@@ -7,15 +7,22 @@ from django.db import OperationalError
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.forwarding import forwarding_target, read_envelope
-from django_pgbroker.domain.limits.deduplication import JobKey, hash_request, write_canonical
-from django_pgbroker.domain.limits.former_keys import list_key_texts
+from django_pgbroker.domain.limits.deduplication import JobKey, hash_request, list_key_texts, write_canonical
 from django_pgbroker.domain.payload import FILE_KEY
 from django_pgbroker.domain.typed.identity import Distinguish
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.payloads import load_key_arguments
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.limits.deduplication import Holder, find_holders, find_older_jobs, lock_keys, take_keys
-from django_pgbroker.store.limits.merging import StoredCall, find_abandoned, find_stored_calls
+from django_pgbroker.store.limits.deduplication import (
+    Holder,
+    StoredCall,
+    find_abandoned,
+    find_holders,
+    find_older_jobs,
+    find_stored_calls,
+    lock_keys,
+    take_keys,
+)
 
 _JOBS_AT_ONCE = 500
 #: An open transaction that is enqueueing a duplicate must not keep a worker from starting.

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import Settings
-from django_pgbroker.runtime.backoff_timer import BackoffTimer
+from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.runtime.connections import open_connection, require_primary
 
 #: The payload is a queue's name, a cancellation or ``BREAKERS_CHANGED``.
@@ -17,10 +17,10 @@ CHANNEL = "pgbroker_wake"
 _CANCEL = "cancel:"
 
 #: The payload for a change to a circuit breaker or a quarantine. Workers of earlier releases expect this text.
-GATES = "gates:"
+BREAKERS_CHANGED = "gates:"
 
 
-def name_cancel(job_id: int) -> str:
+def cancel_payload(job_id: int) -> str:
     """Return the payload that asks a worker to cancel a running job."""
     return f"{_CANCEL}{job_id}"
 

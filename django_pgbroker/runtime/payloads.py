@@ -30,7 +30,7 @@ from django_pgbroker.domain.sensitive import (
     looks_like_credential,
     redact_stored,
 )
-from django_pgbroker.domain.typed.encoding import encode
+from django_pgbroker.domain.typed.serialization import encode
 from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.encryption import decrypt_arguments, encrypt_arguments, find_sensitive
 from django_pgbroker.runtime.redaction import redacting, remember_secrets

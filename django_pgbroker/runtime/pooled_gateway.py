@@ -46,7 +46,7 @@ class PooledGateway(Gateway):
             with super().transaction():
                 yield
             return
-        with self._marked():
+        with self._tracking_transaction():
             try:
                 self.connection.execute(_BEGIN + sql.SQL("; ") + self._settings)
                 yield
@@ -58,11 +58,11 @@ class PooledGateway(Gateway):
 
     @contextmanager
     def pipelined_transaction(self, meanwhile: Callable[[], None] = lambda: None) -> Iterator[None]:
-        with self._marked(), super().pipelined_transaction(meanwhile):
+        with self._tracking_transaction(), super().pipelined_transaction(meanwhile):
             yield
-        self._let_go()
+        self._release_server_connection()
 
-    def _let_go(self) -> None:
+    def _release_server_connection(self) -> None:
         """Make the pooler release the server connection.
 
         psycopg may send a Flush message after a pipeline has ended. The server doesn't respond to it, and PgBouncer
@@ -76,7 +76,7 @@ class PooledGateway(Gateway):
         self.connection.execute(self._settings)
 
     @contextmanager
-    def _marked(self) -> Iterator[None]:
+    def _tracking_transaction(self) -> Iterator[None]:
         self._is_in_transaction = True
         try:
             yield

@@ -7,8 +7,7 @@ from typing import Any
 
 from django_pgbroker.domain.errors import EncryptionKeyUnavailable
 from django_pgbroker.domain.sensitive import StoredArguments, keep_secrets
-from django_pgbroker.domain.typed.decoding import split_types
-from django_pgbroker.domain.typed.encoding import encode
+from django_pgbroker.domain.typed.serialization import encode, split_types
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.encryption import decrypt_arguments, encrypt_arguments, find_sensitive, redact_arguments
 

@@ -38,7 +38,7 @@ def limit_sessions(limits: Mapping[str, float]) -> Iterator[None]:
         yield
     finally:
         _limited.reset(token)
-        sessions.put_back()
+        sessions.restore()
 
 
 def find_exceeded(limits: Mapping[str, float], error: BaseException) -> str | None:
@@ -59,7 +59,7 @@ class _Sessions:
         _former[wrapper.connection] = _set(wrapper, self._values)
         self._wrappers.add(wrapper)
 
-    def put_back(self) -> None:
+    def restore(self) -> None:
         """Restore the previous settings, or close the connection. Skip connections in a transaction."""
         for wrapper in self._wrappers:
             if transaction_status(wrapper) != TransactionStatus.IDLE:
@@ -92,7 +92,7 @@ def _restore(wrapper: BaseDatabaseWrapper) -> None:
 def _set(wrapper: BaseDatabaseWrapper, values: Mapping[str, str]) -> dict[str, str]:
     """Change settings and return their previous values, in one round trip. Columns are evaluated in order."""
     columns = ", ".join("current_setting(%s), set_config(%s, %s, false)" for _ in values)
-    params = [word for name, value in values.items() for word in (name, name, value)]
+    params = [part for name, value in values.items() for part in (name, name, value)]
     with autocommit(wrapper), wrapper.cursor() as cursor:
         cursor.execute(f"select {columns}", params)
         return dict(zip(values, cursor.fetchone()[::2], strict=True))

@@ -13,8 +13,8 @@ from django.db import connections
 from django.dispatch import Signal
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.failures.job_failure import JobFailure
 from django_pgbroker.domain.job_identity import JobIdentity
+from django_pgbroker.domain.records import JobFailure
 from django_pgbroker.runtime.django_connections import has_open_transaction, leave_standby, leave_tenant_schema
 from django_pgbroker.runtime.redaction import redacting
 from django_pgbroker.tenancy import Scoped, scope_of_job
@@ -29,7 +29,7 @@ SLOW_SECONDS = 30.0
 _IDLE_SECONDS = 5.0
 
 
-class Sending(NamedTuple):
+class SignalCall(NamedTuple):
     """A signal that is waiting to be sent."""
 
     signal: Signal
@@ -88,65 +88,65 @@ class HookCall(NamedTuple):
 class SignalSender:
     """A bounded queue of signals and hook calls, and a daemon thread that runs only while there is work."""
 
-    def __init__(self, most_waiting: int = MAX_WAITING, slow_seconds: float = SLOW_SECONDS) -> None:
-        self._most = most_waiting
+    def __init__(self, max_waiting: int = MAX_WAITING, slow_seconds: float = SLOW_SECONDS) -> None:
+        self._max_waiting = max_waiting
         self._slow_seconds = slow_seconds
-        self._begun: tuple[str, float] | None = None
-        self._told_slow: set[str] = set()
+        self._current: tuple[str, float] | None = None
+        self._logged_slow: set[str] = set()
         self._changed = threading.Condition()
-        self._waiting: deque[Sending | HookCall] = deque()
+        self._waiting: deque[SignalCall | HookCall] = deque()
         self._is_running = False
         self._is_sending = False
-        self._has_told = False
+        self._has_logged_drop = False
 
-    def put(self, sendings: Sequence[Sending | HookCall]) -> None:
+    def put(self, calls: Sequence[SignalCall | HookCall]) -> None:
         """Queue deliveries without blocking. If the queue is full, drop them and log that once."""
-        self._tell_slow()
+        self._log_if_slow()
         with self._changed:
-            room = self._most - len(self._waiting)
-            self._waiting.extend(sendings[:room])
+            room = self._max_waiting - len(self._waiting)
+            self._waiting.extend(calls[:room])
             if not self._is_running:
                 threading.Thread(target=self._run, name="pgbroker-signals", daemon=True).start()
                 self._is_running = True
             self._changed.notify_all()
-            is_news = len(sendings) > room and not self._has_told
-            self._has_told = self._has_told or is_news
-        if is_news:
+            should_log = len(calls) > room and not self._has_logged_drop
+            self._has_logged_drop = self._has_logged_drop or should_log
+        if should_log:
             message = (
                 "Signal receivers are too slow. Signals are dropped while the backlog is full. This is logged "
                 "only once."
             )
-            telemetry.warning("signals.dropped", message, waiting=self._most)
+            telemetry.warning("signals.dropped", message, waiting=self._max_waiting)
 
-    def flush(self, limit_seconds: float) -> bool:
+    def flush(self, timeout: float) -> bool:
         """Wait until the queue is empty. Return ``False`` on timeout."""
         with self._changed:
-            is_done = self._changed.wait_for(lambda: not (self._waiting or self._is_sending), limit_seconds)
-        self._tell_slow()
+            is_done = self._changed.wait_for(lambda: not (self._waiting or self._is_sending), timeout)
+        self._log_if_slow()
         return is_done
 
-    def _tell_slow(self) -> None:
+    def _log_if_slow(self) -> None:
         """Log a slow delivery once. This is checked whenever a delivery is added or finishes."""
-        if (begun := self._begun) is None or time.monotonic() - begun[1] <= self._slow_seconds:
+        if (current := self._current) is None or time.monotonic() - current[1] <= self._slow_seconds:
             return
-        name = begun[0]
+        name = current[0]
         with self._changed:
-            if name in self._told_slow:
+            if name in self._logged_slow:
                 return
-            self._told_slow.add(name)
+            self._logged_slow.add(name)
         message = f"{name} has been running for over {self._slow_seconds:g}s and is delaying other signals and hooks."
         telemetry.warning("hook.slow", message)
 
     def _run(self) -> None:
         try:
-            while sending := self._take():
-                _settle_connections()
-                self._begun = (sending.name, time.monotonic())
+            while call := self._take():
+                _clean_up_connections()
+                self._current = (call.name, time.monotonic())
                 # send_robust() doesn't catch SystemExit, which would end this thread.
                 with suppress(BaseException):
-                    sending.deliver()
-                self._tell_slow()
-                self._begun = None
+                    call.deliver()
+                self._log_if_slow()
+                self._current = None
                 with self._changed:
                     is_idle = not self._waiting
                 if is_idle:
@@ -154,7 +154,7 @@ class SignalSender:
         finally:
             connections.close_all()
 
-    def _take(self) -> Sending | HookCall | None:
+    def _take(self) -> SignalCall | HookCall | None:
         """Wait for the next delivery. Return ``None`` after the idle time, when the thread should exit."""
         with self._changed:
             self._is_sending = False
@@ -168,7 +168,7 @@ class SignalSender:
             return self._waiting.popleft()
 
 
-def _settle_connections() -> None:
+def _clean_up_connections() -> None:
     """Discard connections that the previous receiver left broken or in a transaction."""
     for wrapper in connections.all(initialized_only=True):
         leave_tenant_schema(wrapper)
@@ -194,20 +194,20 @@ def _discard(wrapper: Any) -> None:
 
 
 #: While set, deliveries are appended to this list. The sender's thread cannot see the data of a test's transaction.
-captured: ContextVar[list[Sending | HookCall] | None] = ContextVar("pgbroker_captured_signals", default=None)
+captured: ContextVar[list[SignalCall | HookCall] | None] = ContextVar("pgbroker_captured_signals", default=None)
 
 
-def send_later(sendings: Sequence[Sending | HookCall]) -> None:
+def send_later(calls: Sequence[SignalCall | HookCall]) -> None:
     """Send signals and call hooks from the background thread. Never blocks or raises."""
     if (deliveries := captured.get()) is not None:
-        deliveries += sendings
-    elif sendings:
-        _sender.put(sendings)
+        deliveries += calls
+    elif calls:
+        _sender.put(calls)
 
 
-def flush_signals(limit_seconds: float) -> bool:
+def flush_signals(timeout: float) -> bool:
     """Wait until all signals are sent. Return ``False`` on timeout."""
-    return _sender.flush(limit_seconds)
+    return _sender.flush(timeout)
 
 
 _sender = SignalSender()

@@ -15,7 +15,7 @@ from django_pgbroker.store.gateway import Gateway
 
 
 def send_acknowledge_jobs(
-    gateway: Gateway, results: Sequence[AttemptResult], *, lapsed: bool = False, spared: Collection[int] = ()
+    gateway: Gateway, results: Sequence[AttemptResult], *, only_expired: bool = False, spared: Collection[int] = ()
 ) -> psycopg.Cursor[Any]:
     """Send ``acknowledge_jobs`` without waiting. Read the result with ``read_ack_report()``."""
     results = storable_results(gateway.connection, results)
@@ -34,7 +34,7 @@ def send_acknowledge_jobs(
             "results": array_of_texts(_unless_null(return_values)),
             "errors": array_of_texts([error and _encode_error(error) for error in _unless_null(errors)]),
             "reasons": array_of_texts(_unless_null(reasons)),
-            "lapsed": lapsed,
+            "lapsed": only_expired,
             "spared": array_of_integers(spared),
         },
     )
@@ -75,13 +75,13 @@ def send_omit_history(gateway: Gateway, results: Sequence[AttemptResult], job_ty
 def read_ack_report(*cursors: psycopg.Cursor[Any]) -> AckReport:
     rows = [row for cursor in cursors for row in cursor.fetchall()]
     return AckReport(
-        busy=frozenset(job_id for job_id, answer in rows if answer == "busy"),
-        stale=frozenset(job_id for job_id, answer in rows if answer == "stale"),
+        busy=frozenset(job_id for job_id, status in rows if status == "busy"),
+        stale=frozenset(job_id for job_id, status in rows if status == "stale"),
     )
 
 
 def acknowledge_jobs(
-    gateway: Gateway, results: Sequence[AttemptResult], *, lapsed: bool = False, spared: Collection[int] = ()
+    gateway: Gateway, results: Sequence[AttemptResult], *, only_expired: bool = False, spared: Collection[int] = ()
 ) -> AckReport:
     """Record results: write the history and statistics, and archive or requeue each job.
 
@@ -97,7 +97,7 @@ def acknowledge_jobs(
     Raises:
         psycopg.DataError: A result contains data that PostgreSQL can't store. Nothing was recorded.
     """
-    return read_ack_report(send_acknowledge_jobs(gateway, results, lapsed=lapsed, spared=spared))
+    return read_ack_report(send_acknowledge_jobs(gateway, results, only_expired=only_expired, spared=spared))
 
 
 def _encode_error(error: ErrorRecord) -> str:

@@ -23,7 +23,7 @@ def array_of_texts(values: Iterable[str | None]) -> str:
     return "{" + ",".join([_quote(value) for value in values]) + "}"
 
 
-def array_of_moments(values: Iterable[datetime | None]) -> str:
+def array_of_datetimes(values: Iterable[datetime | None]) -> str:
     """Return a literal such as ``{"2026-11-30T06:00:00+00:00",NULL}``. The values must be aware."""
     return array_of_texts(None if value is None else value.astimezone(UTC).isoformat() for value in values)
 

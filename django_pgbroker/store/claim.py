@@ -7,8 +7,10 @@ import psycopg
 
 from django_pgbroker.domain.limits.rules import DEFAULT_WEIGHT
 from django_pgbroker.domain.records import ClaimedJob
+from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.limits.admission import send_admit_jobs
 
 #: No lower bound: scan the claim index from its start.
 NO_FLOOR = float("-inf")
@@ -102,12 +104,12 @@ def claim_jobs(
         begin: How many jobs start immediately, by default all. The others lose no attempt if the worker dies.
         floor: The lowest ``claim_order`` to scan, in epoch seconds.
     """
-    from_array = "{" + ",".join(map(str, job_type_ids)) + "}"
+    type_ids = "{" + ",".join(map(str, job_type_ids)) + "}"
     return read_claimed_jobs(
         send_claim_jobs(
             gateway,
             queue_id=queue_id,
-            job_type_ids=from_array,
+            job_type_ids=type_ids,
             batch=batch,
             begin=batch if begin is None else begin,
             lease_seconds=lease_seconds,
@@ -124,3 +126,40 @@ def lease_again(
     key_ids = {claim.id: claim.key_ids for claim in claims}
     params = {"ids": array_of_integers(key_ids), "lease_seconds": lease_seconds, "worker_id": worker_id}
     return [each._replace(key_ids=key_ids[each.id]) for each in read_claimed_jobs(gateway.send("lease_again", params))]
+
+
+class ManualRunStatus(NamedTuple):
+    """The status of a job that is to be run manually. Times are epoch seconds on the database's clock."""
+
+    state: JobState
+    queue: str
+    is_paused: bool
+    job_type: str
+    worker: str | None
+    leased_at: float | None
+    available_at: float | None
+    finished_at: float | None
+    is_expired: bool
+    is_limited: bool
+
+
+def find_job_status(gateway: Gateway, job_id: int) -> ManualRunStatus | None:
+    """Return the status of a live or archived job, or ``None`` if it doesn't exist."""
+    for state, *rest in gateway.fetch("find_job_status", {"id": job_id}):
+        return ManualRunStatus(JobState(state), *rest)
+    return None
+
+
+def promote_one_job(gateway: Gateway, job_id: int) -> None:
+    """Make a job pending now if it is scheduled."""
+    gateway.execute("promote_one_job", {"id": job_id})
+
+
+def claim_one_job(gateway: Gateway, job_id: int, worker_id: int, lease_seconds: float) -> ClaimedJob | None:
+    """Claim one pending job. If that fails, return ``None``, and ``find_job_status()`` shows why.
+
+    Call this in a transaction if a limit may apply to the job.
+    """
+    params = {"id": job_id, "lease_seconds": lease_seconds, "worker_id": worker_id}
+    claims = read_claimed_jobs(gateway.send("claim_one_job", params))
+    return next(iter(claims or read_claimed_jobs(send_admit_jobs(gateway, worker_id, lease_seconds).claims)), None)

@@ -1,4 +1,4 @@
-"""Diagnostic queries for the doctor."""
+"""Diagnostic queries for the doctor: tables, indexes, locks, replication and query plans."""
 
 from collections.abc import Iterator, Mapping
 from datetime import datetime
@@ -11,7 +11,7 @@ from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.statement import statement
 
 #: The maximum number of sessions to list.
-HEAD = 10
+MAX_SESSIONS = 10
 
 #: The parameter types of ``claim_jobs``, which ``plan_claim()`` needs to prepare it.
 _CLAIM_TYPES = {
@@ -31,7 +31,7 @@ _CLAIM_TYPES = {
 }
 
 
-class TableFigures(NamedTuple):
+class TableStats(NamedTuple):
     """Statistics of a table or partition. Row counts are estimates, and ``table_bytes`` includes TOAST."""
 
     name: str
@@ -39,7 +39,7 @@ class TableFigures(NamedTuple):
     live: int
     dead: int
     vacuum_at: float
-    is_looked_after: bool
+    has_autovacuum: bool
     vacuumed_seconds_ago: float | None
     analysed_seconds_ago: float | None
     table_bytes: int
@@ -57,7 +57,7 @@ class HorizonHolder(NamedTuple):
 
     kind: str
     holder: str
-    who: str
+    application: str
     state: str | None
     transaction_age: int
     open_seconds: float | None
@@ -76,12 +76,12 @@ class LockWait(NamedTuple):
     blockers: list[str]
 
 
-class ConnectionFigures(NamedTuple):
+class ConnectionStats(NamedTuple):
     """Connections in use and allowed; ``allowed_here`` is the limit of this database, if it has one."""
 
     used: int
     used_here: int
-    of_broker: int
+    used_by_pgbroker: int
     allowed: int
     reserved: int
     allowed_here: int | None
@@ -96,7 +96,7 @@ class IndexState(NamedTuple):
     is_partition: bool
 
 
-class ServerFigures(NamedTuple):
+class ServerStats(NamedTuple):
     """The server's settings and transaction ages. ``sees_all`` is whether the role can see other roles' sessions."""
 
     read_at: datetime
@@ -116,7 +116,7 @@ class ServerFigures(NamedTuple):
     sees_all: bool
 
 
-class SlotFigures(NamedTuple):
+class SlotStats(NamedTuple):
     """A replication slot and the amount of WAL that it retains."""
 
     name: str
@@ -141,23 +141,23 @@ class PlanNode(NamedTuple):
     index_name: str | None
 
 
-def inspect_tables(gateway: Gateway) -> list[TableFigures]:
+def inspect_tables(gateway: Gateway) -> list[TableStats]:
     """Return every pgbroker table and partition, sorted by name."""
-    return [TableFigures(*row) for row in gateway.fetch("inspect_tables")]
+    return [TableStats(*row) for row in gateway.fetch("inspect_tables")]
 
 
 def inspect_horizon(gateway: Gateway) -> list[HorizonHolder]:
     """Return the holders of this database's vacuum horizon, oldest first."""
-    return [HorizonHolder(*row) for row in gateway.fetch("inspect_horizon", {"head": HEAD})]
+    return [HorizonHolder(*row) for row in gateway.fetch("inspect_horizon", {"head": MAX_SESSIONS})]
 
 
 def inspect_lock_waits(gateway: Gateway) -> list[LockWait]:
     """Return the sessions that wait for a lock while they use a pgbroker table, longest wait first."""
-    return [LockWait(*row) for row in gateway.fetch("inspect_lock_waits", {"head": HEAD})]
+    return [LockWait(*row) for row in gateway.fetch("inspect_lock_waits", {"head": MAX_SESSIONS})]
 
 
-def inspect_connections(gateway: Gateway) -> ConnectionFigures:
-    return ConnectionFigures(*gateway.fetch_one("inspect_connections", {}))
+def inspect_connections(gateway: Gateway) -> ConnectionStats:
+    return ConnectionStats(*gateway.fetch_one("inspect_connections", {}))
 
 
 def inspect_indexes(gateway: Gateway) -> list[IndexState]:
@@ -165,13 +165,13 @@ def inspect_indexes(gateway: Gateway) -> list[IndexState]:
     return [IndexState(*row) for row in gateway.fetch("inspect_indexes")]
 
 
-def inspect_server(gateway: Gateway) -> ServerFigures:
-    return ServerFigures(*gateway.fetch_one("inspect_server"))
+def inspect_server(gateway: Gateway) -> ServerStats:
+    return ServerStats(*gateway.fetch_one("inspect_server"))
 
 
-def inspect_slots(gateway: Gateway) -> list[SlotFigures]:
+def inspect_slots(gateway: Gateway) -> list[SlotStats]:
     """Return the replication slots of the whole server, those that retain the most WAL first."""
-    return [SlotFigures(*row) for row in gateway.fetch("inspect_slots")]
+    return [SlotStats(*row) for row in gateway.fetch("inspect_slots")]
 
 
 def inspect_wal_rate(gateway: Gateway) -> tuple[int, float]:
@@ -190,9 +190,9 @@ def find_busiest_queue(gateway: Gateway) -> tuple[int, str] | None:
     return (int(rows[0][0]), str(rows[0][1])) if rows else None
 
 
-def find_held_dependants(gateway: Gateway, batch: int) -> tuple[dict[int, str], bool]:
+def find_held_dependents(gateway: Gateway, batch: int) -> tuple[dict[int, str], bool]:
     """Return the reason for each job that a failed dependency holds, and whether the scan stopped at ``batch``."""
-    rows = gateway.fetch("find_held_dependants", {"batch": batch})
+    rows = gateway.fetch("find_held_dependents", {"batch": batch})
     return {job_id: reason for job_id, reason, is_live in rows if is_live}, len(rows) >= batch
 
 
@@ -242,11 +242,39 @@ def plan_claim(gateway: Gateway, queue_id: int, cache_mode: str) -> list[PlanNod
         finally:
             # A prepared statement outlives the transaction. Behind a pooler, the next run would collide with it.
             connection.execute("deallocate pgbroker_doctor", prepare=False)
-    return [] if row is None else list(_readers(row[0][0]["Plan"]))
+    return [] if row is None else list(_find_scans(row[0][0]["Plan"]))
 
 
-def _readers(node: Mapping[str, Any]) -> Iterator[PlanNode]:
+def _find_scans(node: Mapping[str, Any]) -> Iterator[PlanNode]:
     if "Relation Name" in node or "Index Name" in node:
         yield PlanNode(node["Node Type"], node.get("Relation Name", ""), node.get("Index Name"))
     for child in node.get("Plans", ()):
-        yield from _readers(child)
+        yield from _find_scans(child)
+
+
+class Publication(NamedTuple):
+    """A logical replication publication that includes pgbroker tables."""
+
+    name: str
+    publishes_partitions: bool
+    without_replica_identity: list[str]
+
+
+def inspect_publications(gateway: Gateway) -> list[Publication]:
+    """Return the publications that include pgbroker tables, sorted by name."""
+    return [Publication(*row) for row in gateway.fetch("inspect_publications")]
+
+
+def find_lagging_sequences(gateway: Gateway) -> list[str]:
+    """Return the tables whose sequence would generate an ID that is already in use."""
+    # The sequences are read last, so that a concurrent insert cannot look like lag.
+    highest = {table: _find_highest_id(gateway, table) for table, _ in gateway.fetch("list_identity_sequences")}
+    if "job" in highest:
+        highest["job"] = max(highest["job"], _find_highest_id(gateway, "archived_job"))
+    return [table for table, last in gateway.fetch("list_identity_sequences") if last < highest.get(table, 0)]
+
+
+def _find_highest_id(gateway: Gateway, table: str) -> int:
+    query = sql.SQL("select coalesce(max(id), 0) from {}").format(sql.Identifier("pgbroker", table))
+    [(highest,)] = gateway.connection.execute(query, prepare=False).fetchall()
+    return int(highest)

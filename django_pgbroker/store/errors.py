@@ -69,12 +69,12 @@ def find_constraint(error: BaseException) -> str | None:
     return None
 
 
-def is_passing(error: BaseException) -> bool:
+def is_transient(error: BaseException) -> bool:
     """Return whether the error is a serialization failure or a deadlock, so that an immediate retry may succeed."""
     return find_sqlstate(error) in _CONFLICTS - {_LOCKED}
 
 
-def is_locked_out(error: BaseException) -> bool:
+def is_lock_timeout(error: BaseException) -> bool:
     """Return whether waiting for a lock timed out."""
     return find_sqlstate(error) == _LOCKED
 

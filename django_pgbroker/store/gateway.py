@@ -15,8 +15,51 @@ from psycopg.abc import AdaptContext, Buffer
 from psycopg.adapt import Loader
 from psycopg.pq import Format, PipelineStatus, TransactionStatus
 
-from django_pgbroker.store.reused_cursor import ReusedCursor
 from django_pgbroker.store.statement import statement
+
+_ATTRIBUTE = "_pgbroker_cursor"
+
+
+class ReusedCursor:
+    """Use ``with ReusedCursor(connection) as cursor`` in place of ``with connection.cursor() as cursor``.
+
+    Creating a cursor would take a tenth of the time of a single enqueue, so this keeps one per connection. The cursor
+    keeps its last parameters and rows in memory, so use it only for small ones. Nothing is reused while queries are
+    logged, or if a backend or a test tool has replaced ``cursor()``.
+    """
+
+    def __init__(self, connection: BaseDatabaseWrapper) -> None:
+        self._connection = connection
+        self._can_reuse = not connection.queries_logged and _has_standard_cursor(connection)
+
+    def __enter__(self) -> CursorWrapper:
+        connection = self._connection
+        # Removed while in use, because an execute wrapper can enqueue a job too.
+        cursor: CursorWrapper | None = vars(connection).pop(_ATTRIBUTE, None) if self._can_reuse else None
+        if cursor is not None:
+            # Skipping connection.cursor() must not skip its checks for other threads, dead connections and async code.
+            connection.validate_thread_sharing()
+            connection.close_if_health_check_failed()
+            connection.ensure_connection()
+        raw = connection.connection
+        if cursor is None or cursor.cursor.connection is not raw or type(cursor.cursor) is not raw.cursor_factory:
+            cursor = connection.cursor()
+        self._cursor = cursor
+        return cursor
+
+    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        if self._can_reuse and error_type is None:
+            vars(self._connection)[_ATTRIBUTE] = self._cursor
+        else:
+            self._cursor.close()
+
+
+def _has_standard_cursor(connection: BaseDatabaseWrapper) -> bool:
+    for name in ("cursor", "_cursor"):
+        if getattr(getattr(connection, name), "__func__", None) is not getattr(BaseDatabaseWrapper, name):
+            return False
+    return True
+
 
 type Params = Mapping[str, Any]
 type Row = tuple[Any, ...]
@@ -59,18 +102,18 @@ class Gateway:
         """The backend's process ID, or ``None`` if it can change between transactions."""
         return self.connection.info.backend_pid
 
-    def bound_silence(self, seconds: float) -> None:
+    def set_response_timeout(self, seconds: float) -> None:
         """Limit how long to wait for each response from the server, including a wait in progress."""
         self.connection.silence_seconds = seconds  # type: ignore[attr-defined]
 
     def send(self, name: str, params: Params | None = None) -> psycopg.Cursor[Row]:
         """Run a statement and return its cursor. In a pipeline, the result arrives later."""
-        given = params or {}
+        values = params or {}
         if self.connection.cursor_factory is not psycopg.Cursor:  # Django's connection, during migrate.
-            return self.connection.execute(statement(name).text, given)
+            return self.connection.execute(statement(name).text, values)
         text, names = statement(name).numbered
         cursor = psycopg.RawCursor(self.connection)
-        return cursor.execute(text, [given[each] for each in names], binary=name in _BINARY_RESULTS)
+        return cursor.execute(text, [values[each] for each in names], binary=name in _BINARY_RESULTS)
 
     def fetch(self, name: str, params: Params | None = None) -> list[Row]:
         """Run a statement and return its rows."""
@@ -175,10 +218,10 @@ class CallerGateway:
         raw = connection.connection
         if raw.pgconn.pipeline_status != PipelineStatus.OFF:
             with raw.pipeline() as pipeline:
-                return self._fetch_in_three(name, params, pipeline.sync)
+                return self._fetch_with_separate_savepoint(name, params, pipeline.sync)
         # Another encoding can reject the whole string, before the savepoint exists.
         if self._binds_on_server or raw.pgconn.parameter_status(b"server_encoding") != b"UTF8":
-            return self._fetch_in_three(name, params, lambda: None)
+            return self._fetch_with_separate_savepoint(name, params, lambda: None)
         with self._open_cursor(name) as cursor:
             try:
                 cursor.execute(_guard(name), params or {})
@@ -194,16 +237,16 @@ class CallerGateway:
             cursor.execute(text)
             return list(cursor.fetchall()) if cursor.description else []
 
-    def _fetch_in_three(self, name: str, params: Params | None, synchronise: Callable[[], None]) -> list[Row]:
+    def _fetch_with_separate_savepoint(self, name: str, params: Params | None, sync: Callable[[], None]) -> list[Row]:
         with self.connection.cursor() as cursor:
             cursor.execute(f"savepoint {_SAVEPOINT}")
             try:
                 rows = self.fetch(name, params)
             except (DatabaseError, InterfaceError):
                 # After an error, a pipeline ignores all statements until the next sync.
-                synchronise()
+                sync()
                 self._roll_back_to_savepoint()
-                synchronise()
+                sync()
                 raise
             cursor.execute(f"release savepoint {_SAVEPOINT}")
             return rows

@@ -6,22 +6,24 @@ from typing import NamedTuple
 
 from django_pgbroker.domain.job_spec import JobSpec, NewJob
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.workflows.edges import RELEASED_BY
+from django_pgbroker.domain.workflows.graph import RELEASED_BY
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.held_jobs import HeldJob
+from django_pgbroker.store.job_locks import LockedJob
 
 
-def change(gateway: CallerGateway, name: str, jobs: Iterable[HeldJob], **params: object) -> list[int]:
+def change(gateway: CallerGateway, name: str, jobs: Iterable[LockedJob], **params: object) -> list[int]:
     """Run a statement that takes the jobs' ``ids`` and returns the IDs that it changed. Its header lists ``params``."""
     rows = gateway.fetch(name, {"ids": array_of_integers(job.id for job in jobs), **params})
     return sorted(int(job_id) for (job_id,) in rows)
 
 
-def release_blocked_jobs(gateway: CallerGateway, jobs: Iterable[HeldJob], actor: str, reason: str | None) -> list[int]:
+def release_blocked_jobs(
+    gateway: CallerGateway, jobs: Iterable[LockedJob], actor: str, reason: str | None
+) -> list[int]:
     """Satisfy all dependencies of blocked jobs. They become pending, or scheduled if they aren't due."""
-    why = ": ".join(filter(None, (f"{RELEASED_BY}{actor}", reason)))
-    return change(gateway, "release_blocked_jobs", jobs, reason=why)
+    message = ": ".join(filter(None, (f"{RELEASED_BY}{actor}", reason)))
+    return change(gateway, "release_blocked_jobs", jobs, reason=message)
 
 
 class Redriven(NamedTuple):
@@ -60,7 +62,7 @@ def edit_job(gateway: CallerGateway, job_id: int, arguments: str, version: int, 
     return None
 
 
-def find_job_to_clone(gateway: CallerGateway, job: HeldJob, default_timeout_seconds: int) -> NewJob | None:
+def find_job_to_clone(gateway: CallerGateway, job: LockedJob, default_timeout_seconds: int) -> NewJob | None:
     """Return a new job with the options and payload of a live or archived job; None if its payload is gone."""
     for tenant, arguments, headers, columns, tags in gateway.fetch("find_job_to_clone", {"id": job.id}):
         options = {name: value for name, value in json.loads(columns).items() if name in JobSpec._fields}

@@ -3,18 +3,17 @@
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from django_pgbroker.domain.presence import LOST_AFTER_HEARTBEATS
-from django_pgbroker.domain.queue_databases import IDS_PER_DATABASE
-from django_pgbroker.store.activity import RECENT_ROWS
-from django_pgbroker.store.duty_lock import duty_key
+from django_pgbroker.domain.queue_settings import IDS_PER_DATABASE
+from django_pgbroker.domain.worker_status import LOST_AFTER_HEARTBEATS
 from django_pgbroker.store.gateway import Gateway, Row
-from django_pgbroker.store.sampling import AGE_ROWS, COUNT_BOUND
+from django_pgbroker.store.maintenance import advisory_lock_key
+from django_pgbroker.store.statistics import AGE_ROWS, COUNT_BOUND, RECENT_ROWS
 
 #: The limit of counts that read table rows, and not only an index.
 ROW_BOUND = 10_000
 
 
-class QueueFigures(NamedTuple):
+class QueueMetrics(NamedTuple):
     id: int
     name: str
     is_paused: bool
@@ -29,7 +28,7 @@ class QueueFigures(NamedTuple):
     probe_seconds: float | None
 
 
-class ClusterFigures(NamedTuple):
+class ClusterMetrics(NamedTuple):
     """Each field has the name of its metric."""
 
     workers: int
@@ -44,17 +43,17 @@ class ClusterFigures(NamedTuple):
     maintenance_age_seconds: float
 
 
-def read_queues(gateway: Gateway, names: list[str] | None = None) -> list[QueueFigures]:
+def read_queues(gateway: Gateway, names: list[str] | None = None) -> list[QueueMetrics]:
     """Measure the named queues, or all, and return them oldest first."""
     rows = gateway.fetch("read_queue_metrics", {"names": names, "bound": COUNT_BOUND, "head": AGE_ROWS})
-    return sorted(map(QueueFigures._make, rows))
+    return sorted(map(QueueMetrics._make, rows))
 
 
-def read_cluster(gateway: Gateway) -> ClusterFigures:
+def read_cluster(gateway: Gateway) -> ClusterMetrics:
     params = {"bound": ROW_BOUND, "heartbeats": LOST_AFTER_HEARTBEATS}
-    figures = ClusterFigures(*gateway.fetch_one("read_cluster_metrics", params))
-    last_id = figures.jobs_enqueued_total
-    return figures._replace(jobs_enqueued_total=last_id and last_id % IDS_PER_DATABASE)
+    metrics = ClusterMetrics(*gateway.fetch_one("read_cluster_metrics", params))
+    last_id = metrics.jobs_enqueued_total
+    return metrics._replace(jobs_enqueued_total=last_id and last_id % IDS_PER_DATABASE)
 
 
 def read_totals(gateway: Gateway) -> list[Row]:
@@ -70,4 +69,4 @@ def read_job_type_names(gateway: Gateway, first: int) -> dict[int, str]:
 
 
 def try_exporter_lock(gateway: Gateway) -> bool:
-    return bool(gateway.fetch_one("try_session_lock", {"key": duty_key("metrics")})[0])
+    return bool(gateway.fetch_one("try_session_lock", {"key": advisory_lock_key("metrics")})[0])

@@ -1,9 +1,10 @@
 """Find and create the rows of queues, job types and tenants."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
-from django_pgbroker.store.gateway import CallerGateway, separate_transaction
+from django_pgbroker.store.arrays import array_of_texts
+from django_pgbroker.store.gateway import CallerGateway, Gateway, separate_transaction
 
 LOCK_TIMEOUT_MILLISECONDS = 2000
 
@@ -45,13 +46,13 @@ def add_names(gateway: CallerGateway, names: Names) -> None:
     )
 
 
-def find_patience(gateway: CallerGateway) -> int:
+def find_lock_timeout(gateway: CallerGateway) -> int:
     """Return the lock timeout for creating names, in milliseconds. It is at most that of the caller's transaction."""
     [(limit,)] = gateway.fetch("read_lock_timeout")
     return min(LOCK_TIMEOUT_MILLISECONDS, limit or LOCK_TIMEOUT_MILLISECONDS)
 
 
-def add_names_apart(alias: str, names: Names, lock_timeout_milliseconds: int) -> None:
+def add_names_separately(alias: str, names: Names, lock_timeout_milliseconds: int) -> None:
     """Create the missing rows in their own transaction, on a second connection.
 
     The timeout limits the wait for another transaction that is creating the same name.
@@ -63,3 +64,13 @@ def add_names_apart(alias: str, names: Names, lock_timeout_milliseconds: int) ->
 def find_queue_names(gateway: CallerGateway) -> list[str]:
     """Return the names of all queues, sorted."""
     return [str(name) for (name,) in gateway.fetch("find_queue_names")]
+
+
+def find_queue_ids(gateway: Gateway, names: Iterable[str]) -> dict[str, int]:
+    """Map queue names to IDs. Unknown names are left out."""
+    return dict(gateway.fetch("find_queue_ids", {"names": array_of_texts(names)}))
+
+
+def find_job_type_ids(gateway: Gateway, names: Iterable[str]) -> dict[str, int]:
+    """Map job type names to IDs. Unknown names are left out."""
+    return dict(gateway.fetch("find_job_type_ids", {"names": array_of_texts(names)}))

@@ -62,31 +62,31 @@ def ensure_partitions(gateway: Gateway, period: str, days_ahead: int = 7, move_l
             the default partition.
     """
     created = []
-    wanted = {"period": period, "days_ahead": days_ahead, "move_limit": move_limit}
-    for gap in _find_gaps(gateway, wanted):
-        if name := _fill_patiently(gateway, gap, wanted):
+    params = {"period": period, "days_ahead": days_ahead, "move_limit": move_limit}
+    for gap in _find_gaps(gateway, params):
+        if name := _fill_with_retries(gateway, gap, params):
             created.append(name)
     return created
 
 
-def _in_utc(instant: datetime | None) -> datetime | None:
-    return instant and instant.astimezone(UTC)
+def _in_utc(value: datetime | None) -> datetime | None:
+    return value and value.astimezone(UTC)
 
 
-def _find_gaps(gateway: Gateway, wanted: Params) -> list[_Gap]:
-    return [_Gap(*row) for row in gateway.fetch("find_partition_gaps", wanted)]
+def _find_gaps(gateway: Gateway, params: Params) -> list[_Gap]:
+    return [_Gap(*row) for row in gateway.fetch("find_partition_gaps", params)]
 
 
-def _fill_patiently(gateway: Gateway, gap: _Gap, wanted: Params) -> str | None:
+def _fill_with_retries(gateway: Gateway, gap: _Gap, params: Params) -> str | None:
     for _ in range(_TRIES - 1):
         try:
-            return _fill(gateway, gap, wanted)
+            return _fill(gateway, gap, params)
         except LockNotAvailable:
             continue
-    return _fill(gateway, gap, wanted)
+    return _fill(gateway, gap, params)
 
 
-def _fill(gateway: Gateway, gap: _Gap, wanted: Params) -> str | None:
+def _fill(gateway: Gateway, gap: _Gap, params: Params) -> str | None:
     """Create and attach the partition, and move its rows into it. Return ``None`` if another process did so."""
     is_outermost = gateway.connection.info.transaction_status == TransactionStatus.IDLE
     with gateway.transaction():
@@ -95,6 +95,6 @@ def _fill(gateway: Gateway, gap: _Gap, wanted: Params) -> str | None:
             gateway.connection.execute("set transaction isolation level read committed")
         gateway.connection.execute("select pg_advisory_xact_lock(%s)", [PARTITION_LOCK])
         gateway.connection.execute(_LOCK_TIMEOUT)
-        if gap not in _find_gaps(gateway, wanted):
+        if gap not in _find_gaps(gateway, params):
             return None
         return str(gateway.fetch_one("create_partition", gap._asdict())[0])

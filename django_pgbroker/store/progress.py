@@ -1,4 +1,4 @@
-"""Store the progress of running jobs."""
+"""Store the progress, steps and cursors of running jobs."""
 
 from collections.abc import Sequence
 from operator import itemgetter
@@ -9,7 +9,7 @@ import psycopg
 from django_pgbroker.domain.progress import ProgressReport
 from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, array_of_texts
 from django_pgbroker.store.encoding import storable_text
-from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 
 def send_record_progress(gateway: Gateway, reports: Sequence[ProgressReport]) -> psycopg.Cursor[Any]:
@@ -18,15 +18,43 @@ def send_record_progress(gateway: Gateway, reports: Sequence[ProgressReport]) ->
     Read the result with ``read_ack_report()``. Reports for ``busy`` jobs can be retried. Those for ``stale`` jobs were
     ignored.
     """
-    ids, tokens, told = zip(*sorted(reports, key=itemgetter(0)), strict=True)
-    stages = [progress and progress.stage and storable_text(gateway.connection, progress.stage) for progress in told]
+    ids, tokens, values = zip(*sorted(reports, key=itemgetter(0)), strict=True)
+    stages = [progress and progress.stage and storable_text(gateway.connection, progress.stage) for progress in values]
     return gateway.send(
         "record_progress",
         {
             "ids": array_of_integers(ids),
             "tokens": array_of_integers(tokens),
-            "dones": array_of_numbers(progress and progress.done for progress in told),
-            "totals": array_of_numbers(progress and progress.total for progress in told),
+            "dones": array_of_numbers(progress and progress.done for progress in values),
+            "totals": array_of_numbers(progress and progress.total for progress in values),
             "stages": array_of_texts(stages),
         },
     )
+
+
+#: A job's cursor is stored as a step with this otherwise invalid name, so it is read, fenced and deleted like one.
+CURSOR = ""
+
+
+def find_steps(gateway: CallerGateway, job_id: int) -> dict[str, str]:
+    """Map the names of a job's completed steps, and ``CURSOR`` if it has one, to their results as JSON text."""
+    return dict(gateway.fetch_guarded("find_steps", {"id": job_id}))
+
+
+def record_step(gateway: CallerGateway, job_id: int, lease_token: int, name: str, result: str) -> bool:
+    """Store a step's result or the cursor as JSON text, inside the handler's transaction if it has one.
+
+    Return ``False`` and write nothing if the claim has ended. An error leaves the handler's transaction usable.
+    """
+    params = {"id": job_id, "token": lease_token, "name": name, "result": result}
+    return bool(gateway.fetch_guarded("record_step", params))
+
+
+def delete_steps(gateway: CallerGateway, job_id: int) -> int:
+    """Delete the steps and the cursor of a locked job that is not running, and return their number."""
+    return gateway.execute("delete_steps", {"id": job_id})
+
+
+def archive_progress(gateway: CallerGateway, job_id: int) -> None:
+    """Move progress that the completing transaction could not see to the archived job."""
+    gateway.execute("archive_progress", {"id": job_id})

@@ -1,32 +1,66 @@
-"""Park and unpark jobs whose type no live worker knows."""
+"""Find, park and unpark the jobs of types that no live worker runs."""
 
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from django_pgbroker.domain.worker_status import LOST_AFTER_HEARTBEATS
 from django_pgbroker.store.arrays import array_of_texts
-from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 #: The number of pending jobs scanned per queue. Only jobs at the head of a queue slow down claims.
 _HEAD = 1_000
 
 
-class Moved(NamedTuple):
+class MovedJobs(NamedTuple):
     """The number of jobs moved for one job type or queue."""
 
     name: str
     jobs: int
 
 
-def park_unknown_jobs(gateway: Gateway, batch: int, declared: Iterable[str] = ()) -> list[Moved]:
+def park_unknown_jobs(gateway: Gateway, batch: int, declared: Iterable[str] = ()) -> list[MovedJobs]:
     """Park up to ``batch`` pending jobs whose type no worker has had for a minute. Return the counts by job type.
 
     Nothing is parked if there are no live workers. The job types in ``declared`` count as known, even if every worker
     excludes them.
     """
     params = {"batch": batch, "head": _HEAD, "declared": array_of_texts(declared)}
-    return [Moved(*row) for row in gateway.fetch("park_unknown_jobs", params)]
+    return [MovedJobs(*row) for row in gateway.fetch("park_unknown_jobs", params)]
 
 
-def wake_known_jobs(gateway: Gateway, batch: int) -> list[Moved]:
+def wake_known_jobs(gateway: Gateway, batch: int) -> list[MovedJobs]:
     """Unpark up to ``batch`` jobs whose type a live worker now knows. Return the counts by queue."""
-    return [Moved(*row) for row in gateway.fetch("wake_known_jobs", {"batch": batch})]
+    return [MovedJobs(*row) for row in gateway.fetch("wake_known_jobs", {"batch": batch})]
+
+
+class UnknownTypeRow(NamedTuple):
+    """A job type and its number of waiting jobs among the rows that were scanned."""
+
+    name: str
+    waiting: int
+
+
+class UnservedTypeRow(NamedTuple):
+    """A queue, a job type and its number of waiting jobs among the rows that were scanned."""
+
+    queue: str
+    name: str
+    waiting: int
+
+
+def find_unserved_types(gateway: CallerGateway, batch: int) -> list[UnservedTypeRow]:
+    """Return the job types that live workers run, but not in the queue where their jobs wait. Most jobs first.
+
+    The first ``batch`` jobs of each queue are scanned.
+    """
+    params = {"batch": batch, "lost_after": float(LOST_AFTER_HEARTBEATS)}
+    return [UnservedTypeRow(*row) for row in gateway.fetch("find_unserved_types", params)]
+
+
+def find_unknown_types(gateway: CallerGateway, batch: int) -> list[UnknownTypeRow]:
+    """Return the job types with waiting jobs that no live worker runs, most jobs first. Empty if there are no workers.
+
+    Up to ``batch`` jobs are scanned in each queue, and among the parked jobs of each type.
+    """
+    params = {"batch": batch, "lost_after": float(LOST_AFTER_HEARTBEATS)}
+    return [UnknownTypeRow(*row) for row in gateway.fetch("find_unknown_types", params)]

@@ -1,9 +1,11 @@
-"""Register workers, and record their heartbeats and their exit."""
+"""The worker table: registration, heartbeats, control commands and lost workers."""
 
 import json
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, NamedTuple
 
-from django_pgbroker.domain.records import Gates, Orders
+from django_pgbroker.domain.records import ControlCommands, Suspensions
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
@@ -42,7 +44,7 @@ def register_worker(
     return worker_id, epoch_seconds
 
 
-def beat_worker(
+def record_heartbeat(
     gateway: Gateway,
     worker_id: int,
     *,
@@ -52,7 +54,7 @@ def beat_worker(
     is_draining: bool = False,
     registration: str | None = None,
     claim_p99_seconds: float | None = None,
-) -> Orders | None:
+) -> ControlCommands | None:
     """Record a heartbeat and return the worker's control commands, or ``None`` if its row is missing or locked.
 
     Args:
@@ -69,16 +71,16 @@ def beat_worker(
         "is_draining": is_draining,
         "registration": registration,
     }
-    rows = gateway.fetch("beat_worker", params)
+    rows = gateway.fetch("record_heartbeat", params)
     if not rows:
         return None
     drain, stop, epoch_seconds, concurrency, paused_queues, gates = rows[0]
-    return Orders(drain, stop, epoch_seconds, concurrency, frozenset(paused_queues), _read_gates(gates))
+    return ControlCommands(drain, stop, epoch_seconds, concurrency, frozenset(paused_queues), _read_suspensions(gates))
 
 
-def _read_gates(found: Mapping[str, list[int]]) -> Gates:
+def _read_suspensions(found: Mapping[str, list[int]]) -> Suspensions:
     names = ("types", "queues", "probes", "quarantined", "muted")
-    return Gates(*(frozenset(found[name]) for name in names))
+    return Suspensions(*(frozenset(found[name]) for name in names))
 
 
 def is_registered(gateway: Gateway, worker_id: int, registration: str | None) -> bool:
@@ -86,20 +88,20 @@ def is_registered(gateway: Gateway, worker_id: int, registration: str | None) ->
     return bool(gateway.fetch_one("is_registered", {"worker_id": worker_id, "registration": registration})[0])
 
 
-def end_worker(gateway: Gateway, worker_id: int, reason: str, registration: str | None = None) -> None:
-    gateway.execute("end_worker", {"worker_id": worker_id, "reason": reason, "registration": registration})
+def mark_worker_stopped(gateway: Gateway, worker_id: int, reason: str, registration: str | None = None) -> None:
+    gateway.execute("mark_worker_stopped", {"worker_id": worker_id, "reason": reason, "registration": registration})
 
 
-def end_backend(gateway: Gateway, process_id: int) -> None:
+def terminate_backend(gateway: Gateway, process_id: int) -> None:
     """Terminate the backend of a lost connection that had the same ``application_name``, and wait for it to exit."""
     with gateway.transaction():
         gateway.execute("use_login_role")
-        gateway.execute("end_backend", {"process_id": process_id})
+        gateway.execute("terminate_backend", {"process_id": process_id})
 
 
-def find_left_types(gateway: Gateway | CallerGateway, queue_id: int) -> list[str]:
+def find_pending_types(gateway: Gateway | CallerGateway, queue_id: int) -> list[str]:
     """Return the job types among the first thousand pending jobs of a queue."""
-    return sorted(name for (name,) in gateway.fetch("find_left_types", {"queue_id": queue_id}))
+    return sorted(name for (name,) in gateway.fetch("find_pending_types", {"queue_id": queue_id}))
 
 
 def has_unfinished_work(gateway: Gateway, queue_id: int, versions: Mapping[int, int]) -> bool:
@@ -110,3 +112,72 @@ def has_unfinished_work(gateway: Gateway, queue_id: int, versions: Mapping[int, 
         "versions": array_of_integers(versions.values()),
     }
     return bool(gateway.fetch_one("find_unfinished_work", params)[0])
+
+
+@dataclass(frozen=True)
+class WorkerControls:
+    """A worker's queues and the control commands that it was sent.
+
+    Args:
+        end: Why the worker stopped, or ``None`` if it is running.
+        drain: Whether it should finish its running jobs and exit.
+        stop: Whether it should stop immediately.
+        ordered_concurrency: The requested concurrency, or ``None`` for the value that it started with.
+        paused_queues: The queues that it should not claim from.
+    """
+
+    name: str
+    end: str | None
+    queues: tuple[str, ...]
+    drain: bool
+    stop: bool
+    ordered_concurrency: int | None
+    paused_queues: tuple[str, ...]
+
+
+def lock_worker(gateway: CallerGateway, worker_id: int) -> WorkerControls | None:
+    """Lock a worker's row until the transaction ends. Return ``None`` if it doesn't exist."""
+    rows = gateway.fetch_guarded("lock_worker", {"worker_id": worker_id})
+    if not rows:
+        return None
+    name, end, queues, drain, stop, ordered, paused = rows[0]
+    return WorkerControls(name, end, _read_queue_names(queues), drain, stop, ordered, _read_queue_names(paused))
+
+
+def set_worker_controls(gateway: CallerGateway, worker_id: int, controls: WorkerControls) -> None:
+    """Store control commands for a worker. Call ``lock_worker()`` first."""
+    params = {
+        "worker_id": worker_id,
+        "drain": controls.drain,
+        "stop": controls.stop,
+        "concurrency": controls.ordered_concurrency,
+        "paused_queues": json.dumps(controls.paused_queues),
+    }
+    gateway.execute("set_worker_controls", params)
+
+
+def _read_queue_names(names: Any) -> tuple[str, ...]:
+    """Django's connections return jsonb as text."""
+    return tuple(json.loads(names) if isinstance(names, str) else names)
+
+
+class LostWorker(NamedTuple):
+    """A worker that missed five heartbeats."""
+
+    id: int
+    name: str
+    silent_seconds: float
+
+
+def mark_lost_workers(gateway: Gateway, batch: int) -> list[LostWorker]:
+    """Mark up to ``batch`` unresponsive workers as stopped, with the reason ``lost``.
+
+    A worker that was only slow clears the mark with its next heartbeat. Reclaiming jobs depends on their leases, not on
+    this mark.
+    """
+    return [LostWorker(*row) for row in gateway.fetch("mark_lost_workers", {"batch": batch})]
+
+
+def prune_workers(gateway: Gateway, batch: int) -> int:
+    """Delete up to ``batch`` workers that stopped at least seven days ago, and return their number."""
+    return gateway.execute("prune_workers", {"batch": batch})

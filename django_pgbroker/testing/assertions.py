@@ -14,10 +14,10 @@ from django.db.models.functions import Cast
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import InvalidArguments
+from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.forwarding import forwarding_target, unwrap
+from django_pgbroker.domain.internal_headers import FORWARD_HEADER
 from django_pgbroker.domain.names import FORWARD_PREFIX, suggest
-from django_pgbroker.domain.own_headers import FORWARD_HEADER
-from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.text import abridge, bounded_repr, make_printable
 from django_pgbroker.models import Job
@@ -111,10 +111,10 @@ def _bind(job_type: JobType, args: Sequence[Any], kwargs: Mapping[str, Any]) -> 
             return dict(declaration.parameters.pack(args, kwargs)[0])
         positional = signature.names
     if len(args) > len(positional):
-        most = counted(len(positional), "positional argument")
-        raise InvalidArguments(job_type.name, "", f"Expected at most {most}, got {len(args)}.")
+        maximum = counted(len(positional), "positional argument")
+        raise InvalidArguments(job_type.name, "", f"Expected at most {maximum}, got {len(args)}.")
     for name in kwargs:
-        if name not in signature.names and not signature.is_open:
+        if name not in signature.names and not signature.accepts_kwargs:
             hint = suggest(name, signature.names) or "To check an option, use the jobs that assert_enqueued() returns."
             raise InvalidArguments(job_type.name, name, f"The handler has no such parameter. {hint}")
     return dict(**dict(zip(positional, args, strict=False)), **kwargs)

@@ -5,10 +5,10 @@ from psycopg import sql
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.names import DEFAULT_TENANT
-from django_pgbroker.operations.installation import is_installed
-from django_pgbroker.operations.schedules.schedule_sync import sync_schedules
-from django_pgbroker.runtime.declared_limits import sync_limits
-from django_pgbroker.runtime.new_names import declare_names, undoing_new_names
+from django_pgbroker.operations.schedules.sync import sync_schedules
+from django_pgbroker.operations.setup.installation import is_installed
+from django_pgbroker.runtime.declarations import sync_limits
+from django_pgbroker.runtime.names import declare_names, rolling_back_new_names
 from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.testing.clock import is_frozen, set_clock
 from django_pgbroker.testing.database import SharedGateway, is_test_database, require_test_databases
@@ -44,7 +44,7 @@ def _reset(alias: str) -> None:
     keeps_names = connections[alias].in_atomic_block
     kept = {"installation", "tenant", *(("queue", "job_type") if keeps_names else ())}
     gateway = SharedGateway(alias)
-    with all_tenants(), gateway.transaction(), undoing_new_names(alias):
+    with all_tenants(), gateway.transaction(), rolling_back_new_names(alias):
         # For a few rows, DELETE is much faster than TRUNCATE.
         for (table,) in gateway.connection.execute(_FIND_TABLES).fetchall():
             if table not in kept:

@@ -12,13 +12,13 @@ from psycopg import sql
 from psycopg.pq import TransactionStatus
 
 from django_pgbroker.domain.errors import InvalidOption, InvalidSchedule
-from django_pgbroker.domain.options import read_duration, read_time
-from django_pgbroker.domain.schedules.schedule_plan import read_definition
+from django_pgbroker.domain.schedules.planning import read_definition
+from django_pgbroker.domain.validation import read_duration, read_time
 from django_pgbroker.models import Schedule
-from django_pgbroker.operations.clock import read_clock
-from django_pgbroker.operations.schedules.schedule_sync import sync_schedules
+from django_pgbroker.operations.queries.lookups import read_clock
+from django_pgbroker.operations.schedules.sync import sync_schedules
 from django_pgbroker.runtime.django_connections import transaction_status
-from django_pgbroker.runtime.new_names import undoing_new_names
+from django_pgbroker.runtime.names import rolling_back_new_names
 from django_pgbroker.testing.database import SharedGateway, require_test_databases
 
 _DEFINITION = sql.SQL(
@@ -90,7 +90,7 @@ class FrozenClock:
         now = read_clock(self._aliases[0])
         self._previous = now if is_frozen() else None
         for alias in self._aliases:
-            with SharedGateway(alias).transaction(), undoing_new_names(alias):
+            with SharedGateway(alias).transaction(), rolling_back_new_names(alias):
                 set_clock(alias, self._at or now)
                 sync_schedules(using=alias)
                 _restart_schedules(alias)

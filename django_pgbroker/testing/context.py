@@ -8,10 +8,10 @@ from typing import Any, Self
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.records import ClaimedJob
-from django_pgbroker.domain.schedules.occurrence_note import JobOccurrence
+from django_pgbroker.domain.schedules.occurrence_header import JobOccurrence
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.domain.workflows.parent_results import ParentResult, ParentResults
-from django_pgbroker.store.steps import CURSOR
+from django_pgbroker.store.progress import CURSOR
 from django_pgbroker.testing.link import RecordingLink
 from django_pgbroker.worker.handlers.context import JobContext, running_job
 from django_pgbroker.worker.handlers.steps import JobMemory

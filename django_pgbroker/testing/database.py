@@ -14,8 +14,8 @@ from psycopg.types.numeric import Int8Dumper
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
-from django_pgbroker.operations.installation import require_installed
-from django_pgbroker.runtime.tenant_settings import with_tenants
+from django_pgbroker.operations.setup.installation import require_installed
+from django_pgbroker.runtime.tenant_cursors import with_tenants
 from django_pgbroker.store.gateway import Gateway, Params, Row, UTCLoader
 from django_pgbroker.store.statement import statement
 

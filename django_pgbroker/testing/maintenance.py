@@ -1,40 +1,41 @@
 """Run the maintenance tasks that move jobs forward, until they have nothing left to do."""
 
 from django_pgbroker.domain.text import make_printable
-from django_pgbroker.maintenance.deferred import DeferredResolver
-from django_pgbroker.maintenance.error_groups import ErrorGrouper
-from django_pgbroker.maintenance.expirer import Expirer
-from django_pgbroker.maintenance.group_folder import GroupFolder
-from django_pgbroker.maintenance.group_sealer import GroupSealer
+from django_pgbroker.maintenance.error_groups import ErrorAggregator
 from django_pgbroker.maintenance.limits import LimitSweeper
-from django_pgbroker.maintenance.resumer import Resumer
-from django_pgbroker.maintenance.settler import Settler
-from django_pgbroker.maintenance.signals import SignalSweeper
-from django_pgbroker.operations.schedules.scheduling import make_due_occurrences
-from django_pgbroker.store.due_queues import find_due_queues
+from django_pgbroker.maintenance.queues import QueueResumer
+from django_pgbroker.maintenance.waiting_jobs import Expirer
+from django_pgbroker.maintenance.workflows import (
+    DeferredDependencyResolver,
+    DependencyUpdater,
+    GroupAggregator,
+    GroupSealer,
+    SignalSweeper,
+)
+from django_pgbroker.operations.schedules.scheduler import create_due_occurrences
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.promote import promote_jobs
+from django_pgbroker.store.waiting_jobs import find_due_queues, promote_jobs
 
-_DUTIES = (
-    Resumer,
+_TASKS = (
+    QueueResumer,
     Expirer,
     GroupSealer,
-    DeferredResolver,
+    DeferredDependencyResolver,
     SignalSweeper,
-    GroupFolder,
-    Settler,
+    GroupAggregator,
+    DependencyUpdater,
     LimitSweeper,
-    ErrorGrouper,
+    ErrorAggregator,
 )
 
 _BATCH = 1_000
 
 
 def run_maintenance(gateway: Gateway) -> None:
-    duties = [duty() for duty in _DUTIES]
+    tasks = [task() for task in _TASKS]
     while True:
         with gateway.transaction():
-            results = [duty.tick(gateway, duty.batch_size) for duty in duties]
+            results = [task.tick(gateway, task.batch_size) for task in tasks]
         for result in results:
             for report in result.reports:
                 report()
@@ -51,7 +52,7 @@ def promote_due_jobs(gateway: Gateway) -> None:
 
 
 def enqueue_due_schedules(alias: str, *, raise_errors: bool) -> None:
-    while tick := make_due_occurrences(alias, _BATCH):
+    while tick := create_due_occurrences(alias, _BATCH):
         if raise_errors and tick.failed:
             failed = tick.failed[0]
             raise AssertionError(f"Schedule {failed.name!r} could not be enqueued: {make_printable(failed.reason)}")

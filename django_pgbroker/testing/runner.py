@@ -6,14 +6,14 @@ from collections.abc import Sequence
 from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
 
+from django_pgbroker.domain.attempt_results import release
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.forwarding import forwarding_target
-from django_pgbroker.domain.options import MAX_ID, read_whole
 from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.domain.verdicts import release
-from django_pgbroker.runtime.declared_limits import sync_limits
-from django_pgbroker.runtime.new_names import declare_names, undoing_new_names
+from django_pgbroker.domain.validation import MAX_ID, read_integer
+from django_pgbroker.runtime.declarations import sync_limits
+from django_pgbroker.runtime.names import declare_names, rolling_back_new_names
 from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.testing.clock import is_frozen
 from django_pgbroker.testing.database import SharedGateway, require_test_databases
@@ -55,7 +55,7 @@ def run_jobs(
         assert handle.result() == 3
         ```
     """
-    max_jobs = read_whole("max_jobs", max_jobs, 1, MAX_ID)
+    max_jobs = read_integer("max_jobs", max_jobs, 1, MAX_ID)
     job_types = [find_job_type(each) for each in only]
     try:
         aliases = require_test_databases("run_jobs")
@@ -66,7 +66,7 @@ def run_jobs(
     runs: list[JobRun] = []
     delivered: set[int] = set()
     # A second connection for new names could wait for the test's locks.
-    with undoing_new_names(*aliases), all_tenants():
+    with rolling_back_new_names(*aliases), all_tenants():
         workers = {}
         for gateway in map(SharedGateway, aliases):
             declare_names(gateway.alias)

@@ -10,14 +10,14 @@ from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Job
-from django_pgbroker.operations.clock import read_clock
+from django_pgbroker.operations.queries.lookups import read_clock
 from django_pgbroker.registry import JobType, registry
-from django_pgbroker.runtime.database_clock import DatabaseClock
-from django_pgbroker.runtime.signal_sender import HookCall, Sending, captured
+from django_pgbroker.runtime.clocks import DatabaseClock
+from django_pgbroker.runtime.signal_sender import HookCall, SignalCall, captured
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.claim import NO_FLOOR, lease_again
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.identifiers import find_job_type_ids
+from django_pgbroker.store.names import find_job_type_ids
 from django_pgbroker.testing.isolation import worker_environment
 from django_pgbroker.testing.link import RecordingLink
 from django_pgbroker.testing.maintenance import run_maintenance
@@ -62,10 +62,10 @@ class _Executor(Executor):
         super().__init__(directory, get_settings().result_limit_bytes, link, HandlerHeartbeats())
         self.errors: dict[int, BaseException] = {}
 
-    def _judge(
+    def _result_of_error(
         self, job_type: JobType, claim: ClaimedJob, error: BaseException, run_microseconds: int
     ) -> AttemptResult:
-        result = super()._judge(job_type, claim, error, run_microseconds)
+        result = super()._result_of_error(job_type, claim, error, run_microseconds)
         if result.outcome in (Outcome.FAILED, Outcome.TIMED_OUT):
             self.errors[claim.lease_token] = error
         return result
@@ -191,7 +191,7 @@ class InlineWorker:
         )
         groups = RunGroupUpdater()
         groups.note(ended, report.untold)
-        groups.settle(self._session.gateway, is_idle=True)
+        groups.update(self._session.gateway, is_idle=True)
         self._send_signals(ended, report.acknowledged.stale)
         return [
             JobRun(
@@ -205,7 +205,7 @@ class InlineWorker:
         ]
 
     def _send_signals(self, ended: Sequence[tuple[AttemptResult, ClaimedJob]], stale: frozenset[int]) -> None:
-        deliveries: list[Sending | HookCall] = []
+        deliveries: list[SignalCall | HookCall] = []
         token = captured.set(deliveries)
         try:
             send_outcome_signals(ended, self._directory, refused=stale, stops=StopRequests())

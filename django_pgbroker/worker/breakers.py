@@ -7,24 +7,23 @@ from collections.abc import Callable, Iterable, Sequence
 import psycopg
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.failures.breakers import StoredBreaker
-from django_pgbroker.domain.failures.quarantined import park_quarantined
-from django_pgbroker.domain.failures.rejections import list_ignored_errors
+from django_pgbroker.domain.attempt_results import park_quarantined
+from django_pgbroker.domain.failures.breakers import StoredBreaker, list_ignored_errors
+from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.job_identity import JobIdentity
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.domain.records import AttemptResult, ClaimedJob, Gates
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob, Suspensions
 from django_pgbroker.domain.states import FAILURES, Outcome
-from django_pgbroker.runtime.declared_breakers import list_declared_breakers
-from django_pgbroker.runtime.gates_news import announce_gates
-from django_pgbroker.runtime.waiting_log import tell_quarantined
-from django_pgbroker.store.failures.breakers import Counts, declare_breakers, note_results
-from django_pgbroker.store.failures.quarantine import count_deaths
+from django_pgbroker.runtime.declarations import list_declared_breakers
+from django_pgbroker.runtime.hold_logging import log_quarantined
+from django_pgbroker.runtime.notifier import notify_breakers
+from django_pgbroker.store.failures.breakers import Counts, declare_breakers, record_breaker_counts
+from django_pgbroker.store.failures.quarantine import count_crashes
 from django_pgbroker.worker.claims import InFlightJobs, release_matching
 from django_pgbroker.worker.pools.base import Pools
 from django_pgbroker.worker.session import Session
 
 #: Successes wait for at most this fraction of the shortest window.
-_PATIENCE = 0.25
+_MAX_DELAY_FRACTION = 0.25
 
 #: Retry delay when another session has locked the breaker.
 _COUNTS_RETRY_SECONDS = 0.05
@@ -38,53 +37,53 @@ _SOON_SECONDS = 5.0
 
 
 class BreakerState:
-    """The queues, job types and errors that are blocked, as this worker last heard.
+    """The queues, job types and errors that are blocked, as of this worker's last heartbeat.
 
     The lease keeper calls ``note``, the main thread calls ``adopt``, and any thread can read. The claim statement
     checks the breakers itself, so only claims made before an update are held back.
     """
 
     def __init__(self) -> None:
-        self._news = Gates()
+        self._latest = Suspensions()
         #: The state in effect and the highest token that it applies to. One tuple, so that updates are atomic.
-        self._adopted: tuple[Gates, int] = (Gates(), 0)
+        self._adopted: tuple[Suspensions, int] = (Suspensions(), 0)
 
-    def note(self, gates: Gates) -> bool:
+    def note(self, gates: Suspensions) -> bool:
         """Store the state that a heartbeat returned. Return whether it differs from the state in effect."""
-        self._news = gates
-        return self.has_news
+        self._latest = gates
+        return self.has_update
 
     @property
-    def has_news(self) -> bool:
-        return self._news != self._adopted[0]
+    def has_update(self) -> bool:
+        return self._latest != self._adopted[0]
 
     def adopt(self, highest_token: int) -> None:
         """Put the noted state into effect for claims with fencing tokens up to ``highest_token``."""
-        self._adopted = (self._news, highest_token)
+        self._adopted = (self._latest, highest_token)
 
-    def shut(self, breakers: Iterable[StoredBreaker]) -> None:
+    def mark_open(self, breakers: Iterable[StoredBreaker]) -> None:
         """Note breakers that this worker just opened. They have no probe job yet."""
         for breaker in breakers:
             queues = frozenset() if breaker.queue_id is None else frozenset({breaker.queue_id})
-            self._news = self._news._replace(
-                barred_types=self._news.barred_types.union(breaker.job_type_ids),
-                barred_queues=self._news.barred_queues | queues,
+            self._latest = self._latest._replace(
+                suspended_types=self._latest.suspended_types.union(breaker.job_type_ids),
+                suspended_queues=self._latest.suspended_queues | queues,
                 probes=frozenset(),
             )
 
     def may_begin(self, claim: ClaimedJob) -> bool:
         gates, highest_token = self._adopted
-        if not (gates.barred_types or gates.barred_queues) or claim.lease_token > highest_token:
+        if not (gates.suspended_types or gates.suspended_queues) or claim.lease_token > highest_token:
             return True
-        is_barred = claim.job_type_id in gates.barred_types or claim.queue_id in gates.barred_queues
+        is_barred = claim.job_type_id in gates.suspended_types or claim.queue_id in gates.suspended_queues
         return not is_barred or claim.id in gates.probes
 
     def is_muted(self, fingerprint: int) -> bool:
-        return fingerprint in self._news.muted
+        return fingerprint in self._latest.muted
 
     def divert(self, results: list[AttemptResult], identify: Callable[[int, int], JobIdentity]) -> list[AttemptResult]:
         """Park jobs that would be retried after a quarantined error."""
-        quarantined = self._news.quarantined
+        quarantined = self._latest.quarantined
         return [_park(result, quarantined, identify) for result in results] if quarantined else results
 
 
@@ -93,7 +92,7 @@ def _park(
 ) -> AttemptResult:
     parked = park_quarantined(result, quarantined)
     if parked is not result:
-        tell_quarantined(
+        log_quarantined(
             parked.reason or "", about=identify(result.job_id, result.lease_token), token=result.lease_token
         )
     return parked
@@ -111,7 +110,7 @@ class BreakerCounts:
                 self._by_type[type_id].append(breaker.id)
             if breaker.queue_id is not None:
                 self._by_queue[breaker.queue_id].append(breaker.id)
-        self._patience = min((breaker.window_seconds for breaker in breakers), default=0.0) * _PATIENCE
+        self._max_delay = min((breaker.window_seconds for breaker in breakers), default=0.0) * _MAX_DELAY_FRACTION
         self._waiting: dict[int, Counts] = {}
         self._due_at = float("inf")
 
@@ -134,7 +133,7 @@ class BreakerCounts:
                 if result.error and result.error.error_class in list_ignored_errors(self[breaker_id].name):
                     continue
                 self._add(breaker_id, Counts(int(is_failure), int(not is_failure)))
-                self._expect(0.0 if is_failure else self._patience)
+                self._expect(0.0 if is_failure else self._max_delay)
 
     def take(self) -> dict[int, Counts]:
         taken, self._waiting, self._due_at = self._waiting, {}, float("inf")
@@ -153,7 +152,7 @@ class BreakerCounts:
         self._due_at = min(self._due_at, time.monotonic() + seconds)
 
 
-class BreakerMonitor:
+class BreakerReporter:
     """Save breaker counts and child process crashes, and release waiting jobs that become blocked. Main thread only."""
 
     def __init__(
@@ -162,14 +161,14 @@ class BreakerMonitor:
         state: BreakerState,
         pools: Pools,
         in_flight: InFlightJobs,
-        beat_now: Callable[[], None],
+        request_heartbeat: Callable[[], None],
     ) -> None:
         self._session = session
         self._settings = session.options.settings
         self._state = state
         self._pools = pools
         self._in_flight = in_flight
-        self._beat_now = beat_now
+        self._request_heartbeat = request_heartbeat
         self._counts = BreakerCounts(session.breakers)
         #: One job type name per crashed child process.
         self._deaths: list[str] = []
@@ -211,49 +210,49 @@ class BreakerMonitor:
     def _flush_counts(self) -> None:
         counts = self._counts.take()
         try:
-            noted = note_results(self._session.gateway, counts)
+            updated = record_breaker_counts(self._session.gateway, counts)
         except BaseException:
             self._counts.put_back(counts)
             raise
-        for each in noted:
+        for each in updated:
             del counts[each.id]
         if counts:
             # The breaker is locked or deleted. A renewal recreates deleted breakers.
             self._counts.put_back(counts)
             self._renew_at = min(self._renew_at, time.monotonic() + _SOON_SECONDS)
-        opened = [each for each in noted if each.is_opened]
+        opened = [each for each in updated if each.is_opened]
         if opened:
-            self._state.shut(self._counts[each.id] for each in opened)
+            self._state.mark_open(self._counts[each.id] for each in opened)
             for each in opened:
                 telemetry.warning("breaker.opened", f"Circuit breaker opened: {each.reason}.", breaker=each.name)
-            self._spread()
+            self._notify_change()
 
     def _flush_deaths(self) -> None:
         """Run one statement per crash, so that simultaneous crashes all count."""
-        most, window = self._settings.quarantine_type_after_deaths, self._settings.quarantine_window_seconds
-        assert most is not None, "else none is noted"
+        threshold, window = self._settings.quarantine_type_after_deaths, self._settings.quarantine_window_seconds
+        assert threshold is not None, "deaths are only recorded if there is a threshold"
         for job_type in tuple(self._deaths):
-            deaths = count_deaths(self._session.gateway, [job_type], most, window)
+            deaths = count_crashes(self._session.gateway, [job_type], threshold, window)
             if job_type in deaths.skipped:
                 self._deaths_due_at = time.monotonic() + _DEATHS_RETRY_SECONDS
                 continue
             self._deaths.remove(job_type)
-            for each in deaths.deadly:
+            for each in deaths.quarantined:
                 message = (
                     "Quarantined the job type after "
                     f"{counted(each.deaths, 'child process crash', 'child process crashes')}. Run `manage.py "
                     f"pgbroker_types release {each.name}` to resume it."
                 )
                 telemetry.error("job_type.quarantined", message, job_type=each.name)
-                self._spread()
+                self._notify_change()
 
-    def _spread(self) -> None:
-        announce_gates(self._session.options.database)
-        self._beat_now()
+    def _notify_change(self) -> None:
+        notify_breakers(self._session.options.database)
+        self._request_heartbeat()
 
     def adopt(self, found: Iterable[ClaimedJob]) -> None:
         """Put the latest state into effect and release blocked jobs. ``found`` are claims that no pool has yet."""
-        if not self._state.has_news:
+        if not self._state.has_update:
             return
         tokens = [claim.lease_token for claim in (*self._in_flight.claims, *found)]
         self._state.adopt(max(tokens, default=0))

@@ -12,7 +12,7 @@ from django_pgbroker.domain.records import ClaimedJob
 _RECENT_SECONDS = 300
 
 #: With fewer claims, the 99th percentile is only the slowest one.
-_FEWEST_CLAIMS = 100
+_MIN_CLAIMS = 100
 
 
 class ClaimStats:
@@ -41,4 +41,4 @@ class ClaimStats:
     def recent_p99(self, now: float) -> float | None:
         with self._lock:
             durations = sorted(seconds for at, seconds in self._recent if now - at < _RECENT_SECONDS)
-        return durations[math.ceil(len(durations) * 0.99) - 1] if len(durations) >= _FEWEST_CLAIMS else None
+        return durations[math.ceil(len(durations) * 0.99) - 1] if len(durations) >= _MIN_CLAIMS else None

@@ -3,10 +3,10 @@
 from collections.abc import Callable, Collection, Iterable
 
 from django_pgbroker import telemetry
+from django_pgbroker.domain.attempt_results import release
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import AckReport, AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import Outcome
-from django_pgbroker.domain.verdicts import release
 from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.pools.base import Pool, Pools
 
@@ -147,10 +147,10 @@ class InFlightJobs:
         self._waiting += results
         self._has_interruptions = self._has_interruptions or bool(results)
 
-    def unjudged(self) -> list[ClaimedJob]:
+    def without_result(self) -> list[ClaimedJob]:
         """Return the claims that are waiting or running."""
-        judged = {result.job_id for result in self._waiting}
-        return [claim for claim in self._claims.values() if claim.id not in judged]
+        finished = {result.job_id for result in self._waiting}
+        return [claim for claim in self._claims.values() if claim.id not in finished]
 
     def begin_cycle(self, limit: int) -> list[AttemptResult]:
         """Take up to ``limit`` outcomes to acknowledge. Follow with ``end_cycle`` or ``abandon_cycle``."""
@@ -205,7 +205,7 @@ class InFlightJobs:
         self._waiting = []
         self._recorded = []
 
-    def note_lost(self, job_id: int, lease_token: int, *, is_certain: bool = True) -> None:
+    def mark_lost(self, job_id: int, lease_token: int, *, is_certain: bool = True) -> None:
         """Mark a lease as lost, unless its claim has since been acknowledged or replaced.
 
         Nothing is logged without ``is_certain``: an atomic job may just have completed itself.

@@ -5,9 +5,9 @@ from datetime import datetime
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.progress import Progress
-from django_pgbroker.domain.records import ClaimedJob, Orders
+from django_pgbroker.domain.records import ClaimedJob, ControlCommands
 from django_pgbroker.domain.stops import Stop, StopKind
-from django_pgbroker.runtime.listener import GATES, read_cancel
+from django_pgbroker.runtime.listener import BREAKERS_CHANGED, read_cancel
 from django_pgbroker.worker.claims import release_matching
 from django_pgbroker.worker.fetching.fetcher import Dispatcher
 from django_pgbroker.worker.handlers.link import find_deadline
@@ -51,7 +51,7 @@ class Controller:
         self._paused: frozenset[str] = frozenset()
         self._paused_ids: frozenset[int] = frozenset()
         #: Whether an operator asked the worker to drain or stop.
-        self.is_ordered_away = False
+        self.is_stopped_by_operator = False
 
     @property
     def capacity(self) -> int:
@@ -60,38 +60,38 @@ class Controller:
     def running_ids(self) -> set[int]:
         return self._pools.running_ids()
 
-    def note_notification(self, payload: str | None) -> None:
+    def on_notification(self, payload: str | None) -> None:
         """Wake a queue's pollers. For a cancellation or a breaker change, send a heartbeat to fetch the details."""
-        if payload == GATES:
-            self._keeper.beat_now()
+        if payload == BREAKERS_CHANGED:
+            self._keeper.request_heartbeat()
             return
         job_id = read_cancel(payload)
         if job_id is None:
             self._state.inbox.wake(payload)
         elif self._state.in_flight.find(job_id):
-            self._keeper.beat_now()
+            self._keeper.request_heartbeat()
 
-    def note_lost(self, job_id: int, lease_token: int) -> None:
+    def mark_lost(self, job_id: int, lease_token: int) -> None:
         """Mark a lease as lost. An atomic job also looks lost between its commit and the next poll cycle."""
         claim = self._state.in_flight.find(job_id)
         is_atomic = claim is not None and self._session.directory.job_types[claim.job_type_id].is_atomic
-        self._state.in_flight.note_lost(job_id, lease_token, is_certain=not is_atomic)
+        self._state.in_flight.mark_lost(job_id, lease_token, is_certain=not is_atomic)
 
-    def note_cancelled(self, lease_token: int) -> None:
+    def mark_cancelled(self, lease_token: int) -> None:
         if self._state.stops.add(lease_token, Stop(StopKind.CANCELLED, "cancelled while running")):
             self._timeouts.check_now()
 
-    def receive(self, orders: Orders) -> None:
+    def receive(self, orders: ControlCommands) -> None:
         if orders.stop and not self._state.stopping.abort.is_set():
             telemetry.info("worker.command_received", "Immediate stop requested by an operator.")
-            self.is_ordered_away = True
+            self.is_stopped_by_operator = True
             self._state.stopping.request_abort()
         elif orders.drain and not self._state.stopping.drain.is_set():
             telemetry.info("worker.command_received", "Drain requested by an operator.")
-            self.is_ordered_away = True
+            self.is_stopped_by_operator = True
             self._state.stopping.request_drain()
         self._wanted = (orders.concurrency, orders.paused_queues)
-        if self._state.breakers.note(orders.gates) or self._wanted != (self._size, self._paused):
+        if self._state.breakers.note(orders.suspensions) or self._wanted != (self._size, self._paused):
             self._state.inbox.wake()
 
     def may_begin(self, claim: ClaimedJob) -> bool:
@@ -114,7 +114,7 @@ class Controller:
         else:
             message = f"An operator requested a concurrency of {size:,}, which is above this worker's maximum."
             telemetry.warning("worker.command_received", message, concurrency=capacity)
-        self._keeper.beat_now()
+        self._keeper.request_heartbeat()
 
     def _pause(self, paused: frozenset[str]) -> None:
         added, resumed = paused - self._paused, self._paused - paused

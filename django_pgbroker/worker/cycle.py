@@ -16,9 +16,9 @@ from django_pgbroker.store.acknowledge import (
     send_acknowledge_successes,
     send_omit_history,
 )
+from django_pgbroker.store.atomic_jobs import send_count_completed_jobs
 from django_pgbroker.store.claim import read_claimed_jobs, send_claim_jobs, send_try_claim_permit
-from django_pgbroker.store.complete import send_count_completed_jobs
-from django_pgbroker.store.job_identity import find_job_identity
+from django_pgbroker.store.job_queries import find_job_identity
 from django_pgbroker.store.limits.admission import (
     read_poll_status,
     read_woken,
@@ -27,8 +27,8 @@ from django_pgbroker.store.limits.admission import (
     send_wake_parked_jobs,
 )
 from django_pgbroker.store.progress import send_record_progress
-from django_pgbroker.store.promote import read_promotion, send_promote_jobs
-from django_pgbroker.store.workflows.dependants import Released, read_released, send_release_dependants
+from django_pgbroker.store.waiting_jobs import read_promotion, send_promote_jobs
+from django_pgbroker.store.workflows.dependents import Released, read_released, send_release_dependents
 from django_pgbroker.worker.fetching.poller import Poll
 from django_pgbroker.worker.session import Session
 
@@ -169,18 +169,18 @@ def run_cycle(  # noqa: PLR0917
             send_count_completed_jobs(gateway, recorded)
         completed = [each.job_id for each in (*results, *recorded) if each.next_state is JobState.COMPLETED]
         if completed:
-            released = send_release_dependants(gateway, sorted(completed))
+            released = send_release_dependents(gateway, sorted(completed))
         admitting = {poll.poller.queue_id for poll in polls if poll.admits}
         if freed_keys or admitting:
             woken = send_wake_parked_jobs(gateway, freed_keys, admitting)
         found = [PollResult(session, poll) for poll in polls]
-    told = read_released(released) if released else Released([], [])
+    released_jobs = read_released(released) if released else Released([], [])
     return CycleReport(
         acknowledged=read_ack_report(*acknowledged),
         found=found,
-        woken_queues=[*told.queues, *(read_woken(woken, partial(_claimed_ids, found)) if woken else ())],
+        woken_queues=[*released_jobs.queues, *(read_woken(woken, partial(_claimed_ids, found)) if woken else ())],
         progressed=read_ack_report(progressed) if progressed else _NOTHING,
-        untold=tuple(told.untold),
+        untold=tuple(released_jobs.unfinished_parents),
     )
 
 

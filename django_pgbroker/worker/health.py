@@ -51,7 +51,7 @@ class HealthState:
 
     name: str
     is_draining: Callable[[], bool]
-    is_database_away: Callable[[], bool]
+    is_database_down: Callable[[], bool]
     has_unsaved_results: Callable[[], bool] = bool
     #: Returns why this process's maintenance tasks are not running, or ``None``.
     maintenance_failure: Callable[[], str | None] = lambda: None
@@ -65,16 +65,16 @@ class HealthState:
     def attach(self, worker_id: int, keeper: LeaseKeeper, running_ids: Callable[[], set[int]]) -> None:
         self._keeper, self._running_ids, self.worker_id = keeper, running_ids, worker_id
 
-    def note_iteration(self) -> None:
+    def record_iteration(self) -> None:
         self.iterated_at = time.monotonic()
 
-    def note_cycle(self) -> None:
+    def record_cycle(self) -> None:
         self._cycle_at = time.monotonic()
 
     def liveness_failure(self) -> str | None:
         """Return why the process should be restarted, or ``None``."""
         # A restart would lose these results, and would not bring the database back.
-        if self.is_database_away() and self.has_unsaved_results():
+        if self.is_database_down() and self.has_unsaved_results():
             return None
         silence = time.monotonic() - self.iterated_at
         if silence > self.loop_limit_seconds:
@@ -89,7 +89,7 @@ class HealthState:
             return "not registered yet"
         if self.is_draining():
             return "draining"
-        if self.is_database_away() or self._keeper.is_renewal_overdue:
+        if self.is_database_down() or self._keeper.is_renewal_overdue:
             return "the database is unavailable"
         return self.liveness_failure() or self.maintenance_failure()
 
@@ -163,25 +163,27 @@ def _make_handler(health: Health, routes: Routes) -> type[BaseHTTPRequestHandler
             path, _, query = self.path.partition("?")
             match path:
                 case "/livez":
-                    self._judge(health.liveness_failure())
+                    self._send_status(health.liveness_failure())
                 case "/readyz":
-                    self._judge(health.readiness_failure())
+                    self._send_status(health.readiness_failure())
                 case _ if path in routes:
                     self._send(*routes[path](query))
                 case _:
-                    self._answer(HTTPStatus.NOT_FOUND, {"status": "not found", "paths": ["/livez", "/readyz", *routes]})
+                    self._send_json(
+                        HTTPStatus.NOT_FOUND, {"status": "not found", "paths": ["/livez", "/readyz", *routes]}
+                    )
 
         do_HEAD = do_GET  # noqa: N815 - the names that http.server looks for
 
-        def _judge(self, reason: str | None) -> None:
+        def _send_status(self, reason: str | None) -> None:
             if reason is None:
-                self._answer(HTTPStatus.OK, {"status": "ok", **health.describe()})
+                self._send_json(HTTPStatus.OK, {"status": "ok", **health.describe()})
             else:
-                self._answer(
+                self._send_json(
                     HTTPStatus.SERVICE_UNAVAILABLE, {"status": "failing", "reason": reason, **health.describe()}
                 )
 
-        def _answer(self, status: HTTPStatus, body: dict[str, Any]) -> None:
+        def _send_json(self, status: HTTPStatus, body: dict[str, Any]) -> None:
             self._send(*json_response(status, body))
 
         def _send(self, status: HTTPStatus, content_type: str, data: bytes) -> None:
@@ -197,7 +199,7 @@ def _make_handler(health: Health, routes: Routes) -> type[BaseHTTPRequestHandler
             """Send protocol errors as JSON too."""
             self.close_connection = True
             phrase = HTTPStatus(code).phrase.lower()
-            self._answer(HTTPStatus(code), {"status": phrase})
+            self._send_json(HTTPStatus(code), {"status": phrase})
 
         def log_message(self, format: str, *args: Any) -> None:  # noqa: A002 - the name in http.server
             """Do not log probes."""

@@ -10,13 +10,12 @@ from typing import Protocol
 import psycopg
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.records import Orders
-from django_pgbroker.runtime.awake_clock import AwakeClock
-from django_pgbroker.runtime.backoff_timer import BackoffTimer
+from django_pgbroker.domain.records import ControlCommands
+from django_pgbroker.runtime.clocks import AwakeClock, BackoffTimer
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.renew import renew_leases
-from django_pgbroker.store.workers import beat_worker
+from django_pgbroker.store.leases import renew_leases
+from django_pgbroker.store.workers import record_heartbeat
 from django_pgbroker.worker.session import Session
 from django_pgbroker.worker.state import WorkerState
 
@@ -38,12 +37,12 @@ class LeaseOwner(Protocol):
 
     def running_ids(self) -> set[int]: ...
 
-    def note_lost(self, job_id: int, lease_token: int) -> None: ...
+    def mark_lost(self, job_id: int, lease_token: int) -> None: ...
 
-    def note_cancelled(self, lease_token: int) -> None:
+    def mark_cancelled(self, lease_token: int) -> None:
         """Called at every heartbeat until the cancelled job ends."""
 
-    def receive(self, orders: Orders) -> None:
+    def receive(self, orders: ControlCommands) -> None:
         """Handle the control commands that a heartbeat returned."""
 
 
@@ -55,18 +54,18 @@ class LeaseKeeper:
     """
 
     def __init__(
-        self, session: Session, state: WorkerState, on_beat: Callable[[int, bool], None] = lambda *_: None
+        self, session: Session, state: WorkerState, on_heartbeat: Callable[[int, bool], None] = lambda *_: None
     ) -> None:
         self._session = session
         self._state = state
-        self._on_beat = on_beat
+        self._on_heartbeat = on_heartbeat
         self._lease_seconds = lease = session.options.settings.lease_seconds
         self._heartbeat_seconds = heartbeat = session.options.settings.heartbeat_seconds
         self._overdue_seconds = min(_MAX_MISSED * heartbeat, lease - heartbeat / 2)
         self._backoff = BackoffTimer(cap_seconds=heartbeat / 2)
         #: How often the watchdog checks on this keeper, which also advances ``awake_clock``.
         self.check_seconds = min(heartbeat / 8, 1.0)
-        self.awake_clock = AwakeClock(longest_step=2 * self.check_seconds)
+        self.awake_clock = AwakeClock(max_step=2 * self.check_seconds)
         self._stopped = threading.Event()
         self._called = threading.Event()
         self._gateway: Gateway | None = None
@@ -124,13 +123,13 @@ class LeaseKeeper:
 
     def _is_refused(self) -> bool:
         """Return whether renewals have kept failing for a heartbeat interval although the database responds."""
-        self.beat_now()
+        self.request_heartbeat()
         now = time.monotonic()
         if self._refused_since is None:
             self._refused_since = now
         return now - self._refused_since > self._heartbeat_seconds
 
-    def note_outage(self) -> None:
+    def record_outage(self) -> None:
         """Record that the poll cycle's connection has failed too."""
         self._outage_at = time.monotonic()
         self._refused_since = None
@@ -146,7 +145,7 @@ class LeaseKeeper:
     def join(self, timeout_seconds: float) -> None:
         self._thread.join(timeout_seconds)
 
-    def beat_now(self) -> None:
+    def request_heartbeat(self) -> None:
         """Send a heartbeat without waiting for the interval."""
         self._called.set()
 
@@ -161,26 +160,26 @@ class LeaseKeeper:
             started = time.monotonic()
             self._tried_since = self.awake_clock() if self._tried_since is None else self._tried_since
             try:
-                self._beat(owner)
+                self._send_heartbeat(owner)
             except Exception as error:
                 self._fail(error)
                 wait = self._backoff.next_seconds()
             else:
                 self._succeed(started)
-                wait = max(0.0, self._next_beat_seconds() - (time.monotonic() - started))
+                wait = max(0.0, self._next_interval() - (time.monotonic() - started))
         self._disconnect()
 
-    def _next_beat_seconds(self) -> float:
-        return self._heartbeat_seconds * (1 - _JITTER * random.random())  # noqa: S311 - against herds, not a secret
+    def _next_interval(self) -> float:
+        return self._heartbeat_seconds * (1 - _JITTER * random.random())  # noqa: S311 - jitter, not a secret
 
-    def _beat(self, owner: LeaseOwner) -> None:
+    def _send_heartbeat(self, owner: LeaseOwner) -> None:
         if self._gateway is None:
             timeout = f"{max(1000, int(self._heartbeat_seconds * 1000))}ms"
             alias, label = self._session.options.database, f"heartbeat {self._session.options.name}"
             self._gateway = open_gateway(alias, label, statement_timeout=timeout, lock_timeout=timeout)
         self._renew(self._gateway, owner)
         running, is_draining = len(owner.running_ids()), self._state.stopping.drain.is_set()
-        orders = beat_worker(
+        orders = record_heartbeat(
             self._gateway,
             self._session.worker_id,
             running_count=running,
@@ -190,7 +189,7 @@ class LeaseKeeper:
             registration=self._session.registration,
             claim_p99_seconds=self._state.claim_stats.recent_p99(time.monotonic()),
         )
-        self._on_beat(running, is_draining)
+        self._on_heartbeat(running, is_draining)
         if orders is not None:
             self._session.clock.learn(orders.epoch_seconds)
             owner.receive(orders)
@@ -209,9 +208,9 @@ class LeaseKeeper:
             return
         for claim in claims:
             if claim.id in report.stale:
-                owner.note_lost(claim.id, claim.lease_token)
+                owner.mark_lost(claim.id, claim.lease_token)
             elif claim.id in report.cancelled:
-                owner.note_cancelled(claim.lease_token)
+                owner.mark_cancelled(claim.lease_token)
 
     def _succeed(self, started: float) -> None:
         self._renewed_at = started

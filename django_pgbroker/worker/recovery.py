@@ -8,10 +8,10 @@ import psycopg
 from django_pgbroker import telemetry
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.runtime.backoff_timer import BackoffTimer
+from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.runtime.connections import describe_error
-from django_pgbroker.store.held_jobs import find_existing
-from django_pgbroker.store.reclaim import find_claims_of_worker, find_recorded_claims
+from django_pgbroker.store.job_locks import find_existing
+from django_pgbroker.store.leases import find_claims_of_worker, find_recorded_claims
 from django_pgbroker.worker.cycle import run_cycle
 from django_pgbroker.worker.session import Session
 
@@ -50,8 +50,8 @@ class Outage:
 
 def _log(error: Exception) -> None:
     sqlstate = error.sqlstate if isinstance(error, psycopg.Error) else None
-    said = f"Could not poll the database. Retrying. Error: {describe_error(error)}"
-    telemetry.warning("worker.database_lost", said, **({"sqlstate": sqlstate} if sqlstate else {}))
+    message = f"Could not poll the database. Retrying. Error: {describe_error(error)}"
+    telemetry.warning("worker.database_lost", message, **({"sqlstate": sqlstate} if sqlstate else {}))
 
 
 def recover_commit(session: Session, claims: Sequence[ClaimedJob], results: Sequence[AttemptResult]) -> set[int]:
@@ -102,7 +102,7 @@ class LateCommitRecovery:
     def is_due(self) -> bool:
         return bool(self._due_at) and self._due_at[0] <= time.monotonic()
 
-    def settle(self, session: Session, claims: Sequence[ClaimedJob]) -> None:
+    def check(self, session: Session, claims: Sequence[ClaimedJob]) -> None:
         """Run a check if one is due. ``claims`` must include the jobs that the last poll cycle claimed."""
         if not self.is_due:
             return

@@ -12,10 +12,10 @@ import psycopg
 from django_pgbroker import telemetry
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.runtime.waiting_log import report_held
+from django_pgbroker.runtime.hold_logging import report_held
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.workflows.group_fold import fold_groups
-from django_pgbroker.store.workflows.settle import settle_through
+from django_pgbroker.store.workflows.dependents import update_dependents
+from django_pgbroker.store.workflows.run_groups import aggregate_groups
 
 #: A busy worker batches updates for this long, because each takes several round trips.
 _PACE_SECONDS = 0.05
@@ -36,7 +36,7 @@ class RunGroupUpdater:
     def __init__(self) -> None:
         self._groups: set[int] = set()
         self._jobs: set[int] = set()
-        self._looked_at = 0.0
+        self._updated_at = 0.0
         self._tries = 0
 
     def note(self, ended: Iterable[tuple[AttemptResult, ClaimedJob]], untold: Iterable[int] = ()) -> None:
@@ -52,17 +52,17 @@ class RunGroupUpdater:
                 self._jobs.add(claim.id)
         if was_empty:
             # Start the delay now, so that a busy worker reports failures to the breakers first.
-            self._looked_at = time.monotonic()
+            self._updated_at = time.monotonic()
 
     @property
     def seconds_left(self) -> float | None:
-        """The time until ``settle`` is due, or ``None`` if there is nothing to do."""
+        """The time until ``update`` is due, or ``None`` if there is nothing to do."""
         if not (self._groups or self._jobs):
             return None
         pause = _RETRY_SECONDS * 2.0 ** (self._tries - 1) if self._tries else _PACE_SECONDS
-        return max(self._looked_at + pause - time.monotonic(), 0.0)
+        return max(self._updated_at + pause - time.monotonic(), 0.0)
 
-    def settle(self, gateway: Gateway, *, is_idle: bool) -> frozenset[str]:
+    def update(self, gateway: Gateway, *, is_idle: bool) -> frozenset[str]:
         """Apply the updates if they are due, or at once if the worker ``is_idle``. Return the queues with new jobs.
 
         A lost connection raises ``psycopg.Error``. Other errors are logged and left to the maintenance task.
@@ -73,7 +73,7 @@ class RunGroupUpdater:
         groups, jobs = self._groups, self._jobs
         self._groups, self._jobs = set(), set()
         try:
-            woken, busy, cancelled = _settle(gateway, groups, jobs)
+            woken, busy, cancelled = _update(gateway, groups, jobs)
         except psycopg.Error as error:
             self._tries = 0
             if gateway.connection.closed:
@@ -84,7 +84,7 @@ class RunGroupUpdater:
                 groups=len(groups),
             )
             return frozenset()
-        self._looked_at = time.monotonic()
+        self._updated_at = time.monotonic()
         self._jobs |= cancelled
         self._tries = self._tries + 1 if busy else 0
         if self._tries < _MAX_TRIES:
@@ -94,20 +94,20 @@ class RunGroupUpdater:
         return woken
 
 
-def _settle(gateway: Gateway, groups: set[int], jobs: set[int]) -> tuple[frozenset[str], frozenset[int], set[int]]:
+def _update(gateway: Gateway, groups: set[int], jobs: set[int]) -> tuple[frozenset[str], frozenset[int], set[int]]:
     """Return the queues with new jobs, the groups to retry, and the jobs whose dependents come next."""
     woken: frozenset[str] = frozenset()
     left = frozenset(groups)
     for _ in range(_ROUNDS):
         with gateway.transaction():
-            cancelled = settle_through(gateway, _BATCH, 1, jobs)
-            folded = fold_groups(gateway, left | cancelled.group_ids)
-            told = settle_through(gateway, _BATCH, 1, group_ids=folded.decided)
-            log_held = report_held(gateway, cancelled.holds + told.holds)
+            cancelled = update_dependents(gateway, _BATCH, 1, jobs)
+            folded = aggregate_groups(gateway, left | cancelled.group_ids)
+            updated = update_dependents(gateway, _BATCH, 1, group_ids=folded.decided)
+            log_held = report_held(gateway, cancelled.holds + updated.holds)
         log_held()
-        woken |= cancelled.woken_queues | told.woken_queues
-        jobs = set(cancelled.job_ids | told.job_ids)
-        left = folded.busy | folded.unfinished | told.group_ids
-        if not (jobs or folded.unfinished or told.group_ids):
+        woken |= cancelled.woken_queues | updated.woken_queues
+        jobs = set(cancelled.job_ids | updated.job_ids)
+        left = folded.busy | folded.unfinished | updated.group_ids
+        if not (jobs or folded.unfinished or updated.group_ids):
             break
     return woken, left, jobs

@@ -16,24 +16,23 @@ from django_pgbroker.domain.failures.breakers import StoredBreaker
 from django_pgbroker.domain.names import OUTBOX_QUEUE, is_delivery
 from django_pgbroker.domain.version import __version__
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.clocks import DatabaseClock
 from django_pgbroker.runtime.connections import open_gateway
-from django_pgbroker.runtime.database_clock import DatabaseClock
-from django_pgbroker.runtime.declared_breakers import list_declared_breakers
-from django_pgbroker.runtime.declared_limits import sync_limits
-from django_pgbroker.runtime.new_names import declare_names
+from django_pgbroker.runtime.declarations import list_declared_breakers, sync_limits
+from django_pgbroker.runtime.names import declare_names
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.database_roles import require_worker_access
 from django_pgbroker.store.failures.breakers import declare_breakers
 from django_pgbroker.store.gateway import CallerGateway, Gateway
-from django_pgbroker.store.identifiers import find_job_type_ids, find_queue_ids
+from django_pgbroker.store.names import find_job_type_ids, find_queue_ids
 from django_pgbroker.store.unknown_types import wake_known_jobs
 from django_pgbroker.store.workers import (
-    end_backend,
-    end_worker,
-    find_left_types,
+    find_pending_types,
     has_unfinished_work,
     is_registered,
+    mark_worker_stopped,
     register_worker,
+    terminate_backend,
 )
 from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.worker.fetching.poller import QueuePoller
@@ -82,7 +81,7 @@ class Session:
         self.gateway = _open(self.options)
         self.process_id = self.gateway.process_id
         if lost_process_id is not None:
-            end_backend(self.gateway, lost_process_id)
+            terminate_backend(self.gateway, lost_process_id)
 
     def ensure_registered(self, gateway: Gateway) -> bool:
         """Register again if the worker's row is gone. Until then, the worker's claims return no jobs.
@@ -111,7 +110,7 @@ class Session:
 
     def hurry(self) -> None:
         """Limit how long the server may stay silent, because the worker is exiting. Safe in a signal handler."""
-        self.gateway.bound_silence(_HURRIED_SECONDS)
+        self.gateway.set_response_timeout(_HURRIED_SECONDS)
 
     def expect(self, queue_id: int, due_at: float) -> None:
         """Poll a queue at the monotonic time ``due_at``."""
@@ -133,7 +132,7 @@ class Session:
 
     def log_remaining_jobs(self) -> None:
         for queue_id, name in self.directory.queues.items():
-            if job_types := find_left_types(self.gateway, queue_id):
+            if job_types := find_pending_types(self.gateway, queue_id):
                 message = (
                     "Jobs remain in the queue. It is paused, its circuit breaker is open, or this worker doesn't "
                     "run their job types or versions."
@@ -142,7 +141,7 @@ class Session:
 
     def end(self, reason: str) -> None:
         """Mark the worker's row as ended, and disconnect."""
-        end_worker(self.gateway, self.worker_id, reason, self.registration)
+        mark_worker_stopped(self.gateway, self.worker_id, reason, self.registration)
         self.close()
 
     def close(self) -> None:

@@ -9,8 +9,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.domain.verdicts import interrupt
+from django_pgbroker.domain.attempt_results import interrupt
+from django_pgbroker.domain.formatting import counted
 from django_pgbroker.worker.claims import release_waiting
 from django_pgbroker.worker.leases import LeaseKeeper
 from django_pgbroker.worker.pools.base import Pools
@@ -91,10 +91,10 @@ class Drain:
             f"Shutting down. Waiting up to {seconds:.3g}s for running jobs.",
             held=len(self._in_flight),
         )
-        self._keeper.beat_now()
+        self._keeper.request_heartbeat()
 
     def _interrupt_running(self, reason: str) -> None:
-        running = self._in_flight.unjudged()
+        running = self._in_flight.without_result()
         for claim in running:
             telemetry.warning(
                 "job.interrupted", f"Job interrupted: {reason}.", about=self._identify(claim), token=claim.lease_token
@@ -122,7 +122,7 @@ class Recycler:
         self,
         max_jobs: int | None,
         max_memory_mb: int | None,
-        most_hung: int,
+        max_hung: int,
         measure: Callable[[], int] | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
@@ -131,7 +131,7 @@ class Recycler:
         self._measure = measure or measure_resident_bytes
         self._max_jobs = max_jobs
         self._max_memory = None if max_memory_mb is None else max_memory_mb * _MEBIBYTE
-        self._most_hung = most_hung
+        self._max_hung = max_hung
         self._lock = threading.Lock()
         self._begun = 0
         self._ended = 0
@@ -175,7 +175,7 @@ class Recycler:
         return True
 
     def _are_too_many(self, hung_count: int) -> bool:
-        if hung_count < self._most_hung:
+        if hung_count < self._max_hung:
             self._too_many_since = None
             return False
         now = self._clock()

@@ -12,16 +12,16 @@ from typing import NamedTuple
 import psycopg
 
 from django_pgbroker.domain.errors import PgbrokerError
-from django_pgbroker.domain.options import MAX_ID
-from django_pgbroker.domain.records import AttemptResult, ClaimedJob, Orders
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob, ControlCommands
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
+from django_pgbroker.domain.validation import MAX_ID
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.announcer import announce
 from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.notifier import notify_workers
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.runtime.stopping import Stopping
-from django_pgbroker.store.one_job import JobStanding, claim_one_job, find_job_standing, promote_one_job
+from django_pgbroker.store.claim import ManualRunStatus, claim_one_job, find_job_status, promote_one_job
 from django_pgbroker.worker.control import WorkerLink
 from django_pgbroker.worker.cycle import run_cycle_safely
 from django_pgbroker.worker.handlers.events import send_outcome_signals
@@ -57,26 +57,26 @@ class Ended(NamedTuple):
 
 
 class SingleRun:
-    """Claim, run and acknowledge one job. ``tell`` prints a line for the user.
+    """Claim, run and acknowledge one job. ``write`` prints a line for the user.
 
     The job's queue and type replace those in ``options``. ``ignores_due_time`` runs a scheduled job early.
     """
 
     def __init__(
-        self, job_id: int, options: WorkerOptions, *, ignores_due_time: bool, tell: Callable[[str], None]
+        self, job_id: int, options: WorkerOptions, *, ignores_due_time: bool, write: Callable[[str], None]
     ) -> None:
         self._job_id = job_id
         self._options = options
         self._ignores_due_time = ignores_due_time
-        self._tell = tell
+        self._write = write
         self._region = Interruptible()
         # The clock is frozen so that a handler that is paused in a debugger never counts as stalled.
         self._state = WorkerState(Stopping(), heartbeats=HandlerHeartbeats(clock=lambda: 0.0))
 
     def run(self) -> Ended:
         """Run the job. Call this in the main thread. If it raises ``CannotClaim``, nothing has changed."""
-        standing = self._check_job()
-        options = replace(self._options, queues=(QueueShare(standing.queue),), types=(standing.job_type,))
+        status = self._check_job()
+        options = replace(self._options, queues=(QueueShare(status.queue),), types=(status.job_type,))
         require_middleware(options.job_type_names())
         session = open_session(options)
         reason = "aborted"
@@ -90,27 +90,27 @@ class SingleRun:
                 session.end(reason)
             session.close()
 
-    def _check_job(self) -> JobStanding:
+    def _check_job(self) -> ManualRunStatus:
         """Reject a job that cannot run, before registering a worker."""
         if not 0 < self._job_id <= MAX_ID:
             raise CannotClaim(f"Job {self._job_id} does not exist. IDs are between 1 and {MAX_ID:,}.")
         gateway = open_gateway(self._options.database, f"run {self._job_id}")
         try:
-            standing = find_job_standing(gateway, self._job_id)
+            status = find_job_status(gateway, self._job_id)
         finally:
             gateway.connection.close()
-        if standing is None:
+        if status is None:
             raise CannotClaim(
                 f"Job {self._job_id} does not exist. It may have been deleted after the retention period."
             )
-        is_early = standing.state is JobState.SCHEDULED and not self._ignores_due_time
-        if is_early or standing.state not in (JobState.PENDING, JobState.SCHEDULED) or standing.is_expired:
-            raise CannotClaim(_explain(self._job_id, standing))
-        if not registry.knows(standing.job_type):
-            raise CannotClaim(f"Job {self._job_id} has job type {standing.job_type!r}, which is not registered.")
-        if standing.is_paused:
-            self._tell(f"Queue {standing.queue!r} is paused. Running the job anyway.")
-        return standing
+        is_early = status.state is JobState.SCHEDULED and not self._ignores_due_time
+        if is_early or status.state not in (JobState.PENDING, JobState.SCHEDULED) or status.is_expired:
+            raise CannotClaim(_explain(self._job_id, status))
+        if not registry.knows(status.job_type):
+            raise CannotClaim(f"Job {self._job_id} has job type {status.job_type!r}, which is not registered.")
+        if status.is_paused:
+            self._write(f"Queue {status.queue!r} is paused. Running the job anyway.")
+        return status
 
     def _claim(self, session: Session) -> ClaimedJob:
         gateway = session.gateway
@@ -119,7 +119,7 @@ class SingleRun:
                 promote_one_job(gateway, self._job_id)
             claim = claim_one_job(gateway, self._job_id, session.worker_id, self._options.settings.lease_seconds)
             if claim is None:
-                found = find_job_standing(gateway, self._job_id)
+                found = find_job_status(gateway, self._job_id)
                 raise CannotClaim(_explain(self._job_id, found) if found else f"Job {self._job_id} was just deleted.")
             if (claim.version or 1) > (known := session.directory.job_types[claim.job_type_id].version):
                 raise CannotClaim(
@@ -135,7 +135,7 @@ class SingleRun:
         link = WorkerLink(session, self._state, keeper)
         executor = Executor(session.directory, self._options.settings.result_limit_bytes, link, self._state.heartbeats)
         job_type = session.directory.job_types[claim.job_type_id].name
-        self._tell(
+        self._write(
             f"Job {claim.id}: {job_type}, attempt {claim.attempt} of {claim.max_attempts}. Timeouts are not enforced."
         )
         keeper.start(self)
@@ -158,17 +158,17 @@ class SingleRun:
     def running_ids(self) -> set[int]:
         return {self._job_id}
 
-    def note_lost(self, job_id: int, lease_token: int) -> None:
-        self._state.in_flight.note_lost(job_id, lease_token)
+    def mark_lost(self, job_id: int, lease_token: int) -> None:
+        self._state.in_flight.mark_lost(job_id, lease_token)
 
-    def note_cancelled(self, lease_token: int) -> None:
+    def mark_cancelled(self, lease_token: int) -> None:
         stop = Stop(StopKind.CANCELLED, "cancelled while running")
         if self._state.stops.add(lease_token, stop):
-            self._tell(f"Stopping the job ({stop.kind.value}). ctx.should_stop() now returns True.")
+            self._write(f"Stopping the job ({stop.kind.value}). ctx.should_stop() now returns True.")
 
-    def receive(self, orders: Orders) -> None:
+    def receive(self, orders: ControlCommands) -> None:
         if (orders.stop or orders.drain) and not self._state.stopping.drain.is_set():
-            self._tell("Stop requested by an operator. ctx.should_stop() now returns True.")
+            self._write("Stop requested by an operator. ctx.should_stop() now returns True.")
             self._state.stopping.request_drain()
 
     @contextmanager
@@ -185,7 +185,7 @@ class SingleRun:
         """The first signal asks the handler to stop. The next one interrupts it."""
         if not self._state.stopping.drain.is_set():
             self._state.stopping.drain.set()
-            self._tell("ctx.should_stop() now returns True. Press Ctrl-C again to abort and requeue the job.")
+            self._write("ctx.should_stop() now returns True. Press Ctrl-C again to abort and requeue the job.")
         elif self._region.is_entered:
             raise JobStopped(_ABORTED)
 
@@ -216,7 +216,7 @@ class SingleRun:
                     break
             except (psycopg.OperationalError, psycopg.InterfaceError) as error:
                 is_lost_connection = True
-                self._tell(f"Could not reach the database. Retrying. Error: {error}".strip())
+                self._write(f"Could not reach the database. Retrying. Error: {error}".strip())
             if time.monotonic() > until:
                 return False
             time.sleep(_PAUSE_SECONDS)
@@ -227,34 +227,34 @@ class SingleRun:
         if result.next_state is JobState.PENDING:
             queues.add(session.directory.queues[claim.queue_id])
         for queue in queues:
-            announce(self._options.database, queue)
+            notify_workers(self._options.database, queue)
         return claim.id not in report.acknowledged.stale
 
     def _find_state(self, session: Session) -> JobState | None:
         with suppress(psycopg.Error):
-            if standing := find_job_standing(session.gateway, self._job_id):
-                return standing.state
+            if status := find_job_status(session.gateway, self._job_id):
+                return status.state
         return None
 
 
-def _explain(job_id: int, standing: JobStanding) -> str:
-    match standing.state:
+def _explain(job_id: int, status: ManualRunStatus) -> str:
+    match status.state:
         case JobState.RUNNING:
-            return f"Job {job_id} has been running on worker {standing.worker} since {_show(standing.leased_at)}."
-        case JobState.SCHEDULED if not standing.is_expired:
-            return f"Job {job_id} is scheduled for {_show(standing.available_at)}. Use --now to run it early."
+            return f"Job {job_id} has been running on worker {status.worker} since {_show(status.leased_at)}."
+        case JobState.SCHEDULED if not status.is_expired:
+            return f"Job {job_id} is scheduled for {_show(status.available_at)}. Use --now to run it early."
         case state if state.is_finished:
-            return f"Job {job_id} already finished ({state.label}) at {_show(standing.finished_at)}."
-    if standing.is_expired:
+            return f"Job {job_id} already finished ({state.label}) at {_show(status.finished_at)}."
+    if status.is_expired:
         return f"Job {job_id} expired before it started."
-    if standing.is_limited and standing.state is not JobState.BLOCKED:
+    if status.is_limited and status.state is not JobState.BLOCKED:
         return (
             f"Job {job_id} is waiting, for example for a limit or an earlier job in its sequence. Run "
             f"'manage.py pgbroker_jobs show {job_id}' for the reason."
         )
-    if standing.state is JobState.PENDING:
+    if status.state is JobState.PENDING:
         return f"Job {job_id} is being claimed by another process. Try again."
-    return f"Job {job_id} is {standing.state.label}, not pending."
+    return f"Job {job_id} is {status.state.label}, not pending."
 
 
 def _show(epoch_seconds: float | None) -> str:

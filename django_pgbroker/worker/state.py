@@ -41,13 +41,13 @@ class Inbox:
     def wake(self, queue: str | None = None) -> None:
         self._items.put(Wake(queue))
 
-    def read(self, patience_seconds: float) -> tuple[list[AttemptResult], list[Wake]]:
+    def read(self, timeout: float) -> tuple[list[AttemptResult], list[Wake]]:
         """Wait for the first item, then return all that are available, up to ``CYCLE_LIMIT`` outcomes."""
         results: list[AttemptResult] = []
         wakes: list[Wake] = []
         get_next = self._items.get_nowait
         try:
-            item = self._items.get(timeout=patience_seconds) if patience_seconds > 0 else get_next()
+            item = self._items.get(timeout=timeout) if timeout > 0 else get_next()
             while True:
                 if isinstance(item, AttemptResult):
                     results.append(item)

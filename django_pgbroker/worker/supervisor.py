@@ -16,17 +16,17 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 
 from django_pgbroker import telemetry
-from django_pgbroker.runtime.backoff_timer import BackoffTimer
+from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.worker.shutdown import RECYCLED
 
 MAX_PROCESSES = 64
 
 #: The exit status of a worker that an operator stopped. It is not restarted.
-ORDERED_AWAY = 3
+STOPPED_BY_OPERATOR = 3
 
 #: The restart backoff is reset after a worker has run for this long.
-_SETTLED_SECONDS = 60.0
+_STABLE_SECONDS = 60.0
 
 _FIRST_WAIT_SECONDS = 1.0
 _MAX_WAIT_SECONDS = 30.0
@@ -62,7 +62,7 @@ class Supervisor:
         self._command = command
         self._until_empty = until_empty
         self._slots = [WorkerSlot(number) for number in range(1, processes + 1)]
-        self._told: set[bytes] = set()
+        self._sent_commands: set[bytes] = set()
 
     def run(self) -> int:
         """Run until every worker has exited, and return their highest exit status. Call this in the main thread.
@@ -74,7 +74,7 @@ class Supervisor:
             while self._is_busy():
                 self._fill_slots()
                 _wait(woken, self._seconds_to_next_start())
-                self._pass_on_orders()
+                self._forward_commands()
                 self._reap()
         status = max(slot.status for slot in self._slots)
         telemetry.info("supervisor.stopped", "All worker processes have exited.", status=status)
@@ -121,7 +121,7 @@ class Supervisor:
 
     def _start_again(self, slot: WorkerSlot, what: str, status: int) -> None:
         now = time.monotonic()
-        if now - slot.started_at >= _SETTLED_SECONDS:
+        if now - slot.started_at >= _STABLE_SECONDS:
             slot.backoff.reset()
         wait = slot.backoff.next_seconds()
         slot.status, slot.due_at = status, now + wait
@@ -130,24 +130,24 @@ class Supervisor:
 
     # -------------------------------------------------------------------------------------------- stop and restart
 
-    def _pass_on_orders(self) -> None:
-        for order, flag in ((DRAIN, self.stopping.drain), (ABORT, self.stopping.abort)):
-            if flag.is_set() and order not in self._told:
-                self._told.add(order)
+    def _forward_commands(self) -> None:
+        for command, flag in ((DRAIN, self.stopping.drain), (ABORT, self.stopping.abort)):
+            if flag.is_set() and command not in self._sent_commands:
+                self._sent_commands.add(command)
                 for slot in self._slots:
                     if slot.process:
                         with suppress(BrokenPipeError):
-                            os.write(slot.control_pipe, order)
+                            os.write(slot.control_pipe, command)
 
     def _reap(self) -> None:
         for slot in self._slots:
             if slot.process and (code := slot.process.poll()) is not None:
                 os.close(slot.control_pipe)
                 slot.process = None
-                self._note_end(slot, code)
+                self._handle_exit(slot, code)
 
-    def _note_end(self, slot: WorkerSlot, code: int) -> None:
-        if code == ORDERED_AWAY:
+    def _handle_exit(self, slot: WorkerSlot, code: int) -> None:
+        if code == STOPPED_BY_OPERATOR:
             slot.status, slot.is_over = 0, True
         elif code == RECYCLED:
             # Replace it at once, unless the supervisor is stopping.
@@ -201,8 +201,8 @@ def follow_control_pipe(reader: int, stopping: Stopping) -> None:
 
 
 def _read_control_pipe(reader: int, stopping: Stopping) -> None:
-    while order := os.read(reader, 1):
-        if order == ABORT:
+    while command := os.read(reader, 1):
+        if command == ABORT:
             stopping.request_abort()
         else:
             stopping.request_drain()

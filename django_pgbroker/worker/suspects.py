@@ -6,12 +6,12 @@ from collections.abc import Callable, Iterator
 from itertools import accumulate
 
 from django_pgbroker import telemetry
+from django_pgbroker.domain.attempt_results import release
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import ClaimedJob
-from django_pgbroker.domain.verdicts import release
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.claim import ANY_SUSPICION
-from django_pgbroker.store.renew import renew_leases
+from django_pgbroker.store.leases import renew_leases
 from django_pgbroker.worker.fetching.poller import Poll, QueuePoller
 from django_pgbroker.worker.pools.base import Pools
 from django_pgbroker.worker.session import Session

@@ -10,7 +10,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import Stop, StopKind
-from django_pgbroker.runtime.database_clock import DatabaseClock
+from django_pgbroker.runtime.clocks import DatabaseClock
 from django_pgbroker.worker.handlers.link import StopRequests
 from django_pgbroker.worker.pools.base import Pools, Running
 
@@ -28,7 +28,7 @@ class _Escalation(NamedTuple):
 class TimeoutMonitor(threading.Thread):
     """Stop a handler in three steps: ask it, interrupt it after half of the grace period, then abandon it.
 
-    ``judge`` makes an abandoned job's outcome from its claim, the stop and its run time in microseconds.
+    ``make_result`` builds an abandoned job's outcome from its claim, the stop and its run time in microseconds.
     """
 
     def __init__(
@@ -39,7 +39,7 @@ class TimeoutMonitor(threading.Thread):
         *,
         grace_seconds: float,
         identify: Callable[[ClaimedJob], JobIdentity],
-        judge: Callable[[ClaimedJob, Stop, int], AttemptResult],
+        make_result: Callable[[ClaimedJob, Stop, int], AttemptResult],
         deliver: Callable[[AttemptResult], None],
     ) -> None:
         super().__init__(name="pgbroker-timeout-monitor", daemon=True)
@@ -47,7 +47,7 @@ class TimeoutMonitor(threading.Thread):
         self._stops = stops
         self._clock = clock
         self._grace = grace_seconds
-        self._judge = judge
+        self._make_result = make_result
         self._deliver = deliver
         self._identify = identify
         self._escalations: dict[int, _Escalation] = {}
@@ -124,4 +124,4 @@ class TimeoutMonitor(threading.Thread):
             return
         message = f"Abandoned a handler that did not stop within {self._grace:g}s ({stop.kind.value})."
         telemetry.error("handler.abandoned", message, about=self._identify(claim), token=claim.lease_token)
-        self._deliver(self._judge(claim, stop, int((now - running.begun_at) * 1_000_000)))
+        self._deliver(self._make_result(claim, stop, int((now - running.begun_at) * 1_000_000)))

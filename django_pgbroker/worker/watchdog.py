@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.stops import CUT_OFF
+from django_pgbroker.domain.stops import LEASE_NOT_RENEWED
 from django_pgbroker.worker.health import HealthState
 from django_pgbroker.worker.leases import LeaseKeeper
 from django_pgbroker.worker.pools.base import Pools
@@ -76,8 +76,8 @@ class Watchdog(threading.Thread):
 
     def _interrupt_handlers(self) -> None:
         for claim, _ in self._pools.running():
-            if self._state.stops.add(claim.lease_token, CUT_OFF):
-                self._pools.interrupt(claim.lease_token, CUT_OFF, is_last_call=True)
+            if self._state.stops.add(claim.lease_token, LEASE_NOT_RENEWED):
+                self._pools.interrupt(claim.lease_token, LEASE_NOT_RENEWED, is_last_call=True)
 
     def _exit(self, event: str, message: str) -> None:
         log_thread = threading.Thread(target=telemetry.error, args=(event, message), daemon=True)

@@ -9,13 +9,13 @@ import psycopg
 from django_pgbroker import telemetry
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.runtime.announcer import announce
-from django_pgbroker.runtime.backoff_timer import BackoffTimer
+from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.runtime.listener import make_listener
+from django_pgbroker.runtime.notifier import notify_workers
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.store.errors import is_read_only
-from django_pgbroker.worker.breakers import BreakerMonitor
+from django_pgbroker.worker.breakers import BreakerReporter
 from django_pgbroker.worker.claims import release_waiting
 from django_pgbroker.worker.control import Controller, WorkerLink
 from django_pgbroker.worker.cycle import CycleReport, PollResult, run_cycle_safely
@@ -86,13 +86,13 @@ class Worker:
     def __init__(
         self,
         options: WorkerOptions,
-        on_beat: Callable[[int, bool], None] = lambda _running, _is_draining: None,
+        on_heartbeat: Callable[[int, bool], None] = lambda _running, _is_draining: None,
         on_expiry: Callable[[], object] = lambda: None,
     ) -> None:
         self.options = options
-        self._on_beat = on_beat
+        self._on_heartbeat = on_heartbeat
         self._on_expiry = on_expiry
-        self.stopping = Stopping(on_change=self._note_stopping)
+        self.stopping = Stopping(on_change=self._check_stopping)
         self._state = WorkerState(self.stopping)
         #: Claims of the last poll cycle that are not dispatched yet.
         self._found: list[PollResult] = []
@@ -112,7 +112,7 @@ class Worker:
         #: The number of handlers still running when ``run`` returned. Their jobs were released.
         self.left_running = 0
         #: Whether an operator asked the worker to exit. Set when ``run`` returns.
-        self.is_ordered_away = False
+        self.is_stopped_by_operator = False
 
     def run(self) -> int:
         """Run until stopped, or until the queues are empty if ``until_empty`` is set.
@@ -159,7 +159,7 @@ class Worker:
         options, settings, state = self.options, self.options.settings, self._state
         self._session = session
         state.attach(session.directory)
-        self._keeper = keeper = LeaseKeeper(session, state, self._on_beat)
+        self._keeper = keeper = LeaseKeeper(session, state, self._on_heartbeat)
         link = WorkerLink(session, state, keeper)
         executor = AsyncExecutor(
             session.directory, settings.result_limit_bytes, link, state.heartbeats, is_muted=state.breakers.is_muted
@@ -173,16 +173,18 @@ class Worker:
             session.clock,
             grace_seconds=settings.stop_grace_seconds,
             identify=session.directory.identify,
-            judge=executor.judge_abandoned,
+            make_result=executor.result_of_abandoned,
             deliver=state.inbox.put,
         )
         self._controller = Controller(
             session, state, keeper, pools=pools, dispatcher=self._dispatcher, timeouts=self._timeouts
         )
-        self._breaker_monitor = BreakerMonitor(session, state.breakers, pools, state.in_flight, keeper.beat_now)
+        self._breaker_monitor = BreakerReporter(
+            session, state.breakers, pools, state.in_flight, keeper.request_heartbeat
+        )
         self._watchdog = Watchdog(keeper, pools, state, self.health, self._on_expiry)
         self._drain = Drain(session, state, pools, keeper)
-        self._listener = make_listener(settings, options.database, options.name, self._controller.note_notification)
+        self._listener = make_listener(settings, options.database, options.name, self._controller.on_notification)
         self.health.attach(session.worker_id, keeper, pools.running_ids)
 
         protect_forks()
@@ -194,24 +196,24 @@ class Worker:
             self._listener.start()
 
     def _finish(self, session: Session) -> None:
-        self.health.note_iteration()
-        patience = 1.0 if self._outage.is_on else 5.0
+        self.health.record_iteration()
+        timeout = 1.0 if self._outage.is_on else 5.0
         self._keeper.stop()
         if self._listener:
             self._listener.stop()
         self._timeouts.stop()
         self._pools.close(timeout_seconds=1.0)
         self.left_running = len(self._pools.running_ids()) + self._pools.hung_count
-        self._keeper.join(patience)
-        self.is_ordered_away = self._controller.is_ordered_away
+        self._keeper.join(timeout)
+        self.is_stopped_by_operator = self._controller.is_stopped_by_operator
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         try:
             session.end("aborted" if self.stopping.abort.is_set() else "stopped")
         except psycopg.Error:
             session.close()
         if self._listener:
-            self._listener.join(patience)
-        flush_signals(patience)
+            self._listener.join(timeout)
+        flush_signals(timeout)
         telemetry.info("worker.stopped", "Worker stopped.", worker=session.worker_id)
 
     def _is_done(self, session: Session) -> bool:
@@ -235,7 +237,7 @@ class Worker:
     # -------------------------------------------------------------------------------------------- the loop
 
     def _work_once(self, session: Session) -> None:
-        self.health.note_iteration()
+        self.health.record_iteration()
         results, wakes = self._read_inbox(self._wait_seconds())
         if seconds := self._collect_seconds(results):
             time.sleep(seconds)
@@ -257,11 +259,11 @@ class Worker:
             self._sync_breakers(self._found)
             self._run_cycle(session)
             self._advance_suspects(session)
-            self._settle_groups(session)
+            self._update_groups(session)
             self._check_recycling()
             if self._late_commits.is_due:
                 self._take_in()
-                self._late_commits.settle(session, self._state.in_flight.claims)
+                self._late_commits.check(session, self._state.in_flight.claims)
         except psycopg.Error as error:
             self._recover(session, error)
 
@@ -280,7 +282,7 @@ class Worker:
         return seconds if is_busy and all(each.outcome is Outcome.COMPLETED for each in results) else 0.0
 
     def _wait_seconds(self) -> float:
-        if self._found or self._state.breakers.has_news:
+        if self._found or self._state.breakers.has_update:
             return 0.0
         if self._state.in_flight.has_results:
             return self._busy_backoff.seconds
@@ -288,8 +290,8 @@ class Worker:
         if self._state.in_flight.has_recorded:
             check = _COUNT_SECONDS
         check = min(check, self._dispatcher.seconds_to_stall(time.monotonic()))
-        if (until_settled := self._run_groups.seconds_left) is not None:
-            check = min(check, until_settled)
+        if (until_update := self._run_groups.seconds_left) is not None:
+            check = min(check, until_update)
         if seconds_left := self._drain.seconds_left:
             return min(check, seconds_left)
         if not self._may_claim() or not self._dispatcher.has_room(self._found):
@@ -326,8 +328,8 @@ class Worker:
             self._state.in_flight.put_back_recorded(recorded)
             self._state.progress.put_back()
             raise
-        self._state.progress.settle(report.progressed, self._state.in_flight.identify)
-        self._note_cycle(session, report, recorded)
+        self._state.progress.end_cycle(report.progressed, self._state.in_flight.identify)
+        self._after_cycle(session, report, recorded)
         self._sync_breakers([*self._found, *report.found])
         self._take_in()
         self._found = report.found
@@ -356,12 +358,12 @@ class Worker:
             self._dispatcher.give(claims)
             self._wake(session, Wake())
 
-    def _note_cycle(
+    def _after_cycle(
         self, session: Session, report: CycleReport, recorded: Sequence[tuple[AttemptResult, ClaimedJob]]
     ) -> None:
         self._outage.end()
         self._cycled_at = time.monotonic()
-        self.health.note_cycle()
+        self.health.record_cycle()
         now = time.monotonic()
         self._busy_backoff.learn(bool(report.acknowledged.busy))
         woken = set(report.woken_queues)
@@ -384,15 +386,15 @@ class Worker:
         self._wake_queues(session, woken, skip={each.poll.poller for each in report.found if each.poll.covers_queue})
         self._wake_queues(session, {name for each in report.found for name in each.woken_queues})
 
-    def _settle_groups(self, session: Session) -> None:
+    def _update_groups(self, session: Session) -> None:
         is_idle = self._state.in_flight.is_empty and not self._found
-        self._wake_queues(session, self._run_groups.settle(session.gateway, is_idle=is_idle))
+        self._wake_queues(session, self._run_groups.update(session.gateway, is_idle=is_idle))
 
     def _wake_queues(self, session: Session, queues: Iterable[str], skip: Container[QueuePoller] = ()) -> None:
         for name in queues:
             self._wake(session, Wake(name), skip)
             if self.options.settings.listen:
-                announce(self.options.database, name)
+                notify_workers(self.options.database, name)
 
     def _take_in(self) -> None:
         """Hold the claimed jobs and give them to their pools."""
@@ -415,7 +417,7 @@ class Worker:
     def _sync_breakers(self, found: Sequence[PollResult]) -> None:
         """Save failures and apply breaker changes before the claims in ``found`` can start."""
         self._breaker_monitor.flush()
-        if self._state.breakers.has_news:
+        if self._state.breakers.has_update:
             self._breaker_monitor.adopt([claim for each in found for claim in each.claims])
 
     def _wake(self, session: Session, wake: Wake, skip: Container[QueuePoller] = ()) -> None:
@@ -424,7 +426,7 @@ class Worker:
             if wake.queue in (None, poller.name) and poller not in skip:
                 poller.wake(now)
 
-    def _note_stopping(self) -> None:
+    def _check_stopping(self) -> None:
         """Keep a hanging poll cycle from outlasting the drain. Called in a signal handler or by the lease keeper."""
         if self._session:
             self._session.hurry()
@@ -442,7 +444,7 @@ class Worker:
 
     def _recover(self, session: Session, error: Exception) -> None:
         self._found = []  # recover_commit() releases these claims.
-        self._keeper.note_outage()
+        self._keeper.record_outage()
         self._wait_for_database(error)
         self._wake(session, Wake())  # Notifications were discarded during the wait.
         if self._drain.is_long_over:
@@ -465,5 +467,5 @@ class Worker:
     def _wait_for_database(self, error: Exception) -> None:
         """Back off, but keep accepting outcomes and wake on a signal."""
         self._outage.note(error)
-        self.health.note_iteration()
+        self.health.record_iteration()
         self._read_inbox(self._outage.next_wait_seconds())

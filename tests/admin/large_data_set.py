@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
-from django_pgbroker.domain.schedules.schedule_spec import read_schedule
+from django_pgbroker.domain.schedules.spec import read_schedule
 from django_pgbroker.runtime.connections import open_gateway
 from tests.fixtures.database import empty_broker_tables
 from tests.fixtures.statistics import analyse_broker_tables, reset_statistics

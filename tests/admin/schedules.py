@@ -5,7 +5,7 @@ from typing import Any
 from django.test import Client
 
 from django_pgbroker.models import Schedule
-from django_pgbroker.operations.schedules.schedule_verbs import create_schedule
+from django_pgbroker.operations.schedules.actions import create_schedule
 from tests.admin.action_urls import SCHEDULE
 from tests.admin.pages import list_url
 

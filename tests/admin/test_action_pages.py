@@ -14,12 +14,12 @@ from django.test import Client
 from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 
-from django_pgbroker.admin.choice import describe_filter, remark_on_matches
+from django_pgbroker.admin.actions.selection import describe_filter, describe_inexact_count
 from django_pgbroker.domain.actions import CANCEL_JOB
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, Queue, Worker
-from django_pgbroker.operations.job_changes import Matches
+from django_pgbroker.operations.actions.job_selection import Matches
 from tests import factories
 from tests.admin.action_urls import ACTION_URLS
 from tests.admin.pages import detail_url, heading_of, levels_of, list_url, notices_in
@@ -313,7 +313,7 @@ def test_inexact_count_is_described_as_a_lower_bound():
         description = describe_filter(chosen, Matches(count, is_exact=False), "job")
         assert numbers_in(description) == shown
         assert description != describe_filter(chosen, Matches(min(count, 2_000), is_exact=True), "job")
-    assert 200_000 in numbers_in(remark_on_matches(Matches(0, is_exact=False)))
+    assert 200_000 in numbers_in(describe_inexact_count(Matches(0, is_exact=False)))
     assert mentions(describe_filter(chosen, Matches(1, is_exact=True), "job"), 1, "mail")
 
 

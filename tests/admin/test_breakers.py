@@ -7,7 +7,7 @@ from django.test import Client
 from django.utils import timezone
 
 from django_pgbroker import open_breaker, quarantine_job_type
-from django_pgbroker.domain.failures.breaker_states import BreakerState
+from django_pgbroker.domain.failures.breakers import BreakerState
 from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.models import AuditEntry, Breaker
 from tests import factories

@@ -11,14 +11,13 @@ from django.urls import path
 
 from django_pgbroker import NotPermitted
 from django_pgbroker.admin import QueueAdmin
-from django_pgbroker.admin.acting import with_actions
-from django_pgbroker.admin.action_form import ActionForm
+from django_pgbroker.admin.actions.base import with_actions
+from django_pgbroker.admin.actions.forms import ActionForm
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.action import Action, Kind, Parameter
-from django_pgbroker.domain.roles import Role
+from django_pgbroker.domain.action_types import Action, Kind, Parameter, Role
 from django_pgbroker.models import AuditEntry, Job, Queue
-from django_pgbroker.operations.action_results import load_function
-from django_pgbroker.operations.action_runner import performing
+from django_pgbroker.operations.actions.results import load_function
+from django_pgbroker.operations.actions.runner import performing
 from django_pgbroker.operations.actors import read_actor
 from tests import factories
 from tests.admin.pages import heading_of, list_url, notices_in

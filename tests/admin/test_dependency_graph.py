@@ -8,7 +8,7 @@ import pytest
 from django.test import override_settings
 
 from django_pgbroker import chain, chord, group, job
-from django_pgbroker.domain.workflows import collapse
+from django_pgbroker.admin.workflows import graph_layout
 from django_pgbroker.models import RunGroup
 from django_pgbroker.operations.workflows import graph_sample
 from django_pgbroker.registry import registry
@@ -114,7 +114,7 @@ def test_signals_and_callbacks_are_drawn_with_escaped_names(operator, steps):
 
 @override_settings(USE_THOUSAND_SEPARATOR=True)
 def test_the_rest_of_a_long_chain_is_one_node(operator, steps, monkeypatch):
-    monkeypatch.setattr(collapse, "MAX_CLUSTERS", 20)
+    monkeypatch.setattr(graph_layout, "MAX_CLUSTERS", 20)
     group(chain([steps[1]] * 50), name="flow").enqueue()
     drawing = Drawing(operator)
     assert (len(drawing.nodes), drawing.lines[-1][-1]) == (21, "30 blocked")

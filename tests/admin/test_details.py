@@ -13,7 +13,7 @@ from django.utils import timezone
 from django_pgbroker import cancel_job
 from django_pgbroker.domain.failures.backoff import Linear
 from django_pgbroker.domain.failures.retry_preview import describe_policy
-from django_pgbroker.domain.own_headers import RETRY_HEADER
+from django_pgbroker.domain.internal_headers import RETRY_HEADER
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution, JobPayload, Queue
 from tests import factories

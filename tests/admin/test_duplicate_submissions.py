@@ -9,9 +9,9 @@ from django.contrib.messages import get_messages
 from django.db import connection
 from django.test import Client
 
-from django_pgbroker.admin.submissions import TOKEN
+from django_pgbroker.admin.actions.buttons import TOKEN
 from django_pgbroker.models import Job, RunGroup
-from django_pgbroker.operations import submissions
+from django_pgbroker.operations.actions import form_submissions
 from django_pgbroker.signals import job_enqueued
 from tests import factories
 from tests.admin import schedules
@@ -106,8 +106,8 @@ def test_a_refused_form_can_be_sent_again(operator):
 @pytest.mark.parametrize("is_atomic", [False, True])
 def test_concurrent_posts_lead_to_the_same_job(operator, rows, monkeypatch, is_atomic):
     monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", is_atomic)
-    monkeypatch.setattr(submissions, "_WAIT_SECONDS", 60)
-    other, has_seen_key, lock_keys = Client(), threading.Event(), submissions.lock_keys
+    monkeypatch.setattr(form_submissions, "_WAIT_SECONDS", 60)
+    other, has_seen_key, lock_keys = Client(), threading.Event(), form_submissions.lock_keys
     other.cookies["sessionid"] = operator.cookies["sessionid"].value
 
     def watch(*args):
@@ -120,7 +120,7 @@ def test_concurrent_posts_lead_to_the_same_job(operator, rows, monkeypatch, is_a
         thread.start()
         wait_until(lambda: has_seen_key.is_set() or rows.has_lock_waiter() or second, "the second post waits")
 
-    monkeypatch.setattr(submissions, "lock_keys", watch)
+    monkeypatch.setattr(form_submissions, "lock_keys", watch)
     job_enqueued.connect(post_again)
     with in_thread(lambda: submit(other, ENQUEUE, VALUES, "t")) as (thread, second):
         first = submit(operator, ENQUEUE, VALUES, "t")

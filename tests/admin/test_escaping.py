@@ -8,7 +8,7 @@ from django.db import transaction
 from django.test import Client
 from django.utils.html import escape
 
-from django_pgbroker.domain.schedules.schedule_spec import read_schedule
+from django_pgbroker.domain.schedules.spec import read_schedule
 from django_pgbroker.models import ArchivedJob, BreakerChange, Execution, Job, LimitKey, Worker
 from django_pgbroker.models import JobType as Type
 from tests import factories

@@ -8,7 +8,7 @@ from django.test.utils import CaptureQueriesContext
 
 from django_pgbroker.models import Job, RunGroup
 from django_pgbroker.operations.workflows.graph_sample import MAX_EDGES
-from django_pgbroker.operations.workflows.group_overview import MAX_COUNTED, MAX_UNFOLDED
+from django_pgbroker.operations.workflows.group_overview import MAX_COUNTED, MAX_DELTAS
 from django_pgbroker.runtime.connections import open_gateway
 from tests import factories
 from tests.admin.pages import detail_url, list_url
@@ -98,7 +98,7 @@ def get_with_row_limit(browser, address, max_rows, max_queries):
 
 
 def test_group_list_reads_one_page_of_rows(large_group, operator):
-    get_with_row_limit(operator, list_url("rungroup"), MAX_UNFOLDED + 4 * PAGE, 9)
+    get_with_row_limit(operator, list_url("rungroup"), MAX_DELTAS + 4 * PAGE, 9)
 
 
 def test_group_page_reads_bounded_rows_and_shows_the_limit(large_group, operator):

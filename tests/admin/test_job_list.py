@@ -15,11 +15,11 @@ from django.utils import timezone
 from django_pgbroker import enqueue
 from django_pgbroker import job as declare
 from django_pgbroker.admin import JobAdmin
-from django_pgbroker.admin.confirmation import CONFIRMED
-from django_pgbroker.admin.filters import SwitchFilter
+from django_pgbroker.admin.actions.confirmation import CONFIRMED
+from django_pgbroker.admin.filters import BooleanFilter
 from django_pgbroker.admin.job_list import changelist, finder
 from django_pgbroker.admin.job_list.preview import describe_arguments
-from django_pgbroker.admin.keyset import KeysetChangeList
+from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobTag
 from django_pgbroker.presenters.jobs import tag_search
@@ -33,7 +33,7 @@ pytestmark = [pytest.mark.django_db, pytest.mark.slow, pytest.mark.oldest]
 KEY = UUID("0b5c9a3e-6f1d-4c57-9a41-7d2f8e1b3c60")
 
 
-class UrgentFilter(SwitchFilter):
+class UrgentFilter(BooleanFilter):
     title = parameter_name = "urgent"
     condition = Q(priority__gt=0)
     words = ("yes", "no")

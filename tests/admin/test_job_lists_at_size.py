@@ -3,7 +3,7 @@
 import pytest
 from django.db import connection
 
-from django_pgbroker.admin.keyset import KeysetChangeList
+from django_pgbroker.admin.pagination import KeysetChangeList
 from tests import factories
 from tests.admin.pages import detail_url, list_url
 from tests.admin.test_lists_at_size import PAGE, ROWS_PER_PAGE, WINDOW, get_with_row_limit

@@ -5,8 +5,8 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from django_pgbroker.admin.job_list import changelist, finder
-from django_pgbroker.admin.keyset import KeysetChangeList
-from django_pgbroker.operations import job_sampling
+from django_pgbroker.admin.pagination import KeysetChangeList
+from django_pgbroker.operations.queries import job_list
 from tests import factories
 from tests.admin.pages import list_url
 from tests.admin.test_lists_at_size import count_rows
@@ -88,7 +88,7 @@ def test_each_page_reads_a_bounded_number_of_rows(jobs, operator, monkeypatch, s
     monkeypatch.setattr(finder, "SCAN_ROWS", dict.fromkeys(finder.SCAN_ROWS, 100))
     monkeypatch.setattr(changelist, "FURTHER_SCALE", 1)
     monkeypatch.setattr(KeysetChangeList, "window_rows", 1_000)
-    monkeypatch.setattr(job_sampling, "SAMPLED_PAGES", 5)
+    monkeypatch.setattr(job_list, "SAMPLED_PAGES", 5)
     problems = []
 
     for params, expected in PAGES.items():
@@ -108,6 +108,6 @@ def test_each_page_reads_a_bounded_number_of_rows(jobs, operator, monkeypatch, s
 def test_estimates_need_no_statistics(jobs):
     STATISTICS["drained"]()
 
-    estimates = job_sampling.estimate_job_counts("default")
+    estimates = job_list.estimate_job_counts("default")
 
     assert estimates == pytest.approx({0: 35_000, 2: 15_000, 10: 80_000, 13: 20_000}, rel=0.7)

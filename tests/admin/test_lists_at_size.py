@@ -11,7 +11,7 @@ import pytest
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
-from django_pgbroker.admin.keyset import KeysetChangeList
+from django_pgbroker.admin.pagination import KeysetChangeList
 from tests.admin.large_data_set import BUSY_SCHEDULE_ID, STATISTICS, large_data_set
 from tests.admin.pages import detail_url, list_url
 from tests.messages import Mentions
@@ -134,8 +134,8 @@ def test_detail_page_reads_a_bounded_number_of_rows(data_set, operator, model, k
 
 def test_calendar_of_a_busy_schedule_reads_a_bounded_number_of_rows(data_set, operator, monkeypatch):
     # Use a limit far below the number of occurrences. Otherwise the planner may read and sort them all.
-    for module in ("operations.schedules.schedule_history", "presenters.schedules"):
-        monkeypatch.setattr(f"django_pgbroker.{module}.MAX_IN_STRIP", PAGE)
+    for module in ("operations.schedules.history", "presenters.schedules"):
+        monkeypatch.setattr(f"django_pgbroker.{module}.MAX_HEATMAP_RUNS", PAGE)
     # The page reads each occurrence and looks up its job in the live and the archive table.
     page = get_with_row_limit(operator, detail_url("schedule", BUSY_SCHEDULE_ID), 2 * PAGE + ROWS_PER_PAGE)
 

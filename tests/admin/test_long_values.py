@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from django_pgbroker.domain.schedules.schedule_spec import read_schedule
+from django_pgbroker.domain.schedules.spec import read_schedule
 from tests import factories
 from tests.admin.pages import list_url, url_of
 

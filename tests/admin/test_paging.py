@@ -10,7 +10,7 @@ from django.test import Client
 from django.test.utils import CaptureQueriesContext
 from django.utils.html import escape
 
-from django_pgbroker.admin.keyset import KeysetChangeList
+from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, Execution, Job
 from tests import factories

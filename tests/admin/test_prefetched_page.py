@@ -1,7 +1,7 @@
 """A claimed job is shown as prefetched until its worker reports the start."""
 
 from django_pgbroker.models import Job
-from django_pgbroker.models.job import PREFETCHED, PREFETCHED_HELP
+from django_pgbroker.models.jobs import PREFETCHED, PREFETCHED_HELP
 from tests import factories
 from tests.admin.pages import detail_url
 from tests.admin.schedules import text_of

@@ -5,15 +5,15 @@ from datetime import UTC, datetime
 
 import pytest
 
-from django_pgbroker.admin.schedules.schedule_strip import draw_strip
-from django_pgbroker.operations.schedules.schedule_history import read_heat_strip
+from django_pgbroker.admin.schedules.heatmap import draw_strip
+from django_pgbroker.operations.schedules.history import read_heatmap
 from tests import factories
 
 pytestmark = pytest.mark.django_db
 
 
 def test_every_third_week_has_the_date_of_its_monday():
-    strip = read_heat_strip(factories.ScheduleFactory().pk, "UTC", datetime(2026, 12, 2, tzinfo=UTC))
+    strip = read_heatmap(factories.ScheduleFactory().pk, "UTC", datetime(2026, 12, 2, tzinfo=UTC))
 
     dates = re.findall(r'class="pgb-date"[^>]*>([^<]+)', draw_strip(strip))
 

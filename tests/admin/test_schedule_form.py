@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from django.test import Client
 
-from django_pgbroker.domain.schedules.schedule_spec import read_schedule
+from django_pgbroker.domain.schedules.spec import read_schedule
 from django_pgbroker.models import AuditEntry, Schedule
 from tests import factories
 from tests.admin.pages import detail_url, list_url, notices_in

@@ -8,9 +8,10 @@ from django.db.models import F
 
 from django_pgbroker import JobHandle, JobState, pause_queue, quarantine_error, resume_queue
 from django_pgbroker.domain.states import ParkedReason
-from django_pgbroker.maintenance.reorderer import Reorderer
+from django_pgbroker.maintenance.queues import QueueReorderer
 from django_pgbroker.models import Job, Queue, Worker
-from django_pgbroker.operations import databases, reordering
+from django_pgbroker.operations import databases
+from django_pgbroker.operations.actions import queues
 from tests import factories
 from tests.admin.pages import levels_of, list_url
 from tests.maintenance.connections import gateway, rows
@@ -67,7 +68,7 @@ def test_the_job_avoids_a_paused_default_queue(operator, queue, start):
 
 def test_maintenance_reorders_when_the_only_queue_is_paused(operator, queue, gateway, start):
     pause_queue("default", actor="ada")
-    job, task = act(operator, "queue", queue.pk, "set", ageing_seconds=0), Reorderer()
+    job, task = act(operator, "queue", queue.pk, "set", ageing_seconds=0), QueueReorderer()
     while task.tick(gateway, 500).has_more:
         pass
 
@@ -79,7 +80,7 @@ def test_maintenance_reorders_when_the_only_queue_is_paused(operator, queue, gat
 
 
 def test_reorder_job_snoozes_when_rows_are_locked(operator, queue, gateway, start, monkeypatch):
-    monkeypatch.setattr(reordering, "_PATIENCE_SECONDS", (0,))
+    monkeypatch.setattr(queues, "_PASS_WAIT_SECONDS", (0,))
     with gateway.connection.transaction():
         gateway.connection.execute("select from pgbroker.job limit 1 for update")
         job = act(operator, "queue", queue.pk, "set", ageing_seconds=0)
@@ -109,7 +110,7 @@ def test_a_large_release_continues_in_the_background(operator, queue, start, is_
 @pytest.mark.parametrize(("model", "action"), [("queue", "pause"), ("queue", "set"), ("job", "cancel")])
 def test_action_times_out_on_a_locked_row(operator, gateway, monkeypatch, model, action):
     monkeypatch.setattr(databases, "_REQUEST_LOCK_TIMEOUT_MILLISECONDS", 50)
-    monkeypatch.setattr("django_pgbroker.operations.job_batch._LOCK_TIMEOUT_MILLISECONDS", 50)
+    monkeypatch.setattr("django_pgbroker.operations.actions.job_batch._LOCK_TIMEOUT_MILLISECONDS", 50)
     job = factories.JobFactory()
     url = f"{list_url(model)}{job.pk if model == 'job' else job.queue_id}/{action}/"
     values = {"confirmed": "1", "reason": "test", "ageing_seconds": 0, "_submission": "t"}

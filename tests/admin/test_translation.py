@@ -10,13 +10,13 @@ import pytest
 from django.utils import translation
 
 from django_pgbroker import admin, presenters
-from django_pgbroker.domain.failures.breaker_states import BreakerState
-from django_pgbroker.domain.presence import Presence
+from django_pgbroker.domain.failures.breakers import BreakerState
 from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
-from django_pgbroker.domain.schedules.schedule_filter import ScheduleStanding
+from django_pgbroker.domain.schedules.status import ScheduleStatus
 from django_pgbroker.domain.states import JobState, Outcome, ParkedReason
+from django_pgbroker.domain.worker_status import WorkerStatus
 from django_pgbroker.domain.workflows.dependency_states import GroupState, OnFailure
-from django_pgbroker.domain.workflows.edges import Standing
+from django_pgbroker.domain.workflows.graph import EdgeStatus
 from django_pgbroker.models import ArchivedJob, AuditEntry
 from django_pgbroker.models.state_labels import _LABELS
 from tests import factories
@@ -114,7 +114,7 @@ def test_action_works_and_stores_no_translated_text(operator, german):
 def test_every_state_has_a_translatable_label():
     enums = (JobState, Outcome, ParkedReason, BreakerState, GroupState, OnFailure, OccurrenceState, Cause)
     labels = {member.label for enum in enums for member in enum}
-    labels |= {member.value for enum in (Presence, ScheduleStanding, Standing) for member in enum}
+    labels |= {member.value for enum in (WorkerStatus, ScheduleStatus, EdgeStatus) for member in enum}
     assert labels <= _LABELS.keys()
 
 

@@ -7,8 +7,8 @@ from django.apps import apps
 
 from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.handlers import make_orm_handler
-from django_pgbroker.bench.process_figures import processor_seconds, resident_mb
 from django_pgbroker.bench.report import milliseconds, percentile
+from django_pgbroker.bench.resource_usage import cpu_seconds, resident_mb
 
 
 def test_a_percentile_is_a_sample():
@@ -25,7 +25,7 @@ def test_percentile_of_no_samples_raises():
 
 def test_memory_and_processor_time_of_a_process():
     ours = resident_mb(os.getpid())
-    before = processor_seconds(os.getpid())
+    before = cpu_seconds(os.getpid())
     assert ours is not None
     assert ours > 10
     assert before is not None
@@ -35,14 +35,14 @@ def test_memory_and_processor_time_of_a_process():
     assert grown is not None
     assert grown > ours + 150
     assert sum(range(20_000_000)) > 0
-    after = processor_seconds(os.getpid())
+    after = cpu_seconds(os.getpid())
     assert after is not None
     assert after > before
 
 
 def test_missing_process_has_no_measurements():
     assert resident_mb(2**30) is None
-    assert processor_seconds(2**30) is None
+    assert cpu_seconds(2**30) is None
 
 
 def test_the_model_of_the_orm_handler_belongs_to_no_app():

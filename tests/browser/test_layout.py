@@ -6,7 +6,7 @@ from random import Random
 import pytest
 from playwright.sync_api import Page, expect
 
-from django_pgbroker.domain.schedules.schedule_spec import read_schedule
+from django_pgbroker.domain.schedules.spec import read_schedule
 from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy
 from tests import factories
 

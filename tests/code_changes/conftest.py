@@ -5,8 +5,8 @@ from django.db import connection, transaction
 
 from django_pgbroker import job, sync_schedules
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.declared_limits import sync_limits
-from django_pgbroker.runtime.new_names import declare_names
+from django_pgbroker.runtime.declarations import sync_limits
+from django_pgbroker.runtime.names import declare_names
 from tests.limit_enforcement.conftest import connect
 from tests.maintenance.connections import gateway, other_gateway, rows
 from tests.maintenance.waiting import wait_until

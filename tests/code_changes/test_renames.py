@@ -22,11 +22,10 @@ from django_pgbroker import (
 from django_pgbroker.maintenance.retention import RETENTION_TASKS
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.models import ArchivedJob, Breaker, Job, JobType, Limit, Schedule
-from django_pgbroker.operations.installation import prepare_database
+from django_pgbroker.operations.setup.installation import prepare_database
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.declared_breakers import list_declared_breakers
-from django_pgbroker.runtime.declared_limits import sync_limits
-from django_pgbroker.runtime.new_names import declare_names
+from django_pgbroker.runtime.declarations import list_declared_breakers, sync_limits
+from django_pgbroker.runtime.names import declare_names
 from django_pgbroker.store.failures.breakers import declare_breakers
 from django_pgbroker.testing import freeze_clock, run_jobs
 from tests.limit_enforcement.claimers import ids

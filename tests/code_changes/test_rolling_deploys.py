@@ -13,9 +13,9 @@ from pydantic import create_model
 from django_pgbroker import Concurrency, RateLimit, edit_job, set_limit
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import DeadLetter, Execution, Job, JobPayload
-from django_pgbroker.operations.job_detail import read_job
-from django_pgbroker.store.changed_code import set_upcast_header
+from django_pgbroker.operations.queries.job_detail import read_job
 from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.payloads import set_upcast_header
 from django_pgbroker.testing import freeze_clock, run_jobs
 from tests.maintenance.waiting import wait_until
 

@@ -9,8 +9,7 @@ from django.db import DatabaseError, close_old_connections, connection, transact
 from django_pgbroker import JobState
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Job
-from django_pgbroker.store.extended_leases import expire_extended_leases
-from django_pgbroker.store.reclaim import reclaim_jobs
+from django_pgbroker.store.leases import expire_extended_leases, reclaim_jobs
 from tests.maintenance.waiting import wait_until
 from tests.worker.test_atomic import book, booked, ledger, outcomes
 

@@ -8,7 +8,7 @@ from django.db import connection, connections
 
 from django_pgbroker import JobFilter, enqueue
 from django_pgbroker.models import Job, Schedule
-from django_pgbroker.operations.clock import read_clock
+from django_pgbroker.operations.queries.lookups import read_clock
 from tests.fixtures.schedules import JOB
 
 pytestmark = pytest.mark.oldest

@@ -2,8 +2,8 @@
 
 from contextlib import closing, contextmanager
 
-from django_pgbroker.operations.doctor.examination import EXAMINATIONS
-from django_pgbroker.operations.doctor.finding import Subject
+from django_pgbroker.operations.doctor.finding import CheckContext
+from django_pgbroker.operations.doctor.runner import CHECKS
 from django_pgbroker.runtime.connections import open_gateway
 from tests.row_level_security.roles import run_sql
 
@@ -38,4 +38,4 @@ def connected():
 
 def check(topic):
     with connected() as gateway:
-        return EXAMINATIONS[topic](Subject("default", gateway))
+        return CHECKS[topic](CheckContext("default", gateway))

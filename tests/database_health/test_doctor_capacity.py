@@ -7,7 +7,7 @@ from django.utils import timezone
 
 from django_pgbroker.operations.doctor import capacity, sessions, tables
 from django_pgbroker.store.database_health import RunningVacuum, StandbyLag
-from django_pgbroker.store.doctor import ConnectionFigures
+from django_pgbroker.store.doctor import ConnectionStats
 from tests.database_health.bloat import bloat, check, fill
 from tests.factories import WorkerFactory
 from tests.row_level_security.roles import run_sql
@@ -82,7 +82,7 @@ def test_only_many_dead_rows_are_an_exit_sign(count, is_sign):
 @pytest.mark.parametrize("is_pooled", [False, True])
 def test_exhausted_connections_are_an_exit_sign_only_with_a_pooler(settings, monkeypatch, is_pooled):
     settings.PGBROKER = {**settings.PGBROKER, "TRANSACTION_POOLER": is_pooled}
-    monkeypatch.setattr(sessions, "inspect_connections", lambda _: ConnectionFigures(97, 97, 9, 100, 3, None))
+    monkeypatch.setattr(sessions, "inspect_connections", lambda _: ConnectionStats(97, 97, 9, 100, 3, None))
     assert is_exit_sign("connections") == is_pooled
 
 

@@ -14,9 +14,9 @@ from django.core.management import CommandError, call_command
 from django.db import connection
 
 from django_pgbroker.domain.schema_locks import LOCK_TABLES, MIGRATE_LOCK
-from django_pgbroker.maintenance.duty import MaintenanceTask, TickResult
-from django_pgbroker.maintenance.reindexer import Reindexer
+from django_pgbroker.maintenance.base import MaintenanceTask, TickResult
 from django_pgbroker.maintenance.runner import MaintenanceRunner
+from django_pgbroker.maintenance.tables import Reindexer
 from django_pgbroker.operations import reindex
 from django_pgbroker.operations.doctor.finding import Level
 from django_pgbroker.store.database_health import count_lock_waits

@@ -13,12 +13,12 @@ from django.utils.functional import SimpleLazyObject
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from django_pgbroker.domain.attempt_results import record_error
 from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, PayloadTooLarge, show_value
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.text import abridge, bounded_repr, make_printable
-from django_pgbroker.domain.typed.encoding import encode_result
-from django_pgbroker.domain.verdicts import record_error
+from django_pgbroker.domain.typed.serialization import encode_result
 from tests.domain.test_payload import json_values
 
 LIMIT = 2_000

@@ -5,7 +5,7 @@ from hypothesis import assume, given, settings
 
 from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.cron import parse_cron
-from django_pgbroker.domain.schedules.cron_words import describe_cron
+from django_pgbroker.domain.schedules.descriptions import describe_cron
 from tests.domain.cron_expressions import expressions
 
 

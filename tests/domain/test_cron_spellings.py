@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.cron import parse_cron
-from django_pgbroker.domain.schedules.cron_words import describe_cron
+from django_pgbroker.domain.schedules.descriptions import describe_cron
 from tests.domain.cron_expressions import expressions
 
 START = datetime(2024, 1, 1)

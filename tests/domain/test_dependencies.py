@@ -6,7 +6,8 @@ from typing import ClassVar
 import pytest
 
 from django_pgbroker.domain.errors import InvalidOption
-from django_pgbroker.domain.options import NO_OPTIONS, Instant, JobOptions
+from django_pgbroker.domain.options import NO_OPTIONS, JobOptions
+from django_pgbroker.domain.validation import TimeSpec
 from django_pgbroker.domain.workflows.completion import Completion, at_least, read_completion, share
 from django_pgbroker.domain.workflows.dependencies import (
     Dependency,
@@ -85,8 +86,8 @@ def test_invalid_target_is_rejected(given):
 
 def test_policies_and_deadlines_are_read():
     edge = read_edge(Dependency(7, on_failure="hold", deadline=DAY))
-    assert (edge.on_failure, edge.deadline) == (OnFailure.HOLD, Instant(seconds=86_400))
-    assert read_edge(Dependency(7, OnFailure.RELEASE, NOON)).deadline == Instant(at=NOON)
+    assert (edge.on_failure, edge.deadline) == (OnFailure.HOLD, TimeSpec(seconds=86_400))
+    assert read_edge(Dependency(7, OnFailure.RELEASE, NOON)).deadline == TimeSpec(at=NOON)
     assert read_edge(7) == Edge(Target(TargetKind.JOB, 7))
     with pytest.raises(InvalidOption, match=mentioning("on_failure", "cancel", "release", "hold", "ignore")):
         read_edge(Dependency(7, on_failure="ignore"))
@@ -101,7 +102,7 @@ def test_deferred_and_signal_dependencies_require_deadline():
         read_edge(Dependency(key, deferred=True))
     with pytest.raises(InvalidOption, match=mentioning("'s'", "deadline=")):
         read_edge({"kind": "signal", "name": "s"})
-    assert read_edge(Dependency({"kind": "signal", "name": "s"}, deadline=DAY)).deadline == Instant(seconds=86_400)
+    assert read_edge(Dependency({"kind": "signal", "name": "s"}, deadline=DAY)).deadline == TimeSpec(seconds=86_400)
     with pytest.raises(InvalidOption, match=mentioning("'s'", "deadline")):
         read_edge(Dependency({"kind": "signal", "name": "s", "deadline": DAY}, deadline=DAY))
 

@@ -4,23 +4,23 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from django_pgbroker.domain.attempt_results import decide_after_error, decide_after_stop
 from django_pgbroker.domain.directives import Cancel, Discard, Retry, Snooze
 from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.domain.failures.classification import ErrorRules
 from django_pgbroker.domain.failures.retry_by_error import ByError
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import Stop, StopKind
-from django_pgbroker.domain.verdicts import judge_error, judge_stop
 from tests.messages import mentioning, mentions, numbers_in
 from tests.worker.claims import make_claim
 
 HALF_A_MINUTE = Constant(30, jitter=0)
 
 
-def evaluate(error, policy=HALF_A_MINUTE, *, no_retry_on=(), most_snoozes=None, **columns):
+def evaluate(error, policy=HALF_A_MINUTE, *, no_retry_on=(), max_snoozes=None, **columns):
     rules = (ErrorRules("the job type", (), no_retry_on), ErrorRules("the settings"))
     claim = make_claim(**columns)
-    return judge_error(claim, error, 500, policy, lambda: 0.5, rules=rules, most_snoozes=most_snoozes)
+    return decide_after_error(claim, error, 500, policy, lambda: 0.5, rules=rules, max_snoozes=max_snoozes)
 
 
 def raised(error, cause):
@@ -89,11 +89,11 @@ def test_snooze_requires_exactly_one_valid_delay_or_time(make):
 
 
 def test_exceeding_snooze_limit_makes_dead_letter():
-    assert evaluate(Snooze(5, "not yet"), most_snoozes=2, snoozes=1).next_state is JobState.SCHEDULED
-    result = evaluate(Snooze(5, "not yet"), most_snoozes=2, snoozes=2)
+    assert evaluate(Snooze(5, "not yet"), max_snoozes=2, snoozes=1).next_state is JobState.SCHEDULED
+    result = evaluate(Snooze(5, "not yet"), max_snoozes=2, snoozes=2)
     assert (result.outcome, result.next_state) == (Outcome.SNOOZED, JobState.DEAD)
     assert mentions(result.reason, 3, 2, "not yet")
-    assert numbers_in(evaluate(Snooze(5), most_snoozes=10_000, snoozes=10_000).reason) == [10_001, 10_000]
+    assert numbers_in(evaluate(Snooze(5), max_snoozes=10_000, snoozes=10_000).reason) == [10_001, 10_000]
 
 
 def test_non_retryable_error_makes_dead_letter_despite_remaining_attempts():
@@ -112,14 +112,16 @@ def test_no_retry_on_does_not_apply_to_directives(directive, state):
 
 def test_no_retry_on_applies_to_raised_timeout_error_but_not_job_timeout():
     stop = Stop(StopKind.TIMED_OUT, "longer than 5 s")
-    assert judge_stop(make_claim(), stop, 500, HALF_A_MINUTE, error=TimeoutError()).next_state is JobState.SCHEDULED
+    assert (
+        decide_after_stop(make_claim(), stop, 500, HALF_A_MINUTE, error=TimeoutError()).next_state is JobState.SCHEDULED
+    )
     assert evaluate(TimeoutError(), no_retry_on=(TimeoutError,)).next_state is JobState.DEAD
 
 
 def test_timeout_with_broken_policy_falls_back_and_reports_it():
     stop = Stop(StopKind.TIMED_OUT, "longer than 5 s")
     broken = Broken()
-    result = judge_stop(make_claim(), stop, 500, broken, choose=lambda: 0.5)
+    result = decide_after_stop(make_claim(), stop, 500, broken, draw=lambda: 0.5)
     assert result.delay_seconds == 0.5
     assert mentions(result.reason, "longer than 5 s", "ZeroDivisionError", "Exponential()")
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from django_pgbroker.domain.durations import describe_age, describe_seconds, describe_wait
+from django_pgbroker.domain.formatting import describe_age, describe_seconds, describe_wait
 
 
 @pytest.mark.parametrize(

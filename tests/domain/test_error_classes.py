@@ -6,7 +6,7 @@ from types import ModuleType
 import pytest
 
 from django_pgbroker.domain.errors import ConfigurationError
-from django_pgbroker.domain.failures.error_classes import (
+from django_pgbroker.domain.failures.classification import (
     is_named,
     list_classes,
     name_class,

@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from django_pgbroker.domain.errors import InvalidOption
-from django_pgbroker.domain.failures.fingerprint import fingerprint_absence, fingerprint_error
-from django_pgbroker.domain.options import read_fingerprint, write_fingerprint
+from django_pgbroker.domain.failures.fingerprint import fingerprint_error, fingerprint_without_exception
+from django_pgbroker.domain.validation import read_fingerprint, write_fingerprint
 
 ROOT = Path(__file__).parents[2]
 
@@ -245,7 +245,7 @@ for name in ("django_pgbroker", "django_pgbroker.domain"):  # without Django, wh
     package = sys.modules[name] = types.ModuleType(name)
     package.__path__ = [os.path.join(os.environ["PLACE"], *name.split("."))]
 from django_pgbroker.domain.failures.fingerprint import fingerprint_error
-from django_pgbroker.domain.options import write_fingerprint
+from django_pgbroker.domain.validation import write_fingerprint
 def load(path):
     return open(path)
 def charge(order):
@@ -286,7 +286,7 @@ def test_fingerprints_match_released_values(tmp_path):
 
 def test_failure_without_exception_has_fingerprint_per_class_and_job_type():
     pairs = [(name, job_type) for name in ("WorkerLost", "TimedOut") for job_type in ("shop.charge", "shop.send")]
-    assert len({fingerprint_absence(*pair) for pair in pairs}) == 4
+    assert len({fingerprint_without_exception(*pair) for pair in pairs}) == 4
 
 
 @given(st.integers(1, 2**63 - 1))

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from django_pgbroker.domain.workflows.completion import GroupCounters, decide_group, describe_failure
 from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, GroupState
-from django_pgbroker.domain.workflows.group_rules import GroupCounts, decide_group, describe_failure
 from tests.messages import mentions
 
 ALL, ANY, AT_LEAST = CompletionPolicy.ALL, CompletionPolicy.ANY, CompletionPolicy.AT_LEAST
@@ -15,7 +15,7 @@ OPEN, COMPLETED, FAILED = GroupState.OPEN, GroupState.COMPLETED, GroupState.FAIL
 
 def group(members, completed=0, failed=0, *, policy=ALL, threshold=None, state=OPEN, **more):
     given = {"is_sealed": True, "fails_when_empty": False, "has_ended": False, "cancelled": 0, "expired": 0, **more}
-    return GroupCounts(
+    return GroupCounters(
         id=1, name="daily", state=state, policy=policy, threshold=threshold, parent_id=None, culprit_id=None,
         members=members, completed=completed, failed=failed, **given,
     )  # fmt: skip

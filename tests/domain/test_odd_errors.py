@@ -4,12 +4,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from django_pgbroker.domain.attempt_results import MESSAGE_LIMIT, REASON_LIMIT, TRACEBACK_LIMIT, decide_after_error
 from django_pgbroker.domain.directives import Cancel, Discard, Retry, Snooze
 from django_pgbroker.domain.failures.backoff import Exponential
 from django_pgbroker.domain.failures.classification import ErrorRules
 from django_pgbroker.domain.failures.retry_by_error import ByError
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.domain.verdicts import MESSAGE_LIMIT, REASON_LIMIT, TRACEBACK_LIMIT, judge_error
 from tests.domain.errors import OpaqueError, Refused
 from tests.worker.claims import make_claim
 
@@ -105,7 +105,7 @@ ODD = {
 
 
 def evaluate(error, **columns):
-    return judge_error(make_claim(**columns), error, 5, POLICY, lambda: 0.5, rules=RULES, most_snoozes=3)
+    return decide_after_error(make_claim(**columns), error, 5, POLICY, lambda: 0.5, rules=RULES, max_snoozes=3)
 
 
 def check(result):

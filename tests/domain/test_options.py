@@ -6,17 +6,15 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from django_pgbroker.domain.errors import InvalidOption
-from django_pgbroker.domain.options import (
-    OPTION_NAMES,
-    Instant,
-    JobOptions,
-    describe_unknown,
+from django_pgbroker.domain.options import OPTION_NAMES, JobOptions, describe_unknown
+from django_pgbroker.domain.validation import (
+    TimeSpec,
     read_duration,
-    read_moment,
+    read_integer,
     read_seconds,
     read_text,
     read_time,
-    read_whole,
+    read_time_spec,
 )
 from tests.messages import mentioning, mentions
 
@@ -74,9 +72,9 @@ def test_naive_or_out_of_range_time_is_rejected(given, message):
 
 
 def test_expiry_accepts_duration_datetime_or_none():
-    assert read_moment("expires", None) == Instant()
-    assert read_moment("expires", 60) == Instant(seconds=60.0)
-    assert read_moment("expires", NOON) == Instant(at=NOON)
+    assert read_time_spec("expires", None) == TimeSpec()
+    assert read_time_spec("expires", 60) == TimeSpec(seconds=60.0)
+    assert read_time_spec("expires", NOON) == TimeSpec(at=NOON)
 
 
 @pytest.mark.parametrize(
@@ -84,7 +82,7 @@ def test_expiry_accepts_duration_datetime_or_none():
 )
 def test_a_whole_number_out_of_bounds_is_refused(given):
     with pytest.raises(InvalidOption, match=mentioning("max_attempts", "1,000")):
-        read_whole("max_attempts", given, 1, 1000)
+        read_integer("max_attempts", given, 1, 1000)
 
 
 def test_timeout_accepts_timedelta_or_whole_seconds():

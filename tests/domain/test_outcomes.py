@@ -8,24 +8,24 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from django_pgbroker.domain.attempt_results import (
+    MESSAGE_LIMIT,
+    REASON_LIMIT,
+    TRACEBACK_LIMIT,
+    decide_after_child_death,
+    decide_after_error,
+    decide_after_loss,
+    decide_after_return,
+    decide_after_stop,
+    interrupt,
+    record_error,
+    release,
+)
 from django_pgbroker.domain.directives import Cancel, Retry, Snooze
 from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.domain.records import ClaimedJob, ExpiredLease
 from django_pgbroker.domain.states import JobState, Outcome, is_legal
 from django_pgbroker.domain.stops import Stop, StopKind
-from django_pgbroker.domain.verdicts import (
-    MESSAGE_LIMIT,
-    REASON_LIMIT,
-    TRACEBACK_LIMIT,
-    interrupt,
-    judge_child_death,
-    judge_error,
-    judge_loss,
-    judge_result,
-    judge_stop,
-    record_error,
-    release,
-)
 from tests.messages import mentioning, mentions, numbers_in
 
 YEAR = 366 * 86_400.0
@@ -63,23 +63,23 @@ def expired_job(attempt, has_begun=True):
 
 
 def evaluate(error, **attempts):
-    return judge_error(claim(**attempts), error, 500, Constant(30, jitter=0))
+    return decide_after_error(claim(**attempts), error, 500, Constant(30, jitter=0))
 
 
 def test_a_returned_value_completes_the_job_and_is_kept_as_json():
-    result = judge_result(claim(), {"total": 3}, 500, 100)
+    result = decide_after_return(claim(), {"total": 3}, 500, 100)
     assert result[:4] == (7, 70, Outcome.COMPLETED, JobState.COMPLETED)
     assert (result.run_microseconds, result.result, result.error, result.reason) == (500, '{"total":3}', None, None)
 
 
 def test_none_stores_no_result_and_gives_no_reason():
-    result = judge_result(claim(), None, 500, 100)
+    result = decide_after_return(claim(), None, 500, 100)
     assert (result.next_state, result.result, result.reason) == (JobState.COMPLETED, None, None)
 
 
 @pytest.mark.parametrize("value", [object(), {1}, b"x", "x" * 101, float("nan"), "\x00", {"a": {"b": 1j}}])
 def test_unstorable_result_completes_job_with_a_reason(value):
-    result = judge_result(claim(), value, 500, 100)
+    result = decide_after_return(claim(), value, 500, 100)
     assert (result.outcome, result.next_state, result.result) == (Outcome.COMPLETED, JobState.COMPLETED, None)
     assert mentions(result.reason, "result")
 
@@ -163,85 +163,90 @@ def test_retry_rejects_invalid_delay(given_delay):
 @pytest.mark.parametrize("policy_delay", [-5, float("nan"), "soon", None], ids=str)
 def test_invalid_policy_delay_falls_back_to_exponential_with_a_reason(policy_delay):
     policy = SimpleNamespace(delay_seconds=lambda attempt, random: policy_delay)
-    result = judge_error(claim(), ValueError(), 500, policy, choose=lambda: 0.5)
+    result = decide_after_error(claim(), ValueError(), 500, policy, draw=lambda: 0.5)
     assert (result.delay_seconds, result.next_state) == (0.5, JobState.SCHEDULED)
     assert mentions(result.reason, "seconds", "Exponential()")
 
 
 def test_lost_job_is_retried_or_dead_on_last_attempt():
-    back = judge_loss(expired_job(attempt=1), 12.5)
+    back = decide_after_loss(expired_job(attempt=1), 12.5)
     assert back[:5] == (7, 70, Outcome.LOST, JobState.SCHEDULED, 12.5)
-    dead = judge_loss(expired_job(attempt=3), 12.5)
+    dead = decide_after_loss(expired_job(attempt=3), 12.5)
     assert (dead.outcome, dead.next_state) == (Outcome.LOST, JobState.DEAD)
     assert back.error == dead.error
     assert dead.error[:3] == ("django_pgbroker.WorkerLost", dead.reason, None)
 
 
 def test_child_process_death_uses_an_attempt_and_records_exit_status():
-    back = judge_child_death(claim(attempt=1), "by signal 9 (SIGKILL)", 500, Constant(30, jitter=0))
+    back = decide_after_child_death(claim(attempt=1), "by signal 9 (SIGKILL)", 500, Constant(30, jitter=0))
     assert back[:6] == (7, 70, Outcome.LOST, JobState.SCHEDULED, 30, 500)
     assert "by signal 9 (SIGKILL)" in back.reason
-    dead = judge_child_death(claim(attempt=3), "with status 0", 500, Constant(30, jitter=0))
+    dead = decide_after_child_death(claim(attempt=3), "with status 0", 500, Constant(30, jitter=0))
     assert (dead.outcome, dead.next_state, dead.delay_seconds) == (Outcome.LOST, JobState.DEAD, 0)
     assert "with status 0" in dead.reason
     assert dead.error[:3] == ("django_pgbroker.WorkerLost", dead.reason, None)
 
 
 def test_lost_and_timed_out_jobs_have_fingerprints_per_job_type():
-    sweep = judge_loss(expired_job(attempt=1), 1).error
+    sweep = decide_after_loss(expired_job(attempt=1), 1).error
     same, other = (
-        judge_child_death(claim(), "with status 0", 5, Constant(1), job_type=name).error
+        decide_after_child_death(claim(), "with status 0", 5, Constant(1), job_type=name).error
         for name in ("shop.send", "b.b")
     )
     assert sweep.fingerprint == same.fingerprint != other.fingerprint
-    timed_out = judge_stop(claim(), Stop(StopKind.TIMED_OUT, "too long"), 5, Constant(1), job_type="shop.send").error
+    timed_out = decide_after_stop(
+        claim(), Stop(StopKind.TIMED_OUT, "too long"), 5, Constant(1), job_type="shop.send"
+    ).error
     assert timed_out[:3] == ("django_pgbroker.TimedOut", "too long", None)
     assert timed_out.fingerprint != sweep.fingerprint
 
 
 @pytest.mark.parametrize("kind", [StopKind.CANCELLED, StopKind.DRAINING, StopKind.LOST])
 def test_requested_stop_records_no_error(kind):
-    assert judge_stop(claim(), Stop(kind, "as asked"), 5, Constant(1), job_type="a.a").error is None
+    assert decide_after_stop(claim(), Stop(kind, "as asked"), 5, Constant(1), job_type="a.a").error is None
 
 
 def test_exception_caused_by_timeout_is_recorded():
     stop = Stop(StopKind.TIMED_OUT, "too long")
-    assert judge_stop(claim(), stop, 5, Constant(1), error=ValueError("x")).error.error_class == "builtins.ValueError"
+    assert (
+        decide_after_stop(claim(), stop, 5, Constant(1), error=ValueError("x")).error.error_class
+        == "builtins.ValueError"
+    )
 
 
 def test_expired_lease_and_child_death_share_a_fingerprint():
     first, second = (
-        judge_loss(expired_job(attempt=1), 12.5),
-        judge_child_death(
+        decide_after_loss(expired_job(attempt=1), 12.5),
+        decide_after_child_death(
             claim(attempt=1), "by signal 9 (SIGKILL)", 500, Constant(30), job_type=expired_job(1).job_type
         ),
     )
     assert first.error.error_class == "django_pgbroker.WorkerLost"
     assert first.error.fingerprint == second.error.fingerprint > 0
-    assert first.error.fingerprint != judge_loss(expired_job(1)._replace(job_type="other"), 0).error.fingerprint
+    assert first.error.fingerprint != decide_after_loss(expired_job(1)._replace(job_type="other"), 0).error.fingerprint
 
 
 def test_job_that_repeatedly_kills_workers_is_quarantined_if_attempts_remain():
     job = expired_job(attempt=2)._replace(deaths=1)
-    assert judge_loss(job, 12.5, 3).next_state is JobState.SCHEDULED
-    parked = judge_loss(job, 12.5, 2)
+    assert decide_after_loss(job, 12.5, 3).next_state is JobState.SCHEDULED
+    parked = decide_after_loss(job, 12.5, 2)
     assert (parked.outcome, parked.next_state, parked.delay_seconds) == (Outcome.LOST, JobState.PARKED, 0)
     assert numbers_in(parked.reason) == [2]
-    assert judge_loss(job._replace(attempt=3), 12.5, 2).next_state is JobState.DEAD
-    assert judge_loss(job._replace(has_begun=False), 12.5, 2).next_state is JobState.PENDING
+    assert decide_after_loss(job._replace(attempt=3), 12.5, 2).next_state is JobState.DEAD
+    assert decide_after_loss(job._replace(has_begun=False), 12.5, 2).next_state is JobState.PENDING
 
     own = claim(attempt=2)._replace(deaths=1)
-    died = judge_child_death(own, "with status 0", 500, Constant(30), quarantine_after=2)
+    died = decide_after_child_death(own, "with status 0", 500, Constant(30), quarantine_after=2)
     assert died.next_state is JobState.PARKED
     assert mentions(died.reason, "with status 0", 2)
-    assert judge_child_death(own, "with status 0", 500, Constant(30)).next_state is JobState.SCHEDULED
+    assert decide_after_child_death(own, "with status 0", 500, Constant(30)).next_state is JobState.SCHEDULED
 
 
 @pytest.mark.parametrize("attempt", [1, 3])
 def test_job_lost_before_starting_is_pending_again_and_never_dead(attempt):
-    back = judge_loss(expired_job(attempt, has_begun=False), 12.5)
+    back = decide_after_loss(expired_job(attempt, has_begun=False), 12.5)
     assert back[:5] == (7, 70, Outcome.LOST, JobState.PENDING, 0)
-    assert back.reason not in (None, judge_loss(expired_job(attempt), 12.5).reason)
+    assert back.reason not in (None, decide_after_loss(expired_job(attempt), 12.5).reason)
     assert back.error is None
 
 

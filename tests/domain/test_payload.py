@@ -17,10 +17,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from django_pgbroker.domain.errors import InvalidPayload, PayloadTooLarge
-from django_pgbroker.domain.payload import encode_arguments, encode_memory, sanitise_text
+from django_pgbroker.domain.payload import encode_arguments, encode_saved_value, sanitise_text
 from django_pgbroker.domain.typed.annotations import KnownClasses
-from django_pgbroker.domain.typed.decoding import decode
-from django_pgbroker.domain.typed.encoding import encode, encode_result
+from django_pgbroker.domain.typed.serialization import decode, encode, encode_result
 from tests.messages import mentioning, numbers_in
 
 PAGE = Path(__file__).parents[2] / "docs/reference/payload.md"
@@ -154,7 +153,7 @@ def test_typed_values_are_restored_but_are_not_plain_json(value):
 
     assert is_same(decode(json.loads(encode_result(value, classes=classes)), "result", classes), value)
     with pytest.raises(InvalidPayload):
-        encode_memory(value, "cursor")
+        encode_saved_value(value, "cursor")
 
 
 def test_a_safe_string_arrives_as_plain_text():

@@ -1,6 +1,6 @@
 import pytest
 
-from django_pgbroker.domain.plurals import counted
+from django_pgbroker.domain.formatting import counted
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,7 @@
 import pytest
 
 from django_pgbroker.domain.errors import InvalidOption
-from django_pgbroker.domain.priorities import resolve_priority
+from django_pgbroker.domain.options import resolve_priority
 from tests.messages import mentioning
 
 LEVELS = {"user": 50, "normal": 0}

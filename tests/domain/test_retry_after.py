@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from django_pgbroker.domain.failures.backoff import MAX_DELAY_SECONDS
-from django_pgbroker.domain.failures.retry_after import find_retry_after, lengthen_to_request
+from django_pgbroker.domain.failures.retry_after import apply_retry_after, find_retry_after
 
 
 class Throttled(Exception):
@@ -98,16 +98,16 @@ def test_property_that_raises_is_skipped():
 
 @pytest.mark.parametrize(("drawn", "seconds"), [(0.0, 100), (0.5, 105), (1 - 2**-53, 110)])
 def test_delay_is_at_least_requested_and_up_to_ten_percent_longer(drawn, seconds):
-    assert lengthen_to_request(3.0, Throttled(100), lambda: drawn) == pytest.approx(seconds)
+    assert apply_retry_after(3.0, Throttled(100), lambda: drawn) == pytest.approx(seconds)
 
 
 def test_longer_policy_delay_is_kept():
-    assert lengthen_to_request(500.0, Throttled(100), lambda: 0.5) == 500
-    assert lengthen_to_request(3.0, ValueError(), lambda: 0.5) == 3
-    assert lengthen_to_request(3.0, Throttled(0), lambda: 0.5) == 3
+    assert apply_retry_after(500.0, Throttled(100), lambda: 0.5) == 500
+    assert apply_retry_after(3.0, ValueError(), lambda: 0.5) == 3
+    assert apply_retry_after(3.0, Throttled(0), lambda: 0.5) == 3
 
 
 @given(st.floats(0, 10**6), st.floats(0, 10**12), st.floats(0, 1, exclude_max=True))
 def test_delay_honours_request_up_to_one_year(policy_seconds, asked, drawn):
-    wait = lengthen_to_request(policy_seconds, Throttled(asked), lambda: drawn)
+    wait = apply_retry_after(policy_seconds, Throttled(asked), lambda: drawn)
     assert max(policy_seconds, min(asked, MAX_DELAY_SECONDS)) <= wait <= MAX_DELAY_SECONDS

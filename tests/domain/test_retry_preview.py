@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from django_pgbroker import preview_delays
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.failures.backoff import Constant, Decorrelated, Delays, Exponential, Linear
-from django_pgbroker.domain.failures.retry_by_error import ByError, Substitute, read_policy
+from django_pgbroker.domain.failures.retry_by_error import ByError, FallbackPolicy, read_policy
 from django_pgbroker.domain.failures.retry_preview import describe_delays, describe_policy
 from tests.messages import mentioning, mentions, numbers_in
 
@@ -56,7 +56,7 @@ def test_an_impossible_number_of_attempts_is_refused(attempts):
         (Delays([5, 30]), ["5.0 s", "30 s", "20%"]),
         (wait_for_the_bank, ["wait_for_the_bank"]),
         (ByError({"a.B": Constant(30, 0)}, Constant(0, 0)), ["a.B", "30 s", "0 s"]),
-        (Substitute(Constant(30, 0), "unreadable"), ["30 s", "unreadable"]),
+        (FallbackPolicy(Constant(30, 0), "unreadable"), ["30 s", "unreadable"]),
     ],
 )
 def test_a_policy_description_contains_its_values(policy, values):

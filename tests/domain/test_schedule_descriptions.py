@@ -4,14 +4,14 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from django_pgbroker.domain.schedules.schedule_spec import read_schedule
-from django_pgbroker.domain.schedules.schedule_words import (
+from django_pgbroker.domain.schedules.descriptions import (
+    describe_duration,
     describe_misfire,
     describe_policies,
-    describe_span,
     describe_target,
-    describe_when,
+    describe_timing,
 )
+from django_pgbroker.domain.schedules.spec import read_schedule
 from tests.messages import mentions, numbers_in
 
 HOUR = timedelta(hours=1)
@@ -35,7 +35,7 @@ def spec(**options):
     ],
 )
 def test_timing_is_described_in_one_sentence(options, expected):
-    assert describe_when(spec(**options).recurrence) == expected
+    assert describe_timing(spec(**options).recurrence) == expected
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ def test_timing_is_described_in_one_sentence(options, expected):
     ],
 )
 def test_duration_is_described_exactly(span, expected):
-    assert describe_span(span) == expected
+    assert describe_duration(span) == expected
 
 
 def test_target_is_described_as_job_type_or_run_group():

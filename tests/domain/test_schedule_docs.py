@@ -8,11 +8,11 @@ import pytest
 
 from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.cron import ALIASES, DayRule, parse_cron
-from django_pgbroker.domain.schedules.cron_words import describe_cron
-from django_pgbroker.domain.schedules.group_template import read_template
+from django_pgbroker.domain.schedules.descriptions import describe_cron
 from django_pgbroker.domain.schedules.misfire import MAX_DUE, MisfirePolicy, MisfireRule, Missed, decide
 from django_pgbroker.domain.schedules.recurrence import Recurrence
-from django_pgbroker.domain.schedules.schedule_spec import WORDS, read_schedule
+from django_pgbroker.domain.schedules.spec import SCHEDULE_OPTIONS, read_schedule
+from django_pgbroker.domain.schedules.targets import read_template
 from django_pgbroker.domain.schedules.wall_time import MissingTime, RepeatedTime
 
 CALLBACKS = {name: {"job": "x"} for name in ("on_completed", "on_failed", "on_ended")}
@@ -111,13 +111,13 @@ OPTION_ROWS = rows("Option", "Default", "Description")
 
 def test_every_option_is_documented_in_order():
     documented = [code(row[0])[0] for row in OPTION_ROWS]
-    assert documented == [*WORDS, "jobs", "completion", "on_completed", "on_failed", "on_ended"]
+    assert documented == [*SCHEDULE_OPTIONS, "jobs", "completion", "on_completed", "on_failed", "on_ended"]
     assert set(read_template({"jobs": {"a": {"job": "x"}}, **CALLBACKS}).as_json()) == {"jobs", *CALLBACKS}
 
 
 def test_documented_option_defaults_are_correct():
     stored = read_schedule({"job": "x", "cron": "* * * * *", "tz": "UTC"}).as_json()
-    documented = {code(row[0])[0]: code(row[1]) for row in OPTION_ROWS[: len(WORDS)]}
+    documented = {code(row[0])[0]: code(row[1]) for row in OPTION_ROWS[: len(SCHEDULE_OPTIONS)]}
     given = {"job", "cron", "tz"}
     assert {option: [str(value)] for option, value in stored.items() if option not in given} == {
         option: default for option, default in documented.items() if default

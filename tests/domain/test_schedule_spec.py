@@ -10,11 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from django_pgbroker.domain.errors import InvalidSchedule
-from django_pgbroker.domain.schedules.group_template import MAX_JOBS, GroupTemplate
-from django_pgbroker.domain.schedules.job_plan import JobPlan
 from django_pgbroker.domain.schedules.misfire import MisfirePolicy
-from django_pgbroker.domain.schedules.overlap import Overlap
-from django_pgbroker.domain.schedules.schedule_spec import WORDS, read_schedule, read_stored
+from django_pgbroker.domain.schedules.spec import SCHEDULE_OPTIONS, Overlap, read_schedule, read_stored
+from django_pgbroker.domain.schedules.targets import MAX_JOBS, GroupTemplate, JobPlan
 from django_pgbroker.domain.workflows.completion import at_least, share
 from tests.messages import mentioning
 
@@ -100,7 +98,7 @@ def test_definition_round_trips_through_json(given):
     assert read_stored(json.dumps(written)) == spec
     assert read_stored(as_jsonb_text(written)) == spec
     assert read_schedule(written).as_json() == written
-    assert set(written) <= set(WORDS)
+    assert set(written) <= set(SCHEDULE_OPTIONS)
 
 
 odd = (
@@ -111,7 +109,7 @@ odd = (
         timedelta.max, timedelta.min, timedelta(microseconds=1), "9" * 5000, set(), [[[]]], "* * * * *", "UTC",
     ])
 )  # fmt: skip
-words = st.sampled_from(WORDS) | names | st.integers() | st.none()
+words = st.sampled_from(SCHEDULE_OPTIONS) | names | st.integers() | st.none()
 
 
 @given(st.dictionaries(words, odd, max_size=8))
@@ -119,7 +117,7 @@ def test_arbitrary_definition_raises_only_invalid_schedule(given):
     assert_rejected_or_storable(given)
 
 
-@given(st.dictionaries(st.sampled_from(WORDS), odd, max_size=3))
+@given(st.dictionaries(st.sampled_from(SCHEDULE_OPTIONS), odd, max_size=3))
 def test_arbitrary_option_values_are_rejected_or_storable(given):
     assert_rejected_or_storable(BASE | given)
 

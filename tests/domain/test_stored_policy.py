@@ -16,7 +16,7 @@ from django_pgbroker.domain.failures.stored_policy import (
     from_json,
     write_retry,
 )
-from django_pgbroker.domain.own_headers import RETRY_HEADER, hide_own
+from django_pgbroker.domain.internal_headers import RETRY_HEADER, without_internal_headers
 from tests.domain.errors import CardRefused
 
 SECONDS = st.floats(0, 10**6)
@@ -105,4 +105,4 @@ def test_arbitrary_stored_value_raises_only_configuration_error(value):
 
 
 def test_internal_headers_are_hidden():
-    assert hide_own({"language": "de", RETRY_HEADER: {"kind": "constant"}}) == {"language": "de"}
+    assert without_internal_headers({"language": "de", RETRY_HEADER: {"kind": "constant"}}) == {"language": "de"}

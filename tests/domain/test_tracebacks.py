@@ -8,9 +8,8 @@ from types import TracebackType
 import pytest
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.failures import stack_memory
-from django_pgbroker.domain.failures.stack_memory import StackMemory
-from django_pgbroker.domain.failures.tracebacks import format_traceback
+from django_pgbroker.domain.failures import tracebacks
+from django_pgbroker.domain.failures.tracebacks import StackCache, format_traceback
 
 
 def fail(error):
@@ -121,19 +120,19 @@ def test_calls_in_different_columns_of_one_line_are_distinguished():
 
 def test_stack_cache_is_bounded_and_evicted_stack_is_read_again():
     read = []
-    memory = StackMemory(lambda traceback: read.append(traceback) or traceback.tb_next.tb_frame.f_code.co_filename)
+    memory = StackCache(lambda traceback: read.append(traceback) or traceback.tb_next.tb_frame.f_code.co_filename)
     failures = []
-    for number in range(stack_memory._MAX_KNOWN + 10):
+    for number in range(tracebacks._MAX_CACHED_STACKS + 10):
         namespace = {}
         exec(compile("def fail():\n    raise ValueError", f"<made {number}>", "exec"), namespace)
         failures.append(namespace["fail"])
-        assert memory.recall(raised(failures[-1]).__traceback__) == f"<made {number}>"
-    assert len(memory._known) == stack_memory._MAX_KNOWN
+        assert memory.get(raised(failures[-1]).__traceback__) == f"<made {number}>"
+    assert len(memory._cache) == tracebacks._MAX_CACHED_STACKS
 
     read.clear()
-    assert memory.recall(raised(failures[-1]).__traceback__) == f"<made {number}>"
+    assert memory.get(raised(failures[-1]).__traceback__) == f"<made {number}>"
     assert not read
-    assert memory.recall(raised(failures[0]).__traceback__) == "<made 0>"
+    assert memory.get(raised(failures[0]).__traceback__) == "<made 0>"
     assert len(read) == 1
 
 

@@ -12,11 +12,11 @@ from django_pgbroker.domain.schedules.time_zones import list_zones
 from django_pgbroker.domain.schedules.wall_time import (
     MissingTime,
     RepeatedTime,
-    find_stretch,
+    find_period,
     list_changes,
+    periods_back_from,
+    periods_from,
     resolve,
-    stretches_back_from,
-    stretches_from,
 )
 from tests.domain.cron_expressions import ZONES, zones_and_instants
 from tests.domain.reference_cron import ReferenceCron
@@ -60,13 +60,13 @@ def test_a_change_at_the_turn_of_a_year_is_found_once():
 @settings(max_examples=80, deadline=None)
 @given(zone=st.sampled_from(sorted(list_zones())), year=st.integers(1975, 2060), share=st.floats(0, 1))
 def test_stretch_offsets_match_zoneinfo_in_every_zone(zone, year, share):
-    stretches = list(islice(stretches_from(zone, datetime(year, 1, 1, tzinfo=UTC)), 4))
+    stretches = list(islice(periods_from(zone, datetime(year, 1, 1, tzinfo=UTC)), 4))
 
     for stretch in stretches:
         inside = stretch.start + (stretch.end - stretch.start - timedelta(seconds=1)) * share
         assert inside.astimezone(ZoneInfo(zone)).utcoffset() == stretch.offset
         assert (stretch.end).astimezone(ZoneInfo(zone)).utcoffset() == stretch.after
-    backward = list(islice(stretches_back_from(zone, stretches[-1].end), 4))
+    backward = list(islice(periods_back_from(zone, stretches[-1].end), 4))
     assert backward[::-1] == stretches
 
 
@@ -74,7 +74,7 @@ def test_stretch_offsets_match_zoneinfo_in_every_zone(zone, year, share):
 @given(place=zones_and_instants())
 def test_find_stretch_returns_stretch_containing_the_time(place):
     zone, instant = place
-    stretch = find_stretch(zone, instant)
+    stretch = find_period(zone, instant)
 
     assert stretch.start <= instant < stretch.end
     assert stretch.offset == instant.astimezone(ZoneInfo(zone)).utcoffset()

@@ -2,22 +2,22 @@
 
 import pytest
 
-from django_pgbroker.domain.presence import Presence, describe_queues, judge_presence
+from django_pgbroker.domain.worker_status import WorkerStatus, decide_worker_status, describe_queues
 
 
 @pytest.mark.parametrize(
     ("age", "facts", "presence"),
     [
-        (60, {}, Presence.ALIVE),
-        (60.1, {}, Presence.LOST),
-        (1, {"is_draining": True}, Presence.DRAINING),
-        (61, {"is_draining": True}, Presence.LOST),
-        (1, {"has_stopped": True, "stop_reason": "drained"}, Presence.STOPPED),
-        (1, {"has_stopped": True, "stop_reason": "lost"}, Presence.LOST),
+        (60, {}, WorkerStatus.ALIVE),
+        (60.1, {}, WorkerStatus.LOST),
+        (1, {"is_draining": True}, WorkerStatus.DRAINING),
+        (61, {"is_draining": True}, WorkerStatus.LOST),
+        (1, {"has_stopped": True, "stop_reason": "drained"}, WorkerStatus.STOPPED),
+        (1, {"has_stopped": True, "stop_reason": "lost"}, WorkerStatus.LOST),
     ],
 )
-def test_a_worker_is_lost_after_five_heartbeats(age: float, facts: dict[str, object], presence: Presence):
-    assert judge_presence(age, 12, **({"has_stopped": False, "is_draining": False} | facts)) is presence
+def test_a_worker_is_lost_after_five_heartbeats(age: float, facts: dict[str, object], presence: WorkerStatus):
+    assert decide_worker_status(age, 12, **({"has_stopped": False, "is_draining": False} | facts)) is presence
 
 
 @pytest.mark.parametrize(

@@ -19,9 +19,9 @@ from django_pgbroker import (
     redrive_jobs,
 )
 from django_pgbroker.conf import read_settings
-from django_pgbroker.maintenance.job_key_pruner import JobKeyPruner
+from django_pgbroker.maintenance.limits import JobKeyPruner
 from django_pgbroker.models import EnqueueCount, Job, JobKey, RunGroup
-from django_pgbroker.operations.pipeline import backpressure
+from django_pgbroker.operations.enqueue import backpressure
 from tests.enqueue_options.jobs import move_to
 from tests.operations.threads import in_thread
 

@@ -21,7 +21,7 @@ from django_pgbroker import (
     enqueue_many,
     open_group,
 )
-from django_pgbroker.maintenance.job_key_pruner import JobKeyPruner
+from django_pgbroker.maintenance.limits import JobKeyPruner
 from django_pgbroker.models import Job, JobDependency, JobKey
 from django_pgbroker.store.statement import expand
 from tests.enqueue_options.jobs import FINISHED, STATES, UNSTARTED, arguments_of, move_to

@@ -17,9 +17,9 @@ from pydantic import BaseModel
 
 from django_pgbroker import Concurrency, Debounce, IdempotencyKeyReused, Unique
 from django_pgbroker.domain.limits.key_template import KeyTemplate
-from django_pgbroker.domain.typed.encoding import encode
+from django_pgbroker.domain.typed.serialization import encode
 from django_pgbroker.models import Job, JobKey
-from django_pgbroker.operations.installation import prepare_database
+from django_pgbroker.operations.setup.installation import prepare_database
 from django_pgbroker.registry import registry
 from django_pgbroker.store.statement import expand
 from django_pgbroker.testing import run_jobs

@@ -7,9 +7,9 @@ import pytest
 from django.db import connection, transaction
 
 from django_pgbroker import Debounce, EnqueueConflict, JobState, Unique, edit_job, redrive_jobs
-from django_pgbroker.maintenance.job_key_pruner import JobKeyPruner
+from django_pgbroker.maintenance.limits import JobKeyPruner
 from django_pgbroker.models import Job
-from django_pgbroker.store.one_job import claim_one_job
+from django_pgbroker.store.claim import claim_one_job
 from tests.enqueue_options.jobs import arguments_of, claim, move_to
 from tests.maintenance.waiting import wait_until
 from tests.operations.threads import in_thread

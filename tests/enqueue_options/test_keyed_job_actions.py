@@ -24,7 +24,7 @@ from django_pgbroker import (
 )
 from django_pgbroker.domain.schedules.occurrence_states import OccurrenceState
 from django_pgbroker.models import AuditEntry, Job
-from django_pgbroker.operations.enqueue_by_hand import enqueue_by_name
+from django_pgbroker.operations.enqueue.manual import enqueue_manually
 from tests.enqueue_options.jobs import arguments_of, move_to
 from tests.messages import mentioning
 
@@ -101,7 +101,7 @@ def test_a_clone_joins_the_sequence_of_its_arguments_and_an_edit_cannot(make):
 def test_a_manual_enqueue_returns_the_existing_job_and_audits_that(make):
     first = make(unique=True).enqueue()
 
-    assert enqueue_by_name("tests.sync", {}, actor="ada") == first
+    assert enqueue_manually("tests.sync", {}, actor="ada") == first
     assert AuditEntry.objects.get().after["is_duplicate"]
 
 

@@ -12,7 +12,7 @@ from django.utils.functional import SimpleLazyObject
 
 import django_pgbroker as broker
 from django_pgbroker import InvalidOption, JobState, jobs_for
-from django_pgbroker.maintenance.workflow_pruner import WorkflowPruner
+from django_pgbroker.maintenance.retention import WorkflowPruner
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobKey, JobTag
 from django_pgbroker.runtime.connections import open_gateway
 from tests.enqueue_options.jobs import STATES, move_to

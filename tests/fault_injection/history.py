@@ -6,7 +6,7 @@ from typing import Any
 
 import psycopg
 
-from django_pgbroker.domain.verdicts import LOST_IN_OUTAGE, LOST_WAITING, LOST_WITH_OTHERS
+from django_pgbroker.domain.attempt_results import LOST_BEFORE_START, LOST_IN_OUTAGE, LOST_WITH_OTHERS
 from tests.worker_processes.processes import ManageProcess
 
 #: For each fault, a query that returns the affected job IDs. States and outcomes are literal numbers rather than
@@ -89,7 +89,7 @@ def find_faults(
         confirmed: The IDs of all jobs whose enqueue was confirmed.
         lease_seconds: The shortest lease in the drill.
     """
-    spared = [LOST_WAITING, LOST_WITH_OTHERS, LOST_IN_OUTAGE]
+    spared = [LOST_BEFORE_START, LOST_WITH_OTHERS, LOST_IN_OUTAGE]
     params = {"confirmed": list(confirmed), "lease_seconds": lease_seconds, "spared": spared}
     found = {fault: [row[0] for row in connection.execute(text, params)] for fault, text in FAULTS.items()}
     return [f"job {', '.join(map(str, ids[:10]))} {fault} ({len(ids)})" for fault, ids in found.items() if ids]

@@ -8,8 +8,8 @@ import pytest
 from django.db import connections, transaction
 
 from django_pgbroker.domain.errors import InvalidSchedule
-from django_pgbroker.domain.schedules.schedule_spec import read_schedule
-from django_pgbroker.operations.schedules.scheduling import make_due_occurrences
+from django_pgbroker.domain.schedules.spec import read_schedule
+from django_pgbroker.operations.schedules.scheduler import create_due_occurrences
 from tests.domain.test_cron_cases import CASES
 from tests.fixtures.schedules import JOB, begin_scheduler
 from tests.maintenance.waiting import wait_until
@@ -193,7 +193,7 @@ def test_b032_process_django_and_session_time_zones_have_no_effect(schedules, se
     with an_alias("caracas", TIME_ZONE="America/Caracas"):
         for hour in range(3, 24):
             schedules.set_clock(at(f"2025-10-05T{hour:02}:00Z"))
-            make_due_occurrences("caracas", 10)
+            create_due_occurrences("caracas", 10)
     assert schedules.made(hourly) == [at(f"2025-10-05T{hour:02}:00Z") for hour in range(3, 24)]
     assert schedules.made(nightly) == [at("2025-10-05T21:00Z")]
 
@@ -227,4 +227,4 @@ def test_b057_scheduler_leaves_a_transaction_on_another_alias_open(schedules, ga
     finally:
         schedules.rows.run("drop table if exists public.b057")
     assert len(schedules.made(schedule)) == 1
-    assert make_due_occurrences("default", 10).made == 0
+    assert create_due_occurrences("default", 10).made == 0

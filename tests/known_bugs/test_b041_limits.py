@@ -8,11 +8,10 @@ from collections.abc import Callable
 import pytest
 
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.store.expire import expire_jobs
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.promote import promote_jobs
-from django_pgbroker.store.reclaim import reclaim_jobs
+from django_pgbroker.store.leases import reclaim_jobs
 from django_pgbroker.store.unknown_types import park_unknown_jobs, wake_known_jobs
+from django_pgbroker.store.waiting_jobs import expire_jobs, promote_jobs
 from tests.store.jobs import JobRows
 
 COUNT = 60

@@ -107,11 +107,11 @@ ALLOWED_USES = {
     "backend/settings.py": {"import_string"},  # a backend in TASKS
     "backend/registration.py": {"import_module"},  # the tasks.py of an app in INSTALLED_APPS
     "backend/task.py": {"import_module"},  # a task that the project itself unpickles
-    "operations/action_results.py": {"import_string"},  # a function that domain/actions.py names
+    "operations/actions/results.py": {"import_string"},  # a function that domain/actions.py names
     "worker/pools/process/child.py": {"import_module"},  # the module of a handler that the worker has imported
     "worker/pools/process/protocol.py": {"pickle"},  # over a socket between a worker and its own child
-    "management/fixtures.py": {"import_module"},  # a command of an app in INSTALLED_APPS
-    "models/left.py": {"compile"},  # Django's SQL compiler, not the built-in function
+    "management/overrides.py": {"import_module"},  # a command of an app in INSTALLED_APPS
+    "models/managers.py": {"compile"},  # Django's SQL compiler, not the built-in function
     "outbox/protocols.py": {"import_string"},  # a class of the package
     "bench/worker_process.py": {"import_module"},  # a module of the package
 }

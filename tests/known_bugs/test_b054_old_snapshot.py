@@ -11,8 +11,8 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.claim import NO_FLOOR, send_claim_jobs
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.promote import send_promote_jobs
 from django_pgbroker.store.statement import statement
+from django_pgbroker.store.waiting_jobs import send_promote_jobs
 from tests.store.jobs import completed
 
 pytestmark = pytest.mark.slow

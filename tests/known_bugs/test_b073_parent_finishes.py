@@ -8,7 +8,7 @@ from django.db import connection
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Job, JobDependency
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from django_pgbroker.store.workflows.dependants import send_release_dependants
+from django_pgbroker.store.workflows.dependents import send_release_dependents
 from tests.store.jobs import completed
 
 ROUNDS = 300
@@ -37,7 +37,7 @@ def test_b073_children_enqueued_while_their_parents_finish_are_released(declare,
             while report is None or claim.id in report.busy:
                 with gateway.transaction():
                     report = acknowledge_jobs(gateway, [completed(claim)])
-                    send_release_dependants(gateway, [claim.id]).fetchall()
+                    send_release_dependents(gateway, [claim.id]).fetchall()
         producing.result(60)
 
     assert set(Job.objects.values_list("state", "unmet")) == {(JobState.PENDING, 0)}

@@ -5,7 +5,7 @@ import pytest
 from django_pgbroker import enqueue, redrive_jobs
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState
-from django_pgbroker.maintenance.group_folder import GroupFolder
+from django_pgbroker.maintenance.workflows import GroupAggregator
 from tests.maintenance.waiting import wait_until
 from tests.store.workflow_rows import WorkflowRows
 
@@ -72,7 +72,7 @@ def test_b075_empty_group_completes_immediately_and_runs_its_callbacks_once(star
         flow.edge(job_id, group=group, callback=callback)
     pause(flow, False)
     with gateway.transaction():
-        GroupFolder().tick(gateway, 100)
+        GroupAggregator().tick(gateway, 100)
     worker = start()
     wait_until(lambda: all(flow.archived(job_id) for job_id in on.values()), "all are over")
     worker.drain()

@@ -6,7 +6,7 @@ import pytest
 from django.db import connection, transaction
 from django.test.utils import CaptureQueriesContext
 
-from django_pgbroker.admin.keyset import WINDOW_ROWS, KeysetChangeList
+from django_pgbroker.admin.pagination import WINDOW_ROWS, KeysetChangeList
 from django_pgbroker.runtime.connections import open_gateway
 from tests.admin.pages import detail_url, list_url
 from tests.admin.test_lists_at_size import count_rows as count_table_rows

@@ -1,7 +1,7 @@
 """B092: jobs still finish if no partitions were created for over a year, and maintenance moves their rows later."""
 
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.maintenance.partitioner import Partitioner
+from django_pgbroker.maintenance.tables import Partitioner
 from django_pgbroker.models import ArchivedJob, Execution
 from django_pgbroker.store.partitions import list_partitions
 

@@ -8,7 +8,7 @@ from datetime import timedelta
 import pytest
 
 from django_pgbroker.maintenance.scheduler import Scheduler
-from django_pgbroker.operations.schedules.schedule_verbs import create_schedule
+from django_pgbroker.operations.schedules.actions import create_schedule
 from tests.fixtures.schedules import JOB, NOON, begin_scheduler
 
 MINUTE = timedelta(minutes=1)

@@ -11,9 +11,9 @@ from django_pgbroker.domain.errors import ResultNotStored
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependencies import Dependency
 from django_pgbroker.domain.workflows.dependency_states import GroupState
-from django_pgbroker.maintenance.group_folder import GroupFolder
+from django_pgbroker.maintenance.workflows import GroupAggregator
 from django_pgbroker.models import ArchivedJob
-from django_pgbroker.operations.job_verbs import redrive_jobs
+from django_pgbroker.operations.actions.jobs import redrive_jobs
 from django_pgbroker.operations.workflows.canvas import chain, group
 from tests.messages import Mentions
 
@@ -101,7 +101,7 @@ def test_results_that_are_missing_for_other_reasons_are_omitted(declare, answer,
     run_until_empty()
     for _ in range(3):
         with gateway.transaction():
-            GroupFolder().tick(gateway, 100)
+            GroupAggregator().tick(gateway, 100)
     assert waiting.status() is JobState.PENDING
     broken.clear()
     redrive_jobs([redriven.id], actor="ada")

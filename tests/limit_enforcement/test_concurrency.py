@@ -10,9 +10,9 @@ from django_pgbroker.domain.states import Outcome, ParkedReason
 from django_pgbroker.models import Job, LimitKey
 from django_pgbroker.registry import registry
 from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.leases import reclaim_jobs
+from django_pgbroker.store.limits.admission import prune_limit_keys
 from django_pgbroker.store.limits.definitions import reset_limit
-from django_pgbroker.store.limits.keys import prune_limit_keys
-from django_pgbroker.store.reclaim import reclaim_jobs
 from tests.limit_enforcement.claimers import arguments_of, ids, override
 from tests.store.jobs import OUTCOMES
 

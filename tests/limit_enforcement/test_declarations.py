@@ -7,8 +7,8 @@ from django_pgbroker.conf import read_settings
 from django_pgbroker.domain.limits.rules import LimitScope
 from django_pgbroker.models import Limit
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.declared_limits import sync_limits
-from django_pgbroker.runtime.new_names import declare_names
+from django_pgbroker.runtime.declarations import sync_limits
+from django_pgbroker.runtime.names import declare_names
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits.definitions import reset_limit
 from tests.limit_enforcement.claimers import override

@@ -8,8 +8,7 @@ from django.db import connections, transaction
 from django_pgbroker import Concurrency, JobState, RateLimit
 from django_pgbroker.models import Job
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from django_pgbroker.store.limits.admission import read_woken, send_wake_parked_jobs
-from django_pgbroker.store.limits.keys import prune_limit_keys
+from django_pgbroker.store.limits.admission import prune_limit_keys, read_woken, send_wake_parked_jobs
 from django_pgbroker.worker.cycle import PollResult, run_cycle
 from tests.limit_enforcement.claimers import keys_of
 from tests.maintenance.waiting import wait_until

@@ -6,7 +6,7 @@ from django_pgbroker import JobState, RateLimit
 from django_pgbroker.domain.limits.rules import LimitKind, LimitScope
 from django_pgbroker.domain.states import Outcome, ParkedReason
 from django_pgbroker.models import Job
-from django_pgbroker.store.limits.keys import prune_limit_keys
+from django_pgbroker.store.limits.admission import prune_limit_keys
 from tests.limit_enforcement.claimers import arguments_of, ids, override
 
 pytestmark = pytest.mark.oldest

@@ -131,4 +131,4 @@ def test_the_first_job_of_a_sequence_can_probe_a_circuit_breaker(declare, connec
 
     assert gateway.fetch("choose_probes", params) == [(first.id, "default")]
     params = {"ids": f"{{{first.id}}}", "since": "2000-01-01", "queue_id": None, "is_overdue": False}
-    assert gateway.fetch("judge_probes", params) == [(first.id, "waiting")]
+    assert gateway.fetch("find_probe_results", params) == [(first.id, "waiting")]

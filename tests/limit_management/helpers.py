@@ -11,8 +11,8 @@ from django_pgbroker.domain.limits.rules import LimitKind
 from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.models import Job, Limit, LimitKey
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.declared_limits import sync_limits
-from django_pgbroker.runtime.new_names import declare_names
+from django_pgbroker.runtime.declarations import sync_limits
+from django_pgbroker.runtime.names import declare_names
 from django_pgbroker.store.statement import expand
 from tests import factories
 

@@ -8,9 +8,9 @@ from django.db import connection, transaction
 
 from django_pgbroker.domain.errors import InvalidOption, NotPermitted, UnknownLimit
 from django_pgbroker.models import AuditEntry, Limit, LimitJobType, LimitKey
-from django_pgbroker.operations.limits import changes
-from django_pgbroker.operations.limits.changes import reset_limit, set_limit
-from django_pgbroker.runtime.declared_limits import sync_limits
+from django_pgbroker.operations.limits import actions
+from django_pgbroker.operations.limits.actions import reset_limit, set_limit
+from django_pgbroker.runtime.declarations import sync_limits
 from tests.limit_management.helpers import EXPORT, pending, shop, values  # noqa: F401
 from tests.maintenance.waiting import wait_until
 from tests.management.commands import make_user
@@ -129,7 +129,7 @@ def test_the_permission_hook_gets_the_queue_or_tenant(settings):
 
 def test_the_workers_of_a_queue_are_notified(monkeypatch):
     notified = []
-    monkeypatch.setattr(changes, "announce_on_commit", lambda alias, queue, connection: notified.append(queue))
+    monkeypatch.setattr(actions, "notify_on_commit", lambda alias, queue, connection: notified.append(queue))
     set_limit("queue:mail", concurrency=1, actor="ada")
     reset_limit("queue:mail", actor="ada")
     assert notified == ["mail", "mail"]

@@ -5,8 +5,8 @@ import pytest
 from django_pgbroker import JobState
 from django_pgbroker.maintenance.limits import LimitSweeper
 from django_pgbroker.models import LimitKey
-from django_pgbroker.operations.limits.changes import reset_limit, set_limit
-from django_pgbroker.runtime.new_names import declare_names
+from django_pgbroker.operations.limits.actions import reset_limit, set_limit
+from django_pgbroker.runtime.names import declare_names
 from tests.maintenance.connections import gateway  # noqa: F401
 from tests.maintenance.waiting import wait_until
 from tests.worker.handlers import declare, gate  # noqa: F401

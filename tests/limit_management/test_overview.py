@@ -9,11 +9,11 @@ from django_pgbroker import job
 from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.models import Job, Limit, LimitKey, Queue
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.operations.doctor.examination import EXAMINATIONS
-from django_pgbroker.operations.doctor.finding import Level, Subject
-from django_pgbroker.operations.limits.changes import reset_limit, set_limit
+from django_pgbroker.operations.doctor.finding import CheckContext, Level
+from django_pgbroker.operations.doctor.runner import CHECKS
+from django_pgbroker.operations.limits.actions import reset_limit, set_limit
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.new_names import declare_names
+from django_pgbroker.runtime.names import declare_names
 from django_pgbroker.store.limits import usage
 from tests.admin.pages import detail_url, list_url
 from tests.limit_enforcement.claimers import Claimer
@@ -177,7 +177,7 @@ def test_a_job_can_be_shown_after_its_limit_was_removed():
 @pytest.mark.parametrize("name", ["shop.plain", "queue:default"])
 def test_the_doctor_reports_jobs_behind_a_limit_of_zero(name):
     def examine():
-        return EXAMINATIONS["limits"](Subject("default", None))
+        return CHECKS["limits"](CheckContext("default", None))
 
     set_limit(name, concurrency=0, actor="ada")
     assert examine().level is Level.OK

@@ -1,9 +1,8 @@
 """A harness for testing the circuit breaker maintenance task."""
 
-from django_pgbroker.domain.failures.breaker_states import BreakerState
-from django_pgbroker.domain.failures.breakers import CircuitBreaker, DeclaredBreaker
-from django_pgbroker.maintenance.gatekeeper import Gatekeeper
-from django_pgbroker.store.failures.breakers import Counts, declare_breakers, note_results
+from django_pgbroker.domain.failures.breakers import BreakerState, CircuitBreaker, DeclaredBreaker
+from django_pgbroker.maintenance.breakers import BreakerMonitor
+from django_pgbroker.store.failures.breakers import Counts, declare_breakers, record_breaker_counts
 from tests.maintenance.rows import Rows
 
 FAILED, SNOOZED, LOST, INTERRUPTED = 2, 4, 6, 7
@@ -46,7 +45,7 @@ class BreakerHarness:
         self.rows.run("update pgbroker.breaker set window_began_at = now() - interval '61 s'")
 
     def open(self) -> None:
-        [noted] = note_results(self.gateway, {self.id: Counts(2, 0)})
+        [noted] = record_breaker_counts(self.gateway, {self.id: Counts(2, 0)})
         assert noted.is_opened
 
     def make_due(self) -> None:
@@ -64,7 +63,7 @@ class BreakerHarness:
         return self.rows.job(self.queue, job_type_id=self.type, **given)
 
     def tick(self):
-        return Gatekeeper().tick(self.gateway, 10)
+        return BreakerMonitor().tick(self.gateway, 10)
 
     @property
     def state(self) -> BreakerState:

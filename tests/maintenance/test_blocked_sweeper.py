@@ -1,4 +1,4 @@
-"""Test BlockedSweeper, which repairs and logs inconsistent blocked jobs and run groups."""
+"""Test WorkflowRepairer, which repairs and logs inconsistent blocked jobs and run groups."""
 
 import logging
 
@@ -6,7 +6,7 @@ import pytest
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState
-from django_pgbroker.maintenance.blocked_sweeper import BlockedSweeper
+from django_pgbroker.maintenance.workflows import WorkflowRepairer
 from tests.messages import mentions
 from tests.store.workflow_rows import WorkflowRows
 
@@ -18,7 +18,7 @@ def flow(rows) -> WorkflowRows:
 
 def tick(gateway, task=None, batch=100):
     with gateway.transaction():
-        return (task or BlockedSweeper()).tick(gateway, batch)
+        return (task or WorkflowRepairer()).tick(gateway, batch)
 
 
 def test_correctly_blocked_jobs_are_unchanged(gateway, flow):
@@ -105,7 +105,7 @@ def test_sweeper_cycles_through_jobs_in_batches(gateway, flow):
     parent = flow.job()
     children = [flow.child(parent) for _ in range(5)]
     flow.rows.run("update pgbroker.job set unmet = 9 where id = any(%s)", [children[1], children[4]])
-    task = BlockedSweeper()
+    task = WorkflowRepairer()
     assert [tick(gateway, task, 2).moved for _ in range(4)] == [1, 0, 1, 0]
 
 

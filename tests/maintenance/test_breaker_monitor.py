@@ -2,10 +2,9 @@
 
 import pytest
 
-from django_pgbroker.domain.failures.breaker_states import BreakerState
-from django_pgbroker.domain.failures.breakers import CircuitBreaker, DeclaredBreaker
+from django_pgbroker.domain.failures.breakers import BreakerState, CircuitBreaker, DeclaredBreaker
 from django_pgbroker.domain.states import JobState, ParkedReason
-from django_pgbroker.store.failures.breakers import Counts, declare_breakers, note_results
+from django_pgbroker.store.failures.breakers import Counts, declare_breakers, record_breaker_counts
 from tests.maintenance.breaker_harness import FAILED, INTERRUPTED, LOST, SNOOZED, BreakerHarness
 from tests.messages import mentions
 
@@ -121,7 +120,7 @@ def test_manually_opened_breaker_stays_open(harness, rows):
 def test_queue_breaker_leaves_jobs_pending_and_picks_a_probe(harness, rows, gateway):
     job = rows.job(harness.serve("mail"), job_type_id=harness.type)
     [stored] = declare_breakers(gateway, [DeclaredBreaker("queue:mail", CircuitBreaker(failures=1), queue="mail")])
-    note_results(gateway, {stored.id: Counts(1, 0)})
+    record_breaker_counts(gateway, {stored.id: Counts(1, 0)})
     harness.tick()
     assert rows.state_of(job) is JobState.PENDING
     rows.run("update pgbroker.breaker set probes_at = now() where queue_id is not null")
@@ -206,7 +205,7 @@ def test_tick_processes_limited_breakers_and_sets_has_more(harness, rows):
 
 
 def test_unaffected_jobs_at_queue_head_do_not_slow_parking(harness, rows, monkeypatch):
-    monkeypatch.setattr("django_pgbroker.store.failures.barred_jobs._HEAD", 10)
+    monkeypatch.setattr("django_pgbroker.store.failures.suspended_jobs._HEAD", 10)
     rows.job(harness.queue, job_type_id=rows.job_type("shop.other"), due_in=-1000)
     for _ in range(12):
         harness.job()

@@ -5,11 +5,11 @@ from django.db import transaction
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import OnFailure
-from django_pgbroker.domain.workflows.edges import Standing
-from django_pgbroker.maintenance.settler import Settler
-from django_pgbroker.operations.job_verbs import cancel_jobs, redrive_jobs
+from django_pgbroker.domain.workflows.graph import EdgeStatus
+from django_pgbroker.maintenance.workflows import DependencyUpdater
+from django_pgbroker.operations.actions.jobs import cancel_jobs, redrive_jobs
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.workflows.group_reads import read_edges
+from django_pgbroker.store.workflows.queries import read_edges
 from tests.messages import mentions
 from tests.store.workflow_rows import WorkflowRows
 
@@ -29,7 +29,7 @@ def test_tick_applies_failure_policies_and_returns_queues_to_wake(gateway, flow)
     cancelled, released, held = (flow.child(parent, on_failure=policy) for policy in OnFailure)
     flow.kill(parent)
 
-    swept = tick(gateway, Settler())
+    swept = tick(gateway, DependencyUpdater())
 
     assert (swept.moved, swept.woken_queues) == (3, {"default"})
     assert flow.states(cancelled, released, held) == [JobState.CANCELLED, JobState.PENDING, JobState.BLOCKED]
@@ -38,7 +38,7 @@ def test_tick_applies_failure_policies_and_returns_queues_to_wake(gateway, flow)
 def test_job_is_cancelled_when_dependency_deadline_passes(gateway, flow):
     child = flow.job()
     flow.edge(child, signal="s", deadline_in=-1)
-    assert tick(gateway, Settler()).moved == 1
+    assert tick(gateway, DependencyUpdater()).moved == 1
     assert flow.state(child) is JobState.CANCELLED
 
 
@@ -47,7 +47,7 @@ def test_has_more_is_set_until_whole_chain_is_cancelled(gateway, flow):
     for _ in range(5):
         chain.append(flow.child(chain[-1]))
     flow.kill(chain[0])
-    task, ticks = Settler(), 1
+    task, ticks = DependencyUpdater(), 1
     while tick(gateway, task).has_more:
         ticks += 1
     assert ticks == 6
@@ -56,7 +56,7 @@ def test_has_more_is_set_until_whole_chain_is_cancelled(gateway, flow):
 
 def test_tick_does_nothing_on_idle_database(gateway, flow):
     assert flow.queue
-    swept = tick(gateway, Settler())
+    swept = tick(gateway, DependencyUpdater())
     assert (swept.moved, swept.has_more) == (0, False)
 
 
@@ -65,7 +65,7 @@ def test_locked_batch_does_not_block_later_batches(gateway, other_gateway, flow)
     children = [flow.child(parent) for parent in parents]
     for parent in parents:
         flow.kill(parent)
-    task = Settler()
+    task = DependencyUpdater()
     with other_gateway.transaction():
         other_gateway.connection.execute("select 1 from pgbroker.job where id = any(%s) for key share", [children[:2]])
         while tick(gateway, task, batch=2).has_more:
@@ -88,7 +88,7 @@ def test_deadlines_of_finished_jobs_do_not_hide_those_of_blocked_jobs(gateway, f
 
     assert flow.state(waiting) is JobState.CANCELLED
     edges = read_edges(CallerGateway("default"), ended, (), 10)
-    assert [edge.beside({}).standing for edge in edges] == [Standing.NOT_MET] * 3
+    assert [edge.with_job_state({}).status for edge in edges] == [EdgeStatus.NOT_MET] * 3
     redrive_jobs(ended, actor="ada")
     assert (flow.state(ended[0]), flow.edges(ended[0])) == (JobState.BLOCKED, [(False, False, None)])
 

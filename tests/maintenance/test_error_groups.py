@@ -7,10 +7,10 @@ import pytest
 
 from django_pgbroker.domain.records import ErrorRecord
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.maintenance.error_groups import ErrorGrouper, ErrorPruner
+from django_pgbroker.maintenance.error_groups import ErrorAggregator, ErrorGroupPruner
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from django_pgbroker.store.failures.error_groups import fold_error_deltas
+from django_pgbroker.store.failures.error_groups import aggregate_error_deltas
 from tests.maintenance.rows import Rows
 from tests.maintenance.waiting import wait_until
 from tests.store.jobs import JobRows, result
@@ -53,7 +53,7 @@ def as_array(ids):
 
 def aggregate(gateway, batch=1000):
     with gateway.transaction():
-        return fold_error_deltas(gateway, batch)
+        return aggregate_error_deltas(gateway, batch)
 
 
 def group(rows, fingerprint=FAULT):
@@ -97,7 +97,7 @@ def test_group_records_error_counts_and_first_and_last_seen(gateway, rows, job_r
     first = fail(gateway, job_rows, next_state=JobState.SCHEDULED)[0]
     last = fail(gateway, job_rows, count=2, message="the bank refused 7")[-1]
 
-    assert ErrorGrouper().tick(gateway, 100).moved == 2
+    assert ErrorAggregator().tick(gateway, 100).moved == 2
 
     held = group(rows)
     assert (held["error_class"], held["message"], held["traceback"]) == (
@@ -244,7 +244,7 @@ def test_uncommitted_aggregation_is_repeated_later(gateway, rows, job_rows):
     """The connection is terminated between aggregating and committing."""
     fail(gateway, job_rows)
     with pytest.raises(psycopg.OperationalError), gateway.transaction():  # noqa: PT012
-        assert fold_error_deltas(gateway, 10) == 1
+        assert aggregate_error_deltas(gateway, 10) == 1
         rows.run("select pg_terminate_backend(%s::int, 60000)", gateway.connection.info.backend_pid)
         gateway.connection.execute("select 1")
     assert counts(rows) == {}
@@ -256,7 +256,7 @@ def test_concurrent_aggregations_count_everything_once(gateway, other_gateway, r
     redrive(other_gateway, fail(other_gateway, job_rows, count=3)[:1])
     with ThreadPoolExecutor(1) as pool:
         with gateway.transaction():
-            assert fold_error_deltas(gateway, 1) == 1
+            assert aggregate_error_deltas(gateway, 1) == 1
             other = pool.submit(aggregate, other_gateway)
             wait_until(lambda: is_waiting(rows, other_gateway), "the second aggregation waits for the first")
         # The redrive's negative delta is applied after the failure that it offsets.
@@ -275,7 +275,7 @@ def test_changes_during_aggregation_do_not_wait_and_are_counted_later(gateway, o
     ids = fail(gateway, job_rows, count=3)
     other_gateway.connection.execute("set lock_timeout = '2s'")
     with gateway.transaction():
-        assert fold_error_deltas(gateway, 10) == 1
+        assert aggregate_error_deltas(gateway, 10) == 1
         action(other_gateway, *([job_rows] if action is fail else [ids[:2]]))
     assert counts(rows) == {str(FAULT): [3, 3]}
     aggregate(gateway)
@@ -346,9 +346,9 @@ def age(rows, days=100):
 def test_old_group_is_pruned_with_its_members(gateway, rows, job_rows):
     fail(gateway, job_rows, next_state=JobState.SCHEDULED)
     aggregate(gateway)
-    assert ErrorPruner().tick(gateway, 10).moved == 0
+    assert ErrorGroupPruner().tick(gateway, 10).moved == 0
     age(rows)
-    assert ErrorPruner().tick(gateway, 10).moved == 1
+    assert ErrorGroupPruner().tick(gateway, 10).moved == 1
     assert (counts(rows), member_counts(rows)) == ({}, {})
 
 
@@ -358,7 +358,7 @@ def test_groups_with_dead_letters_or_operator_marks_are_not_pruned(gateway, rows
     aggregate(gateway)
     age(rows)
     rows.run(f"update pgbroker.error_group set {mark}")
-    assert ErrorPruner().tick(gateway, 10).moved == 0
+    assert ErrorGroupPruner().tick(gateway, 10).moved == 0
 
 
 def test_group_with_parked_jobs_is_not_pruned(gateway, rows, job_rows):
@@ -366,10 +366,10 @@ def test_group_with_parked_jobs_is_not_pruned(gateway, rows, job_rows):
     fail(gateway, job_rows, OTHER, next_state=JobState.SCHEDULED)
     aggregate(gateway)
     age(rows)
-    assert ErrorPruner().tick(gateway, 10).moved == 1
+    assert ErrorGroupPruner().tick(gateway, 10).moved == 1
     assert counts(rows) == {str(FAULT): [1, 0]}
     rows.run("update pgbroker.job set state = 0, parked_on = null, parked_reason = null where state = 4")
-    assert ErrorPruner().tick(gateway, 10).moved == 1
+    assert ErrorGroupPruner().tick(gateway, 10).moved == 1
 
 
 def test_pruning_is_bounded(gateway, rows, job_rows):
@@ -377,7 +377,7 @@ def test_pruning_is_bounded(gateway, rows, job_rows):
         fail(gateway, job_rows, fingerprint, next_state=JobState.SCHEDULED)
     aggregate(gateway)
     age(rows)
-    swept = [ErrorPruner().tick(gateway, 2) for _ in range(3)]
+    swept = [ErrorGroupPruner().tick(gateway, 2) for _ in range(3)]
     assert [(each.moved, each.has_more) for each in swept] == [(2, True), (2, True), (1, False)]
 
 
@@ -386,7 +386,7 @@ def test_groups_are_not_pruned_without_retention_limit(gateway, rows, job_rows, 
     fail(gateway, job_rows, next_state=JobState.SCHEDULED)
     aggregate(gateway)
     age(rows, 10_000)
-    assert ErrorPruner().tick(gateway, 10).moved == 0
+    assert ErrorGroupPruner().tick(gateway, 10).moved == 0
 
 
 def test_group_seen_again_during_pruning_is_recreated(gateway, other_gateway, rows, job_rows):
@@ -395,7 +395,7 @@ def test_group_seen_again_during_pruning_is_recreated(gateway, other_gateway, ro
     age(rows)
     fail(gateway, job_rows)
     with gateway.transaction():
-        assert ErrorPruner().tick(gateway, 10).moved == 1
+        assert ErrorGroupPruner().tick(gateway, 10).moved == 1
         assert aggregate(other_gateway) == 0
     assert aggregate(other_gateway) == 1
     assert counts(rows) == member_counts(rows) == {str(FAULT): [1, 1]}

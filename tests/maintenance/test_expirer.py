@@ -3,9 +3,9 @@
 import pytest
 
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.maintenance.expirer import Expirer
+from django_pgbroker.maintenance.waiting_jobs import Expirer
 from django_pgbroker.store.claim import claim_jobs
-from django_pgbroker.store.expire import expire_jobs
+from django_pgbroker.store.waiting_jobs import expire_jobs
 from tests.maintenance.connections import stopped_in_mid_statement
 
 

@@ -4,8 +4,8 @@ import pytest
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState
-from django_pgbroker.maintenance.group_folder import GroupFolder
-from django_pgbroker.store.expire import expire_jobs
+from django_pgbroker.maintenance.workflows import GroupAggregator
+from django_pgbroker.store.waiting_jobs import expire_jobs
 from tests.store.workflow_rows import WorkflowRows
 
 
@@ -26,7 +26,7 @@ def test_expired_members_are_counted_and_failure_callback_is_unblocked(gateway, 
     flow.edge(callback, group=group, callback=Callback.FAILED)
     expire_jobs(gateway, 10)
 
-    swept = tick(gateway, GroupFolder())
+    swept = tick(gateway, GroupAggregator())
 
     assert (swept.moved, swept.woken_queues) == (3, {"default"})
     assert (flow.group_state(group), flow.group_row(group)["expired_count"]) == (GroupState.FAILED, 1)
@@ -37,7 +37,7 @@ def test_groups_are_batched_and_locked_group_is_counted_later(gateway, other_gat
     groups = [flow.group(f"g{number}", sealed=False) for number in range(5)]
     for group in groups:
         flow.member(group)
-    task = GroupFolder()
+    task = GroupAggregator()
     with other_gateway.transaction():
         other_gateway.connection.execute("select 1 from pgbroker.run_group where id = %s for share", [groups[0]])
         while tick(gateway, task, batch=2).has_more:
@@ -51,5 +51,5 @@ def test_groups_are_batched_and_locked_group_is_counted_later(gateway, other_gat
 
 def test_tick_does_nothing_without_deltas(gateway, flow):
     flow.rows.run("delete from pgbroker.run_group_delta")
-    swept = tick(gateway, GroupFolder())
+    swept = tick(gateway, GroupAggregator())
     assert (swept.moved, swept.has_more) == (0, False)

@@ -6,7 +6,7 @@ import pytest
 
 from django_pgbroker import job, open_group
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.maintenance.group_sealer import GroupSealer
+from django_pgbroker.maintenance.workflows import GroupSealer
 from django_pgbroker.models import ArchivedJob, Job, RunGroup, RunGroupDelta
 from django_pgbroker.registry import registry
 from tests.messages import mentions

@@ -9,16 +9,14 @@ import pytest
 from django.db import DatabaseError, connection
 
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.maintenance import grace_period
-from django_pgbroker.maintenance.frozen_sessions import FrozenSessions
-from django_pgbroker.maintenance.overdue import Overdue
-from django_pgbroker.maintenance.presence import Presence
-from django_pgbroker.maintenance.reclaimer import Reclaimer
+from django_pgbroker.maintenance import base
+from django_pgbroker.maintenance.reclaim import OverdueJobMonitor, Reclaimer
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.maintenance.scheduler import Scheduler
-from django_pgbroker.operations.schedules import scheduling
+from django_pgbroker.maintenance.workers import FrozenSessionTerminator, WorkerMonitor
+from django_pgbroker.operations.schedules import scheduler as scheduling
 from django_pgbroker.runtime.connections import open_gateway
-from django_pgbroker.store import frozen_sessions
+from django_pgbroker.store import sessions
 from tests.fixtures.schedules import NOON
 from tests.maintenance.test_runner import BACKEND, Counter, run_once, running
 from tests.maintenance.waiting import wait_until
@@ -30,7 +28,7 @@ from tests.worker.timing import ManualClock
 def clock(monkeypatch):
     """Replace the clock that grace periods use."""
     clock = ManualClock()
-    monkeypatch.setattr(grace_period, "time", type("Time", (), {"monotonic": clock}))
+    monkeypatch.setattr(base, "time", type("Time", (), {"monotonic": clock}))
     return clock
 
 
@@ -38,7 +36,7 @@ def job_with_expired_lease(rows, **worker):
     return rows.job(rows.queue(), JobState.RUNNING, lease_in=-70, attempt=1, worker_id=rows.worker(**worker))
 
 
-@pytest.mark.parametrize("task", [Reclaimer, Overdue])
+@pytest.mark.parametrize("task", [Reclaimer, OverdueJobMonitor])
 def test_worker_gets_two_heartbeats_of_grace_before_reclaim(gateway, rows, clock, task):
     job_with_expired_lease(rows, silent_for=120)
     rows.run("update pgbroker.job set timeout_seconds = 1, started_at = now() - interval '120 s'")
@@ -82,7 +80,7 @@ def test_a_job_whose_worker_exited_during_an_outage_keeps_its_attempt(gateway, r
 
 def test_workers_are_not_marked_as_lost_just_after_an_outage(gateway, rows, clock):
     rows.worker(silent_for=120)
-    instance = Presence()
+    instance = WorkerMonitor()
     instance.grace.restart(is_after_outage=True)
     assert instance.tick(gateway, 10).moved == 0
     clock.now += 21
@@ -91,7 +89,7 @@ def test_workers_are_not_marked_as_lost_just_after_an_outage(gateway, rows, cloc
 
 @pytest.mark.parametrize(("late", "left"), [(9, 0), (11, 20)])
 def test_server_or_process_stall_starts_grace_period(clock, late, left):
-    grace = grace_period.GracePeriod()
+    grace = base.GracePeriod()
     grace.expect(5)
     clock.now += 5 + late
     assert grace.seconds_left == left
@@ -100,8 +98,8 @@ def test_server_or_process_stall_starts_grace_period(clock, late, left):
 @pytest.mark.parametrize("readings", [[0], [0, 0], [0, 0, 0]])
 def test_a_stall_is_noticed_between_any_two_readings_of_the_clock(monkeypatch, readings):
     times = chain(readings, repeat(100))
-    monkeypatch.setattr(grace_period, "time", SimpleNamespace(monotonic=times.__next__))
-    grace = grace_period.GracePeriod()
+    monkeypatch.setattr(base, "time", SimpleNamespace(monotonic=times.__next__))
+    grace = base.GracePeriod()
     grace.expect(5)
     grace.expect(5)
     assert grace.seconds_left == 20
@@ -149,11 +147,11 @@ def test_maintenance_reports_failure_on_standby_then_recovers(rows):
 def test_maintenance_reconnects_when_its_server_becomes_read_only(rows):
     job = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=1)
     runner = MaintenanceRunner("default", [Reclaimer], threading.Event())
-    [pace] = runner._paces
+    [pace] = runner._timers
     runner._connect().connection.execute("set default_transaction_read_only = on")
-    runner._take_turn(pace)
+    runner._run_task(pace)
     assert rows.state_of(job) is JobState.RUNNING
-    runner._take_turn(pace)
+    runner._run_task(pace)
     runner._disconnect()
     assert rows.state_of(job) is not JobState.RUNNING
 
@@ -192,7 +190,7 @@ def test_a_frozen_scheduler_loses_its_locks(schedules, gateway, monkeypatch, end
 
     def tick():
         try:
-            scheduling.make_due_occurrences("default", 10)
+            scheduling.create_due_occurrences("default", 10)
         except DatabaseError:
             pass  # Its transaction is gone.
         finally:
@@ -205,11 +203,13 @@ def test_a_frozen_scheduler_loses_its_locks(schedules, gateway, monkeypatch, end
         assert frozen.wait(60)
     try:
         if ended_by == "maintenance":
-            assert scheduling.make_due_occurrences("default", 10) is None
+            assert scheduling.create_due_occurrences("default", 10) is None
             with monkeypatch.context() as patch:
-                patch.setattr(frozen_sessions, "FROZEN_SECONDS", 0.0)
-                assert FrozenSessions().tick(gateway, 10).moved == 1
-        wait_until(lambda: scheduling.make_due_occurrences("default", 10) and schedules.made(schedule), "it takes over")
+                patch.setattr(sessions, "FROZEN_SECONDS", 0.0)
+                assert FrozenSessionTerminator().tick(gateway, 10).moved == 1
+        wait_until(
+            lambda: scheduling.create_due_occurrences("default", 10) and schedules.made(schedule), "it takes over"
+        )
     finally:
         thawed.set()
         thread.join(60)
@@ -226,10 +226,10 @@ def test_only_internal_sessions_idle_in_transaction_are_terminated(gateway, rows
         pipelined.pgconn.flush()
         waiting = "select wait_event = 'ClientRead' and xact_start is not null from pg_stat_activity where pid = %s"
         wait_until(lambda: rows.one(waiting, pipelined.info.backend_pid), "it freezes in a pipeline")
-        monkeypatch.setattr(frozen_sessions, "FROZEN_SECONDS", 3600.0)
-        assert frozen_sessions.end_frozen_sessions(gateway, 10) == []
-        monkeypatch.setattr(frozen_sessions, "FROZEN_SECONDS", 0.0)
-        assert frozen_sessions.end_frozen_sessions(gateway, 10) == ["pgbroker worker a"]
+        monkeypatch.setattr(sessions, "FROZEN_SECONDS", 3600.0)
+        assert sessions.terminate_frozen_sessions(gateway, 10) == []
+        monkeypatch.setattr(sessions, "FROZEN_SECONDS", 0.0)
+        assert sessions.terminate_frozen_sessions(gateway, 10) == ["pgbroker worker a"]
         wait_until(lambda: rows.one("select pg_try_advisory_xact_lock(7)"), "its lock is released")
         assert foreign.info.transaction_status == psycopg.pq.TransactionStatus.INTRANS
     finally:

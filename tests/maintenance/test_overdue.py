@@ -4,10 +4,10 @@ import logging
 
 import pytest
 
-from django_pgbroker.domain.failures.fingerprint import fingerprint_absence
+from django_pgbroker.domain.attempt_results import TIMED_OUT
+from django_pgbroker.domain.failures.fingerprint import fingerprint_without_exception
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.domain.verdicts import TIMED_OUT
-from django_pgbroker.maintenance.overdue import Overdue
+from django_pgbroker.maintenance.reclaim import OverdueJobMonitor
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.signals import job_failed, job_retried
 
@@ -34,7 +34,7 @@ def test_job_far_past_timeout_is_reclaimed_despite_valid_lease(gateway, rows, ru
     overdue, in_time = run_since(60 + MARGIN_SECONDS + 5), run_since(60 + MARGIN_SECONDS - 25)
     endless = run_since(10**6, timeout=None)
 
-    swept = Overdue().tick(gateway, batch=10)
+    swept = OverdueJobMonitor().tick(gateway, batch=10)
 
     assert swept.moved == 1
     assert rows.state_of(overdue) is JobState.SCHEDULED
@@ -50,13 +50,13 @@ def test_job_far_past_timeout_is_reclaimed_despite_valid_lease(gateway, rows, ru
 def test_reclaim_invalidates_lease_token(gateway, rows, run_since):
     job = run_since(10_000)
     token = rows.one("select lease_token from pgbroker.job where id = %s", job)
-    Overdue().tick(gateway, batch=10)
+    OverdueJobMonitor().tick(gateway, batch=10)
     assert rows.one("select count(*) from pgbroker.job where lease_token = %s", token) == 0
 
 
 def test_overdue_last_attempt_becomes_dead_letter(gateway, rows, run_since):
     job = run_since(10_000, max_attempts=1)
-    Overdue().tick(gateway, batch=10)
+    OverdueJobMonitor().tick(gateway, batch=10)
     assert rows.state_of(job) is JobState.DEAD
     assert rows.one("select outcome from pgbroker.execution") == Outcome.TIMED_OUT
     assert rows.one("select reason from pgbroker.archived_job")
@@ -65,7 +65,7 @@ def test_overdue_last_attempt_becomes_dead_letter(gateway, rows, run_since):
 def test_overdue_job_is_only_logged_once_if_reclaiming_is_disabled(gateway, rows, run_since, settings, caplog):
     settings.PGBROKER = {"TAKE_BACK_OVERDUE": False}
     job = run_since(10_000)
-    task = Overdue()
+    task = OverdueJobMonitor()
     with caplog.at_level(logging.ERROR, "django_pgbroker"):
         for _ in range(3):
             for report in task.tick(gateway, batch=10).reports:
@@ -79,7 +79,7 @@ def test_job_is_parked_if_its_timeout_error_is_quarantined(gateway, rows, run_si
     rows.run(
         "insert into pgbroker.error_group (fingerprint, error_class, first_seen_at, last_seen_at, last_job_id,"
         " quarantined_at) values (%s, 'any', now(), now(), 1, now())",
-        fingerprint_absence(TIMED_OUT, "shop.send_receipt"),
+        fingerprint_without_exception(TIMED_OUT, "shop.send_receipt"),
     )
     received = []
 
@@ -88,7 +88,7 @@ def test_job_is_parked_if_its_timeout_error_is_quarantined(gateway, rows, run_si
 
     job_failed.connect(receive), job_retried.connect(receive)
     try:
-        for report in Overdue().tick(gateway, batch=10).reports:
+        for report in OverdueJobMonitor().tick(gateway, batch=10).reports:
             report()
         assert flush_signals(60)
     finally:

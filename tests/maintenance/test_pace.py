@@ -4,13 +4,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from django_pgbroker.maintenance.duty import MaintenanceTask, TickResult
-from django_pgbroker.maintenance.pace import Pace
+from django_pgbroker.maintenance.base import MaintenanceTask, TickResult
+from django_pgbroker.maintenance.timing import TaskTimer
 
 
 @pytest.fixture(autouse=True)
 def frozen_clock(monkeypatch):
-    monkeypatch.setattr("django_pgbroker.maintenance.pace.time", SimpleNamespace(monotonic=lambda: 0.0))
+    monkeypatch.setattr("django_pgbroker.maintenance.timing.time", SimpleNamespace(monotonic=lambda: 0.0))
 
 
 class Hourly(MaintenanceTask):
@@ -23,37 +23,37 @@ class Hourly(MaintenanceTask):
 
 
 def test_first_tick_comes_soon_despite_long_interval():
-    assert all(Pace(Hourly()).wait_seconds <= 2 for _ in range(50))
+    assert all(TaskTimer(Hourly()).wait_seconds <= 2 for _ in range(50))
 
 
 def test_first_tick_is_jittered():
-    assert len({round(Pace(Hourly()).wait_seconds, 3) for _ in range(50)}) > 10
+    assert len({round(TaskTimer(Hourly()).wait_seconds, 3) for _ in range(50)}) > 10
 
 
 def test_next_tick_is_within_ten_percent_of_interval():
-    pace = Pace(Hourly())
+    pace = TaskTimer(Hourly())
     for _ in range(50):
-        pace.come_again(has_more=False)
+        pace.reschedule(has_more=False)
         assert 3200 < pace.wait_seconds <= 3960
 
 
 def test_later_ticks_are_jittered():
-    pace = Pace(Hourly())
+    pace = TaskTimer(Hourly())
     waits = set()
     for _ in range(50):
-        pace.come_again(has_more=False)
+        pace.reschedule(has_more=False)
         waits.add(round(pace.wait_seconds))
     assert len(waits) > 10
 
 
 def test_has_more_schedules_next_tick_immediately():
-    pace = Pace(Hourly())
-    pace.come_again(has_more=True)
+    pace = TaskTimer(Hourly())
+    pace.reschedule(has_more=True)
     assert pace.wait_seconds <= 0.1
 
 
 def test_failures_back_off_up_to_a_minute():
-    pace = Pace(Hourly())
+    pace = TaskTimer(Hourly())
     waits = []
     for _ in range(12):
         pace.record_failure(is_timeout=False)
@@ -64,14 +64,14 @@ def test_failures_back_off_up_to_a_minute():
 
 
 def test_only_first_failure_and_first_recovery_are_reported():
-    pace = Pace(Hourly())
+    pace = TaskTimer(Hourly())
     assert [pace.record_failure(is_timeout=False) for _ in range(3)] == [True, False, False]
     assert [pace.record_success() for _ in range(2)] == [True, False]
     assert pace.record_failure(is_timeout=False)
 
 
 def test_timeout_halves_batch_and_successes_restore_it_slowly():
-    pace = Pace(Hourly())
+    pace = TaskTimer(Hourly())
     sizes = []
     for _ in range(8):
         pace.record_failure(is_timeout=True)
@@ -85,6 +85,6 @@ def test_timeout_halves_batch_and_successes_restore_it_slowly():
 
 
 def test_other_errors_do_not_change_batch_size():
-    pace = Pace(Hourly())
+    pace = TaskTimer(Hourly())
     pace.record_failure(is_timeout=False)
     assert pace.batch == 100

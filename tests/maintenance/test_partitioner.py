@@ -1,6 +1,6 @@
 """Test the maintenance task that creates history partitions in advance."""
 
-from django_pgbroker.maintenance.partitioner import Partitioner
+from django_pgbroker.maintenance.tables import Partitioner
 from django_pgbroker.store.partitions import list_partitions
 
 

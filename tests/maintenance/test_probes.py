@@ -3,9 +3,8 @@
 import pytest
 
 from django_pgbroker import DeliveryFailed, MessageRejected
-from django_pgbroker.domain.failures.breaker_states import BreakerState
-from django_pgbroker.domain.failures.breakers import CircuitBreaker
-from django_pgbroker.domain.failures.error_classes import name_class
+from django_pgbroker.domain.failures.breakers import BreakerState, CircuitBreaker
+from django_pgbroker.domain.failures.classification import name_class
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.failures.quarantine import quarantine_job_type, release_job_type
 from tests.maintenance.breaker_harness import FAILED, BreakerHarness

@@ -1,8 +1,8 @@
 """Test Promoter, which makes due scheduled jobs pending in all queues."""
 
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.maintenance.promoter import Promoter
-from django_pgbroker.store.due_queues import find_due_queues
+from django_pgbroker.maintenance.waiting_jobs import Promoter
+from django_pgbroker.store.waiting_jobs import find_due_queues
 
 
 def test_only_due_jobs_are_promoted_in_every_queue(gateway, rows):

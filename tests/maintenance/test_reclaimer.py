@@ -2,10 +2,10 @@
 
 import logging
 
-from django_pgbroker.domain.failures.fingerprint import fingerprint_absence
+from django_pgbroker.domain.attempt_results import WORKER_LOST
+from django_pgbroker.domain.failures.fingerprint import fingerprint_without_exception
 from django_pgbroker.domain.states import JobState, ParkedReason
-from django_pgbroker.domain.verdicts import WORKER_LOST
-from django_pgbroker.maintenance.reclaimer import Reclaimer
+from django_pgbroker.maintenance.reclaim import Reclaimer
 from django_pgbroker.registry import JobType, registry
 from tests.messages import mentions, numbers_in
 
@@ -57,12 +57,12 @@ def test_lost_job_is_parked_only_if_its_error_is_quarantined(gateway, rows):
         rows.job(queue, JobState.RUNNING, job_type_id=rows.job_type(name), lease_in=-1, attempt=1)
         for name in ("shop.send_receipt", "shop.other")
     ]
-    quarantine(rows, fingerprint_absence(WORKER_LOST, "shop.send_receipt"))
+    quarantine(rows, fingerprint_without_exception(WORKER_LOST, "shop.send_receipt"))
     Reclaimer().tick(gateway, batch=10)
     assert [rows.state_of(job) for job in jobs] == [JobState.PARKED, JobState.SCHEDULED]
     assert rows.one("select parked_on = -fingerprint from pgbroker.job, pgbroker.error_group where state = 4")
     reason = rows.one("select reason from pgbroker.execution where job_id = %s", jobs[0])
-    assert mentions(reason, f"{fingerprint_absence(WORKER_LOST, 'shop.send_receipt'):016x}")
+    assert mentions(reason, f"{fingerprint_without_exception(WORKER_LOST, 'shop.send_receipt'):016x}")
 
 
 def quarantine(rows, fingerprint):

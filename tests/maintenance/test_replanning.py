@@ -5,10 +5,9 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from django.db import connection
 
-from django_pgbroker.domain.schedules.schedule_spec import read_schedule
-from django_pgbroker.maintenance import replanning
-from django_pgbroker.maintenance.replanning import Replanning
-from django_pgbroker.maintenance.scheduler import Scheduler
+from django_pgbroker.domain.schedules.spec import read_schedule
+from django_pgbroker.maintenance import scheduler
+from django_pgbroker.maintenance.scheduler import Replanner, Scheduler
 from django_pgbroker.models import Schedule, Tenant
 from django_pgbroker.store.gateway import Gateway
 
@@ -41,7 +40,7 @@ def next_of(name: str) -> datetime | None:
 
 
 def test_only_outdated_enabled_schedules_are_updated(schedules, gateway):
-    swept = Replanning().take_page(gateway, 100)
+    swept = Replanner().process_page(gateway, 100)
 
     assert swept.moved == 1
     assert len(swept.reports) == 1
@@ -53,26 +52,26 @@ def test_only_outdated_enabled_schedules_are_updated(schedules, gateway):
 
 
 def test_pagination_covers_all_schedules_and_ends(schedules, gateway):
-    pages = Replanning()
+    pages = Replanner()
     moved = 0
     for _ in range(3):
-        moved += pages.take_page(gateway, 1).moved
+        moved += pages.process_page(gateway, 1).moved
 
     assert pages.is_done
     assert moved == 1
 
 
 def test_schedule_advanced_concurrently_is_not_overwritten(schedules, gateway, monkeypatch):
-    read = replanning.find_planned_schedules
+    read = scheduler.find_planned_schedules
 
     def read_and_go_on(*args):
         found = read(*args)
         Schedule.objects.filter(name="moved").update(counts_from=RIGHT, next_run_at=RIGHT + timedelta(days=1))
         return found
 
-    monkeypatch.setattr(replanning, "find_planned_schedules", read_and_go_on)
+    monkeypatch.setattr(scheduler, "find_planned_schedules", read_and_go_on)
 
-    assert Replanning().take_page(gateway, 100).moved == 0
+    assert Replanner().process_page(gateway, 100).moved == 0
     assert next_of("moved") == RIGHT + timedelta(days=1)
 
 
@@ -92,5 +91,5 @@ def test_unreadable_definition_does_not_stop_replanning(schedules, gateway):
             [f'{{"x": {"9" * 5000}}}'],
         )
 
-    assert Replanning().take_page(gateway, 100).moved == 1
+    assert Replanner().process_page(gateway, 100).moved == 1
     assert next_of("moved") == RIGHT

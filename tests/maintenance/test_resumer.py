@@ -6,8 +6,8 @@ import pytest
 from django.db import transaction
 
 from django_pgbroker import pause_queue
-from django_pgbroker.maintenance.resumer import Resumer
-from django_pgbroker.maintenance.runner import DutyReport
+from django_pgbroker.maintenance.queues import QueueResumer
+from django_pgbroker.maintenance.runner import TaskReport
 from django_pgbroker.models import AuditEntry, Queue
 from tests.maintenance.test_runner import run_once
 
@@ -27,7 +27,7 @@ def paused():
 
 
 def test_only_expired_pause_is_resumed_audited_and_woken(queues, gateway):
-    swept = Resumer().tick(gateway, batch=10)
+    swept = QueueResumer().tick(gateway, batch=10)
 
     assert (swept.moved, swept.has_more, swept.woken_queues) == (1, False, {"due"})
     assert paused() == {"later", "open"}
@@ -38,12 +38,12 @@ def test_only_expired_pause_is_resumed_audited_and_woken(queues, gateway):
     assert entry.target == {"queue": "due"}
     assert (entry.before["paused_by"], entry.before["pause_reason"]) == ("ada", "the relay is down")
     assert entry.after == {"paused_at": None}
-    assert Resumer().tick(gateway, batch=10).moved == 0
+    assert QueueResumer().tick(gateway, batch=10).moved == 0
 
 
 def test_resume_is_logged_and_notified_after_commit(queues, notified_queues, caplog):
     with caplog.at_level(logging.INFO, "django_pgbroker"):
-        assert run_once(Resumer) == [DutyReport("resumer", 1)]
+        assert run_once(QueueResumer) == [TaskReport("resumer", 1)]
     [record] = [each for each in caplog.records if each.event == "queue.resumed"]
     assert record.fields == {"queue": "due"}
     assert notified_queues() == {"due"}
@@ -53,14 +53,14 @@ def test_resume_is_logged_and_notified_after_commit(queues, notified_queues, cap
 def test_pause_being_extended_is_not_resumed(queues, gateway):
     with transaction.atomic():
         pause_queue("due", actor="grace", reason="still down", until=3600)
-        assert Resumer().tick(gateway, batch=10).moved == 0, "it neither waits nor resumes"
-    assert Resumer().tick(gateway, batch=10).moved == 0
+        assert QueueResumer().tick(gateway, batch=10).moved == 0, "it neither waits nor resumes"
+    assert QueueResumer().tick(gateway, batch=10).moved == 0
     assert paused() == {"due", "later", "open"}
 
 
 @pytest.mark.django_db(transaction=True)
 def test_concurrent_ticks_resume_queue_once(queues, gateway, other_gateway):
     with gateway.transaction():
-        assert Resumer().tick(gateway, batch=10).moved == 1
-        assert Resumer().tick(other_gateway, batch=10).moved == 0
+        assert QueueResumer().tick(gateway, batch=10).moved == 1
+        assert QueueResumer().tick(other_gateway, batch=10).moved == 0
     assert AuditEntry.objects.filter(action="queue.resume").count() == 1

@@ -11,10 +11,10 @@ import pytest
 from django.core.management import CommandError, call_command
 from django.test import override_settings
 
-from django_pgbroker.maintenance.duties import DUTIES, REAPER_DUTIES
-from django_pgbroker.maintenance.partitioner import Partitioner
-from django_pgbroker.maintenance.retention import Retention
+from django_pgbroker.maintenance.registry import ALL_TASKS, REAPER_TASKS
+from django_pgbroker.maintenance.retention import PartitionPruner
 from django_pgbroker.maintenance.runner import MaintenanceRunner
+from django_pgbroker.maintenance.tables import Partitioner
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.partitions import list_partitions
 from tests.maintenance.waiting import wait_until
@@ -71,13 +71,13 @@ def test_only_partitions_past_retention_are_dropped(gateway, rows, make_past_par
     rows.run(INSERT_EXECUTION, 3, 86)
     rows.run(INSERT_ARCHIVED, 10, 5, 100)
 
-    swept = Retention().tick(gateway, batch=10)
+    swept = PartitionPruner().tick(gateway, batch=10)
 
     assert (swept.moved, swept.has_more) == (2, False)
     assert [exists(rows, name) for name in old + young] == [False, False, True, True]
     assert rows.one("select count(*) from pgbroker.execution") == 3
     assert rows.one("select count(*) from pgbroker.archived_job") == 0
-    assert Retention().tick(gateway, batch=10).moved == 0
+    assert PartitionPruner().tick(gateway, batch=10).moved == 0
 
 
 def test_ancient_partitions_are_dropped_and_open_ended_future_one_is_kept(gateway, rows, make_past_partition):
@@ -87,7 +87,7 @@ def test_ancient_partitions_are_dropped_and_open_ended_future_one_is_kept(gatewa
     rows.run("create table pgbroker.execution_end partition of pgbroker.execution"
              " for values from ('9999-01-01') to (maxvalue)")  # fmt: skip
     try:
-        assert Retention().tick(gateway, batch=10).moved == 2
+        assert PartitionPruner().tick(gateway, batch=10).moved == 2
         assert not exists(rows, "execution_ancient")
         assert not exists(rows, "execution_beginning")
         assert exists(rows, "execution_end")
@@ -99,7 +99,7 @@ def test_dead_letters_are_never_deleted_by_age(gateway, rows):
     rows.run(INSERT_ARCHIVED, 13, 3, 4000)
 
     with override_settings(PGBROKER={"RETENTION_DAYS": 1}):
-        Retention().tick(gateway, batch=10)
+        PartitionPruner().tick(gateway, batch=10)
 
     assert rows.one("select count(*) from pgbroker.archived_job_dead") == 3
 
@@ -109,7 +109,7 @@ def test_nothing_is_deleted_without_retention_limit(gateway, rows, make_past_par
     rows.run(INSERT_EXECUTION, 3, 5000)
 
     with override_settings(PGBROKER={"RETENTION_DAYS": None}):
-        assert Retention().tick(gateway, batch=10).moved == 0
+        assert PartitionPruner().tick(gateway, batch=10).moved == 0
 
     assert exists(rows, "execution_old")
     assert rows.one("select count(*) from pgbroker.execution_default") == 3
@@ -120,7 +120,7 @@ def test_old_rows_in_default_partition_are_deleted_in_batches(gateway, rows):
     rows.run(INSERT_EXECUTION, 2, 60)
     rows.run(INSERT_ARCHIVED, 12, 2, 91)
 
-    swept = [Retention().tick(gateway, batch=3) for _ in range(2)]
+    swept = [PartitionPruner().tick(gateway, batch=3) for _ in range(2)]
 
     assert [(each.moved, each.has_more) for each in swept] == [(3, True), (2, False)]
     assert rows.one("select count(*) from pgbroker.execution_default") == 2
@@ -131,7 +131,7 @@ def test_tick_drops_limited_number_of_partitions(gateway, rows, make_past_partit
     for day in range(10):
         make_past_partition("execution", f"execution_day{day}", 200 - day, 199 - day)
 
-    swept = [Retention().tick(gateway, batch=10) for _ in range(2)]
+    swept = [PartitionPruner().tick(gateway, batch=10) for _ in range(2)]
 
     assert [(each.moved, each.has_more) for each in swept] == [(8, True), (2, False)]
 
@@ -148,7 +148,7 @@ def test_reader_delays_retention_without_blocking_acknowledge_for_long(
         # Without a lock timeout of its own, retention would now block the acknowledge until that fails.
         gateway.connection.execute("set lock_timeout = 0")
         backend = gateway.connection.info.backend_pid
-        future = pool.submit(Retention().tick, gateway, 10)
+        future = pool.submit(PartitionPruner().tick, gateway, 10)
         waits = "select count(*) from pg_locks where pid = %s and not granted and mode = 'AccessExclusiveLock'"
         wait_until(lambda: future.done() or rows.one(waits, backend), "the DETACH waits for the reader")
         report = acknowledge_jobs(rows.gateway, [completed(claim)])
@@ -156,7 +156,7 @@ def test_reader_delays_retention_without_blocking_acknowledge_for_long(
             future.result(60)
     assert (set(report.busy | report.stale), len(job_rows.executions(claim.id))) == (set(), 1)
     assert exists(rows, "execution_old")
-    assert Retention().tick(gateway, batch=10).moved == 1
+    assert PartitionPruner().tick(gateway, batch=10).moved == 1
     assert len(job_rows.executions(claim.id)) == 1
 
 
@@ -169,8 +169,8 @@ def test_locked_partition_fails_fast_without_locking_parent(gateway, other_gatew
             rows.run(INSERT_EXECUTION, 1, 0)
             # Waiting for the parent would time out after 200 ms. NOWAIT on the partition fails first.
             with pytest.raises(psycopg.errors.LockNotAvailable, match="execution_old"):
-                Retention().tick(gateway, batch=10)
-    assert Retention().tick(gateway, batch=10).moved == 1
+                PartitionPruner().tick(gateway, batch=10)
+    assert PartitionPruner().tick(gateway, batch=10).moved == 1
 
 
 def test_concurrent_acknowledgements_lose_nothing_while_partitions_drop(
@@ -198,7 +198,7 @@ def test_concurrent_acknowledgements_lose_nothing_while_partitions_drop(
             moved = 0
             for _ in range(20):
                 with suppress(psycopg.errors.LockNotAvailable):
-                    moved += Retention().tick(gateway, batch=10).moved
+                    moved += PartitionPruner().tick(gateway, batch=10).moved
                 if not any("_day" in each.name for each in list_partitions(gateway)):
                     break
         finally:
@@ -216,7 +216,7 @@ def test_two_processes_drop_each_partition_once(gateway, other_gateway, rows, ma
     for day in range(6):
         make_past_partition("execution", f"execution_day{day}", 200 - day, 199 - day)
     with ThreadPoolExecutor(2) as pool:
-        ticks = [pool.submit(Retention().tick, each, 10) for each in (gateway, other_gateway)]
+        ticks = [pool.submit(PartitionPruner().tick, each, 10) for each in (gateway, other_gateway)]
         moved = []
         for tick in ticks:
             try:
@@ -224,7 +224,7 @@ def test_two_processes_drop_each_partition_once(gateway, other_gateway, rows, ma
             except psycopg.errors.LockNotAvailable:
                 moved.append(0)
 
-    moved.append(Retention().tick(gateway, batch=10).moved)
+    moved.append(PartitionPruner().tick(gateway, batch=10).moved)
     assert not [each for each in list_partitions(gateway) if each.name.startswith("execution_day")]
     assert sum(moved) <= 6
 
@@ -235,15 +235,15 @@ def test_undroppable_partition_does_not_block_others(gateway, rows, make_past_pa
     rows.run("create view pgbroker.my_report as select * from pgbroker.execution_viewed")
 
     with pytest.raises(psycopg.errors.DependentObjectsStillExist, match="my_report"):
-        Retention().tick(gateway, batch=10)
+        PartitionPruner().tick(gateway, batch=10)
 
     assert not exists(rows, "execution_old")
     assert "execution_viewed" in {each.name for each in list_partitions(gateway)}, "attached as before"
 
 
 def test_retention_runs_in_workers_and_reaper():
-    assert Retention in DUTIES
-    assert Retention in REAPER_DUTIES
+    assert PartitionPruner in ALL_TASKS
+    assert PartitionPruner in REAPER_TASKS
 
 
 def test_history_stays_bounded_over_a_simulated_year(gateway, rows):
@@ -256,7 +256,7 @@ def test_history_stays_bounded_over_a_simulated_year(gateway, rows):
                 "create or replace function pgbroker.clock() returns timestamptz language sql stable parallel safe"
                 f" as $$ select statement_timestamp() + interval '{week} weeks' $$"
             )
-            MaintenanceRunner("default", [Partitioner, Retention], threading.Event()).run_once()
+            MaintenanceRunner("default", [Partitioner, PartitionPruner], threading.Event()).run_once()
             rows.run(INSERT_EXECUTION, 10, -7 * week)
             counts.append((len(list_partitions(gateway)), rows.one("select count(*) from pgbroker.execution")))
         # No rows are left in the default partition, even with a month between runs.

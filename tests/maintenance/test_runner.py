@@ -12,12 +12,11 @@ from django.db import connections
 from psycopg.pq import TransactionStatus
 
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.maintenance.duties import DUTIES, REAPER_DUTIES, SCHEDULER_DUTIES
-from django_pgbroker.maintenance.duty import MaintenanceTask, TickResult
-from django_pgbroker.maintenance.expirer import Expirer
-from django_pgbroker.maintenance.promoter import Promoter
-from django_pgbroker.maintenance.runner import DutyReport, MaintenanceRunner
-from django_pgbroker.store.duty_lock import duty_key, try_duty_lock
+from django_pgbroker.maintenance.base import MaintenanceTask, TickResult
+from django_pgbroker.maintenance.registry import ALL_TASKS, REAPER_TASKS, SCHEDULER_TASKS
+from django_pgbroker.maintenance.runner import MaintenanceRunner, TaskReport
+from django_pgbroker.maintenance.waiting_jobs import Expirer, Promoter
+from django_pgbroker.store.maintenance import advisory_lock_key, try_task_lock
 from tests.maintenance.waiting import wait_until
 
 
@@ -63,34 +62,34 @@ BACKEND = "select pid from pg_stat_activity where application_name = 'pgbroker m
 
 
 def test_every_task_has_unique_name_and_lock():
-    assert len({duty_key(task.name) for task in DUTIES}) == len(DUTIES)
-    assert set(SCHEDULER_DUTIES) | set(REAPER_DUTIES) == set(DUTIES)
+    assert len({advisory_lock_key(task.name) for task in ALL_TASKS}) == len(ALL_TASKS)
+    assert set(SCHEDULER_TASKS) | set(REAPER_TASKS) == set(ALL_TASKS)
 
 
 def test_all_tasks_run_once_on_empty_database(gateway):
-    assert [report.name for report in run_once(*DUTIES)] == [task.name for task in DUTIES]
+    assert [report.name for report in run_once(*ALL_TASKS)] == [task.name for task in ALL_TASKS]
 
 
 def test_task_repeats_while_batches_are_full(gateway, rows):
     for _ in range(5):
         rows.job(rows.queue(), expires_in=-1)
-    assert run_once(SmallExpirer) == [DutyReport("expirer", 5)]
+    assert run_once(SmallExpirer) == [TaskReport("expirer", 5)]
 
 
 def test_task_locked_by_another_process_is_skipped(other_gateway, rows):
     job = rows.job(rows.queue(), expires_in=-1)
     with other_gateway.transaction():
-        assert try_duty_lock(other_gateway, "expirer")
-        assert run_once(Expirer) == [DutyReport("expirer", None)]
+        assert try_task_lock(other_gateway, "expirer")
+        assert run_once(Expirer) == [TaskReport("expirer", None)]
         assert rows.state_of(job) is JobState.PENDING
-    assert run_once(Expirer) == [DutyReport("expirer", 1)]
+    assert run_once(Expirer) == [TaskReport("expirer", 1)]
 
 
 def test_task_lock_does_not_block_other_tasks(other_gateway, rows):
     rows.job(rows.queue(), expires_in=-1)
     with other_gateway.transaction():
-        assert try_duty_lock(other_gateway, "promoter")
-        assert run_once(Expirer) == [DutyReport("expirer", 1)]
+        assert try_task_lock(other_gateway, "promoter")
+        assert run_once(Expirer) == [TaskReport("expirer", 1)]
 
 
 def test_concurrent_runners_process_each_job_once(rows):
@@ -137,7 +136,7 @@ class OwnTransactions(MaintenanceTask):
 
 
 def test_task_that_manages_its_own_transactions_runs_outside_one(broker_database):
-    assert run_once(OwnTransactions) == [DutyReport("own_transactions", 1)]
+    assert run_once(OwnTransactions) == [TaskReport("own_transactions", 1)]
 
 
 def test_only_ticks_that_did_work_are_logged(rows, caplog):

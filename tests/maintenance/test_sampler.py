@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.store.sampling import sample_queues
+from django_pgbroker.store.statistics import sample_queues
 
 FIGURES = "pending_count, scheduled_count, blocked_count, parked_count, running_count"
 

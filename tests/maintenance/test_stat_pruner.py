@@ -1,6 +1,6 @@
 """Test that per-minute statistics are deleted after seven days."""
 
-from django_pgbroker.maintenance.stat_pruner import StatPruner
+from django_pgbroker.maintenance.statistics import StatPruner
 
 
 def add_minutes(rows, days_old, count):

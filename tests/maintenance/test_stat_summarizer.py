@@ -8,9 +8,9 @@ import pytest
 
 from django_pgbroker.domain.activity import RANGES, Histogram
 from django_pgbroker.maintenance.runner import MaintenanceRunner
-from django_pgbroker.maintenance.stat_summarizer import StatSummarizer
-from django_pgbroker.operations.activity import read_activity
-from django_pgbroker.store import activity
+from django_pgbroker.maintenance.statistics import StatSummarizer
+from django_pgbroker.operations.queries.activity import read_activity
+from django_pgbroker.store import statistics
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -67,7 +67,7 @@ def test_old_steps_are_deleted_and_never_summarized_again(gateway, rows):
 
 
 def test_a_backlog_is_reported_until_it_is_summarized(gateway, rows, monkeypatch):
-    monkeypatch.setattr(activity, "RECENT_ROWS", 10)
+    monkeypatch.setattr(statistics, "RECENT_ROWS", 10)
     add_minutes(rows, [5, 6, 7])
     assert not read_activity("default", RANGES["1h"]).is_complete
     StatSummarizer().tick(gateway, batch=100)

@@ -3,7 +3,7 @@
 import logging
 
 from django_pgbroker.domain.states import JobState, ParkedReason
-from django_pgbroker.maintenance.unknown_types import UnknownTypes
+from django_pgbroker.maintenance.waiting_jobs import UnknownTypeParker
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.store.unknown_types import park_unknown_jobs
 from tests.maintenance.connections import stopped_in_mid_statement
@@ -14,7 +14,7 @@ def test_only_jobs_of_unknown_type_are_parked(gateway, rows):
     rows.worker(knows=[known])
     stays, goes = rows.job(queue, job_type_id=known), rows.job(queue, job_type_id=unknown)
 
-    assert UnknownTypes().tick(gateway, batch=10).moved == 1
+    assert UnknownTypeParker().tick(gateway, batch=10).moved == 1
 
     assert rows.state_of(stays) is JobState.PENDING
     assert rows.state_of(goes) is JobState.PARKED
@@ -24,7 +24,7 @@ def test_only_jobs_of_unknown_type_are_parked(gateway, rows):
 def test_nothing_is_parked_without_live_workers(gateway, rows):
     job = rows.job(rows.queue())
     rows.worker(knows=[], stopped_for=3600)
-    assert UnknownTypes().tick(gateway, batch=10).moved == 0
+    assert UnknownTypeParker().tick(gateway, batch=10).moved == 0
     assert rows.state_of(job) is JobState.PENDING
 
 
@@ -33,11 +33,11 @@ def test_type_stays_known_for_a_minute_after_its_worker_stops(gateway, rows):
     job = rows.job(rows.queue(), job_type_id=job_type)
     rows.worker(knows=[])
     stopped = rows.worker(knows=[job_type], stopped_for=30)
-    assert UnknownTypes().tick(gateway, batch=10).moved == 0
+    assert UnknownTypeParker().tick(gateway, batch=10).moved == 0
 
     rows.run("update pgbroker.worker set stopped_at = now() - interval '61 s' where id = %s", stopped)
 
-    assert UnknownTypes().tick(gateway, batch=10).moved == 1
+    assert UnknownTypeParker().tick(gateway, batch=10).moved == 1
     assert rows.state_of(job) is JobState.PARKED
 
 
@@ -46,22 +46,22 @@ def test_declared_type_is_not_parked_even_if_no_worker_serves_it(gateway, rows):
     rows.worker(knows=[])
     declared = registry.register(JobType("tests.left_out", lambda: 1))
     try:
-        assert UnknownTypes().tick(gateway, batch=10).moved == 0
+        assert UnknownTypeParker().tick(gateway, batch=10).moved == 0
     finally:
         registry.forget(declared.name)
     assert rows.state_of(job) is JobState.PENDING
-    assert UnknownTypes().tick(gateway, batch=10).moved == 1
+    assert UnknownTypeParker().tick(gateway, batch=10).moved == 1
 
 
 def test_jobs_are_unparked_in_place_when_a_worker_knows_their_type(gateway, rows):
     queue, job_type = rows.queue("letters"), rows.job_type()
     job = rows.job(queue, job_type_id=job_type)
     rows.worker(knows=[])
-    UnknownTypes().tick(gateway, batch=10)
+    UnknownTypeParker().tick(gateway, batch=10)
     order = rows.one("select claim_order from pgbroker.job")
 
     rows.worker(knows=[job_type])
-    swept = UnknownTypes().tick(gateway, batch=10)
+    swept = UnknownTypeParker().tick(gateway, batch=10)
 
     assert rows.state_of(job) is JobState.PENDING
     assert swept.woken_queues == {"letters"}
@@ -75,7 +75,7 @@ def test_jobs_parked_for_another_reason_are_not_unparked(gateway, rows):
     job = rows.job(rows.queue(), JobState.PARKED, job_type_id=job_type)
     rows.run("update pgbroker.job set parked_on = %s, parked_reason = %s", job_type, ParkedReason.LIMIT)
     rows.worker(knows=[job_type])
-    assert UnknownTypes().tick(gateway, batch=10).moved == 0
+    assert UnknownTypeParker().tick(gateway, batch=10).moved == 0
     assert rows.state_of(job) is JobState.PARKED
 
 
@@ -84,7 +84,7 @@ def test_unknown_jobs_are_parked_in_batches(gateway, rows):
     rows.worker(knows=[])
     for _ in range(5):
         rows.job(queue, job_type_id=unknown)
-    swept = [UnknownTypes().tick(gateway, batch=2) for _ in range(3)]
+    swept = [UnknownTypeParker().tick(gateway, batch=2) for _ in range(3)]
     assert [(each.moved, each.has_more) for each in swept] == [(2, True), (2, True), (1, False)]
 
 
@@ -96,8 +96,8 @@ def test_job_being_claimed_is_skipped_without_waiting(gateway, other_gateway, ro
         other_gateway.connection.execute(
             "update pgbroker.job set state = 1, lease_token = 1, lease_expires_at = now() where id = %s", [job]
         )
-        assert UnknownTypes().tick(gateway, batch=10).moved == 0
-    assert UnknownTypes().tick(gateway, batch=10).moved == 0
+        assert UnknownTypeParker().tick(gateway, batch=10).moved == 0
+    assert UnknownTypeParker().tick(gateway, batch=10).moved == 0
     assert rows.state_of(job) is JobState.RUNNING
 
 
@@ -114,7 +114,7 @@ def test_job_claimed_after_snapshot_is_not_parked(gateway, rows):
 def test_parking_logs_warning_with_job_type_and_count(gateway, rows, caplog):
     rows.worker(knows=[])
     rows.job(rows.queue(), job_type_id=rows.job_type("a.unknown"))
-    swept = UnknownTypes().tick(gateway, batch=10)
+    swept = UnknownTypeParker().tick(gateway, batch=10)
     with caplog.at_level(logging.WARNING, "django_pgbroker"):
         for report in swept.reports:
             report()

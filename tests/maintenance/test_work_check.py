@@ -10,18 +10,18 @@ from types import SimpleNamespace
 import pytest
 
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.maintenance import pace, work_check
-from django_pgbroker.maintenance.duties import DUTIES
-from django_pgbroker.maintenance.expirer import Expirer
+from django_pgbroker.maintenance import timing
+from django_pgbroker.maintenance.registry import ALL_TASKS
 from django_pgbroker.maintenance.runner import MaintenanceRunner
-from django_pgbroker.maintenance.sampler import Sampler
-from django_pgbroker.operations.queue_status import SAMPLE_LIFETIME
+from django_pgbroker.maintenance.statistics import QueueSampler
+from django_pgbroker.maintenance.waiting_jobs import Expirer
+from django_pgbroker.operations.queries.queue_status import SAMPLE_LIFETIME
 from django_pgbroker.runtime.connections import open_gateway
-from django_pgbroker.store import frozen_sessions
-from django_pgbroker.store.maintenance_work import find_work
+from django_pgbroker.store import sessions
+from django_pgbroker.store.maintenance import find_work
 from tests.fixtures.schedules import NOON, begin_scheduler
 
-SKIPPABLE = [duty for duty in DUTIES if duty.max_skip_seconds]
+SKIPPABLE = [duty for duty in ALL_TASKS if duty.max_skip_seconds]
 
 
 @pytest.fixture
@@ -35,15 +35,15 @@ def loop(broker_database, monkeypatch):
 
     def advance(seconds):
         end, before = loop.now + seconds, {name: totals.runs for name, totals in runner.totals.items()}
-        while (due := min(runner._paces, key=lambda each: each.due_at)).due_at <= end:
+        while (due := min(runner._timers, key=lambda each: each.due_at)).due_at <= end:
             loop.now = max(loop.now, due.due_at)
-            runner._take_turn(due)
+            runner._run_task(due)
         loop.now = end
         return {name for name, totals in runner.totals.items() if totals.runs > before[name]}
 
-    for module in (pace, work_check):
+    for module in (timing, timing):
         monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: loop.now))
-    monkeypatch.setattr(work_check, "find_work", counted_find_work)
+    monkeypatch.setattr(timing, "find_work", counted_find_work)
     loop.runner = runner = MaintenanceRunner("default", SKIPPABLE, threading.Event())
     loop.advance = advance
     assert advance(20) == set(runner.totals)
@@ -71,7 +71,7 @@ def test_skipped_tasks_still_run_occasionally(loop):
 
 
 def test_every_task_runs_if_the_check_fails(loop, monkeypatch):
-    monkeypatch.setattr(work_check, "find_work", lambda gateway, _: gateway.connection.execute("select 1 / 0"))
+    monkeypatch.setattr(timing, "find_work", lambda gateway, _: gateway.connection.execute("select 1 / 0"))
     assert loop.advance(3) == set(loop.runner.totals)
     assert loop.runner.readiness_failure() is None
 
@@ -82,11 +82,11 @@ def test_a_single_run_skips_nothing(loop):
 
 
 def test_a_failed_or_unfinished_task_is_not_skipped():
-    task = pace.Pace(Expirer())
+    task = timing.TaskTimer(Expirer())
     task.record_success()
-    task.come_again(has_more=True)
+    task.reschedule(has_more=True)
     assert task.must_run
-    task.come_again(has_more=False)
+    task.reschedule(has_more=False)
     assert not task.must_run
     task.record_failure(is_timeout=False)
     assert task.must_run
@@ -96,8 +96,8 @@ def test_a_failed_or_unfinished_task_is_not_skipped():
 def test_a_check_that_times_out_leaves_the_connection_usable(gateway, other_gateway):
     with other_gateway.transaction():
         other_gateway.connection.execute("lock pgbroker.error_delta")
-        assert not work_check.WorkCheck().can_skip(gateway, Expirer())
-    assert work_check.WorkCheck().can_skip(gateway, Expirer())
+        assert not timing.WorkCheck().can_skip(gateway, Expirer())
+    assert timing.WorkCheck().can_skip(gateway, Expirer())
 
 
 @pytest.mark.parametrize("state", [JobState.PENDING, JobState.RUNNING, JobState.SCHEDULED, JobState.BLOCKED])
@@ -129,7 +129,7 @@ def test_a_skipped_scheduler_notices_that_the_clock_went_back(gateway, schedules
 def test_an_old_or_outdated_sample_is_reported(gateway, rows, schedules, age, running):
     schedules.set_clock(NOON)
     rows.queue()
-    Sampler().tick(gateway, 10)
+    QueueSampler().tick(gateway, 10)
     assert not find_work(gateway, 3).tasks
     rows.run("update pgbroker.queue set sampled_at = %s, running_count = %s", NOON - age, running)
     assert find_work(gateway, 3).tasks == {"sampler"}
@@ -137,7 +137,7 @@ def test_an_old_or_outdated_sample_is_reported(gateway, rows, schedules, age, ru
 
 def test_a_frozen_session_is_reported(gateway, monkeypatch):
     assert "frozen_sessions" not in find_work(gateway, 3).tasks
-    monkeypatch.setattr(frozen_sessions, "FROZEN_SECONDS", 0.0)
+    monkeypatch.setattr(sessions, "FROZEN_SECONDS", 0.0)
     with open_gateway("default", "worker").connection as frozen, frozen.transaction():
         assert "frozen_sessions" in find_work(gateway, 3).tasks
 

@@ -3,9 +3,8 @@
 import logging
 
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.maintenance.presence import Presence
-from django_pgbroker.store.presence import mark_lost_workers, prune_workers
-from django_pgbroker.store.workers import beat_worker, end_worker
+from django_pgbroker.maintenance.workers import WorkerMonitor
+from django_pgbroker.store.workers import mark_lost_workers, mark_worker_stopped, prune_workers, record_heartbeat
 from tests.maintenance.connections import stopped_in_mid_statement
 
 
@@ -30,7 +29,7 @@ def test_worker_is_marked_lost_after_five_missed_heartbeats(gateway, rows):
 def test_worker_with_heartbeat_in_progress_is_not_marked_lost(gateway, other_gateway, rows):
     worker = rows.worker(silent_for=100)
     with other_gateway.transaction():
-        beat_worker(other_gateway, worker, running_count=0, concurrency=1, wall_clock=0)
+        record_heartbeat(other_gateway, worker, running_count=0, concurrency=1, wall_clock=0)
         assert mark_lost_workers(gateway, batch=10) == []
     assert mark_lost_workers(gateway, batch=10) == []
     assert stop_reason(rows, worker) is None
@@ -47,13 +46,13 @@ def test_worker_with_heartbeat_after_snapshot_is_not_marked_lost(gateway, rows):
 def test_heartbeat_clears_lost_mark(gateway, other_gateway, rows):
     worker = rows.worker(silent_for=100)
     mark_lost_workers(gateway, batch=10)
-    beat_worker(other_gateway, worker, running_count=0, concurrency=1, wall_clock=0)
+    record_heartbeat(other_gateway, worker, running_count=0, concurrency=1, wall_clock=0)
     assert stop_reason(rows, worker) is None
 
 
 def test_stopped_worker_keeps_its_stop_reason(gateway, rows):
     worker = rows.worker(silent_for=100)
-    end_worker(gateway, worker, "drained")
+    mark_worker_stopped(gateway, worker, "drained")
     assert mark_lost_workers(gateway, batch=10) == []
     assert stop_reason(rows, worker) == "drained"
 
@@ -79,7 +78,7 @@ def test_workers_stopped_over_a_week_ago_are_deleted(gateway, rows):
 
 def test_lost_worker_is_logged_with_id(gateway, rows, caplog):
     worker = rows.worker(silent_for=100)
-    swept = Presence().tick(gateway, batch=10)
+    swept = WorkerMonitor().tick(gateway, batch=10)
     with caplog.at_level(logging.WARNING, "django_pgbroker"):
         for report in swept.reports:
             report()
@@ -94,6 +93,6 @@ def test_heartbeat_returns_latest_1000_mutes_and_quarantines(gateway, rows):
         " muted_at, quarantined_at) select n, 'shop.Refused', now(), now(), 1, now() - n * interval '1 s',"
         " now() + n * interval '1 s' from generate_series(1, 1100) as n"
     )
-    orders = beat_worker(gateway, rows.worker(), running_count=0, concurrency=1, wall_clock=0)
-    assert orders.gates.muted == frozenset(range(1, 1001))
-    assert orders.gates.quarantined == frozenset(range(101, 1101))
+    orders = record_heartbeat(gateway, rows.worker(), running_count=0, concurrency=1, wall_clock=0)
+    assert orders.suspensions.muted == frozenset(range(1, 1001))
+    assert orders.suspensions.quarantined == frozenset(range(101, 1101))

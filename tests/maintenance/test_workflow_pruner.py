@@ -3,7 +3,7 @@
 import pytest
 
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.maintenance.workflow_pruner import WorkflowPruner
+from django_pgbroker.maintenance.retention import WorkflowPruner
 from tests.store.workflow_rows import WorkflowRows
 
 TABLES = ("job_dependency", "job_name", "signal", "run_group")

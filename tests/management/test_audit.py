@@ -7,9 +7,9 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 
-from django_pgbroker.management.audit_rows import AUDIT_HEAD
+from django_pgbroker.management.output.audit import AUDIT_COLUMNS
 from django_pgbroker.operations import pages
-from django_pgbroker.operations.audit_log import AuditQuery, read_audit
+from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
 from tests.management.commands import MALICIOUS_TEXTS, audit, has_control_characters, run
 from tests.messages import mentions
 
@@ -142,8 +142,8 @@ def test_piped_output_is_tab_separated_and_escaped():
 
     ran = run("pgbroker_audit")
 
-    assert ran.out.splitlines()[0].split("\t") == [*AUDIT_HEAD]
-    assert {len(row) for row in ran.rows} == {len(AUDIT_HEAD)}
+    assert ran.out.splitlines()[0].split("\t") == [*AUDIT_COLUMNS]
+    assert {len(row) for row in ran.rows} == {len(AUDIT_COLUMNS)}
     assert len(ran.rows) == len(MALICIOUS_TEXTS)
     assert not has_control_characters(ran.out)
     assert [entry["actor"] for entry in run("pgbroker_audit", "--json").json["entries"]] == MALICIOUS_TEXTS[::-1]

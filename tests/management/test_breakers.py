@@ -3,7 +3,7 @@
 import pytest
 from django.utils import timezone
 
-from django_pgbroker.domain.failures.breaker_states import BreakerState
+from django_pgbroker.domain.failures.breakers import BreakerState
 from django_pgbroker.models import AuditEntry, Breaker, JobType
 from tests.factories import BreakerFactory, JobTypeFactory
 from tests.management.commands import MALICIOUS_TEXTS, has_control_characters, make_user, run

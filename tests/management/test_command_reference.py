@@ -11,8 +11,8 @@ from django.core.management.base import BaseCommand
 from django.utils import timezone
 
 from django_pgbroker import open_breaker
-from django_pgbroker.domain.schedules.schedule_spec import read_schedule
-from django_pgbroker.management.exit_codes import BROKEN_PIPE, INTERRUPTED, ExitCode
+from django_pgbroker.domain.schedules.spec import read_schedule
+from django_pgbroker.management.errors import BROKEN_PIPE, INTERRUPTED, ExitCode
 from tests import factories
 from tests.management.commands import audit, run
 

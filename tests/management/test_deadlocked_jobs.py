@@ -3,8 +3,8 @@
 import pytest
 
 from django_pgbroker import Dependency, JobState, open_group, release_jobs
-from django_pgbroker.operations.doctor.examination import EXAMINATIONS
-from django_pgbroker.operations.doctor.finding import Level, Subject
+from django_pgbroker.operations.doctor.finding import CheckContext, Level
+from django_pgbroker.operations.doctor.runner import CHECKS
 from django_pgbroker.testing import run_jobs
 from tests.worker.handlers import declare
 
@@ -22,7 +22,7 @@ def step(declare, rows):
 def deadlocked(rows):
     def deadlocked():
         run_jobs()
-        finding = EXAMINATIONS["deadlocks"](Subject("default", rows.gateway))
+        finding = CHECKS["deadlocks"](CheckContext("default", rows.gateway))
         assert finding.level is (Level.ALARM if finding.figures["jobs"] else Level.OK)
         return set(finding.figures["jobs"])
 

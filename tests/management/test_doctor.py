@@ -16,9 +16,9 @@ from django.utils import timezone
 from psycopg import sql
 
 from django_pgbroker.management.commands.pgbroker_doctor import Command
-from django_pgbroker.operations.doctor import examination, server, sessions, tables
-from django_pgbroker.operations.doctor.examination import DISPLAY_NAMES, EXAMINATIONS, Diagnosis
-from django_pgbroker.operations.doctor.finding import Finding, Level, Subject
+from django_pgbroker.operations.doctor import runner, server, sessions, tables
+from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level
+from django_pgbroker.operations.doctor.runner import CHECKS, DISPLAY_NAMES, Diagnosis
 from django_pgbroker.operations.doctor.schema import EXPECTED_INDEXES
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.doctor import inspect_indexes
@@ -32,7 +32,7 @@ pytestmark = pytest.mark.oldest
 @pytest.fixture
 def subject(broker_database):
     gateway = open_gateway("default", "test doctor")
-    yield Subject("default", gateway)
+    yield CheckContext("default", gateway)
     gateway.connection.close()
 
 
@@ -45,7 +45,7 @@ def fresh_queues(broker_database):
 
 
 def run_check(topic, subject):
-    return EXAMINATIONS[topic](subject)
+    return CHECKS[topic](subject)
 
 
 #: Topics that depend on the server's settings or on its other databases.
@@ -79,7 +79,7 @@ def test_healthy_system_has_no_warnings(fresh_queues, rows):
 
     ours = {each["topic"]: each for each in found["findings"] if each["topic"] not in SERVER_TOPICS}
     assert {topic: each["summary"] for topic, each in ours.items() if each["level"] != "ok"} == {}
-    assert {each["topic"] for each in found["findings"]} == set(EXAMINATIONS)
+    assert {each["topic"] for each in found["findings"]} == set(CHECKS)
     assert status == STATUS[found["level"]]
 
 
@@ -286,7 +286,7 @@ def test_worker_clock_skew_is_reported(subject, skew, level):
 def test_synchronous_commit_off_is_a_warning(subject):
     subject.gateway.connection.execute("set synchronous_commit = off")
     figures = server.inspect_server(subject.gateway)
-    found = server.judge_settings(figures._replace(autovacuum="on", fsync="on", full_page_writes="on"))
+    found = server.evaluate_settings(figures._replace(autovacuum="on", fsync="on", full_page_writes="on"))
 
     assert (found.level, "synchronous_commit" in found.summary) == (Level.WARNING, True)
     assert run_check("server_settings", subject).figures["synchronous_commit"] == "off"
@@ -329,9 +329,9 @@ def test_wraparound_the_notify_queue_and_dangerous_settings_have_levels(subject)
     def levels(**changed):
         figures = real._replace(**changed)
         judged = (
-            tables.judge_wraparound(figures, oldest),
-            server.judge_notify_queue(figures),
-            server.judge_settings(figures),
+            tables.evaluate_wraparound(figures, oldest),
+            server.evaluate_notify_queue(figures),
+            server.evaluate_settings(figures),
         )
         return [finding.level for finding in judged]
 
@@ -351,7 +351,7 @@ def test_unprivileged_role_reports_the_checks_it_cannot_run(subject, other_gatew
         subject.gateway.connection.execute("set role pgbroker_test_viewer")
         with other_gateway.transaction():
             other_gateway.connection.execute("select pg_current_xact_id()")
-            found = {topic: examination._look(run_check, subject) for topic, run_check in EXAMINATIONS.items()}
+            found = {topic: runner._run_check(run_check, subject) for topic, run_check in CHECKS.items()}
     finally:
         subject.gateway.connection.execute("reset role")
         rows.run("drop owned by pgbroker_test_viewer")
@@ -400,7 +400,7 @@ def test_unknown_or_unmigrated_database_is_an_error(rows):
 def test_documentation_lists_every_topic():
     page = (Path(__file__).parents[2] / "docs/how-to/doctor.md").read_text(encoding="utf-8")
     table = page.partition("## Checks and thresholds")[2]
-    assert re.findall(r"^\| `(\w+)` \|", table, re.MULTILINE) == [DISPLAY_NAMES.get(key, key) for key in EXAMINATIONS]
+    assert re.findall(r"^\| `(\w+)` \|", table, re.MULTILINE) == [DISPLAY_NAMES.get(key, key) for key in CHECKS]
     assert all(f"| `{name}` | `{topic}` |" in page for topic, name in DISPLAY_NAMES.items())
 
 

@@ -9,8 +9,8 @@ from django.core.management import call_command
 
 from django_pgbroker import create_schedule, cron, disable_schedule, job, pause_queue, sync_schedules
 from django_pgbroker.operations.doctor import schedules as examinations
-from django_pgbroker.operations.doctor.examination import EXAMINATIONS
-from django_pgbroker.operations.doctor.finding import Level, Subject
+from django_pgbroker.operations.doctor.finding import CheckContext, Level
+from django_pgbroker.operations.doctor.runner import CHECKS
 from django_pgbroker.registry import registry
 from tests.fixtures.schedules import JOB, NOON
 from tests.fixtures.statistics import analyse_broker_tables, reset_statistics
@@ -30,7 +30,7 @@ def noon(schedules):
 
 @pytest.fixture
 def run_check(schedules):
-    return lambda topic: EXAMINATIONS[topic](Subject("default", schedules.rows.gateway))
+    return lambda topic: CHECKS[topic](CheckContext("default", schedules.rows.gateway))
 
 
 @pytest.fixture
@@ -276,7 +276,7 @@ def test_duplicate_declaration_is_reported_and_other_databases_are_skipped(run_c
         assert mentions(found.summary, "@job", "PGBROKER['SCHEDULES']['shop.report']")
     finally:
         registry.forget("shop.report")
-    found = EXAMINATIONS["declared_schedules"](Subject("elsewhere", None))
+    found = CHECKS["declared_schedules"](CheckContext("elsewhere", None))
     assert found.level is Level.OK
 
 

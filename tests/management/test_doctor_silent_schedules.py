@@ -6,9 +6,9 @@ import pytest
 
 from django_pgbroker import create_schedule, disable_schedule, enable_schedule
 from django_pgbroker.domain.errors import InvalidSchedule
-from django_pgbroker.operations.doctor import silent_schedules
-from django_pgbroker.operations.doctor.examination import EXAMINATIONS
-from django_pgbroker.operations.doctor.finding import Level, Subject
+from django_pgbroker.operations.doctor import schedules as silent_schedules
+from django_pgbroker.operations.doctor.finding import CheckContext, Level
+from django_pgbroker.operations.doctor.runner import CHECKS
 from tests.fixtures.schedules import JOB, NOON
 from tests.messages import mentions
 
@@ -19,7 +19,7 @@ YEAR = timedelta(days=365)
 
 @pytest.fixture
 def run_check(schedules):
-    return lambda: EXAMINATIONS["silent_schedules"](Subject("default", schedules.rows.gateway))
+    return lambda: CHECKS["silent_schedules"](CheckContext("default", schedules.rows.gateway))
 
 
 @pytest.fixture

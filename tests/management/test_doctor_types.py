@@ -3,8 +3,8 @@
 import pytest
 
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.operations.doctor.examination import EXAMINATIONS
-from django_pgbroker.operations.doctor.finding import Level, Subject
+from django_pgbroker.operations.doctor.finding import CheckContext, Level
+from django_pgbroker.operations.doctor.runner import CHECKS
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.statement import statement
 from tests.fixtures.statistics import reset_statistics
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.usefixtures("without_autovacuum")
 
 @pytest.fixture
 def run_check(rows):
-    return lambda: EXAMINATIONS["untaken_types"](Subject("default", rows.gateway))
+    return lambda: CHECKS["untaken_types"](CheckContext("default", rows.gateway))
 
 
 @pytest.fixture
@@ -66,7 +66,7 @@ def test_nothing_is_reported_without_live_workers(rows, run_check, shop):
 @pytest.mark.drill
 def test_query_uses_the_claim_index(rows, run_check, shop):
     reset_statistics()
-    text = statement("find_untaken_types").text % {"batch": 100, "lost_after": 5.0}
+    text = statement("find_unserved_types").text % {"batch": 100, "lost_after": 5.0}
     gateway = open_gateway("default", "test plan")
     plan = "\n".join(row[0] for row in gateway.connection.execute(f"explain {text}").fetchall())
     gateway.connection.close()

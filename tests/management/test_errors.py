@@ -6,7 +6,7 @@ import pytest
 from django.utils import timezone
 
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.management.error_rows import ERROR_HEAD
+from django_pgbroker.management.output.error_groups import ERROR_COLUMNS
 from django_pgbroker.models import ArchivedJob, AuditEntry, ErrorGroup, Job
 from tests import factories
 from tests.management.commands import MALICIOUS_TEXTS, has_control_characters, jobs, make_user, run
@@ -41,7 +41,7 @@ def test_list_shows_error_counts_and_flags():
 
     ran = errors("list")
 
-    assert ran.out.splitlines()[0].split("\t") == list(ERROR_HEAD)
+    assert ran.out.splitlines()[0].split("\t") == list(ERROR_COLUMNS)
     [row] = ran.rows
     assert row[:7] == [HEX, "CardRefused", "the bank refused card 7", "3", "2", "1", "1"]
     assert row[9] == "muted, noted"

@@ -4,10 +4,9 @@ import pytest
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import OnFailure
-from django_pgbroker.maintenance.group_folder import GroupFolder
-from django_pgbroker.maintenance.settler import Settler
-from django_pgbroker.operations.doctor.examination import EXAMINATIONS
-from django_pgbroker.operations.doctor.finding import Level, Subject
+from django_pgbroker.maintenance.workflows import DependencyUpdater, GroupAggregator
+from django_pgbroker.operations.doctor.finding import CheckContext, Level
+from django_pgbroker.operations.doctor.runner import CHECKS
 from django_pgbroker.worker.run_groups import RunGroupUpdater
 from tests.management.commands import run_suggested_commands
 from tests.messages import mentions
@@ -30,7 +29,7 @@ def flow(rows):
 
 @pytest.fixture
 def run_check(rows):
-    return lambda **options: EXAMINATIONS["held_jobs"](Subject("default", rows.gateway), **options)
+    return lambda **options: CHECKS["held_jobs"](CheckContext("default", rows.gateway), **options)
 
 
 @pytest.fixture
@@ -61,11 +60,11 @@ def hold(flow, count):
 def test_jobs_held_together_log_a_single_warning(flow, tick):
     held = hold(flow, 20)
 
-    [line] = tick(Settler())
+    [line] = tick(DependencyUpdater())
 
     assert (line.levelname, line.event, line.fields) == ("WARNING", "job.held", {"job": held[0], "jobs": 20, **FIELDS})
     assert mentions(line.getMessage(), "shop.send_receipt", "dead")
-    assert not tick(Settler())
+    assert not tick(DependencyUpdater())
 
 
 def test_cancelled_and_released_jobs_are_not_reported_as_held(flow, tick, run_check):
@@ -75,13 +74,13 @@ def test_cancelled_and_released_jobs_are_not_reported_as_held(flow, tick, run_ch
     flow.child(flow.job(), on_failure=OnFailure.HOLD)
     flow.kill(one)
     flow.kill(other)
-    assert not tick(Settler())
+    assert not tick(DependencyUpdater())
     assert run_check().level is Level.OK
 
 
 def test_hold_after_a_missed_deadline_is_reported(flow, tick, run_check):
     flow.edge(flow.job(), signal="paid", deadline_in=-1, on_failure=OnFailure.HOLD)
-    [line] = tick(Settler())
+    [line] = tick(DependencyUpdater())
     assert mentions(line.getMessage(), "paid", "deadline")
     assert mentions(run_check().summary, "paid", "deadline")
 
@@ -90,7 +89,7 @@ def test_hold_after_a_failed_group_is_logged(flow, tick):
     group, held = flow.group(), flow.job()
     flow.edge(held, group=group, on_failure=OnFailure.HOLD)
     flow.kill(flow.member(group))
-    assert [line.fields for line in tick(GroupFolder())] == [{**FIELDS, "job": held, "jobs": 1}]
+    assert [line.fields for line in tick(GroupAggregator())] == [{**FIELDS, "job": held, "jobs": 1}]
 
 
 def test_worker_logs_the_jobs_it_puts_on_hold(flow, rows, caplog):
@@ -104,7 +103,7 @@ def test_worker_logs_the_jobs_it_puts_on_hold(flow, rows, caplog):
 
 def test_the_doctor_warns_until_its_remedy_is_followed(flow, tick, run_check):
     [held] = hold(flow, 1)
-    tick(Settler())
+    tick(DependencyUpdater())
 
     found = run_check()
     assert (found.level, found.figures) == (Level.WARNING, {"held": 1, "jobs": [held], "has_more": False})
@@ -116,18 +115,18 @@ def test_the_doctor_warns_until_its_remedy_is_followed(flow, tick, run_check):
 
 def test_doctor_count_is_bounded_and_skips_finished_jobs(flow, tick, run_check):
     held = hold(flow, 10)
-    tick(Settler())
-    figures = run_check(most=3).figures
+    tick(DependencyUpdater())
+    figures = run_check(limit=3).figures
     assert (figures["held"], figures["has_more"]) == (3, True)
     for job in held[:-1]:
         flow.end(job, JobState.CANCELLED)
-    assert run_check(most=3).figures == {"held": 1, "jobs": held[-1:], "has_more": False}
+    assert run_check(limit=3).figures == {"held": 1, "jobs": held[-1:], "has_more": False}
 
 
 def test_doctor_reports_unseen_after_an_incomplete_scan(flow, tick, run_check):
     flow.child(flow.job())
     ended, held = hold(flow, 2)
-    tick(Settler())
+    tick(DependencyUpdater())
     flow.end(ended, JobState.CANCELLED)
-    assert run_check(most=1).level is Level.UNSEEN
+    assert run_check(limit=1).level is Level.UNSEEN
     assert run_check().figures["jobs"] == [held]

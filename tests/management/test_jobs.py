@@ -246,7 +246,7 @@ def test_invalid_arguments_give_a_specific_error(arguments, expected):
 
 
 def test_large_action_runs_as_a_background_job(monkeypatch):
-    monkeypatch.setattr("django_pgbroker.operations.job_changes.MAX_AT_ONCE", 2)
+    monkeypatch.setattr("django_pgbroker.operations.actions.job_selection.MAX_FOREGROUND_JOBS", 2)
     for _ in range(3):
         make_job(JobState.PENDING)
 
@@ -263,7 +263,7 @@ def test_large_action_runs_as_a_background_job(monkeypatch):
 
 
 def test_foreground_runs_a_large_action_immediately(monkeypatch):
-    monkeypatch.setattr("django_pgbroker.operations.job_changes.MAX_AT_ONCE", 2)
+    monkeypatch.setattr("django_pgbroker.operations.actions.job_selection.MAX_FOREGROUND_JOBS", 2)
     for _ in range(3):
         make_job(JobState.PENDING)
 

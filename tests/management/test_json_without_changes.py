@@ -4,9 +4,9 @@ import shlex
 
 import pytest
 
-from django_pgbroker.domain.schedules.schedule_spec import read_schedule
+from django_pgbroker.domain.schedules.spec import read_schedule
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.management.exit_codes import ExitCode
+from django_pgbroker.management.errors import ExitCode
 from tests import factories
 from tests.management.commands import make_job, make_user, run
 from tests.management.test_command_reference import COMMAND_NAMES, parsers_of

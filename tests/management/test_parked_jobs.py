@@ -3,12 +3,12 @@
 import pytest
 
 from django_pgbroker import Constant, open_breaker, quarantine_job_type
+from django_pgbroker.domain.attempt_results import decide_after_child_death
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.states import JobState, ParkedReason
-from django_pgbroker.domain.verdicts import judge_child_death
-from django_pgbroker.maintenance.reclaimer import Reclaimer
-from django_pgbroker.operations.doctor.examination import EXAMINATIONS
-from django_pgbroker.operations.doctor.finding import Level, Subject
+from django_pgbroker.maintenance.reclaim import Reclaimer
+from django_pgbroker.operations.doctor.finding import CheckContext, Level
+from django_pgbroker.operations.doctor.runner import CHECKS
 from django_pgbroker.worker.handlers.events import log_outcome
 from tests.domain.test_outcomes import claim
 from tests.factories import BreakerFactory, JobTypeFactory
@@ -17,7 +17,7 @@ from tests.management.commands import jobs, make_job, run_suggested_commands
 
 @pytest.fixture
 def run_check(rows):
-    return lambda: EXAMINATIONS["quarantine"](Subject("default", rows.gateway))
+    return lambda: CHECKS["quarantine"](CheckContext("default", rows.gateway))
 
 
 @pytest.fixture
@@ -42,7 +42,7 @@ def test_the_log_warns_of_a_job_that_killed_its_workers(quarantined_job, rows, c
 
 
 def test_the_log_warns_of_a_job_that_killed_its_child_processes(caplog):
-    result = judge_child_death(claim(), "with status 9", 500, Constant(30), quarantine_after=1)
+    result = decide_after_child_death(claim(), "with status 9", 500, Constant(30), quarantine_after=1)
     log_outcome(JobIdentity.unknown(result.job_id), claim(), result)
     [line] = caplog.records
     assert (line.levelname, line.event) == ("WARNING", "job.quarantined")

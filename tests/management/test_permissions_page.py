@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from django_pgbroker.domain.roles import Role
+from django_pgbroker.domain.action_types import Role
 from django_pgbroker.domain.verbs import VERBS
 from django_pgbroker.models import AuditEntry, Job
 from tests import factories

@@ -30,11 +30,11 @@ def test_once_runs_each_task_and_prints_its_count(rows, capsys):
 
 
 def test_once_skips_a_task_that_another_process_is_running(rows, other_gateway, capsys):
-    from django_pgbroker.store.duty_lock import try_duty_lock
+    from django_pgbroker.store.maintenance import try_task_lock
 
     job = rows.job(rows.queue(), expires_in=-1)
     with other_gateway.transaction():
-        try_duty_lock(other_gateway, "expirer")
+        try_task_lock(other_gateway, "expirer")
         call_command("pgbroker_reaper", "--once")
     [line] = [line for line in capsys.readouterr().out.splitlines() if "expirer" in line]
     assert not numbers_in(line), "a task that did not run has no count"

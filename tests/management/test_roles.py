@@ -6,9 +6,9 @@ import pytest
 from django.contrib.auth.models import Group, Permission
 from django.db import connection
 
-from django_pgbroker.domain.roles import Role
+from django_pgbroker.domain.action_types import Role
 from django_pgbroker.domain.verbs import VERBS
-from django_pgbroker.operations.roles import create_roles, list_permissions
+from django_pgbroker.operations.setup.roles import create_roles, list_permissions
 from tests.management.commands import make_user, run
 
 NAMES = ["pgbroker viewer", "pgbroker operator", "pgbroker admin"]

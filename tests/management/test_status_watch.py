@@ -24,10 +24,9 @@ from django.utils import timezone
 from psycopg import sql
 from rich.console import Console
 
-from django_pgbroker.management.glyphs import draw_bar, draw_curve
-from django_pgbroker.management.status_board import StatusBoard, share_lines
+from django_pgbroker.management.output.status_board import StatusBoard, draw_bar, draw_sparkline, share_lines
 from django_pgbroker.models import Queue, StatMinute
-from django_pgbroker.operations.board import read_board
+from django_pgbroker.operations.queries.status_board import read_board
 from tests import factories
 from tests.management.commands import MALICIOUS_TEXTS, FakeTerminal, has_control_characters
 from tests.management.processes import PROJECT, database_url
@@ -224,7 +223,9 @@ def test_control_characters_and_markup_are_escaped():
 def test_rates_cover_the_current_and_previous_minute(monkeypatch):
     queue, kind = factories.QueueFactory(name="mail"), factories.JobTypeFactory()
     minute = timezone.now().replace(second=0, microsecond=0)
-    monkeypatch.setattr("django_pgbroker.operations.board.read_clock", lambda _using: minute + timedelta(seconds=15))
+    monkeypatch.setattr(
+        "django_pgbroker.operations.queries.status_board.read_clock", lambda _using: minute + timedelta(seconds=15)
+    )
     for number, (outcome, jobs) in enumerate([(1, 600), (2, 60), (4, 999)]):
         for ago, share in ((1, jobs), (5, 10_000)):
             StatMinute.objects.create(
@@ -341,6 +342,6 @@ def test_bars_and_curves():
     assert draw_bar(1, 1_000_000, 8, is_plain=False) == "▏"
     assert draw_bar(20, 10, 4, is_plain=True) == "####"
     assert draw_bar(1, 1_000, 4, is_plain=True) == "#"
-    assert draw_curve([0, None, 5, 10], 4, is_plain=False) == "▁ ▅█"
-    assert draw_curve([1, 2, 3], 2, is_plain=True) == "+#"
-    assert draw_curve([0, 0], 5, is_plain=False) == "▁▁"
+    assert draw_sparkline([0, None, 5, 10], 4, is_plain=False) == "▁ ▅█"
+    assert draw_sparkline([1, 2, 3], 2, is_plain=True) == "+#"
+    assert draw_sparkline([0, 0], 5, is_plain=False) == "▁▁"

@@ -9,8 +9,8 @@ import pytest
 from django.core.management import call_command
 
 from django_pgbroker import JobState, job, pause_queue, sync_schedules, telemetry
-from django_pgbroker.domain.names import OWN_JOB_TYPES
-from django_pgbroker.management import worker_report
+from django_pgbroker.domain.names import INTERNAL_JOB_TYPES
+from django_pgbroker.management.startup import report
 from django_pgbroker.registry import registry
 from tests import factories
 from tests.messages import mentions
@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("broker_database")]
 def run(monkeypatch, caplog, settings):
     """Remove the project's job types, and return a function that runs a worker and returns an event's records."""
     settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1}
-    monkeypatch.setattr(worker_report, "_EXIT_SECONDS", 60)
+    monkeypatch.setattr(report, "_EXIT_SECONDS", 60)
     caplog.set_level(logging.DEBUG, "django_pgbroker")
 
     def run(event, *arguments):
@@ -31,7 +31,7 @@ def run(monkeypatch, caplog, settings):
         return [record for record in caplog.records if getattr(record, "event", "").startswith(event)]
 
     with monkeypatch.context() as patch:
-        patch.setattr(registry, "_by_name", {name: registry.get(name) for name in OWN_JOB_TYPES})
+        patch.setattr(registry, "_by_name", {name: registry.get(name) for name in INTERNAL_JOB_TYPES})
         yield run
 
 
@@ -95,8 +95,8 @@ def test_a_check_that_hangs_or_fails_does_not_hold_up_jobs(run, monkeypatch):
         is_checking.wait(30)
         has_run.set()
 
-    monkeypatch.setattr(worker_report, "_GRACE_SECONDS", 0)
-    monkeypatch.setattr(worker_report, "find_unserved_queues", hang)
+    monkeypatch.setattr(report, "_GRACE_SECONDS", 0)
+    monkeypatch.setattr(report, "find_unserved_queues", hang)
     handle = handler.enqueue()
 
     [record] = run("worker.check_failed")

@@ -11,7 +11,7 @@ import pytest
 from django.core.management import CommandError, call_command
 
 from django_pgbroker.maintenance import runner
-from django_pgbroker.maintenance.duty import MaintenanceTask
+from django_pgbroker.maintenance.base import MaintenanceTask
 from django_pgbroker.metrics import collectors, exporter
 from django_pgbroker.metrics.exporter import Exporter
 from django_pgbroker.store.gateway import Gateway

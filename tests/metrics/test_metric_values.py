@@ -8,13 +8,13 @@ from django.db import transaction
 
 from django_pgbroker import JobHandle
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.maintenance.stat_summarizer import StatSummarizer
+from django_pgbroker.maintenance.statistics import StatSummarizer
 from django_pgbroker.metrics import collectors
 from django_pgbroker.models import Job
 from django_pgbroker.store import metrics
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from django_pgbroker.store.expire import expire_jobs
-from django_pgbroker.store.sampling import prune_stats
+from django_pgbroker.store.statistics import prune_stats
+from django_pgbroker.store.waiting_jobs import expire_jobs
 from django_pgbroker.testing import run_jobs
 from django_pgbroker.worker.claim_stats import ClaimStats
 from tests import factories

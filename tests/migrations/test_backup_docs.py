@@ -7,13 +7,13 @@ from contextlib import ExitStack
 
 import pytest
 
-from django_pgbroker.operations.doctor.examination import EXAMINATIONS
-from django_pgbroker.operations.doctor.finding import Level, Subject
+from django_pgbroker.operations.doctor.finding import CheckContext, Level
+from django_pgbroker.operations.doctor.runner import CHECKS
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.leases import renew_leases
 from django_pgbroker.store.partitions import ensure_partitions
-from django_pgbroker.store.renew import renew_leases
 from tests.fixtures import server
 from tests.maintenance.rows import Rows
 from tests.maintenance.waiting import wait_until
@@ -76,7 +76,7 @@ class Shop(Rows):
         return self.one("select pgbroker.enqueue('shop.send_receipt')")
 
     def run_doctor_check(self, topic):
-        return EXAMINATIONS[topic](Subject("default", self.gateway))
+        return CHECKS[topic](CheckContext("default", self.gateway))
 
 
 @pytest.fixture

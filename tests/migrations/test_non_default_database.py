@@ -41,9 +41,9 @@ from django.core.management import call_command
 from django.test import Client
 from django_pgbroker import JobHandle
 from django_pgbroker.models import Job, Worker
-from django_pgbroker.operations.doctor.examination import examine
-from django_pgbroker.operations.overview import read_overview
-from django_pgbroker.operations.retention import plan_retention
+from django_pgbroker.operations.doctor.runner import examine
+from django_pgbroker.operations.queries.overview import read_overview
+from django_pgbroker.operations.queries.retention import plan_retention
 from shop.jobs import add, fail
 
 call_command("migrate", verbosity=0)

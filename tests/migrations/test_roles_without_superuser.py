@@ -13,7 +13,7 @@ from django.db import DatabaseError, connections
 from django_pgbroker.domain.dbroles import declaration
 from django_pgbroker.domain.dbroles.policies import by_tenant
 from django_pgbroker.migrations._schema_change import SchemaChange
-from django_pgbroker.operations.doctor.examination import examine
+from django_pgbroker.operations.doctor.runner import run_checks
 from tests.fixtures.server import embedded_binaries
 from tests.migrations.conftest import ROOT, as_alias, fresh_database
 from tests.operations_guides.deployment import read_block
@@ -81,7 +81,7 @@ def test_roles_and_policies_can_be_applied_and_removed(site, settings):
     settings.PGBROKER = {"TENANCY": True}
     site.manage("migrate", "django_pgbroker")
     assert site.run("table pgbroker.job") == 1
-    assert examine(site.alias).findings["isolation"].level == "alarm"
+    assert run_checks(site.alias).findings["isolation"].level == "alarm"
 
     site.apply()
     site.check()

@@ -3,8 +3,8 @@
 import pytest
 from django.db import connection, connections
 
-from django_pgbroker.operations.installation import prepare_database
-from django_pgbroker.runtime.announcer import close_announcer
+from django_pgbroker.operations.setup.installation import prepare_database
+from django_pgbroker.runtime.notifier import close_notifier
 from tests.fixtures.database import EMPTY_BROKER, run_on_server
 from tests.worker.handlers import declare, gate
 from tests.worker.timing import tolerate_late_heartbeats
@@ -36,6 +36,6 @@ def primaries(jobs_database_name, broker_database, settings, django_db_blocker):
         prepare_database("default")
         prepare_database("jobs")
         yield
-        assert close_announcer(60)
+        assert close_notifier(60)
     connections["jobs"].close()
     del connections["jobs"], connections.settings["jobs"]

@@ -6,7 +6,7 @@ import signal
 from django.db import transaction
 
 from django_pgbroker import job
-from django_pgbroker.operations import forwarder
+from django_pgbroker.operations.enqueue import forwarder
 
 
 @job("primaries.bounce")

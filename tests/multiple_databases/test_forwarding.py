@@ -13,7 +13,7 @@ import django_pgbroker as broker
 from django_pgbroker import CancelResult, JobHandle, JobState
 from django_pgbroker.backend import handler
 from django_pgbroker.models import ArchivedJob, Execution, Job, JobPayload, Queue
-from django_pgbroker.operations import forwarder
+from django_pgbroker.operations.enqueue import forwarder
 from django_pgbroker.registry import registry
 from django_pgbroker.testing import run_jobs
 from tests.dev_environment.clones import wait_until

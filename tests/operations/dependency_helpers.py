@@ -6,7 +6,7 @@ from django_pgbroker.models import Job, JobDependency, ParentEnding, RunGroupDel
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.claim import claim_jobs
-from django_pgbroker.store.workflows.dependants import send_release_dependants
+from django_pgbroker.store.workflows.dependents import send_release_dependents
 from tests.store.jobs import result
 
 
@@ -27,7 +27,7 @@ def finish(handle: JobHandle, state: JobState = JobState.COMPLETED) -> None:
         outcome = Outcome.COMPLETED if state is JobState.COMPLETED else Outcome.FAILED
         assert not any(acknowledge_jobs(gateway, [result(claim, outcome, state)]))
         if state is JobState.COMPLETED:
-            send_release_dependants(gateway, [claim.id]).fetchall()
+            send_release_dependents(gateway, [claim.id]).fetchall()
     gateway.connection.close()
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from django_pgbroker import InvalidPayload, PgbrokerError, cancel_group, create_schedule, enqueue_many, send_signal
 from django_pgbroker.domain.options import OPTION_NAMES
-from django_pgbroker.domain.schedules.schedule_spec import WORDS, read_schedule
+from django_pgbroker.domain.schedules.spec import SCHEDULE_OPTIONS, read_schedule
 from operations.jobs import add
 from tests.domain.test_bounded_values import BAD_VALUES
 from tests.worker.handlers import declare
@@ -37,7 +37,9 @@ def test_options(name):
     value = BAD_VALUES[name]()
     schedule = {"job": "shop.pack", "cron": "* * * * *", "tz": "UTC"}
     calls = {option: lambda option=option: add.using(**{option: value}).enqueue(1) for option in OPTION_NAMES}
-    calls |= {f"schedule {word}": lambda word=word: read_schedule(schedule | {word: value}) for word in WORDS}
+    calls |= {
+        f"schedule {word}": lambda word=word: read_schedule(schedule | {word: value}) for word in SCHEDULE_OPTIONS
+    }
     calls["group tenant"] = lambda: cancel_group("nightly", tenant=value, actor="test", reason="test")
     del calls["using"]
     if isinstance(value, str):

@@ -4,7 +4,7 @@ import pytest
 from django.contrib.auth.models import Permission, User
 
 from django_pgbroker import InvalidOption, NotPermitted, UnknownBreaker, close_breaker, open_breaker
-from django_pgbroker.domain.failures.breaker_states import BreakerState
+from django_pgbroker.domain.failures.breakers import BreakerState
 from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.models import AuditEntry, Breaker, BreakerChange, Job
 from django_pgbroker.operations.failures.breaker_overview import find_breaker, list_breakers, read_history

@@ -20,8 +20,8 @@ from django_pgbroker import (
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.models import ArchivedJob, AuditEntry, RunGroup
-from django_pgbroker.operations.workflows import group_verbs
-from django_pgbroker.store.workflows.run_groups import announce_seal
+from django_pgbroker.operations.workflows import group_actions
+from django_pgbroker.store.workflows.run_groups import begin_seal
 from tests.fixtures.schedules import JOB
 from tests.maintenance.test_group_sealer import make_overdue, tick
 from tests.messages import mentions
@@ -107,7 +107,7 @@ def test_cancelled_all_finished_group_fails_then_completes_after_redrive(gateway
 
 
 def test_maintenance_finishes_cancel_that_timed_out_before_sealing(gateway, other_gateway, monkeypatch):
-    monkeypatch.setattr(group_verbs, "_LOCK_TIMEOUT_MILLISECONDS", 50)
+    monkeypatch.setattr(group_actions, "_LOCK_TIMEOUT_MILLISECONDS", 50)
     group = open_group("payouts", at_deadline="seal")
     with other_gateway.transaction():
         other_gateway.connection.execute("select from pgbroker.run_group for key share")
@@ -132,7 +132,7 @@ def test_group_sealed_by_deadline_keeps_its_reason_when_completed(gateway):
 
 @pytest.mark.parametrize("sealer", ["producer", "producer in a transaction", "operator", "producer who dies"])
 def test_seal_racing_with_cancel_does_not_complete_group(gateway, other_gateway, monkeypatch, sealer):
-    monkeypatch.setattr(group_verbs, "_LOCK_TIMEOUT_MILLISECONDS", 50)
+    monkeypatch.setattr(group_actions, "_LOCK_TIMEOUT_MILLISECONDS", 50)
     group = open_group("payouts")
     finish(group.enqueue(JOB, {}))
     receipt = enqueue(JOB, {}, depends_on=group)
@@ -146,7 +146,7 @@ def test_seal_racing_with_cancel_does_not_complete_group(gateway, other_gateway,
     if sealer == "operator":
         seal_group("payouts", actor="bob")
     elif sealer == "producer who dies":
-        announce_seal(other_gateway, [group.id])
+        begin_seal(other_gateway, [group.id])
     else:
         with nullcontext() if sealer == "producer" else transaction.atomic():
             group.seal()
@@ -158,7 +158,7 @@ def test_seal_racing_with_cancel_does_not_complete_group(gateway, other_gateway,
 
 
 def test_cancel_finished_by_maintenance_fails_sealed_parent_and_is_audited(gateway, other_gateway, monkeypatch):
-    monkeypatch.setattr(group_verbs, "_LOCK_TIMEOUT_MILLISECONDS", 50)
+    monkeypatch.setattr(group_actions, "_LOCK_TIMEOUT_MILLISECONDS", 50)
     with run_group("payouts", completion="all_finished") as outer:
         inner = open_group("stream", parent=outer)
     with other_gateway.transaction():

@@ -6,7 +6,7 @@ import pytest
 
 from django_pgbroker import CyclicDependency, Dependency, SelfDependency, cancel_jobs, open_group
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.maintenance.deferred import DeferredResolver
+from django_pgbroker.maintenance.workflows import DeferredDependencyResolver
 from django_pgbroker.models import Job, JobDependency
 from operations.jobs import add
 from tests.messages import mentioning, mentions
@@ -93,7 +93,7 @@ def deferred_dependency(key):
 
 def resolve(gateway):
     with gateway.transaction():
-        return DeferredResolver().tick(gateway, 10).moved
+        return DeferredDependencyResolver().tick(gateway, 10).moved
 
 
 @pytest.mark.parametrize("way", ["itself", "direct", "through a group"])

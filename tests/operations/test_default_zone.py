@@ -3,7 +3,7 @@
 import pytest
 
 from django_pgbroker import InvalidSchedule, create_schedule, cron, sync_schedules
-from django_pgbroker.domain.schedules.schedule_spec import read_stored
+from django_pgbroker.domain.schedules.spec import read_stored
 from django_pgbroker.models import Schedule
 from tests.messages import mentioning
 

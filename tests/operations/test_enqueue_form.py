@@ -10,12 +10,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from django_pgbroker import InvalidArguments
-from django_pgbroker.operations.enqueue_form import (
-    OTHER_ARGUMENTS,
-    FieldKind,
-    list_fields,
-    read_arguments,
-)
+from django_pgbroker.operations.enqueue.argument_fields import OTHER_ARGUMENTS, FieldKind, list_fields, read_arguments
 from django_pgbroker.registry import JobType
 from tests.messages import mentioning
 
@@ -52,7 +47,7 @@ def test_field_kind_follows_annotation():
     kinds = {field.name: field.kind for field in list_fields(KNOWN)}
     assert kinds == {
         "title": FieldKind.TEXT,
-        "count": FieldKind.WHOLE,
+        "count": FieldKind.INTEGER,
         "price": FieldKind.NUMBER,
         "urgent": FieldKind.FLAG,
         "colour": FieldKind.CHOICE,

@@ -35,7 +35,7 @@ from django_pgbroker import (
 )
 from django_pgbroker.domain.options import EnqueueOptions, JobOptions
 from django_pgbroker.models import Job, JobDependency, JobPayload
-from django_pgbroker.operations.pipeline import insert
+from django_pgbroker.operations.enqueue import insert
 from django_pgbroker.signals import job_enqueued
 from operations.jobs import add, note, take_anything
 from tests.maintenance.waiting import wait_until

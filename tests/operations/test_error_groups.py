@@ -24,11 +24,11 @@ from django_pgbroker import (
     unmute_error,
 )
 from django_pgbroker.domain.failures.error_filter import EVERY_ERROR
-from django_pgbroker.domain.options import write_fingerprint
+from django_pgbroker.domain.validation import write_fingerprint
 from django_pgbroker.models import AuditEntry, ErrorGroup
-from django_pgbroker.operations.audit_log import AuditQuery, read_audit
 from django_pgbroker.operations.failures import error_groups
-from django_pgbroker.operations.listing import list_jobs
+from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
+from django_pgbroker.operations.queries.job_list import list_jobs
 from tests import factories
 from tests.messages import mentioning
 

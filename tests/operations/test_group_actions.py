@@ -16,8 +16,8 @@ from django_pgbroker.domain.errors import (
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, RunGroup, RunGroupDelta
 from django_pgbroker.operations.job_types import job
-from django_pgbroker.operations.workflows import group_members, group_verbs
-from django_pgbroker.operations.workflows.group_verbs import cancel_group, redrive_group, seal_group
+from django_pgbroker.operations.workflows import group_actions, group_members
+from django_pgbroker.operations.workflows.group_actions import cancel_group, redrive_group, seal_group
 from django_pgbroker.operations.workflows.run_groups import open_group
 from django_pgbroker.registry import registry
 from tests import factories
@@ -86,7 +86,7 @@ def test_cancel_and_redrive_include_nested_groups(group):
 
 
 def test_redrive_restores_only_failed_members_in_id_order(group, monkeypatch):
-    monkeypatch.setattr(group_members, "LOOKED_AT", 2)
+    monkeypatch.setattr(group_members, "SCANNED_MEMBERS", 2)
     monkeypatch.setattr(group_members, "BATCH", 1)
     dead = factories.ArchivedJobFactory(run_group=group, dead=True)
     factories.ArchivedJobFactory.create_batch(3, run_group=group)
@@ -173,7 +173,7 @@ def test_seal_waits_for_transaction_that_adds_members(broker_database):
 
 @pytest.mark.django_db(transaction=True)
 def test_cancel_times_out_on_locked_group_and_is_still_audited(broker_database, monkeypatch):
-    monkeypatch.setattr(group_verbs, "_LOCK_TIMEOUT_MILLISECONDS", 50)
+    monkeypatch.setattr(group_actions, "_LOCK_TIMEOUT_MILLISECONDS", 50)
     group = factories.RunGroupFactory(unsealed=True)
     refusals = []
 
@@ -224,7 +224,7 @@ def has_lock_waiter():
 
 
 def test_cancel_is_refused_if_there_are_too_many_nested_groups(group, monkeypatch):
-    monkeypatch.setattr(group_verbs, "MAX_NESTED", 2)
+    monkeypatch.setattr(group_actions, "MAX_NESTED", 2)
     factories.RunGroupFactory(parent=group)
 
     with pytest.raises(VerbRefused, match=mentioning(2)):

@@ -11,11 +11,10 @@ from django.utils import timezone
 from django_pgbroker.domain.errors import GroupNotFound, InvalidOption, JobNotFound
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import Callback, CompletionPolicy, GroupState, OnFailure
-from django_pgbroker.domain.workflows.edges import Standing
+from django_pgbroker.domain.workflows.graph import EdgeStatus
 from django_pgbroker.domain.workflows.group_filter import GroupFilter
 from django_pgbroker.models import RunGroup, RunGroupDelta
-from django_pgbroker.operations.workflows.dependency_graph import read_group_graph, read_job_graph
-from django_pgbroker.operations.workflows.dependency_overview import read_dependencies
+from django_pgbroker.operations.workflows.dependency_graph import read_dependencies, read_group_graph, read_job_graph
 from django_pgbroker.operations.workflows.group_overview import find_group, list_groups
 from tests import factories
 from tests.messages import mentioning, mentions, numbers_in
@@ -69,7 +68,7 @@ def test_each_completion_policy_has_a_distinct_description():
         (CompletionPolicy.ALL_FINISHED, None, set()),
     ]:
         factories.RunGroupFactory(completion_policy=policy, threshold=threshold, member_count=5)
-        descriptions.append(list_groups().rows[0].need)
+        descriptions.append(list_groups().rows[0].requirement)
         assert numbers <= set(numbers_in(descriptions[-1]))
     assert len(set(descriptions)) == len(descriptions)
 
@@ -87,7 +86,7 @@ def test_each_filter_field_selects_matching_groups():
     assert names_of(list_groups(GroupFilter(state="failed"))) == ["failed"]
     assert names_of(list_groups(GroupFilter(tenant="acme"))) == ["failed"]
     assert names_of(list_groups(GroupFilter(text="SEAL"))) == ["unsealed", "sealed"]
-    assert [each.marks for each in list_groups().rows] == [(), ("overdue",), ("unsealed",), ()]
+    assert [each.flags for each in list_groups().rows] == [(), ("overdue",), ("unsealed",), ()]
     with pytest.raises(InvalidOption, match="acme"):
         list_groups(GroupFilter(tenant="acne"))
     with pytest.raises(InvalidOption, match="failed"):
@@ -158,19 +157,19 @@ def test_each_edge_reports_its_status():
     now = timezone.now()
     parent = finished(dead=True)
     standings = {
-        Standing.WAITING: {},
-        Standing.SATISFIED: {"satisfied": True},
-        Standing.RELEASED: {"satisfied": True, "failed_at": now, "on_failure": OnFailure.RELEASE},
-        Standing.HELD: {"failed_at": now, "on_failure": OnFailure.HOLD},
-        Standing.FAILED: {"failed_at": now},
+        EdgeStatus.WAITING: {},
+        EdgeStatus.SATISFIED: {"satisfied": True},
+        EdgeStatus.RELEASED: {"satisfied": True, "failed_at": now, "on_failure": OnFailure.RELEASE},
+        EdgeStatus.HELD: {"failed_at": now, "on_failure": OnFailure.HOLD},
+        EdgeStatus.FAILED: {"failed_at": now},
     }
-    children = {standing: blocked() for standing in standings}
-    for standing, fields in standings.items():
-        wait_for(children[standing], depends_on_job_id=parent.pk, **fields)
+    children = {status: blocked() for status in standings}
+    for status, fields in standings.items():
+        wait_for(children[status], depends_on_job_id=parent.pk, **fields)
 
     found = read_dependencies(parent.pk).waited_for_by
 
-    assert {edge.standing: edge.job_id for edge in found} == {each: job.pk for each, job in children.items()}
+    assert {edge.status: edge.job_id for edge in found} == {each: job.pk for each, job in children.items()}
 
 
 def test_job_lists_its_dependencies_and_dependents():
@@ -229,7 +228,7 @@ def test_graph_is_bounded_and_counts_omitted_nodes():
     for parent, child in pairwise(jobs):
         wait_for(child, depends_on_job_id=parent.pk)
 
-    graph = read_group_graph(group.pk, most=10)
+    graph = read_group_graph(group.pk, max_nodes=10)
 
     assert len(graph.nodes) <= 10
     assert graph.left_out >= 20

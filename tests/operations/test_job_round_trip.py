@@ -11,16 +11,15 @@ from psycopg.rows import dict_row
 
 import django_pgbroker as broker
 from django_pgbroker import JobState
-from django_pgbroker.domain.own_headers import RETRY_HEADER, SCHEDULE_HEADER
+from django_pgbroker.domain.internal_headers import RETRY_HEADER, SCHEDULE_HEADER
 from django_pgbroker.domain.records import AttemptResult, ErrorRecord
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import Job, JobPayload, JobProgress, JobStep
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from django_pgbroker.store.complete import complete_job
-from django_pgbroker.store.expire import expire_jobs
+from django_pgbroker.store.atomic_jobs import JobTransaction, complete_job
+from django_pgbroker.store.claim import claim_one_job
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.job_transaction import JobTransaction
-from django_pgbroker.store.one_job import claim_one_job
+from django_pgbroker.store.waiting_jobs import expire_jobs
 from operations.jobs import note
 
 ARGUMENTS = {"text": "hello"}
@@ -177,7 +176,7 @@ def expired(gateway, job_id):
 
 def cancelled_as_a_dependent(gateway, job_id):
     gateway.connection.execute("update pgbroker.job set state = %s where id = %s", [int(JobState.BLOCKED), job_id])
-    gateway.execute("cancel_dependants", {"ids": [job_id], "culprits": [77], "reasons": ["job 77 is dead"]})
+    gateway.execute("cancel_dependents", {"ids": [job_id], "culprits": [77], "reasons": ["job 77 is dead"]})
     return {"state": JobState.CANCELLED, "reason": "job 77 is dead", "culprit_id": 77}
 
 

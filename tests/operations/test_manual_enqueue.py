@@ -1,4 +1,4 @@
-"""Manual enqueueing with ``enqueue_by_name()``: permissions, the recorded creator and the audit entry."""
+"""Manual enqueueing with ``enqueue_manually()``: permissions, the recorded creator and the audit entry."""
 
 import pytest
 from django.contrib.auth import get_user_model
@@ -6,12 +6,12 @@ from django.contrib.auth.models import Permission
 from django.db import transaction
 
 from django_pgbroker import InvalidArguments, InvalidOption, InvalidPayload, JobState, UnknownJobType, VerbRefused
+from django_pgbroker.domain.action_report import RefusalKind
 from django_pgbroker.domain.errors import NotPermitted
-from django_pgbroker.domain.verb_report import RefusalKind
 from django_pgbroker.models import AuditEntry, Job, JobPayload
-from django_pgbroker.operations.bulk_job import BULK_JOB_TYPE
-from django_pgbroker.operations.enqueue_by_hand import enqueue_by_name
-from django_pgbroker.operations.job_verbs import clone_job, edit_job
+from django_pgbroker.operations.actions.bulk_job import BULK_JOB_TYPE
+from django_pgbroker.operations.actions.jobs import clone_job, edit_job
+from django_pgbroker.operations.enqueue.manual import enqueue_manually
 from tests.factories import JobFactory, JobTypeFactory
 from tests.messages import mentioning
 
@@ -30,7 +30,7 @@ def allow(user, codename):
 def test_manual_enqueue_stores_options_creator_and_audit_entry(clerk):
     user = allow(clerk, "enqueue_job")
 
-    handle = enqueue_by_name(
+    handle = enqueue_manually(
         "tests.add", {"left": 1}, actor=user, reason="lost order", source="ui", priority=5, delay=60
     )
 
@@ -48,7 +48,7 @@ def test_manual_enqueue_stores_options_creator_and_audit_entry(clerk):
 def test_a_user_without_the_permission_enqueues_nothing(clerk):
     user = allow(clerk, "cancel_job")
     with pytest.raises(NotPermitted, match="enqueue_job"):
-        enqueue_by_name("tests.add", {"left": 1}, actor=user)
+        enqueue_manually("tests.add", {"left": 1}, actor=user)
     assert not Job.objects.exists()
     assert not AuditEntry.objects.exists()
 
@@ -61,9 +61,9 @@ def refuse_notes(user, verb, *, queue, tenant):
 def test_permission_hook_receives_default_queue_of_job_type(clerk, settings):
     settings.PGBROKER = {"PERMISSION_HOOK": f"{__name__}.refuse_notes", "PRIORITY_LEVELS": {"backfill": -50}}
     user = allow(clerk, "enqueue_job")
-    enqueue_by_name("tests.add", {"left": 1}, actor=user)
+    enqueue_manually("tests.add", {"left": 1}, actor=user)
     with pytest.raises(NotPermitted, match="'notes'"):
-        enqueue_by_name("tests.note", {"text": "x"}, actor=user)
+        enqueue_manually("tests.note", {"text": "x"}, actor=user)
     assert Job.objects.count() == 1
 
 
@@ -83,7 +83,7 @@ def test_permission_hook_receives_default_queue_of_job_type(clerk, settings):
 def test_invalid_input_is_rejected_and_nothing_is_stored(given, error):
     asked = {"job_type": "tests.add", "arguments": {"left": 1}, "actor": "ada"} | given
     with pytest.raises(error):
-        enqueue_by_name(asked.pop("job_type"), asked.pop("arguments"), **asked)
+        enqueue_manually(asked.pop("job_type"), asked.pop("arguments"), **asked)
     assert not Job.objects.exists()
     assert not AuditEntry.objects.exists()
 
@@ -91,7 +91,7 @@ def test_invalid_input_is_rejected_and_nothing_is_stored(given, error):
 @pytest.mark.django_db(transaction=True)
 def test_job_and_audit_entry_roll_back_with_callers_transaction(broker_database):
     with transaction.atomic():
-        enqueue_by_name("tests.add", {"left": 1}, actor="ada")
+        enqueue_manually("tests.add", {"left": 1}, actor="ada")
         transaction.set_rollback(True)
     assert not Job.objects.exists()
     assert not AuditEntry.objects.exists()
@@ -108,7 +108,7 @@ def test_internal_jobs_cannot_be_enqueued_edited_or_cloned(clerk):
         "actor": {"name": "root", "source": "code", "reason": None, "user": None},
     }  # fmt: skip
     with pytest.raises(InvalidOption, match=mentioning(BULK_JOB_TYPE)):
-        enqueue_by_name(BULK_JOB_TYPE, arguments, actor=user)
+        enqueue_manually(BULK_JOB_TYPE, arguments, actor=user)
     [refusal] = edit_job(own.pk, arguments, actor=user).refusals
     assert (refusal.job_id, refusal.kind) == (own.pk, RefusalKind.WRONG_STATE)
     for forge in (

@@ -5,8 +5,7 @@ import pytest
 from django_pgbroker import cancel_group, cancel_job, enqueue, redrive_group, run_group
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import GroupState
-from django_pgbroker.maintenance.group_folder import GroupFolder
-from django_pgbroker.maintenance.settler import Settler
+from django_pgbroker.maintenance.workflows import DependencyUpdater, GroupAggregator
 from django_pgbroker.models import ParentEnding, RunGroupDelta
 from tests.fixtures.schedules import JOB
 from tests.operations.dependency_helpers import finish
@@ -16,7 +15,7 @@ pytestmark = pytest.mark.usefixtures("schedules")
 
 def run_maintenance_until_idle(gateway):
     for _ in range(20):
-        for duty in (Settler(), GroupFolder()):
+        for duty in (DependencyUpdater(), GroupAggregator()):
             with gateway.transaction():
                 duty.tick(gateway, 100)
         if not (ParentEnding.objects.exists() or RunGroupDelta.objects.exists()):

@@ -4,12 +4,11 @@ from datetime import timedelta
 
 import pytest
 
-from django_pgbroker.domain.schedules.occurrence_note import name_occurrence
+from django_pgbroker.domain.schedules.occurrence_header import name_occurrence
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.maintenance.group_folder import GroupFolder
-from django_pgbroker.maintenance.settler import Settler
+from django_pgbroker.maintenance.workflows import DependencyUpdater, GroupAggregator
 from django_pgbroker.models import Job
-from django_pgbroker.operations.cancel import cancel_job
+from django_pgbroker.operations.actions.jobs_by_id import cancel_job
 from django_pgbroker.operations.handles import JobHandle
 from tests.fixtures.schedules import JOB, NOON
 from tests.operations.dependency_helpers import finish
@@ -119,7 +118,7 @@ def test_queue_behind_unblocks_next_occurrence_if_previous_is_cancelled(schedule
     schedules.tick()
     scenario.end()
     with gateway.transaction():
-        Settler().tick(gateway, 100)
+        DependencyUpdater().tick(gateway, 100)
     assert scenario.job("state", scenario.second.job_id) == 0
 
 
@@ -218,7 +217,9 @@ def test_each_occurrence_creates_its_own_run_group(schedules):
 
 @pytest.fixture
 def five_groups_per_tick(monkeypatch):
-    monkeypatch.setattr("django_pgbroker.operations.schedules.tick_work.MAX_TIED", 20)  # TEMPLATE has four jobs
+    monkeypatch.setattr(
+        "django_pgbroker.operations.schedules.tick_transaction.MAX_LINKED_JOBS", 20
+    )  # TEMPLATE has four jobs
 
 
 def test_backlog_of_run_groups_is_spread_over_several_ticks(schedules, five_groups_per_tick):
@@ -265,8 +266,8 @@ def test_queue_behind_waits_for_last_member_of_group_completed_early(schedules, 
     def complete(job_id):
         finish(JobHandle(job_id, "default"))
         with gateway.transaction():
-            GroupFolder().tick(gateway, 100)
-            Settler().tick(gateway, 100)
+            GroupAggregator().tick(gateway, 100)
+            DependencyUpdater().tick(gateway, 100)
 
     mirrors = {"jobs": {"quick": {"job": JOB}, "slow": {"job": JOB}}, "completion": "any"}
     scenario = OverlapScenario(schedules, "queue_behind", run_group=mirrors)

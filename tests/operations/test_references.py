@@ -13,7 +13,7 @@ from django_pgbroker import (
     run_group,
 )
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.maintenance.deferred import DeferredResolver
+from django_pgbroker.maintenance.workflows import DeferredDependencyResolver
 from django_pgbroker.models import Job, JobDependency, RunGroup
 from operations.jobs import add
 from tests.messages import mentioning
@@ -108,13 +108,13 @@ def test_deferred_reference_resolves_once_target_exists(kind, gateway):
         depends_on=[deferred_dependency(reference)], group=group if kind == "own member" else None
     ).enqueue(1)
     assert (waiter.status(), edges_of(waiter)[0].wanted["kind"]) == (JobState.BLOCKED, reference["kind"])
-    assert DeferredResolver().tick(gateway, 10).moved == 0
+    assert DeferredDependencyResolver().tick(gateway, 10).moved == 0
 
     if kind == "group":
         parent = open_group("later")
     else:
         parent = add.using(**({"key": "load"} if kind == "key" else {"name": "load", "group": group})).enqueue(2)
-    assert DeferredResolver().tick(gateway, 10).moved == 1
+    assert DeferredDependencyResolver().tick(gateway, 10).moved == 1
 
     [edge] = edges_of(waiter)
     assert (edge.wanted, edge.is_deferred, edge.satisfied) == (None, True, False)
@@ -132,7 +132,7 @@ def test_resolving_to_finished_job_queues_dependency_update(state, gateway):
     finish(load, state)
     before = finished_parents()
 
-    DeferredResolver().tick(gateway, 10)
+    DeferredDependencyResolver().tick(gateway, 10)
 
     assert edges_of(waiter)[0].depends_on_job_id == load.id
     assert finished_parents() == [*before, (load.id, None)]
@@ -142,7 +142,7 @@ def test_resolving_to_failed_group_queues_dependency_update(gateway):
     add.using(depends_on=[deferred_dependency({"kind": "group", "name": "daily"})]).enqueue(1)
     group = open_group("daily")
     RunGroup.objects.update(state=2)
-    DeferredResolver().tick(gateway, 10)
+    DeferredDependencyResolver().tick(gateway, 10)
     assert finished_parents() == [(None, group.id)]
 
 
@@ -163,7 +163,7 @@ def test_deferred_references_to_same_job_leave_one_unmet_edge(gateway):
     load = open_group("daily").enqueue("tests.add", {"left": 2}, name="load", key="load")
     assert unmet_of(waiter) == 2
 
-    assert DeferredResolver().tick(gateway, 10).moved == 2
+    assert DeferredDependencyResolver().tick(gateway, 10).moved == 2
     assert unmet_of(waiter) == 1
     assert sorted(edge.satisfied for edge in edges_of(waiter)) == [False, True]
     finish(load)
@@ -174,7 +174,7 @@ def test_resolver_cycles_through_all_references_in_batches(gateway):
     for number in range(5):
         add.using(depends_on=[deferred_dependency({"kind": "job", "key": f"k{number}"})]).enqueue(1)
     add.using(key="k4").enqueue(2)
-    duty = DeferredResolver()
+    duty = DeferredDependencyResolver()
     assert [duty.tick(gateway, 2).moved for _ in range(4)] == [0, 0, 1, 0]
     add.using(key="k0").enqueue(2)
     assert duty.tick(gateway, 2).moved == 1
@@ -186,13 +186,13 @@ def test_locked_parent_is_resolved_in_a_later_tick(gateway, other_gateway, rows)
     with other_gateway.transaction():
         other_gateway.connection.execute("select from pgbroker.job where id = %s for update", [load.id])
         with gateway.transaction():
-            assert DeferredResolver().tick(gateway, 10).moved == 0
+            assert DeferredDependencyResolver().tick(gateway, 10).moved == 0
     assert edges_of(waiter)[0].wanted is not None
-    assert DeferredResolver().tick(gateway, 10).moved == 1
+    assert DeferredDependencyResolver().tick(gateway, 10).moved == 1
 
 
 def test_resolver_skips_reference_past_its_deadline(gateway):
     add.using(depends_on=[deferred_dependency({"kind": "job", "key": "load"})]).enqueue(1)
     add.using(key="load").enqueue(2)
     JobDependency.objects.update(deadline_at="2020-01-01T00:00:00Z")
-    assert DeferredResolver().tick(gateway, 10).moved == 0
+    assert DeferredDependencyResolver().tick(gateway, 10).moved == 0

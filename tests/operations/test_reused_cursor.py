@@ -10,7 +10,7 @@ from django.db import DatabaseError, connections, transaction
 
 from django_pgbroker import BrokerDatabaseError
 from django_pgbroker.models import JobPayload
-from django_pgbroker.store.reused_cursor import ReusedCursor
+from django_pgbroker.store.gateway import ReusedCursor
 from operations.jobs import add
 
 

@@ -23,11 +23,11 @@ from django_pgbroker import (
     run_schedule_now,
     sync_schedules,
 )
-from django_pgbroker.domain.schedules.occurrence_note import name_occurrence
+from django_pgbroker.domain.schedules.occurrence_header import name_occurrence
 from django_pgbroker.domain.schedules.occurrence_states import OccurrenceState
 from django_pgbroker.models import AuditEntry, Schedule
-from django_pgbroker.operations.schedules import scheduling
-from django_pgbroker.operations.schedules.scheduling import make_due_occurrences
+from django_pgbroker.operations.schedules import scheduler
+from django_pgbroker.operations.schedules.scheduler import create_due_occurrences
 from tests.fixtures.schedules import JOB, NOON
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentioning
@@ -80,7 +80,7 @@ def in_background(rows) -> Callable[[Callable[[], Any]], BackgroundCall]:
 @pytest.fixture
 def due(schedules, rows, monkeypatch) -> int:
     """Create a schedule that is due at noon, with its queue and job type, and raise the tick's lock timeout."""
-    monkeypatch.setattr(scheduling, "PATIENCE_MILLISECONDS", 60_000)
+    monkeypatch.setattr(scheduler, "LOCK_TIMEOUT_MILLISECONDS", 60_000)
     schedules.set_clock(NOON)
     rows.queue("default")
     rows.job_type(JOB)
@@ -96,7 +96,7 @@ def paused_tick(other_gateway: Any, in_background: Any, schedule_id: int) -> Ite
             " select tenant_id, %s, 9 from pgbroker.schedule where id = %s",
             [name_occurrence(schedule_id, NOON), schedule_id],
         )
-        tick = in_background(lambda: make_due_occurrences("default", 100))
+        tick = in_background(lambda: create_due_occurrences("default", 100))
         tick.wait_until_blocked()
         yield tick
 
@@ -166,7 +166,7 @@ def test_delete_waits_for_tick_and_keeps_its_job(other_gateway, in_background, s
 def test_tick_skips_schedule_being_changed_and_does_not_catch_up(in_background, schedules, due, act, next_run_at):
     with transaction.atomic():
         act()
-        assert in_background(lambda: make_due_occurrences("default", 100)).result().made == 0
+        assert in_background(lambda: create_due_occurrences("default", 100)).result().made == 0
 
     assert schedules.tick().made == 0
     assert schedules.made(due) == []
@@ -183,7 +183,7 @@ def test_uncommitted_manual_run_delays_but_does_not_replace_due_occurrence(
     )
     with transaction.atomic():
         run_schedule_now("s", actor="ada")
-        assert in_background(lambda: make_due_occurrences("default", 100)).result().made == 0
+        assert in_background(lambda: create_due_occurrences("default", 100)).result().made == 0
 
     schedules.tick()
 

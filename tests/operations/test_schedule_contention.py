@@ -12,11 +12,11 @@ from types import SimpleNamespace
 import pytest
 from django.db import DatabaseError, connection
 
-from django_pgbroker.domain.schedules.occurrence_note import name_occurrence
-from django_pgbroker.domain.schedules.overlap import Overlap
-from django_pgbroker.operations.schedules import scheduling
-from django_pgbroker.operations.schedules.scheduling import PATIENCE_MILLISECONDS
-from django_pgbroker.store.errors import is_locked_out
+from django_pgbroker.domain.schedules.occurrence_header import name_occurrence
+from django_pgbroker.domain.schedules.spec import Overlap
+from django_pgbroker.operations.schedules import scheduler
+from django_pgbroker.operations.schedules.scheduler import LOCK_TIMEOUT_MILLISECONDS
+from django_pgbroker.store.errors import is_lock_timeout
 from tests.fixtures.schedules import JOB, NOON
 from tests.operations.test_overlaps import TEMPLATE
 
@@ -75,7 +75,7 @@ def tick_with_bounded_wait(schedules, **more):
         try:
             return execute(sql, params, many, context)
         except DatabaseError as error:
-            if is_locked_out(error):
+            if is_lock_timeout(error):
                 waits.append(limits[-1])
             raise
 
@@ -181,15 +181,15 @@ def test_tick_uses_long_lock_timeout_only_once(schedules, other_gateway):
         tick = schedules.tick()
 
     assert sorted(each.id for each in tick.failed) == held
-    assert limits[0] == PATIENCE_MILLISECONDS
-    assert max(limits[1:]) * 10 < PATIENCE_MILLISECONDS
+    assert limits[0] == LOCK_TIMEOUT_MILLISECONDS
+    assert max(limits[1:]) * 10 < LOCK_TIMEOUT_MILLISECONDS
 
 
 @pytest.mark.extended
 def test_healthy_schedules_eventually_run_despite_many_held_keys(schedules, other_gateway, monkeypatch):
     """The fake clock uses up a tick's time budget after twenty transactions."""
-    clock = itertools.count(step=scheduling.LOTS_SECONDS / 20)
-    monkeypatch.setattr(scheduling, "time", SimpleNamespace(monotonic=lambda: next(clock)))
+    clock = itertools.count(step=scheduler.BATCHES_SECONDS / 20)
+    monkeypatch.setattr(scheduler, "time", SimpleNamespace(monotonic=lambda: next(clock)))
     every = add(schedules, 60)
     held = every[::3]
 
@@ -225,7 +225,7 @@ def test_uncommitted_queue_name_delays_only_schedules_that_use_it(schedules, oth
 def test_schedules_that_need_a_new_queue_name_are_processed_last(schedules, monkeypatch):
     """Another transaction may be inserting the name. Here, the tick runs out of time before it reaches them."""
     new, known = add(schedules, 3, since=NOON - MINUTE / 2, queue="new"), add(schedules, 3)
-    monkeypatch.setattr(scheduling, "LOTS_SECONDS", -1)
+    monkeypatch.setattr(scheduler, "BATCHES_SECONDS", -1)
 
     tick = schedules.tick()
 

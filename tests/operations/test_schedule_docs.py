@@ -16,7 +16,7 @@ from django_pgbroker import (
     job,
 )
 from django_pgbroker.domain.schedules.occurrence_states import Cause
-from django_pgbroker.domain.schedules.overlap import Overlap
+from django_pgbroker.domain.schedules.spec import Overlap
 from django_pgbroker.models import Schedule, ScheduleRun
 from django_pgbroker.registry import registry
 from tests.fixtures.schedules import NOON

@@ -5,10 +5,10 @@ from datetime import timedelta
 
 import pytest
 
-from django_pgbroker.domain.schedules.schedule_filter import ScheduleFilter, ScheduleStanding
-from django_pgbroker.operations.schedules import schedule_health
-from django_pgbroker.operations.schedules.schedule_health import Punctuality, read_schedule_health
-from django_pgbroker.operations.schedules.schedule_overview import LATE_AFTER, list_schedules
+from django_pgbroker.domain.schedules.status import ScheduleFilter, ScheduleStatus
+from django_pgbroker.operations.schedules import health as schedule_health
+from django_pgbroker.operations.schedules.health import Punctuality, read_schedule_health
+from django_pgbroker.operations.schedules.overview import LATE_AFTER, list_schedules
 from tests.fixtures.schedules import NOON
 from tests.fixtures.statistics import analyse_broker_tables, reset_statistics
 
@@ -63,11 +63,11 @@ def test_without_schedules_all_figures_are_zero():
 
 def test_status_counts_match_schedule_list(one_of_each):
     health = read_schedule_health()
-    assert health.standings == dict.fromkeys([each.value for each in ScheduleStanding], 1)
+    assert health.standings == dict.fromkeys([each.value for each in ScheduleStatus], 1)
     assert health.count == 6
-    for standing in ScheduleStanding:
+    for standing in ScheduleStatus:
         [found] = list_schedules(ScheduleFilter(standing=standing)).rows
-        assert (found.schedule.name, found.standing) == (standing.value, standing)
+        assert (found.schedule.name, found.status) == (standing.value, standing)
 
 
 def test_late_seconds_covers_enabled_schedules_including_failing_ones(schedules, one_of_each):

@@ -13,18 +13,18 @@ from django_pgbroker import (
     disable_schedule,
     preview_schedule,
 )
-from django_pgbroker.domain.schedules.schedule_filter import ScheduleFilter, ScheduleStanding
+from django_pgbroker.domain.schedules.status import ScheduleFilter, ScheduleStatus
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Schedule, ScheduleRun
-from django_pgbroker.operations.schedules.schedule_history import MAX_IN_STRIP, list_runs, read_heat_strip
-from django_pgbroker.operations.schedules.schedule_overview import (
+from django_pgbroker.operations.schedules.history import MAX_HEATMAP_RUNS, list_runs, read_heatmap
+from django_pgbroker.operations.schedules.overview import (
     LATE_AFTER,
     ScheduleOverview,
-    describe_rows,
+    filter_by_status,
     find_schedule,
     list_schedules,
     list_upcoming,
-    narrow_to_standing,
+    with_overview_fields,
 )
 from tests import factories
 from tests.fixtures.schedules import JOB, NOON
@@ -49,7 +49,7 @@ def names(page):
 
 
 def overview(schedule_id) -> ScheduleOverview:
-    return ScheduleOverview(describe_rows(Schedule.objects.all()).get(pk=schedule_id))
+    return ScheduleOverview(with_overview_fields(Schedule.objects.all()).get(pk=schedule_id))
 
 
 def add_occurrence_row(schedule, at, state=0, **columns):
@@ -65,29 +65,29 @@ def missed(count, first, last):
 @pytest.fixture
 def one_of_each(schedules):
     """Create one schedule for each status, and return their IDs by status."""
-    made = {standing: schedules.add(standing.value, cron="0 * * * *") for standing in ScheduleStanding}
+    made = {standing: schedules.add(standing.value, cron="0 * * * *") for standing in ScheduleStatus}
     rows = Schedule.objects.filter
-    rows(pk=made[ScheduleStanding.REMOVED]).update(removed_at=NOON, owner="code", is_enabled=False, failures=1)
-    rows(pk=made[ScheduleStanding.DISABLED]).update(is_enabled=False, failures=1, next_run_at=NOON - DAY)
-    rows(pk=made[ScheduleStanding.FAILING]).update(failures=1, next_run_at=NOON - DAY)
-    rows(pk=made[ScheduleStanding.LATE]).update(next_run_at=NOON - LATE_AFTER - SECOND)
-    rows(pk=made[ScheduleStanding.ENDED]).update(next_run_at=None)
-    rows(pk=made[ScheduleStanding.ENABLED]).update(next_run_at=NOON - LATE_AFTER)
+    rows(pk=made[ScheduleStatus.REMOVED]).update(removed_at=NOON, owner="code", is_enabled=False, failures=1)
+    rows(pk=made[ScheduleStatus.DISABLED]).update(is_enabled=False, failures=1, next_run_at=NOON - DAY)
+    rows(pk=made[ScheduleStatus.FAILING]).update(failures=1, next_run_at=NOON - DAY)
+    rows(pk=made[ScheduleStatus.LATE]).update(next_run_at=NOON - LATE_AFTER - SECOND)
+    rows(pk=made[ScheduleStatus.ENDED]).update(next_run_at=None)
+    rows(pk=made[ScheduleStatus.ENABLED]).update(next_run_at=NOON - LATE_AFTER)
     return made
 
 
-@pytest.mark.parametrize("standing", ScheduleStanding)
+@pytest.mark.parametrize("standing", ScheduleStatus)
 def test_sql_and_python_agree_on_schedule_status(one_of_each, standing):
-    assert overview(one_of_each[standing]).standing is standing
-    assert [row.name for row in narrow_to_standing(Schedule.objects.all(), standing)] == [standing.value]
+    assert overview(one_of_each[standing]).status is standing
+    assert [row.name for row in filter_by_status(Schedule.objects.all(), standing)] == [standing.value]
     assert names(list_schedules(ScheduleFilter(standing=standing))) == [standing.value]
 
 
 def test_lateness_is_zero_for_disabled_and_ended_schedules(one_of_each):
-    assert overview(one_of_each[ScheduleStanding.LATE]).lateness == LATE_AFTER + SECOND
-    assert overview(one_of_each[ScheduleStanding.FAILING]).lateness == DAY
-    assert overview(one_of_each[ScheduleStanding.DISABLED]).lateness == timedelta(0)
-    assert overview(one_of_each[ScheduleStanding.ENDED]).lateness == timedelta(0)
+    assert overview(one_of_each[ScheduleStatus.LATE]).lateness == LATE_AFTER + SECOND
+    assert overview(one_of_each[ScheduleStatus.FAILING]).lateness == DAY
+    assert overview(one_of_each[ScheduleStatus.DISABLED]).lateness == timedelta(0)
+    assert overview(one_of_each[ScheduleStatus.ENDED]).lateness == timedelta(0)
 
 
 def test_list_filters_by_tenant_job_type_and_name_substring(schedules):
@@ -136,7 +136,7 @@ def test_schedule_with_invalid_definition_can_still_be_shown(schedules):
     detail = find_schedule("broken")
 
     assert (shown.target, shown.spec) == ("gone", None)
-    assert shown.words
+    assert shown.description
     assert (detail.preview, detail.runs) == (None, ())
 
 
@@ -248,7 +248,7 @@ def test_preview_of_invalid_definition_names_the_field(words):
 
 
 def strip_of(schedule, zone="UTC", days=91):
-    return read_heat_strip(schedule, zone, NOON, days=days)
+    return read_heatmap(schedule, zone, NOON, days=days)
 
 
 def by_day(strip):
@@ -260,7 +260,7 @@ def test_heat_strip_covers_thirteen_weeks_up_to_today(schedules):
 
     assert [strip.days[0].day, strip.days[-1].day, len(strip.days)] == [date(2026, 9, 1), date(2026, 11, 30), 91]
     assert {(day.worst, day.sentence.partition(": ")[2]) for day in strip.days} == {("none", "no occurrences")}
-    assert not strip.is_cut
+    assert not strip.is_truncated
 
 
 def test_heat_strip_groups_days_by_schedule_time_zone(schedules):
@@ -306,13 +306,13 @@ def fill(schedules, schedule, span, count, first=0):
 
 def test_heat_strip_is_truncated_at_a_day_boundary(schedules):
     schedule = schedules.add("s", cron="*/5 * * * *")
-    fill(schedules, schedule, 5 * MINUTE, MAX_IN_STRIP)
+    fill(schedules, schedule, 5 * MINUTE, MAX_HEATMAP_RUNS)
     whole = strip_of(schedule)
     fill(schedules, schedule, SECOND, 10, first=1)
 
     strip = strip_of(schedule)
 
-    assert (whole.is_cut, len(whole.days), strip.is_cut) == (False, 91, True)
+    assert (whole.is_truncated, len(whole.days), strip.is_truncated) == (False, 91, True)
     assert by_day(strip) == {day: count for day, count in by_day(whole).items() if day > min(by_day(whole))} | {
         date(2026, 11, 30): (145 + 9, 0, 0, 0)
     }
@@ -320,11 +320,11 @@ def test_heat_strip_is_truncated_at_a_day_boundary(schedules):
 
 def test_heat_strip_shows_part_of_a_day_that_exceeds_the_limit(schedules):
     schedule = schedules.add("s", every=1)
-    fill(schedules, schedule, SECOND, MAX_IN_STRIP + 7)
+    fill(schedules, schedule, SECOND, MAX_HEATMAP_RUNS + 7)
 
     strip = strip_of(schedule)
 
-    assert (strip.is_cut, by_day(strip)) == (True, {date(2026, 11, 30): (MAX_IN_STRIP, 0, 0, 0)})
+    assert (strip.is_truncated, by_day(strip)) == (True, {date(2026, 11, 30): (MAX_HEATMAP_RUNS, 0, 0, 0)})
 
 
 def test_heat_strip_takes_three_queries(schedules, django_assert_num_queries):

@@ -19,10 +19,10 @@ from django_pgbroker import (
     enable_schedule,
     run_schedule_now,
 )
-from django_pgbroker.domain.schedules.occurrence_note import name_occurrence
+from django_pgbroker.domain.schedules.occurrence_header import name_occurrence
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobDependency, Schedule, ScheduleRun
-from django_pgbroker.operations.schedules import schedule_runs
+from django_pgbroker.operations.schedules import manual_runs
 from tests.fixtures.schedules import JOB, NOON
 from tests.messages import mentioning, mentions
 
@@ -214,7 +214,7 @@ def test_backfill_over_job_limit_is_rejected_with_suggested_range():
 
 
 def test_existing_occurrences_do_not_count_against_backfill_limit(monkeypatch):
-    monkeypatch.setattr(schedule_runs, "MAX_BACKFILLED_JOBS", 2)
+    monkeypatch.setattr(manual_runs, "MAX_BACKFILLED_JOBS", 2)
     create_schedule("s", HOURLY, actor="olga")
     backfill_schedule("s", NOON - 4 * HOUR, NOON - 2 * HOUR, actor="olga")
 

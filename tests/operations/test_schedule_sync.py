@@ -19,10 +19,10 @@ from django_pgbroker import (
     once,
     sync_schedules,
 )
-from django_pgbroker.domain.schedules.declared_words import ScheduleWords
-from django_pgbroker.domain.schedules.schedule_spec import WORDS
+from django_pgbroker.domain.schedules.declared import ScheduleOptions
+from django_pgbroker.domain.schedules.spec import SCHEDULE_OPTIONS
 from django_pgbroker.models import AuditEntry, JobPayload, Schedule
-from django_pgbroker.operations.installation import prepare_database
+from django_pgbroker.operations.setup.installation import prepare_database
 from django_pgbroker.registry import registry
 from tests.fixtures.schedules import JOB, NOON
 from tests.messages import mentioning, mentions
@@ -297,7 +297,14 @@ def test_invalid_setting_error_names_the_schedule(declare_setting, setting, mess
 @pytest.mark.parametrize(("make", "own"), [(cron, {"expression"}), (every, {"interval"}), (once, {"at"})])
 def test_every_schedule_option_can_be_given_in_code(make, own):
     """The typed options must match the options accepted at runtime."""
-    assert set(ScheduleWords.__annotations__) == set(WORDS) - {"job", "run_group", "cron", "every", "at", "tz"}
+    assert set(ScheduleOptions.__annotations__) == set(SCHEDULE_OPTIONS) - {
+        "job",
+        "run_group",
+        "cron",
+        "every",
+        "at",
+        "tz",
+    }
     assert own | {"tz", "name", "tenant", "words"} == set(inspect.signature(make).parameters)
 
 

@@ -7,8 +7,8 @@ from django.db import transaction
 
 from django_pgbroker import create_schedule, sync_schedules
 from django_pgbroker.models import AuditEntry, Schedule
-from django_pgbroker.operations.installation import prepare_database
-from django_pgbroker.operations.schedules import schedule_sync
+from django_pgbroker.operations.schedules import sync
+from django_pgbroker.operations.setup.installation import prepare_database
 from django_pgbroker.store.errors import EnqueueConflict
 from tests.fixtures.schedules import JOB, NOON
 from tests.management.commands import run
@@ -22,7 +22,7 @@ AT_HALF = {**HOURLY, "cron": "30 * * * *"}
 def noon(schedules, monkeypatch):
     """Freeze the clock and shorten the sync's lock timeout."""
     schedules.set_clock(NOON)
-    monkeypatch.setattr(schedule_sync, "LOCK_TIMEOUT_MILLISECONDS", 300)
+    monkeypatch.setattr(sync, "LOCK_TIMEOUT_MILLISECONDS", 300)
 
 
 @pytest.fixture

@@ -9,10 +9,10 @@ from django.db import connection
 from django_pgbroker.domain.schedules.misfire import MAX_DUE
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.maintenance.scheduler import Scheduler
-from django_pgbroker.operations.schedules.scheduling import make_due_occurrences
-from django_pgbroker.operations.schedules.tick_work import MAX_TOGETHER
+from django_pgbroker.operations.schedules.scheduler import create_due_occurrences
+from django_pgbroker.operations.schedules.tick_transaction import MAX_PLAIN_OCCURRENCES
 from django_pgbroker.signals import job_enqueued
-from django_pgbroker.store.duty_lock import duty_key
+from django_pgbroker.store.maintenance import advisory_lock_key
 from tests.fixtures.schedules import JOB, NOON, begin_scheduler
 
 pytestmark = pytest.mark.slow
@@ -190,7 +190,7 @@ def test_skip_records_all_missed_occurrences_in_one_row(schedules, half_past_one
     assert schedules.state(schedule, "missed_count", "made_count", "last_run_at", "next_run_at") == (
         4, 0, None, NOON + 2 * HOUR,
     )  # fmt: skip
-    assert [(each.name, each.missed.count, each.is_made_up_for) for each in tick.missed] == [("s", 4, False)]
+    assert [(each.name, each.missed.count, each.is_caught_up) for each in tick.missed] == [("s", 4, False)]
 
 
 def test_run_once_creates_last_missed_occurrence_and_records_all(schedules, half_past_one):
@@ -199,7 +199,7 @@ def test_run_once_creates_last_missed_occurrence_and_records_all(schedules, half
     assert [summarize(run) for run in schedules.runs(schedule)] == [(13, MADE, MISFIRE, missed_details(10, 11, 12, 13))]
     assert schedules.of("job_payload", "headers #> '{pgbroker.schedule,missed,count}'", schedule) == [4]
     assert schedules.state(schedule, "missed_count", "made_count") == (4, 1)
-    assert [each.is_made_up_for for each in tick.missed] == [True]
+    assert [each.is_caught_up for each in tick.missed] == [True]
 
 
 def test_run_once_lets_on_time_occurrence_replace_missed_ones(schedules):
@@ -252,7 +252,7 @@ def test_decades_of_missed_occurrences_are_skipped_in_one_tick(schedules):
 
 
 def test_1000_due_schedules_take_one_tick_and_few_queries(schedules, django_assert_max_num_queries):
-    for number in range(MAX_TOGETHER):
+    for number in range(MAX_PLAIN_OCCURRENCES):
         schedules.add(f"s{number}", cron="* * * * *")
     schedules.tick()
     schedules.set_clock(NOON + MINUTE)
@@ -331,8 +331,8 @@ def test_scheduler_task_creates_all_due_occurrences_and_notifies_queue(schedules
 def test_tick_does_nothing_while_another_process_has_the_lock(schedules, other_gateway):
     schedule = schedules.add(cron="* * * * *")
     with other_gateway.transaction():
-        other_gateway.fetch("try_duty_lock", {"key": duty_key("scheduler")})
-        assert make_due_occurrences("default", 10) is None
+        other_gateway.fetch("try_task_lock", {"key": advisory_lock_key("scheduler")})
+        assert create_due_occurrences("default", 10) is None
         assert begin_scheduler(other_gateway).tick(other_gateway, 10).moved == 0
     assert schedules.tick().made == 1
     assert len(schedules.made(schedule)) == 1
@@ -364,7 +364,7 @@ def test_look_back_finds_schedule_committed_by_long_transaction(schedules, gatew
     schedules.rows.run("update pgbroker.schedule set wake_at = %s", NOON)
     assert scheduler.tick(gateway, 10).moved == 0
 
-    monkeypatch.setattr(scheduler, "_look_back_at", float("-inf"))
+    monkeypatch.setattr(scheduler, "_full_scan_at", float("-inf"))
     assert scheduler.tick(gateway, 10).moved == 2
     assert schedules.made(schedule) == [NOON, NOON + MINUTE]
 

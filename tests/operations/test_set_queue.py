@@ -12,9 +12,9 @@ from django_pgbroker import BrokerDatabaseError, InvalidOption, UnknownQueue
 from django_pgbroker.domain.errors import NotPermitted
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import AuditEntry, Job, Queue
-from django_pgbroker.operations import reordering
-from django_pgbroker.operations.queues import set_queue
-from django_pgbroker.runtime.new_names import declare_names
+from django_pgbroker.operations.actions import queues
+from django_pgbroker.operations.actions.queues import set_queue
+from django_pgbroker.runtime.names import declare_names
 from operations import jobs
 from tests.factories import JobFactory, QueueFactory
 from tests.messages import mentioning
@@ -42,7 +42,7 @@ def audited():
 
 
 def test_only_live_jobs_in_the_queue_are_reordered(queue, monkeypatch):
-    monkeypatch.setattr(reordering, "_BATCH", 3)
+    monkeypatch.setattr(queues, "_REORDER_BATCH", 3)
     live = [JobState.PENDING, JobState.SCHEDULED, JobState.BLOCKED, JobState.PARKED]
     moved = [JobFactory(queue=queue, state=state, priority=p).pk for state in live for p in (-5, 10)]
     running = JobFactory(queue=queue, state=JobState.RUNNING, lease_token=7, priority=10)
@@ -77,8 +77,8 @@ def first_pass_done(monkeypatch):
         event.set()
         return found
 
-    original = reordering._pass_over
-    monkeypatch.setattr(reordering, "_pass_over", pass_over)
+    original = queues._run_pass
+    monkeypatch.setattr(queues, "_run_pass", pass_over)
     return event
 
 
@@ -93,12 +93,12 @@ def test_setting_same_value_finishes_interrupted_reordering(queue, monkeypatch):
         batches.append(after)
         return original(gateway, name, after, batch)
 
-    original = reordering.reorder_jobs
-    monkeypatch.setattr(reordering, "_BATCH", 2)
-    monkeypatch.setattr(reordering, "reorder_jobs", die)
+    original = queues.reorder_jobs
+    monkeypatch.setattr(queues, "_REORDER_BATCH", 2)
+    monkeypatch.setattr(queues, "reorder_jobs", die)
     with pytest.raises(KeyboardInterrupt):
         set_queue("mail", ageing_seconds=10, actor="ada")
-    monkeypatch.setattr(reordering, "reorder_jobs", original)
+    monkeypatch.setattr(queues, "reorder_jobs", original)
     assert Queue.objects.get(name="mail").ageing_seconds == 10
     assert len(misordered_jobs()) == 2
 
@@ -122,7 +122,7 @@ def test_job_enqueued_before_change_and_committed_after_it_is_reordered(first_pa
 
 
 def test_wait_for_open_transaction_is_bounded(observer, second_alias, monkeypatch):
-    monkeypatch.setattr(reordering, "_PATIENCE_SECONDS", (0.0, 0.3))
+    monkeypatch.setattr(queues, "_PASS_WAIT_SECONDS", (0.0, 0.3))
     seen = JobFactory(queue=Queue.objects.get(name="mail"), priority=10)
     with transaction.atomic():
         jobs.add.using(queue="mail", priority=50).enqueue(1)

@@ -9,7 +9,7 @@ from django.db import transaction
 
 from django_pgbroker import InvalidOption, InvalidPayload, NotPermitted, PayloadTooLarge, asend_signal, send_signal
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.maintenance.signals import SignalSweeper
+from django_pgbroker.maintenance.workflows import SignalSweeper
 from django_pgbroker.models import AuditEntry, Signal
 from django_pgbroker.store.workflows.signals import find_signals_of_job
 from operations.jobs import add
@@ -117,7 +117,7 @@ def test_sweeper_unblocks_jobs_that_were_locked(gateway, other_gateway):
 
 
 def test_sweeper_skips_unsent_signals_and_cycles_through_all_names(gateway, rows, monkeypatch):
-    monkeypatch.setattr("django_pgbroker.maintenance.signals._NAMES", 2)
+    monkeypatch.setattr("django_pgbroker.maintenance.workflows._SIGNALS_PER_TICK", 2)
     jobs = [add.using(depends_on=approval(f"s{number}")).enqueue(number) for number in range(5)]
     rows.run("insert into pgbroker.signal (tenant_id, name) select id, 's3' from pgbroker.tenant")
     duty = SignalSweeper()

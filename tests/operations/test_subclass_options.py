@@ -9,7 +9,7 @@ from django.utils.safestring import SafeString
 
 import django_pgbroker as broker
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.plain import plain
+from django_pgbroker.domain.validation import plain
 from django_pgbroker.models import AuditEntry, Job, Schedule
 from django_pgbroker.registry import registry
 from django_pgbroker.testing import run_jobs

@@ -17,7 +17,7 @@ from django.urls import path
 from django_pgbroker import BrokerDatabaseError, EnqueueConflict, InvalidPayload, JobState, aenqueue, enqueue
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.options import JobOptions
-from django_pgbroker.operations.pipeline.prepare import decide
+from django_pgbroker.operations.enqueue.prepare import resolve_options
 from django_pgbroker.store.errors import BrokerUnavailable
 from django_pgbroker.store.gateway import CallerGateway
 from operations.jobs import add
@@ -47,7 +47,7 @@ urlpatterns = [path("fail", failing_view), path("work", working_view), path("asy
 
 def poisoned_job():
     """Return a job that bypasses validation and is rejected by the database."""
-    return decide(add, JobOptions(), get_settings()), '{"left": 1e400000}'
+    return resolve_options(add, JobOptions(), get_settings()), '{"left": 1e400000}'
 
 
 def test_job_is_visible_immediately_in_autocommit(observer):

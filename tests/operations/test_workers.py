@@ -7,14 +7,14 @@ from django.db import transaction
 from django_pgbroker import BrokerDatabaseError, InvalidName, InvalidOption
 from django_pgbroker.domain.errors import NotPermitted, WorkerNotFound
 from django_pgbroker.models import AuditEntry, Worker
-from django_pgbroker.operations.workers import (
+from django_pgbroker.operations.actions.workers import (
     drain_worker,
     pause_queue_on_worker,
     resize_worker,
     resume_queue_on_worker,
     stop_worker,
 )
-from django_pgbroker.store.workers import beat_worker
+from django_pgbroker.store.workers import record_heartbeat
 from tests.factories import WorkerFactory
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentioning
@@ -170,7 +170,7 @@ def test_uncommitted_command_does_not_block_heartbeat(other_gateway):
     worker = WorkerFactory(queues={"mail": 1})
 
     def beat():
-        return beat_worker(other_gateway, worker.pk, running_count=1, concurrency=10, wall_clock=0)
+        return record_heartbeat(other_gateway, worker.pk, running_count=1, concurrency=10, wall_clock=0)
 
     with transaction.atomic():
         drain_worker(worker.pk, actor="ada")

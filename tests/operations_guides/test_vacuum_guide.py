@@ -76,7 +76,7 @@ def test_workers_finish_the_rebuild_of_a_killed_process(deploy):
     zone, hour = ("UTC", now.hour) if now.minute < 30 else ("Asia/Kolkata", (now.hour + 6) % 24)
     site.configure(f"TIME_ZONE = {zone!r}; PGBROKER['REINDEX_HOUR'] = {hour}")
     with (site.folder / "orders/jobs.py").open("a") as jobs:
-        jobs.write("from django_pgbroker.maintenance.reindexer import Reindexer; Reindexer.interval_seconds = 10\n")
+        jobs.write("from django_pgbroker.maintenance.tables import Reindexer; Reindexer.interval_seconds = 10\n")
     before = size_of(site, "job_pkey")
     site.start_load()
     site.start_worker()

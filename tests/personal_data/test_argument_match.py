@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from django_pgbroker.domain.job_search import parse_search
 from django_pgbroker.domain.personal_data.match import Match
-from django_pgbroker.domain.personal_data.owners import Owners
-from django_pgbroker.domain.typed.encoding import encode
+from django_pgbroker.domain.personal_data.row_owners import Owners
+from django_pgbroker.domain.typed.serialization import encode
 from tests.personal_data.test_erasure import query
 
 ID = UUID("12345678-abcd-4567-89ab-123456789abc")

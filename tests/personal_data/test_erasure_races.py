@@ -13,13 +13,13 @@ from django.db import connection, transaction
 import django_pgbroker as broker
 from django_pgbroker import models
 from django_pgbroker.domain.personal_data.tables import TABLES
-from django_pgbroker.maintenance.error_groups import ErrorGrouper
+from django_pgbroker.maintenance.error_groups import ErrorAggregator
 from django_pgbroker.operations.personal_data import selection
 from django_pgbroker.operations.personal_data.erase import Erasure
-from django_pgbroker.runtime.new_names import declare_names
+from django_pgbroker.runtime.names import declare_names
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from django_pgbroker.store.duty_lock import try_duty_lock
 from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.maintenance import try_task_lock
 from django_pgbroker.store.personal_data import lookup
 from django_pgbroker.store.personal_data.rows import scan as scan_rows
 from django_pgbroker.testing import run_jobs
@@ -153,8 +153,8 @@ def test_an_error_that_is_being_copied_to_its_group_is_erased(shop, worker, othe
     claims = worker.claim()
     worker.acknowledge(claims, worker.execute(claims))
     with in_thread(lambda: erase(*BY_MATCH)) as begin, other_gateway.transaction():
-        assert try_duty_lock(other_gateway, ErrorGrouper.name)
-        assert ErrorGrouper().tick(other_gateway, 10).moved
+        assert try_task_lock(other_gateway, ErrorAggregator.name)
+        assert ErrorAggregator().tick(other_gateway, 10).moved
         wait_for_lock(rows, begin())
     assert shop.find(ADA) == []
 

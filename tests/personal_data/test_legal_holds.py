@@ -6,9 +6,8 @@ import pytest
 
 import django_pgbroker as broker
 from django_pgbroker import models
-from django_pgbroker.maintenance.retention import Retention
-from django_pgbroker.maintenance.workflow_pruner import WorkflowPruner
-from django_pgbroker.operations.doctor.history import examine_retention
+from django_pgbroker.maintenance.retention import PartitionPruner, WorkflowPruner
+from django_pgbroker.operations.doctor.partitions import check_retention
 from django_pgbroker.testing import run_jobs
 from tests.maintenance.test_retention import INSERT_ARCHIVED, INSERT_EXECUTION, make_past_partition  # noqa: F401
 from tests.management.commands import run
@@ -62,13 +61,13 @@ def test_retention_is_paused_until_hold_is_released(gateway, rows, make_past_par
     rows.run("update pgbroker.signal set sent_at = '2001-01-01'")
 
     def count_after_retention():
-        Retention().tick(gateway, 10)
+        PartitionPruner().tick(gateway, 10)
         WorkflowPruner().tick(gateway, 10)
         return [model.objects.count() for model in (models.Execution, models.ArchivedJob, models.Signal)]
 
     hold("default")
     assert count_after_retention() == [2, 1, 1]
     assert run("pgbroker_retention", "--json").json["held_tenants"] == ["default"]
-    assert "pgbroker_holds" in str(examine_retention(SimpleNamespace(gateway=gateway)))
+    assert "pgbroker_holds" in str(check_retention(SimpleNamespace(gateway=gateway)))
     hold("default", "release")
     assert count_after_retention() == [0, 0, 0]

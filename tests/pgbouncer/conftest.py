@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from django.db import connection, connections
 
-from django_pgbroker.runtime.announcer import close_announcer
+from django_pgbroker.runtime.notifier import close_notifier
 from tests.admin.conftest import operator
 from tests.maintenance.connections import rows
 from tests.pgbouncer.pgbouncer import PgBouncer
@@ -80,7 +80,7 @@ def routed_through(bouncer: PgBouncer) -> Iterator[None]:
     try:
         yield
     finally:
-        assert close_announcer(60)
+        assert close_notifier(60)
         connections["default"].close()
         given.clear()
         given.update(before)

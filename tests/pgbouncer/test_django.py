@@ -10,10 +10,10 @@ from django_pgbroker import Debounce, QuotaExceeded, RateLimit
 from django_pgbroker.domain.errors import JobNotFound
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Execution
-from django_pgbroker.operations.doctor.examination import examine
 from django_pgbroker.operations.doctor.finding import Level
-from django_pgbroker.runtime.announcer import announce, flush_announcements
+from django_pgbroker.operations.doctor.runner import run_checks
 from django_pgbroker.runtime.connections import open_connection
+from django_pgbroker.runtime.notifier import flush_notifications, notify_workers
 from tests.admin.pages import MODELS, list_url, make_row, url_of
 from tests.migrations.conftest import as_alias
 from tests.pgbouncer.conftest import POOLED, routed_through
@@ -52,8 +52,8 @@ def test_keys_and_quotas_leave_no_session_state(behind_pooler, declare, settings
 def test_notification_sent_through_pooler_reaches_direct_listener(behind_pooler):
     with as_alias(behind_pooler.direct) as direct, open_connection(direct, "ear") as listener:
         listener.execute("listen pgbroker_wake")
-        announce("default", "mail")
-        assert flush_announcements(10)
+        notify_workers("default", "mail")
+        assert flush_notifications(10)
         assert [notice.payload for notice in listener.notifies(timeout=60, stop_after=1)] == ["mail"]
     assert all(states == CLEAN for states in read_session_states(behind_pooler).values())
 
@@ -86,10 +86,10 @@ def test_maintenance_leaves_no_advisory_locks(behind_pooler, declare, rows):
 
 def test_doctor_runs_same_checks_as_on_direct_connection(bouncer, declare, settings):
     declare("tests.noop")(lambda: 1).enqueue()
-    directly = examine().findings
+    directly = run_checks().findings
     settings.PGBROKER = POOLED
     with routed_through(bouncer):
-        through = examine().findings
+        through = run_checks().findings
     unseen = {topic for topic, finding in directly.items() if finding.level is Level.UNSEEN}
     assert {topic for topic, finding in through.items() if finding.level is Level.UNSEEN} == unseen
     assert through["claim_plan"].level is directly["claim_plan"].level is Level.OK

@@ -10,8 +10,8 @@ import threading
 import psycopg
 import pytest
 
+from django_pgbroker.domain.attempt_results import AttemptResult
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.domain.verdicts import AttemptResult
 from django_pgbroker.models import ArchivedJob, Execution, Job
 from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.worker import recovery
@@ -99,12 +99,12 @@ def test_claims_of_late_commit_are_released_without_using_attempt(session, noop,
     session.reconnect()
     assert recover_commit(session, [claimed], [result]) == set(), "not yet"
     late.expect(session)
-    late.settle(session, [claimed])
+    late.check(session, [claimed])
     assert second.status() is JobState.PENDING
 
     unlock()
     wait_until(lambda: second.status() is JobState.RUNNING, "the poll cycle commits without its worker")
-    late.settle(session, [claimed])
+    late.check(session, [claimed])
     assert second.status() is JobState.PENDING
     assert Job.objects.get(pk=second.id).attempt == 0
 
@@ -120,12 +120,12 @@ def test_late_checks_are_limited_and_keep_in_flight_jobs(session, noop, monkeypa
     late = LateCommitRecovery()
     session.reconnect()
     late.expect(session)
-    late.settle(session, [claimed])
+    late.check(session, [claimed])
     assert held.status() is JobState.RUNNING
 
     stray = noop.enqueue()
     claim_one(session)
-    late.settle(session, [claimed])
+    late.check(session, [claimed])
     assert stray.status() is JobState.RUNNING, "it is left until its lease expires"
 
 
@@ -137,7 +137,7 @@ def test_direct_connection_needs_no_late_check(noop, broker_database, monkeypatc
         claim_one(direct)
         late = LateCommitRecovery()
         late.expect(direct)
-        late.settle(direct, [])
+        late.check(direct, [])
         assert stray.status() is JobState.RUNNING
     finally:
         direct.end("test")

@@ -13,8 +13,8 @@ from tests.store.statistics import BATCH, Size
 pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 
 HOT_PATH = [
-    "insert_job", "insert_jobs", "claim_jobs", "renew_leases", "acknowledge_jobs", "release_dependants",
-    "promote_jobs", "expire_jobs", "find_lapsed_jobs", "find_overdue_jobs", "find_recorded_claims", "find_job",
+    "insert_job", "insert_jobs", "claim_jobs", "renew_leases", "acknowledge_jobs", "release_dependents",
+    "promote_jobs", "expire_jobs", "find_expired_leases", "find_overdue_jobs", "find_recorded_claims", "find_job",
     "record_progress", "record_step", "find_steps", "lock_successes", "prefetch_jobs", "acknowledge_successes",
 ]  # fmt: skip
 

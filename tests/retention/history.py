@@ -8,7 +8,7 @@ from django_pgbroker import all_tenants
 from django_pgbroker.maintenance.retention import RETENTION_TASKS
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.models import ArchivedJob
-from django_pgbroker.operations.installation import prepare_database
+from django_pgbroker.operations.setup.installation import prepare_database
 from django_pgbroker.store.retention import find_detached_partitions
 from django_pgbroker.testing import freeze_clock, run_jobs
 

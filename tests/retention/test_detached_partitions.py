@@ -3,9 +3,9 @@
 import pytest
 from django.core.management import call_command
 
-from django_pgbroker.operations.doctor.finding import Subject
-from django_pgbroker.operations.doctor.history import examine_retention
-from django_pgbroker.operations.installation import prepare_database
+from django_pgbroker.operations.doctor.finding import CheckContext
+from django_pgbroker.operations.doctor.partitions import check_retention
+from django_pgbroker.operations.setup.installation import prepare_database
 from django_pgbroker.store.retention import find_detached_partitions
 from tests.management.commands import run
 from tests.personal_data.sample_data import ADA, BY_MATCH, erase
@@ -47,7 +47,7 @@ def test_commands_report_detached_tables_they_cannot_process(detach, shop, gatew
     for ran in (erase(*BY_MATCH), shop.export(*BY_MATCH)[0]):
         assert (ran.status, [each["object"] for each in ran.json["problems"]]) == (3, tables)
     assert run("pgbroker_reencrypt").status == 3
-    assert examine_retention(Subject("default", gateway)).figures["detached"] == tables
+    assert check_retention(CheckContext("default", gateway)).figures["detached"] == tables
 
 
 @pytest.mark.extended

@@ -4,8 +4,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
-from django_pgbroker.maintenance.retention import Retention
-from django_pgbroker.maintenance.retention_rules import RetentionRules
+from django_pgbroker.maintenance.retention import HistoryPruner, PartitionPruner
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from tests.maintenance.test_retention import PARENTS, make_past_partition
 from tests.management.commands import run
@@ -19,7 +18,7 @@ pytestmark = pytest.mark.drill
 PER_PARTITION = 100_000
 AGES = range(15, 110, 10)
 FIRST_ID = 10**9
-BATCH = RetentionRules.batch_size
+BATCH = HistoryPruner.batch_size
 
 #: Half of the jobs are in the queue "mail", and a tenth in "ledger".
 FILL = """
@@ -49,7 +48,7 @@ def purge(gateway):
     while True:
         with gateway.transaction():
             (before,) = gateway.connection.execute(ROWS_READ).fetchone()
-            if not RetentionRules().tick(gateway, BATCH).has_more:
+            if not HistoryPruner().tick(gateway, BATCH).has_more:
                 return reads
             reads.append(gateway.connection.execute(ROWS_READ).fetchone()[0] - before)
 
@@ -70,7 +69,7 @@ def test_purging_millions_of_rows(gateway, other_gateway, rows, make_past_partit
     # One partition is untouched, four lose "mail", three keep only "ledger", and two are dropped.
     expected = {"jobs": 330_000, "executions": 330_000, "results": 200_000, "errors": 2_000}
     assert {kind: forecast[kind]["after"]["rows"] for kind in expected} == expected
-    maintain(Retention)
+    maintain(PartitionPruner)
     finished = 0
     with ThreadPoolExecutor(1) as pool:
         purging = pool.submit(purge, gateway)

@@ -8,10 +8,10 @@ from django.db import connection, transaction
 import django_pgbroker as broker
 from django_pgbroker import models
 from django_pgbroker.conf import get_settings
-from django_pgbroker.maintenance.retention_rules import AuditPruner, RetentionRules, apply_rules_now
+from django_pgbroker.maintenance.retention import AuditPruner, HistoryPruner, apply_rules_now
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.personal_data.holds import place_hold
-from django_pgbroker.store.retention_rules import Pass, list_job_partitions, purge_batch
+from django_pgbroker.store.retention import Pass, list_job_partitions, purge_batch
 from tests.maintenance.connections import stopped_in_mid_statement
 from tests.maintenance.waiting import wait_until
 from tests.management.commands import run
@@ -58,7 +58,7 @@ def test_legal_hold_pauses_all_retention_rules(history, shop):
 
 
 @pytest.mark.parametrize(
-    "purge", [lambda: maintain(RetentionRules), lambda: maintain(AuditPruner), lambda: apply_rules_now("default")]
+    "purge", [lambda: maintain(HistoryPruner), lambda: maintain(AuditPruner), lambda: apply_rules_now("default")]
 )
 def test_a_purge_waits_for_a_hold_that_is_being_placed(dead, history, rows, purge, monkeypatch):
     monkeypatch.setattr("django_pgbroker.maintenance.runner._LOCK_TIMEOUT", "30s")
@@ -76,7 +76,7 @@ def test_a_purge_waits_for_a_hold_that_is_being_placed(dead, history, rows, purg
 def test_a_hold_is_only_confirmed_after_the_batch_in_progress(dead, gateway, rows):
     with ThreadPoolExecutor(1) as pool:
         with gateway.transaction():
-            RetentionRules().tick(gateway, 10)
+            HistoryPruner().tick(gateway, 10)
             placing = pool.submit(closing_connection, hold, "default")
             wait_until(lambda: placing.done() or rows.has_lock_waiter(), "the hold waits")
             assert not placing.done()
@@ -108,7 +108,7 @@ def test_a_redrive_that_commits_after_the_snapshot_keeps_its_job(dead, history, 
 def test_a_redrive_that_comes_second_finds_no_job(dead, gateway, rows):
     with ThreadPoolExecutor(1) as pool:
         with gateway.transaction():
-            RetentionRules().tick(gateway, 10)
+            HistoryPruner().tick(gateway, 10)
             redriving = pool.submit(closing_connection, broker.redrive_jobs, [dead], actor="ops")
             wait_until(rows.has_lock_waiter, "the redrive waits")
         assert redriving.result(60).changed == 0
@@ -117,6 +117,6 @@ def test_a_redrive_that_comes_second_finds_no_job(dead, gateway, rows):
 
 def test_the_command_and_a_worker_delete_a_job_once(dead, gateway):
     with gateway.transaction():
-        RetentionRules().tick(gateway, 10)
+        HistoryPruner().tick(gateway, 10)
         apply_rules_now("default")
     assert [each.died for each in models.ErrorDelta.objects.all()] == [-1]

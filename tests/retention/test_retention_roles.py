@@ -4,8 +4,8 @@ import psycopg
 import pytest
 
 import django_pgbroker as broker
-from django_pgbroker.operations.doctor.finding import Level, Subject
-from django_pgbroker.operations.doctor.history import examine_retention
+from django_pgbroker.operations.doctor.finding import CheckContext, Level
+from django_pgbroker.operations.doctor.partitions import check_retention
 from django_pgbroker.store.retention import find_detached_partitions
 from tests.management.commands import run
 from tests.personal_data.sample_data import ADA, hold
@@ -50,7 +50,7 @@ def test_audit_min_days_limits_what_a_worker_can_delete(history, roles, rows, mi
         assert ("audit_min_days" not in run("pgbroker_retention").error) == is_allowed
     assert (run_sql("table pgbroker.audit_entry") == []) == is_allowed
     with broker.all_tenants():
-        assert (examine_retention(Subject("default", rows.gateway)).level is Level.OK) == is_allowed
+        assert (check_retention(CheckContext("default", rows.gateway)).level is Level.OK) == is_allowed
 
 
 def test_sql_functions_keep_recent_and_held_history(history, roles, jobs, shop):

@@ -6,11 +6,10 @@ import pytest
 
 import django_pgbroker as broker
 from django_pgbroker import models
-from django_pgbroker.maintenance.error_groups import ErrorGrouper
-from django_pgbroker.maintenance.payload_files import PayloadFilePruner
-from django_pgbroker.maintenance.retention_rules import AuditPruner, RetentionRules
-from django_pgbroker.operations.doctor.finding import Level, Subject
-from django_pgbroker.operations.doctor.history import examine_retention
+from django_pgbroker.maintenance.error_groups import ErrorAggregator
+from django_pgbroker.maintenance.retention import AuditPruner, HistoryPruner, PayloadFilePruner
+from django_pgbroker.operations.doctor.finding import CheckContext, Level
+from django_pgbroker.operations.doctor.partitions import check_retention
 from django_pgbroker.testing import run_jobs
 from tests.management.commands import run
 from tests.personal_data.sample_data import ADA, LARGE
@@ -71,7 +70,7 @@ def test_dead_letters_are_only_deleted_by_a_rule_that_names_them(history, shop):
     history.configure(rules=[{"tenant": "bank", "outcome": "dead", "days": None}, {"outcome": "dead", "days": 3}])
     young = shop.die.enqueue(email=ADA).id
     assert history.kept_after(1) == {bank, young}
-    maintain(ErrorGrouper)
+    maintain(ErrorAggregator)
     assert models.ErrorGroup.objects.get().dead_count == 2
 
 
@@ -81,7 +80,7 @@ def test_without_the_setting_no_row_is_changed(history, shop):
     before = shop.dump()
     assert run("pgbroker_retention").status == 0
     history.clock.advance(days=5000)
-    maintain(RetentionRules, AuditPruner)
+    maintain(HistoryPruner, AuditPruner)
     assert shop.dump() == before
 
 
@@ -186,7 +185,7 @@ def test_pass_resumes_across_processes_and_skips_finished_partitions(history, sh
     def batches():
         sizes = []
         with gateway.transaction():
-            while (swept := RetentionRules().tick(gateway, 2)).has_more:
+            while (swept := HistoryPruner().tick(gateway, 2)).has_more:
                 sizes.append(swept.moved)
         return sizes
 
@@ -235,5 +234,5 @@ def test_the_dry_run_predicts_the_report(history, shop, flaky):
 
 def test_the_doctor_reports_a_misspelled_name(history, gateway):
     history.configure(rules=[{"tenant": ["default", "bnak"], "days": 365}])
-    finding = examine_retention(Subject("default", gateway))
+    finding = check_retention(CheckContext("default", gateway))
     assert (finding.level, "bnak" in finding.summary, "default" in finding.summary) == (Level.WARNING, True, False)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from django_pgbroker.maintenance.duties import DUTIES
+from django_pgbroker.maintenance.registry import ALL_TASKS
 from tests.personal_data.sample_data import ADA
 from tests.retention.history import maintain
 
@@ -59,7 +59,7 @@ def test_every_table_has_one_rule(rows):
         " where relnamespace = 'pgbroker'::regnamespace and relkind in ('r', 'p', 'm') and not relispartition"
     )
     assert sorted(tables) == sorted([*PRUNED_BY, *DELETED_WITH_JOB, *BOUNDED_BY])
-    assert set(PRUNED_BY.values()) <= {task.name for task in DUTIES}
+    assert set(PRUNED_BY.values()) <= {task.name for task in ALL_TASKS}
 
 
 def test_only_bounded_tables_have_rows_long_after_the_last_job(history, shop, rows):
@@ -71,6 +71,6 @@ def test_only_bounded_tables_have_rows_long_after_the_last_job(history, shop, ro
     rows.run("update pgbroker.error_group set note = null, muted_at = null")
     for _ in range(6):
         history.age(100)
-        maintain(*(task for task in DUTIES if task.name in PRUNED_BY.values()))
+        maintain(*(task for task in ALL_TASKS if task.name in PRUNED_BY.values()))
     left = [table for table, _ in shop.dump() if table in {*PRUNED_BY, *DELETED_WITH_JOB}]
     assert left == ["retention_pass"]  # The row for the partition of dead letters.

@@ -17,9 +17,9 @@ import pytest
 from django.db import connection
 
 from django_pgbroker.domain.dbroles.declaration import RUNTIME_ROLES
-from django_pgbroker.operations.database_roles import apply_roles
-from django_pgbroker.operations.installation import prepare_database
-from django_pgbroker.runtime.announcer import close_announcer
+from django_pgbroker.operations.setup.database_roles import apply_roles
+from django_pgbroker.operations.setup.installation import prepare_database
+from django_pgbroker.runtime.notifier import close_notifier
 
 ROLES = ("owner", *RUNTIME_ROLES)
 
@@ -81,7 +81,7 @@ class Roles:
             self.create_login(role, f"in role {self.prefix}_{role}")
 
     def drop(self):
-        assert close_announcer(60)
+        assert close_notifier(60)
         names = ", ".join(
             name for (name,) in run_sql("select rolname from pg_roles where rolname ^@ %s", [self.prefix])
         )

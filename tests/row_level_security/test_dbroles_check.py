@@ -11,7 +11,7 @@ from django.db import connection, transaction
 
 from django_pgbroker.domain.dbroles import comparison
 from django_pgbroker.domain.schema_locks import MIGRATE_LOCK
-from django_pgbroker.operations.database_roles import apply_roles
+from django_pgbroker.operations.setup.database_roles import apply_roles
 from tests.maintenance.waiting import wait_until
 from tests.row_level_security.roles import run_sql
 

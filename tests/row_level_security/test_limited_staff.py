@@ -11,7 +11,7 @@ from django.test import Client
 
 import django_pgbroker as broker
 from django_pgbroker import ConfigurationError, JobFilter, NotPermitted, all_tenants, models, tenant
-from django_pgbroker.admin.submissions import TOKEN
+from django_pgbroker.admin.actions.buttons import TOKEN
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.testing import run_jobs
 from tests.admin.pages import detail_url, list_url

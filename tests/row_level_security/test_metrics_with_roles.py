@@ -3,7 +3,7 @@
 import pytest
 
 from django_pgbroker import enqueue, job, tenant
-from django_pgbroker.maintenance.stat_summarizer import StatSummarizer
+from django_pgbroker.maintenance.statistics import StatSummarizer
 from django_pgbroker.runtime.connections import open_gateway
 from tests.metrics.scraping import scrape
 

@@ -12,15 +12,15 @@ from django.utils import timezone
 
 import django_pgbroker as broker
 from django_pgbroker import JobState, all_tenants, tenant
-from django_pgbroker.maintenance.duties import DUTIES
-from django_pgbroker.maintenance.expirer import Expirer
-from django_pgbroker.maintenance.payload_files import PayloadFilePruner
+from django_pgbroker.maintenance.registry import ALL_TASKS
+from django_pgbroker.maintenance.retention import PayloadFilePruner
 from django_pgbroker.maintenance.runner import MaintenanceRunner
-from django_pgbroker.maintenance.work_check import WorkCheck
+from django_pgbroker.maintenance.timing import WorkCheck
+from django_pgbroker.maintenance.waiting_jobs import Expirer
 from django_pgbroker.migrations._schema_change import SchemaChange
 from django_pgbroker.models import AuditEntry, Job
-from django_pgbroker.operations.doctor.examination import examine
-from django_pgbroker.operations.installation import has_stored_work, prepare_database
+from django_pgbroker.operations.doctor.runner import run_checks
+from django_pgbroker.operations.setup.installation import has_stored_work, prepare_database
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.gateway import Gateway
@@ -57,7 +57,7 @@ def echo(roles, declare, settings, tmp_path):
 
 
 def run_maintenance():
-    assert len(MaintenanceRunner("default", DUTIES, threading.Event(), label="test").run_once()) == len(DUTIES)
+    assert len(MaintenanceRunner("default", ALL_TASKS, threading.Event(), label="test").run_once()) == len(ALL_TASKS)
 
 
 def test_a_deferred_trigger_of_an_atomic_job_sees_only_its_tenant(roles, declare, run_until_empty):
@@ -320,14 +320,14 @@ def test_jobs_hidden_by_policy_are_not_treated_as_deleted(roles, echo, settings,
 @pytest.mark.parametrize("role", ["worker", "operator", "reader"])
 def test_the_doctor_and_the_status_work(roles, role):
     with roles.login(role), all_tenants():
-        findings = examine().findings
+        findings = run_checks().findings
         call_command("pgbroker_status")
     assert findings["isolation"].level == "ok"
     assert not {topic: each.summary for topic, each in findings.items() if "denied" in each.summary}
 
 
 def test_the_doctor_reports_a_login_that_bypasses_the_policies(roles):
-    assert examine().findings["isolation"].level == "alarm"
+    assert run_checks().findings["isolation"].level == "alarm"
 
 
 def test_the_check_for_maintenance_work_sees_every_tenant(roles, echo):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from django_pgbroker.runtime.backoff_timer import BackoffTimer
+from django_pgbroker.runtime.clocks import BackoffTimer
 
 
 def test_delay_doubles_up_to_cap_with_at_most_half_jitter():

@@ -8,9 +8,9 @@ import pytest
 from django.db import OperationalError, connection, transaction
 
 from django_pgbroker import EnqueueConflict, enqueue, job
-from django_pgbroker.runtime import new_names
+from django_pgbroker.runtime import names as new_names
 from django_pgbroker.runtime.connections import open_connection
-from django_pgbroker.runtime.new_names import declare_names
+from django_pgbroker.runtime.names import declare_names
 from django_pgbroker.store.errors import BrokerUnavailable
 from tests.messages import mentioning
 

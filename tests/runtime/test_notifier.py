@@ -12,16 +12,16 @@ from django.core import mail
 from django.db import connection, transaction
 
 from django_pgbroker import enqueue, job, pause_queue, resume_queue
-from django_pgbroker.runtime.announcer import (
-    IDLE_SECONDS_IN_TESTS,
-    WINDOW_SECONDS,
-    announce,
-    announce_on_commit,
-    close_announcer,
-    flush_announcements,
-)
 from django_pgbroker.runtime.connections import open_connection
 from django_pgbroker.runtime.listener import CHANNEL
+from django_pgbroker.runtime.notifier import (
+    IDLE_SECONDS_IN_TESTS,
+    WINDOW_SECONDS,
+    close_notifier,
+    flush_notifications,
+    notify_on_commit,
+    notify_workers,
+)
 from tests.maintenance.waiting import wait_until
 
 
@@ -49,7 +49,7 @@ class WakeListener:
 
     def receive_all(self):
         """Flush this process's pending notifications and return all queue names received so far."""
-        assert flush_announcements(60)
+        assert flush_notifications(60)
         # psycopg 3.2.2 drops notifications that arrive while the listening connection runs a statement.
         with open_connection("default", "end marker") as other:
             other.execute("select pg_notify(%s, 'end')", [CHANNEL])
@@ -64,7 +64,7 @@ class WakeListener:
 @pytest.fixture
 def listener(broker_database):
     # An earlier test may have left notifications for a removed alias, which would fail the whole batch.
-    assert close_announcer(60)
+    assert close_notifier(60)
     connection.ensure_connection()
     with open_connection("default", "test listener") as own:
         yield WakeListener(own)
@@ -113,13 +113,11 @@ def test_no_notify_is_sent_on_the_callers_connection(listener):
 def test_burst_is_coalesced_into_first_and_last_notification(listener, monkeypatch):
     now = time.monotonic()
     with monkeypatch.context() as patch:
-        patch.setattr(
-            "django_pgbroker.runtime.announcer.time", SimpleNamespace(monotonic=lambda: now, sleep=time.sleep)
-        )
-        announce("default", "default")
+        patch.setattr("django_pgbroker.runtime.notifier.time", SimpleNamespace(monotonic=lambda: now, sleep=time.sleep))
+        notify_workers("default", "default")
         assert listener.receive() == "default"
         for _ in range(500):
-            announce("default", "default")
+            notify_workers("default", "default")
         assert listener.receive(2 * WINDOW_SECONDS) is None
 
     assert listener.receive_all() == ["default"]
@@ -127,7 +125,7 @@ def test_burst_is_coalesced_into_first_and_last_notification(listener, monkeypat
 
 def test_each_queue_gets_its_own_notification(listener):
     for queue in ("a", "b", "a", "c"):
-        announce("default", queue)
+        notify_workers("default", queue)
 
     assert set(listener.receive_all()) == {"a", "b", "c"}
 
@@ -171,7 +169,7 @@ def test_resuming_queue_sends_notification(listener):
 
 
 def test_idle_connection_is_closed_in_tests(listener):
-    announce("default", "default")
+    notify_workers("default", "default")
     assert listener.receive() == "default"
 
     wait_until(lambda: listener.own.execute(f"select count(*) {ANNOUNCERS}").fetchone() == (0,), "it is closed")
@@ -179,42 +177,42 @@ def test_idle_connection_is_closed_in_tests(listener):
 
 def test_idle_connection_stays_open_outside_tests(listener, monkeypatch):
     monkeypatch.delattr(mail, "outbox")
-    announce("default", "default")
+    notify_workers("default", "default")
     assert listener.receive() == "default"
     [first] = listener.own.execute(f"select pid {ANNOUNCERS}").fetchall()
     time.sleep(2 * IDLE_SECONDS_IN_TESTS)  # long enough for an idle timeout to have closed the connection
 
-    announce("default", "default")
+    notify_workers("default", "default")
     assert listener.receive() == "default"
     assert listener.own.execute(f"select pid {ANNOUNCERS}").fetchall() == [first]
 
-    assert close_announcer(60)
+    assert close_notifier(60)
     # The backend exits shortly after its connection closes.
     wait_until(lambda: listener.own.execute(f"select count(*) {ANNOUNCERS}").fetchone() == (0,), "it is closed")
 
 
 def test_notifier_restarts_after_close(listener):
     for _ in range(2):
-        announce("default", "default")
+        notify_workers("default", "default")
         assert listener.receive() == "default"
-        assert close_announcer(60)
+        assert close_notifier(60)
 
 
 def test_notification_is_delivered_after_connection_is_killed(listener):
-    announce("default", "first")
+    notify_workers("default", "first")
     assert listener.receive() == "first"
-    assert flush_announcements(60)
+    assert flush_notifications(60)
     listener.own.execute(
         "select pg_terminate_backend(pid, 60000) from pg_stat_activity where application_name = 'pgbroker announcer'"
     )
 
-    announce("default", "second")
+    notify_workers("default", "second")
 
     assert listener.receive() == "second"
 
 
 def test_unknown_alias_does_not_affect_caller(listener):
-    announce("no such alias", "default")
+    notify_workers("no such alias", "default")
     work.enqueue()
 
     assert listener.receive() == "default"
@@ -226,26 +224,26 @@ def test_failing_robust_on_commit_hook_does_not_prevent_notification(listener):
 
     with transaction.atomic():
         transaction.on_commit(fail, robust=True)
-        announce_on_commit("default", "default")
+        notify_on_commit("default", "default")
 
     assert listener.receive() == "default"
 
 
 @pytest.mark.filterwarnings("ignore:.*fork.. may lead to deadlocks:DeprecationWarning")
 def test_forked_child_notifies_without_breaking_parent_connection(listener):
-    announce("default", "parent")
+    notify_workers("default", "parent")
     assert listener.receive() == "parent"
 
     child = os.fork()
     if child == 0:
         try:
-            announce("default", "child")
-            os._exit(0 if flush_announcements(60) else 1)
+            notify_workers("default", "child")
+            os._exit(0 if flush_notifications(60) else 1)
         finally:
             os._exit(2)
     assert os.waitpid(child, 0)[1] == 0
     assert listener.receive() == "child"
-    announce("default", "parent")
+    notify_workers("default", "parent")
     assert listener.receive() == "parent"
 
 
@@ -253,10 +251,10 @@ SHORT_PROCESS = """
 import django
 django.setup()
 from django.db import connections
-from django_pgbroker.runtime.announcer import announce
+from django_pgbroker.runtime.notifier import notify_workers
 import os
 connections["default"].settings_dict.update(NAME=os.environ["TEST_NAME"])
-announce("default", "short")
+notify_workers("default", "short")
 """
 
 

@@ -10,8 +10,8 @@ from django.db import connection, transaction
 
 from django_pgbroker import JobNotFound, create_schedule, edit_job, tenant
 from django_pgbroker.models import AuditEntry
-from django_pgbroker.operations import reencrypt
-from django_pgbroker.operations.reveal import reveal_job
+from django_pgbroker.operations.actions import reencrypt
+from django_pgbroker.operations.actions.reveal import reveal_job
 from tests.maintenance.waiting import wait_until
 from tests.row_level_security.roles import applied_roles, roles, run_sql
 from tests.sensitive_arguments.keys import CARD, MARKER, NEW, OLD

@@ -12,8 +12,8 @@ from django.core.checks import run_checks
 
 from django_pgbroker import Concurrency, ConfigurationError, Debounce, InvalidArguments, RateLimit, Unique
 from django_pgbroker.conf import get_settings, read_settings
+from django_pgbroker.domain.attempt_results import record_error
 from django_pgbroker.domain.redaction import redact
-from django_pgbroker.domain.verdicts import record_error
 from django_pgbroker.runtime.redaction import redacting, remember_secrets
 from tests.sensitive_arguments.keys import CARD, MARKER, OLD
 

@@ -28,8 +28,8 @@ from django_pgbroker import (
     sync_schedules,
 )
 from django_pgbroker.models import ArchivedJob, AuditEntry, JobPayload, Schedule
-from django_pgbroker.operations.check_jobs import check_stored
-from django_pgbroker.operations.enqueue_by_hand import enqueue_by_name
+from django_pgbroker.operations.enqueue.manual import enqueue_manually
+from django_pgbroker.operations.setup.deploy_check import check_stored
 from django_pgbroker.testing import assert_enqueued, assert_not_enqueued, run_jobs
 from tests.sensitive_arguments.keys import CARD, MARKER, OLD
 from tests.sensitive_arguments.leaks import command, find_leaks
@@ -114,9 +114,9 @@ def test_validation_errors(declare):
         lambda: charge.enqueue({CARD: object()}),
         lambda: charge.enqueue_many({"card": CARD}),
         lambda: enqueue(charge, [CARD]),
-        lambda: enqueue_by_name(charge.name, stored, actor="ops"),
-        lambda: enqueue_by_name(charge.name, {"card": "[redacted]"}, actor="ops"),
-        lambda: enqueue_by_name(charge.name, {"pgbroker.encrypted": {"card": CARD}}, actor="ops"),
+        lambda: enqueue_manually(charge.name, stored, actor="ops"),
+        lambda: enqueue_manually(charge.name, {"card": "[redacted]"}, actor="ops"),
+        lambda: enqueue_manually(charge.name, {"pgbroker.encrypted": {"card": CARD}}, actor="ops"),
     ):
         with pytest.raises(PgbrokerError) as caught:
             call()

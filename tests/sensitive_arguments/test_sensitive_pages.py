@@ -7,7 +7,7 @@ from django.contrib.auth.models import Permission, User
 from django.core.management import CommandError
 
 from django_pgbroker import create_schedule, edit_job, run_schedule_now
-from django_pgbroker.admin.confirmation import CONFIRMED
+from django_pgbroker.admin.actions.confirmation import CONFIRMED
 from django_pgbroker.models import AuditEntry, Job
 from django_pgbroker.testing import run_jobs
 from tests.sensitive_arguments.keys import CARD, MARKER, NEW

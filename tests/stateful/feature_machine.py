@@ -20,12 +20,12 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
 import django_pgbroker as broker
 from django_pgbroker import DuplicateJob, IdempotencyKeyReused, InvalidOption, JobState
-from django_pgbroker.maintenance.job_key_pruner import JobKeyPruner
+from django_pgbroker.maintenance.limits import JobKeyPruner
 from django_pgbroker.models import ArchivedJob, Job, JobKey
-from django_pgbroker.operations.installation import prepare_database
-from django_pgbroker.runtime.new_names import declare_names
+from django_pgbroker.operations.setup.installation import prepare_database
+from django_pgbroker.runtime.names import declare_names
 from django_pgbroker.runtime.payloads import load_arguments
-from django_pgbroker.store.reclaim import reclaim_jobs
+from django_pgbroker.store.leases import reclaim_jobs
 from django_pgbroker.testing.maintenance import promote_due_jobs, run_maintenance
 from django_pgbroker.testing.worker import InlineWorker
 from django_pgbroker.worker.handlers.changed_code import NotStarted

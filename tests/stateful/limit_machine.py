@@ -16,9 +16,9 @@ from django_pgbroker import Concurrency, RateLimit, Unique
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance.limits import LimitKeyPruner, LimitSweeper
 from django_pgbroker.operations.job_types import Producer
-from django_pgbroker.operations.limits.changes import reset_limit, set_limit
+from django_pgbroker.operations.limits.actions import reset_limit, set_limit
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.declared_limits import sync_limits
+from django_pgbroker.runtime.declarations import sync_limits
 from django_pgbroker.worker.cycle import PollResult
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from tests.stateful.database import JOB_TYPES, QUEUES, HistoryDatabase, Snapshot

@@ -6,32 +6,30 @@ from typing import Any, NamedTuple
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
-from django_pgbroker.domain.failures.backoff import Constant
-from django_pgbroker.domain.job_spec import JobSpec
-from django_pgbroker.domain.options import Instant
-from django_pgbroker.domain.records import AttemptResult, ClaimedJob
-from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.domain.verb_report import VerbReport
-from django_pgbroker.domain.verdicts import (
-    LOST_WAITING,
+from django_pgbroker.domain.action_report import VerbReport
+from django_pgbroker.domain.attempt_results import (
+    LOST_BEFORE_START,
     LOST_WITH_OTHERS,
     WORKER_LOST,
     Cancel,
     Retry,
     Snooze,
+    decide_after_error,
+    decide_after_return,
     interrupt,
-    judge_error,
-    judge_result,
-    record_absence,
+    record_without_exception,
     release,
 )
-from django_pgbroker.operations import job_verbs
-from django_pgbroker.store.expire import expire_jobs
+from django_pgbroker.domain.failures.backoff import Constant
+from django_pgbroker.domain.job_spec import JobSpec
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
+from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.validation import TimeSpec
+from django_pgbroker.operations.actions import jobs
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.pause import pause_queue, resume_queue
-from django_pgbroker.store.promote import NO_FLOOR, promote_jobs
-from django_pgbroker.store.reclaim import find_claims_of_worker, reclaim_jobs
-from django_pgbroker.store.renew import renew_leases
+from django_pgbroker.store.leases import find_claims_of_worker, reclaim_jobs, renew_leases
+from django_pgbroker.store.queues import pause_queue, resume_queue
+from django_pgbroker.store.waiting_jobs import NO_FLOOR, expire_jobs, promote_jobs
 from django_pgbroker.worker.cycle import PollResult, run_cycle
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from tests.factories import insert_job
@@ -41,13 +39,13 @@ from tests.stateful.model import SECOND, Model
 
 #: The possible handler outcomes, as functions of the claim.
 OUTCOMES: dict[str, Callable[[ClaimedJob], AttemptResult]] = {
-    "completes": lambda claim: judge_result(claim, None, 5, 1000),
-    "returns a value": lambda claim: judge_result(claim, claim.id, 5, 1000),
-    "fails": lambda claim: judge_error(claim, ValueError("no"), 5, Constant(20, jitter=0)),
-    "fails and may go on at once": lambda claim: judge_error(claim, ValueError("no"), 5, Constant(0)),
-    "asks for a retry": lambda claim: judge_error(claim, Retry(40, "later"), 5, Constant(0)),
-    "snoozes": lambda claim: judge_error(claim, Snooze(15, "tired"), 5, Constant(0)),
-    "cancels": lambda claim: judge_error(claim, Cancel("pointless"), 5, Constant(0)),
+    "completes": lambda claim: decide_after_return(claim, None, 5, 1000),
+    "returns a value": lambda claim: decide_after_return(claim, claim.id, 5, 1000),
+    "fails": lambda claim: decide_after_error(claim, ValueError("no"), 5, Constant(20, jitter=0)),
+    "fails and may go on at once": lambda claim: decide_after_error(claim, ValueError("no"), 5, Constant(0)),
+    "asks for a retry": lambda claim: decide_after_error(claim, Retry(40, "later"), 5, Constant(0)),
+    "snoozes": lambda claim: decide_after_error(claim, Snooze(15, "tired"), 5, Constant(0)),
+    "cancels": lambda claim: decide_after_error(claim, Cancel("pointless"), 5, Constant(0)),
     "is released": release,
     "is interrupted": lambda claim: interrupt(claim, "the worker had to stop"),
 }
@@ -67,15 +65,15 @@ class EnqueueRequest(NamedTuple):
 
 #: Operator actions: a function that takes job IDs and a queue, and the value to pass to the model.
 OPERATOR_ACTIONS: dict[str, tuple[Callable[[list[int], str], VerbReport], int]] = {
-    "cancel": (lambda ids, _: job_verbs.cancel_jobs(ids, actor="alice"), 0),
-    "run now": (lambda ids, _: job_verbs.run_jobs_now(ids, actor="alice"), 0),
-    "retry": (lambda ids, _: job_verbs.retry_jobs(ids, actor="alice"), 0),
-    "redrive": (lambda ids, _: job_verbs.redrive_jobs(ids, actor="alice"), 0),
-    "redrive with its attempts": (lambda ids, _: job_verbs.redrive_jobs(ids, keep_attempts=True, actor="alice"), 0),
-    "discard": (lambda ids, _: job_verbs.discard_jobs(ids, actor="alice"), 0),
-    "postpone": (lambda ids, _: job_verbs.postpone_jobs(ids, delay=30, actor="alice"), 30),
-    "set priority": (lambda ids, _: job_verbs.set_job_priorities(ids, 7, actor="alice"), 7),
-    "move": (lambda ids, queue: job_verbs.move_jobs(ids, queue, actor="alice"), 0),
+    "cancel": (lambda ids, _: jobs.cancel_jobs(ids, actor="alice"), 0),
+    "run now": (lambda ids, _: jobs.run_jobs_now(ids, actor="alice"), 0),
+    "retry": (lambda ids, _: jobs.retry_jobs(ids, actor="alice"), 0),
+    "redrive": (lambda ids, _: jobs.redrive_jobs(ids, actor="alice"), 0),
+    "redrive with its attempts": (lambda ids, _: jobs.redrive_jobs(ids, keep_attempts=True, actor="alice"), 0),
+    "discard": (lambda ids, _: jobs.discard_jobs(ids, actor="alice"), 0),
+    "postpone": (lambda ids, _: jobs.postpone_jobs(ids, delay=30, actor="alice"), 30),
+    "set priority": (lambda ids, _: jobs.set_job_priorities(ids, 7, actor="alice"), 7),
+    "move": (lambda ids, queue: jobs.move_jobs(ids, queue, actor="alice"), 0),
 }
 
 queues = st.sampled_from(list(QUEUES))
@@ -143,8 +141,8 @@ class Histories(RuleBasedStateMachine):
     def enqueue(self, order: EnqueueRequest) -> None:
         count, queue, job_type, priority, delay, expires, max_attempts = order
         spec = JobSpec(
-            queue, job_type, "default", 1, priority, max_attempts, 60, Instant(seconds=delay or None),
-            Instant(seconds=expires), Instant(), None, None,
+            queue, job_type, "default", 1, priority, max_attempts, 60, TimeSpec(seconds=delay or None),
+            TimeSpec(seconds=expires), TimeSpec(), None, None,
         )  # fmt: skip
         for _ in range(count):
             job_id = insert_job(self.caller, spec, "{}")
@@ -286,8 +284,8 @@ class Histories(RuleBasedStateMachine):
             assert 0 <= delay <= (_MAX_BACKOFF if is_charged else 0)
             expected = JobState.DEAD if is_spent else JobState.SCHEDULED if is_charged else JobState.PENDING
             assert job.next_state is expected
-            reason = "worker lost" if is_charged else LOST_WITH_OTHERS if is_spared else LOST_WAITING
-            error = record_absence(WORKER_LOST, "of any type", reason) if is_charged else None
+            reason = "worker lost" if is_charged else LOST_WITH_OTHERS if is_spared else LOST_BEFORE_START
+            error = record_without_exception(WORKER_LOST, "of any type", reason) if is_charged else None
             lost = AttemptResult(row.id, row.token, Outcome.LOST, expected, delay / SECOND, error=error, reason=reason)
             assert self.model.acknowledge(lost, is_reclaim=True, is_spared=is_spared)
 

@@ -17,8 +17,8 @@ from django_pgbroker.domain.workflows.completion import at_least, share
 from django_pgbroker.domain.workflows.dependencies import Dependency
 from django_pgbroker.domain.workflows.dependency_states import Callback, CompletionPolicy, GroupState, OnFailure
 from django_pgbroker.models import ArchivedJob, Job, JobDependency, ParentEnding, RunGroup, RunGroupDelta
+from django_pgbroker.operations.actions.jobs import cancel_jobs, redrive_jobs, release_jobs
 from django_pgbroker.operations.job_types import job
-from django_pgbroker.operations.job_verbs import cancel_jobs, redrive_jobs, release_jobs
 from django_pgbroker.operations.workflows.run_groups import open_group
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.connections import open_gateway
@@ -26,9 +26,8 @@ from django_pgbroker.store import gateway as gateway_module
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.store.statement import statement
-from django_pgbroker.store.workflows.dependants import send_release_dependants
-from django_pgbroker.store.workflows.group_fold import find_uncounted_groups, fold_groups
-from django_pgbroker.store.workflows.settle import settle_endings
+from django_pgbroker.store.workflows.dependents import process_dependency_updates, send_release_dependents
+from django_pgbroker.store.workflows.run_groups import aggregate_groups, find_uncounted_groups
 from tests.fixtures.database import empty_broker_tables
 from tests.maintenance.rows import Rows
 from tests.stateful.test_job_lifecycle import DRILL_SECONDS
@@ -161,7 +160,7 @@ class Workflows:
             return
         with self.gateway.transaction():
             report = acknowledge_jobs(self.gateway, results)
-            send_release_dependants(
+            send_release_dependents(
                 self.gateway, sorted(each.job_id for each in results if each.next_state is JobState.COMPLETED)
             )
         assert not report.busy
@@ -218,9 +217,9 @@ class Workflows:
         for _ in range(200):
             with self.gateway.transaction():
                 groups = find_uncounted_groups(self.gateway, 100)
-                folded = fold_groups(self.gateway, groups)
-                settled = settle_endings(self.gateway, self.choose.choice([1, 2, 100]))
-            if not (groups or settled.told or settled.has_more or folded.deltas):
+                folded = aggregate_groups(self.gateway, groups)
+                settled = process_dependency_updates(self.gateway, self.choose.choice([1, 2, 100]))
+            if not (groups or settled.finished or settled.has_more or folded.deltas):
                 return
         raise AssertionError("maintenance did not become idle\n" + self.history_log)
 
@@ -289,8 +288,8 @@ MUTANTS = [
     ("cancel_jobs", "job_id)\n    select id from target", "job_id)\n    select id from target where false"),
     ("cancel_jobs", "count(*) filter (where 11 = 11)", "0"),
     ("redrive_jobs", "-count(*) filter (where former_state = 13)", "0"),
-    ("release_dependants", "unmet - (select edges", "unmet - 1 + 0 * (select edges"),
-    ("fold_groups", "cancelled_count = cancelled_count + share.cancelled", "cancelled_count = cancelled_count"),
+    ("release_dependents", "unmet - (select edges", "unmet - 1 + 0 * (select edges"),
+    ("aggregate_groups", "cancelled_count = cancelled_count + share.cancelled", "cancelled_count = cancelled_count"),
 ]
 
 

@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from django_pgbroker.registry import JobType
+from django_pgbroker.runtime.clocks import DatabaseClock
 from django_pgbroker.runtime.connections import open_gateway
-from django_pgbroker.runtime.database_clock import DatabaseClock
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.options import QueueShare, WorkerOptions

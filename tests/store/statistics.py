@@ -176,7 +176,7 @@ def make_params(tables: Tables, held: list[ClaimedJob], done: list[ClaimedJob]) 
         },
         "lock_successes": {"ids": ids, "tokens": tokens, "job_type_ids": array_of_integers([tables.job_rows.job_type])},
         "omit_history": {},
-        "release_dependants": {"ids": array_of_integers(sorted(claim.id for claim in done)), "most": 2_000},
+        "release_dependents": {"ids": array_of_integers(sorted(claim.id for claim in done)), "most": 2_000},
         "renew_leases": {
             "ids": ids, "tokens": tokens, "begun": array_of_booleans(True for _ in each), "lease_seconds": 60.0,
         },
@@ -191,7 +191,7 @@ def make_params(tables: Tables, held: list[ClaimedJob], done: list[ClaimedJob]) 
             "queue_id": tables.job_rows.queue, "batch": BATCH, "floor": float("-inf"), "retry_share": 0.25,
             "claim_floor": float("-inf"),
         },
-        "find_lapsed_jobs": {"batch": BATCH, "grace": 20.0},
+        "find_expired_leases": {"batch": BATCH, "grace": 20.0},
         "find_overdue_jobs": {"batch": BATCH, "margin": 0.0},
         "cancel_jobs": {"ids": array_of_integers([held[0].id]), "actor": "ada", "reason": None},
         "request_cancels": {"ids": array_of_integers([held[0].id]), "actor": "ada", "reason": None},
@@ -233,7 +233,7 @@ SPEC = json.dumps({
 
 #: The statements whose plans are checked.
 NAMES = [
-    "claim_jobs", "acknowledge_jobs", "release_dependants", "renew_leases", "promote_jobs", "find_lapsed_jobs",
+    "claim_jobs", "acknowledge_jobs", "release_dependents", "renew_leases", "promote_jobs", "find_expired_leases",
     "insert_job", "insert_jobs", "expire_jobs", "find_job", "find_recorded_claims", "find_overdue_jobs",
     "cancel_jobs", "request_cancels", "record_progress", "record_step", "find_steps", "lock_jobs", "lock_archived_jobs",
     "lock_matching_jobs", "find_job_window", "run_jobs_now", "release_jobs", "set_job_priorities", "move_jobs",
@@ -248,7 +248,7 @@ def max_rows(name: str, running: int) -> int:
     jobs.
     """
     few = {
-        "find_job": 2, "insert_job": 0, "insert_jobs": 0, "find_lapsed_jobs": 2 * running,
+        "find_job": 2, "insert_job": 0, "insert_jobs": 0, "find_expired_leases": 2 * running,
         "find_overdue_jobs": running, "cancel_jobs": 2, "request_cancels": 4, "record_step": 1, "find_steps": 0,
     }  # fmt: skip
     return few.get(name, 4 * BATCH)

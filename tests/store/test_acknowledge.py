@@ -6,8 +6,7 @@ import pytest
 
 from django_pgbroker.domain.states import UNCOUNTED_OUTCOMES, JobState, Outcome
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from django_pgbroker.store.reclaim import reclaim_jobs
-from django_pgbroker.store.renew import renew_leases
+from django_pgbroker.store.leases import reclaim_jobs, renew_leases
 from tests.store.jobs import ERROR, OUTCOMES, completed, result
 
 NOTHING = (frozenset(), frozenset())

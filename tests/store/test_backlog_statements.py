@@ -13,7 +13,7 @@ from django_pgbroker.store.acknowledge import (
     send_acknowledge_successes,
 )
 from django_pgbroker.store.claim import read_claimed_jobs, send_claim_jobs
-from django_pgbroker.store.renew import renew_leases
+from django_pgbroker.store.leases import renew_leases
 from django_pgbroker.store.statement import _STATEMENTS, statement
 from tests.store.jobs import completed
 

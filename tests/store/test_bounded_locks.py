@@ -8,10 +8,10 @@ from operations.jobs import add
 
 from django_pgbroker import enqueue_many, open_group, send_signal
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.maintenance.signals import SignalSweeper
-from django_pgbroker.operations.workflows.signal_locks import MAX_SIGNAL_LOCKS
-from django_pgbroker.store.workflows.deferred_edges import try_dependencies_of_tenant
-from django_pgbroker.store.workflows.settle import settle_late_edges
+from django_pgbroker.maintenance.workflows import SignalSweeper
+from django_pgbroker.operations.workflows.signals import MAX_SIGNAL_LOCKS
+from django_pgbroker.store.workflows.dependencies import try_lock_dependencies_of_tenant
+from django_pgbroker.store.workflows.dependents import fail_overdue_edges
 from tests.operations.test_signals import approval
 from tests.store.test_dependency_races import blocked_in_thread, end_transaction
 
@@ -106,7 +106,7 @@ def test_missed_signal_is_delivered_by_maintenance_after_deadline(gateway, rows)
         in_another_transaction(send_without_a_lock)
     rows.run("update pgbroker.job_dependency set deadline_at = pgbroker.clock() where signal = 'paid'")
 
-    assert settle_late_edges(gateway, 10).edges == 0
+    assert fail_overdue_edges(gateway, 10).edges == 0
     assert SignalSweeper().tick(gateway, 10).moved == 1
     assert child.status() is JobState.PENDING
 
@@ -123,15 +123,15 @@ def test_global_cycle_check_lock_replaces_tenant_locks_beyond_limit(gateway, row
         parent, group = add.using(tenant=tenant).enqueue(1), open_group(tenant, tenant=tenant)
         return lambda: add.using(depends_on=parent, group=group, tenant=tenant).enqueue(2)
 
-    monkeypatch.setattr("django_pgbroker.store.workflows.linked_jobs._MAX_TENANT_LOCKS", 2)
+    monkeypatch.setattr("django_pgbroker.store.workflows.dependencies._MAX_TENANT_LOCKS", 2)
     *own, other = [prepare(f"tenant-{number}") for number in range(6)]
     with transaction.atomic():
         own[0]()
-        assert try_dependencies_of_tenant(gateway, "tenant-4")
+        assert try_lock_dependencies_of_tenant(gateway, "tenant-4")
         for add_member in own:
             add_member()
         assert count_locks() == 3
-        assert not try_dependencies_of_tenant(gateway, "tenant-4")
+        assert not try_lock_dependencies_of_tenant(gateway, "tenant-4")
         with blocked_in_thread(rows, other) as answer:
             end_transaction("commit")
 

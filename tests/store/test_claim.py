@@ -8,7 +8,7 @@ from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.claim import send_claim_jobs
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.pause import pause_queue, resume_queue
+from django_pgbroker.store.queues import pause_queue, resume_queue
 
 
 def test_claim_takes_lease_counts_attempt_and_returns_payload(gateway, job_rows):

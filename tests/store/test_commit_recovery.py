@@ -4,7 +4,7 @@ import psycopg
 import pytest
 
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.store.reclaim import reclaim_jobs
+from django_pgbroker.store.leases import reclaim_jobs
 from django_pgbroker.worker.cycle import run_cycle
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from django_pgbroker.worker.recovery import recover_commit

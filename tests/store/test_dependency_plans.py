@@ -27,8 +27,8 @@ LINKS = {
 
 #: Statements that only maintenance tasks run, on connections with sorts disabled.
 MAINTENANCE_ONLY = {
-    "hold_parents", "find_missed_signals", "find_resolvable_edges", "resolve_edge", "refuse_edge",
-    "hold_overdue_groups", "hold_waiting_members", "has_waiting_members",
+    "try_lock_parents", "find_missed_signals", "find_resolvable_edges", "resolve_edge", "reject_edge",
+    "lock_overdue_groups", "lock_waiting_members", "has_waiting_members",
 }  # fmt: skip
 
 #: Tuples of statement name, parameters, and the maximum rows read from a large table.
@@ -42,13 +42,13 @@ STATEMENTS: list[tuple[str, dict[str, Any], int]] = [
         8,
     ),
     ("lock_parents", {"job_ids": "{1,2,3}", "group_ids": "{8,9}", "group_id": 7}, 8),
-    ("hold_parents", {"job_ids": "{1,2,3}", "group_ids": "{8,9}"}, 8),
+    ("try_lock_parents", {"job_ids": "{1,2,3}", "group_ids": "{8,9}"}, 8),
     ("find_parents",
         {"job_ids": "{1,2,1000001}", "group_ids": "{8,9}", "signals": '{"s1","other"}', "tenant": "default"}, 12,
     ),
     ("find_run_group", {"id": 7, "tenant": None, "name": None}, 2),
     ("find_run_group", {"id": None, "tenant": "default", "name": "g7"}, 2),
-    ("announce_seal", {"ids": "{7}", "reason": None, "is_cancel": False}, 4),
+    ("begin_seal", {"ids": "{7}", "reason": None, "is_cancel": False}, 4),
     ("require_all_members", {"ids": "{7}"}, 4),
     ("seal_run_groups", {"ids": "{7}", "reason": None, "is_cancel": False}, 4),
     ("find_cycle",
@@ -62,9 +62,9 @@ STATEMENTS: list[tuple[str, dict[str, Any], int]] = [
     ("find_resolvable_edges", {"after": 0, "batch": 50}, 400),
     ("resolve_edge", {"id": 12_003, "job_id": 3, "run_group_id": None, "has_ended": True}, 12),
     ("resolve_edge", {"id": 12_003, "job_id": None, "run_group_id": 3, "has_ended": True}, 12),
-    ("refuse_edge", {"id": 12_003, "reason": "cyclic"}, 6),
-    ("hold_overdue_groups", {"batch": 10}, 20),
-    ("hold_waiting_members", {"group_id": 7, "batch": 10}, 40),
+    ("reject_edge", {"id": 12_003, "reason": "cyclic"}, 6),
+    ("lock_overdue_groups", {"batch": 10}, 20),
+    ("lock_waiting_members", {"group_id": 7, "batch": 10}, 40),
     ("has_waiting_members", {"group_id": 7}, 40),
     ("find_signals_of_job", {"id": 15_002}, 10),
     ("find_parent_results", {"id": 15_001, "group_id": None, "most": 100}, 400),

@@ -19,12 +19,11 @@ from django_pgbroker import (
     send_signal,
 )
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.maintenance.deferred import DeferredResolver
-from django_pgbroker.maintenance.signals import SignalSweeper
+from django_pgbroker.maintenance.workflows import DeferredDependencyResolver, SignalSweeper
 from django_pgbroker.models import Job, JobDependency, JobName, RunGroup, RunGroupDelta
 from django_pgbroker.registry import registry
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from django_pgbroker.store.workflows.dependants import send_release_dependants
+from django_pgbroker.store.workflows.dependents import send_release_dependents
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentions
 from tests.store.jobs import completed
@@ -73,7 +72,7 @@ def test_enqueue_sees_parent_completed_while_it_waited(gateway, rows, job_rows, 
     claim = job_rows.claim_one(gateway)
     gateway.connection.execute("begin")
     assert not any(acknowledge_jobs(gateway, [completed(claim)]))
-    send_release_dependants(gateway, [claim.id]).fetchall()
+    send_release_dependents(gateway, [claim.id]).fetchall()
     with blocked_in_thread(rows, lambda: pack.using(depends_on=claim.id).enqueue()) as future:
         gateway.connection.execute("commit")
     child = future.result()
@@ -97,7 +96,7 @@ def test_acknowledge_skips_parent_locked_by_enqueue_and_releases_later(gateway, 
         assert acknowledge_jobs(gateway, [completed(claim)]).busy == {claim.id}
     with gateway.transaction():
         assert not any(acknowledge_jobs(gateway, [completed(claim)]))
-        send_release_dependants(gateway, [claim.id]).fetchall()
+        send_release_dependents(gateway, [claim.id]).fetchall()
     assert child.status() is JobState.PENDING
 
 
@@ -107,11 +106,11 @@ def test_acknowledge_skips_parent_locked_by_deferred_resolver(gateway, other_gat
     job_rows.rows.run("update pgbroker.job set job_type_id = %s where state = 0", job_rows.job_type)
     [claim] = job_rows.claim(other_gateway, 1)
     with gateway.transaction():
-        assert DeferredResolver().tick(gateway, 10).moved == 1
+        assert DeferredDependencyResolver().tick(gateway, 10).moved == 1
         assert acknowledge_jobs(other_gateway, [completed(claim)]).busy == {claim.id}
     with other_gateway.transaction():
         assert not any(acknowledge_jobs(other_gateway, [completed(claim)]))
-        send_release_dependants(other_gateway, [claim.id]).fetchall()
+        send_release_dependents(other_gateway, [claim.id]).fetchall()
     assert waiter.status() is JobState.PENDING
 
 
@@ -138,9 +137,9 @@ def test_resolver_does_not_wait_for_enqueue_and_finds_cycle_next_tick(gateway, p
     with transaction.atomic():
         pack.using(group=group, key="load", depends_on=other).enqueue()
         with gateway.transaction():
-            assert DeferredResolver().tick(gateway, 10).moved == 0
+            assert DeferredDependencyResolver().tick(gateway, 10).moved == 0
     with gateway.transaction():
-        assert DeferredResolver().tick(gateway, 10).moved == 1
+        assert DeferredDependencyResolver().tick(gateway, 10).moved == 1
     assert JobDependency.objects.get(job_id=waiter.id).reason.startswith("cyclic: job")
 
 

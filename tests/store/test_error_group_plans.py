@@ -10,7 +10,7 @@ from django_pgbroker.domain.failures.error_filter import ErrorFilter
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.failures.error_groups import COUNTED_MEMBERS, find_error, list_errors
 from django_pgbroker.runtime.connections import open_gateway
-from django_pgbroker.store.failures.error_groups import fold_error_deltas
+from django_pgbroker.store.failures.error_groups import aggregate_error_deltas
 from tests.fixtures.statistics import STATISTICS, analyse_broker_tables
 from tests.store.jobs import JobRows
 from tests.store.plans import explain
@@ -125,13 +125,13 @@ def test_aggregating_error_deltas_reads_only_the_batch(gateway, rows, count, sta
         locked = explain(gateway, "lock_error_groups", {"fingerprints": ids_text(range(1, GROUPS + 1))})
         assert locked.rows["error_group"] <= 2 * GROUPS, locked.text
         gateway.connection.execute("savepoint before")
-        plan = explain(gateway, "fold_error_deltas", {"ids": ids_text(ids), "sample_seconds": 3600.0})
+        plan = explain(gateway, "aggregate_error_deltas", {"ids": ids_text(ids), "sample_seconds": 3600.0})
     assert plan.rows["error_delta"] == BATCH, plan.text
     # Each group probes one execution partition and finds no rows.
     assert plan.rows.get("execution", 0) == 0, plan.text
     assert not plan.read_whole, plan.text
     with gateway.transaction():
-        assert fold_error_deltas(gateway, BATCH) == BATCH
+        assert aggregate_error_deltas(gateway, BATCH) == BATCH
     assert explain(gateway, "prune_error_groups", {"days": 90, "batch": BATCH}).rows.get("error_group", 0) == 0
 
 
@@ -150,9 +150,9 @@ def test_aggregation_cost_is_linear_in_groups_and_members(gateway, rows, statist
         set_session(gateway, mode, as_caller=False)
         found = rows.gateway.connection.execute("select id from pgbroker.error_delta").fetchall()
         params = {"ids": ids_text(delta_id for (delta_id,) in found), "sample_seconds": 3600.0}
-        assert max(rows_returned(explain(gateway, "fold_error_deltas", params).text)) <= 500
+        assert max(rows_returned(explain(gateway, "aggregate_error_deltas", params).text)) <= 500
         with gateway.transaction():
-            assert fold_error_deltas(gateway, 1_000) == 500
+            assert aggregate_error_deltas(gateway, 1_000) == 500
 
 
 @each_statistics

@@ -4,8 +4,7 @@ import pytest
 
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from django_pgbroker.store.reclaim import reclaim_jobs
-from django_pgbroker.store.renew import renew_leases
+from django_pgbroker.store.leases import reclaim_jobs, renew_leases
 from tests.store.jobs import OUTCOMES, completed, result
 
 SCENARIOS = [

@@ -4,8 +4,8 @@ import pytest
 from django.db import connection
 
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.overview import find_unknown_types
 from django_pgbroker.store.statement import statement
+from django_pgbroker.store.unknown_types import find_unknown_types
 from tests import factories
 from tests.fixtures.statistics import STATISTICS, reset_statistics
 

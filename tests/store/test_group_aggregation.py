@@ -5,7 +5,7 @@ import pytest
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, GroupState
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from django_pgbroker.store.workflows.group_fold import find_uncounted_groups, fold_groups
+from django_pgbroker.store.workflows.run_groups import aggregate_groups, find_uncounted_groups
 from tests.messages import Mentions
 from tests.store.jobs import completed, result
 from tests.store.workflow_rows import WorkflowRows
@@ -105,7 +105,7 @@ def test_group_stays_open_until_all_delta_batches_are_aggregated(gateway, flow):
     while flow.deltas():
         assert flow.group_state(group) is GroupState.OPEN
         with gateway.transaction():
-            folded = fold_groups(gateway, [group], batch=3)
+            folded = aggregate_groups(gateway, [group], batch=3)
         rounds += 1
     assert (rounds, folded.unfinished) == (5, frozenset())
     assert counts(flow, group) == (6, 6, 0, 0, 0)

@@ -6,7 +6,7 @@ import pytest
 
 from django_pgbroker import cancel_job
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.store.reclaim import reclaim_jobs
+from django_pgbroker.store.leases import reclaim_jobs
 from django_pgbroker.worker.cycle import run_cycle
 from django_pgbroker.worker.recovery import recover_commit
 from tests.store.jobs import completed
@@ -54,7 +54,7 @@ def test_a_probe_is_kept_for_its_breaker(session, job_rows, claim):
     assert job_rows.rows.state_of(claim.id) is JobState.COMPLETED
 
 
-@pytest.mark.parametrize("before", ["lock_successes", "omit_history", "acknowledge_jobs", "release_dependants"])
+@pytest.mark.parametrize("before", ["lock_successes", "omit_history", "acknowledge_jobs", "release_dependents"])
 def test_a_dependency_that_commits_during_the_cycle_is_released(
     session, other_gateway, job_rows, claim, monkeypatch, *, before
 ):

@@ -2,22 +2,24 @@
 
 import pytest
 
+from django_pgbroker.domain.attempt_results import decide_after_loss
 from django_pgbroker.domain.records import AttemptResult, ExpiredLease
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.domain.verdicts import judge_loss
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from django_pgbroker.store.expire import expire_jobs
-from django_pgbroker.store.promote import promote_jobs
-from django_pgbroker.store.reclaim import reclaim_jobs
-from django_pgbroker.store.renew import renew_leases
-from django_pgbroker.store.workflows.dependants import read_released, send_release_dependants
-from django_pgbroker.store.workflows.settle import settle_endings_of
+from django_pgbroker.store.leases import reclaim_jobs, renew_leases
+from django_pgbroker.store.waiting_jobs import expire_jobs, promote_jobs
+from django_pgbroker.store.workflows.dependents import (
+    process_dependency_updates_of,
+    read_released,
+    send_release_dependents,
+)
 from tests.store.jobs import completed, result
 
 
 def find_lapsed(gateway):
     return [
-        judge_loss(ExpiredLease(*row), 5.0) for row in gateway.fetch("find_lapsed_jobs", {"batch": 10, "grace": 0.0})
+        decide_after_loss(ExpiredLease(*row), 5.0)
+        for row in gateway.fetch("find_expired_leases", {"batch": 10, "grace": 0.0})
     ]
 
 
@@ -31,7 +33,7 @@ def test_job_completed_between_reclaim_search_and_update_stays_completed(gateway
     assert not any(acknowledge_jobs(other_gateway, [completed(claim, result='"done"')]))
     before = job_rows.snapshot()
 
-    assert acknowledge_jobs(gateway, found, lapsed=True).stale == {claim.id}
+    assert acknowledge_jobs(gateway, found, only_expired=True).stale == {claim.id}
     assert job_rows.snapshot() == before
     assert job_rows.archived(claim.id)["deaths"] == 0
 
@@ -41,7 +43,7 @@ def test_job_completed_during_reclaim_update_stays_completed(gateway, other_gate
     claim = job_rows.claim_one(other_gateway)
     job_rows.lapse(claim)
     found = find_lapsed(other_gateway)
-    with gate.held(gateway, lambda: acknowledge_jobs(gateway, found, lapsed=True)) as future:
+    with gate.held(gateway, lambda: acknowledge_jobs(gateway, found, only_expired=True)) as future:
         assert not any(acknowledge_jobs(other_gateway, [completed(claim)]))
         before = job_rows.snapshot()
     report = future.result()
@@ -54,7 +56,7 @@ def test_job_renewed_during_reclaim_update_keeps_its_lease(gateway, other_gatewa
     claim = job_rows.claim_one(other_gateway)
     job_rows.lapse(claim)
     found = find_lapsed(other_gateway)
-    with gate.held(gateway, lambda: acknowledge_jobs(gateway, found, lapsed=True)) as future:
+    with gate.held(gateway, lambda: acknowledge_jobs(gateway, found, only_expired=True)) as future:
         assert not any(renew_leases(other_gateway, [claim], {claim.id}, 600))
     assert future.result().busy == {claim.id}
     assert job_rows.rows.state_of(claim.id) is JobState.RUNNING
@@ -65,7 +67,7 @@ def test_job_claimed_again_during_reclaim_update_keeps_new_claim(gateway, other_
     first = job_rows.claim_one(other_gateway, max_attempts=5)
     job_rows.lapse(first)
     found = find_lapsed(other_gateway)
-    with gate.held(gateway, lambda: acknowledge_jobs(gateway, found, lapsed=True)) as future:
+    with gate.held(gateway, lambda: acknowledge_jobs(gateway, found, only_expired=True)) as future:
         assert not any(acknowledge_jobs(other_gateway, [result(first, Outcome.FAILED, JobState.PENDING)]))
         [second] = job_rows.claim(other_gateway, worker_id=2)
         before = job_rows.snapshot()
@@ -112,10 +114,10 @@ def test_only_expired_leases_are_reclaimed(gateway, other_gateway, job_rows):
     kept, lapsed = job_rows.claim(other_gateway)
     job_rows.lapse(lapsed)
     as_if_lapsed = [
-        judge_loss(ExpiredLease(each.id, each.lease_token, 1, 3, True, 1, "default", "shop.send"), 5.0)
+        decide_after_loss(ExpiredLease(each.id, each.lease_token, 1, 3, True, 1, "default", "shop.send"), 5.0)
         for each in (kept, lapsed)
     ]
-    assert acknowledge_jobs(gateway, as_if_lapsed, lapsed=True).busy == {kept.id}
+    assert acknowledge_jobs(gateway, as_if_lapsed, only_expired=True).busy == {kept.id}
     assert job_rows.rows.state_of(kept.id) is JobState.RUNNING
 
 
@@ -174,7 +176,7 @@ def add_child(job_rows, *parents, gateway=None):
 
 
 def release(gateway, *ids):
-    return read_released(send_release_dependants(gateway, sorted(ids))).queues
+    return read_released(send_release_dependents(gateway, sorted(ids))).queues
 
 
 def test_dependency_committed_during_acknowledge_is_released(gateway, other_gateway, job_rows, gate):
@@ -185,7 +187,7 @@ def test_dependency_committed_during_acknowledge_is_released(gateway, other_gate
     other_gateway.connection.execute("select from pgbroker.job where id = %s for key share", [parent.id])
     child = add_child(job_rows, parent.id, gateway=other_gateway)
     gateway.connection.execute("begin")
-    with gate.held(gateway, lambda: acknowledge_jobs(gateway, [completed(parent)], lapsed=True)) as future:
+    with gate.held(gateway, lambda: acknowledge_jobs(gateway, [completed(parent)], only_expired=True)) as future:
         other_gateway.connection.execute("commit")
     assert not any(future.result())
     assert release(gateway, parent.id) == ["default"]
@@ -229,13 +231,13 @@ def test_two_parents_finishing_concurrently_unblock_child(gateway, other_gateway
         connection.connection.execute("begin")
         assert not any(acknowledge_jobs(connection, [completed(parent)]))
     assert release(other_gateway, second.id) == []
-    assert read_released(send_release_dependants(gateway, [first.id])) == ([], [first.id])
+    assert read_released(send_release_dependents(gateway, [first.id])) == ([], [first.id])
     for connection in (other_gateway, gateway):
         connection.connection.execute("commit")
     assert (job_rows.live(child)["unmet"], job_rows.rows.state_of(child)) == (1, JobState.BLOCKED)
 
     with gateway.transaction():
-        assert settle_endings_of(gateway, 10, [first.id]).woken_queues == {"default"}
+        assert process_dependency_updates_of(gateway, 10, [first.id]).woken_queues == {"default"}
     assert (job_rows.live(child)["unmet"], job_rows.rows.state_of(child)) == (0, JobState.PENDING)
 
 
@@ -280,7 +282,7 @@ def test_job_updated_after_acknowledge_snapshot_is_still_archived(gateway, job_r
     job_rows.fill(2)
     claims = job_rows.claim(gateway)
     job_rows.lapse(*claims)  # makes the statement read the clock, where it can be paused
-    with gate.held(gateway, lambda: acknowledge_jobs(gateway, [*map(completed, claims)], lapsed=True)) as future:
+    with gate.held(gateway, lambda: acknowledge_jobs(gateway, [*map(completed, claims)], only_expired=True)) as future:
         job_rows.lapse(claims[0])
     assert not any(future.result())
     assert [(job_rows.live(each.id), job_rows.archived(each.id)["state"]) for each in claims] == [

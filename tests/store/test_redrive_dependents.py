@@ -4,9 +4,9 @@ import pytest
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState, OnFailure
-from django_pgbroker.operations.job_verbs import cancel_jobs, redrive_jobs, release_jobs, retry_jobs
+from django_pgbroker.operations.actions.jobs import cancel_jobs, redrive_jobs, release_jobs, retry_jobs
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from django_pgbroker.store.workflows.dependants import read_released, send_release_dependants
+from django_pgbroker.store.workflows.dependents import read_released, send_release_dependents
 from tests.messages import Mentions
 from tests.store.jobs import completed
 from tests.store.workflow_rows import WorkflowRows
@@ -27,7 +27,7 @@ def complete(flow, gateway, job_id):
     assert claim.id == job_id
     with gateway.transaction():
         acknowledge_jobs(gateway, [completed(claim)])
-        return read_released(send_release_dependants(gateway, [job_id])).queues
+        return read_released(send_release_dependents(gateway, [job_id])).queues
 
 
 @pytest.mark.parametrize("action", [redrive_jobs, retry_jobs])

@@ -4,8 +4,8 @@ import pytest
 
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from django_pgbroker.store.promote import NO_BUDGET, promote_jobs
-from django_pgbroker.store.reclaim import reclaim_jobs
+from django_pgbroker.store.leases import reclaim_jobs
+from django_pgbroker.store.waiting_jobs import NO_BUDGET, promote_jobs
 from tests.store.jobs import completed, result
 
 BATCH = 20
@@ -43,12 +43,12 @@ def test_retries_get_their_share_of_batch_and_rest_is_postponed(gateway, job_row
 
     began = job_rows.rows.one("select now()")
     promotion = promote(gateway, job_rows)
-    assert (promotion.moved, promotion.put_off) == (5, 15)
+    assert (promotion.moved, promotion.postponed) == (5, 15)
     assert count(job_rows, "state = 0 and attempt = 1") == 5
-    put_off = f"state = 2 and available_at between '{began}' and now() + interval '16 s'"
-    assert count(job_rows, put_off) == 15
+    postponed = f"state = 2 and available_at between '{began}' and now() + interval '16 s'"
+    assert count(job_rows, postponed) == 15
     # The delays are spread out, so that the retries don't all become due together.
-    assert count(job_rows, f"{put_off} and available_at < now() + interval '8 s'") not in {0, 15}
+    assert count(job_rows, f"{postponed} and available_at < now() + interval '8 s'") not in {0, 15}
 
 
 def test_postponed_retries_do_not_block_delayed_jobs(gateway, job_rows, add_retries):
@@ -74,7 +74,7 @@ def test_fresh_jobs_that_become_due_in_the_same_batch_count_as_waiting(gateway, 
         "update pgbroker.job set attempt = 0 where id in (select id from pgbroker.job order by id limit 12)"
     )
     promotion = promote(gateway, job_rows)
-    assert (promotion.moved, promotion.put_off) == (12 + 8, 0)
+    assert (promotion.moved, promotion.postponed) == (12 + 8, 0)
 
 
 def test_pending_retries_do_not_count_as_new_jobs(gateway, job_rows, add_retries):

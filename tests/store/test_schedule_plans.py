@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import pytest
 
 from django_pgbroker.models import ScheduleRun
-from django_pgbroker.operations.schedules.schedule_history import MAX_IN_STRIP
+from django_pgbroker.operations.schedules.history import MAX_HEATMAP_RUNS
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.statement import statement
 from tests.fixtures.statistics import STATISTICS, analyse_broker_tables, reset_statistics
@@ -39,19 +39,19 @@ AT = each('"2026-11-30T12:00:00+00:00"')
 STATEMENTS = [
     ("has_due_schedules", {"since": None}, 1, 0, set()),
     ("find_due_schedules", {"batch": DUE}, 2 * DUE, 0, set()),
-    ("hold_due_schedules", {"ids": IDS}, 2 * DUE, 0, set()),
+    ("lock_schedules_if_due", {"ids": IDS}, 2 * DUE, 0, set()),
     (
-        "hold_free_declared_schedules",
+        "try_lock_declared_schedules",
         {"owner": "code", "tenants": each("default"), "names": "{" + ",".join(f"s{n}" for n in range(DUE)) + "}"},
         SCHEDULES + 2 * DUE, 0, set(),
     ),
     ("find_live_schedules", {"ids": IDS}, 0, 20 * DUE, set()),
-    ("keep_live_runs", {"schedule_id": 7}, 0, 40, set()),
+    ("track_live_runs", {"schedule_id": 7}, 0, 40, set()),
     ("find_occurrences", {"schedule_id": 7, "instants": '{"2026-11-30T11:58Z","2026-11-30T11:59Z"}'}, 0, 2, set()),
     ("find_last_runs", {"ids": IDS}, 0, DUE, set()),
-    ("note_occurrences", {**NEW, "states": each("1")}, 0, 0, {"schedule_run_occurrence_key"}),
+    ("record_occurrences", {**NEW, "states": each("1")}, 0, 0, {"schedule_run_occurrence_key"}),
     (
-        "tie_occurrences",
+        "link_occurrences",
         {"schedule_ids": IDS, "scheduled_for": AT, "job_ids": IDS, "group_ids": each("NULL")},
         0, 0, {"schedule_run_occurrence_key"},
     ),
@@ -164,7 +164,7 @@ def test_live_run_lookup_does_not_scan_skipped_occurrences(filled, caller):
         "insert into pgbroker.schedule_run (schedule_id, scheduled_for, state)"
         " select 7, timestamptz '2026-12-01 00:00+00' + n * interval '1 minute', 2 from generate_series(1, 50000) as n"
     )
-    for name, params in (("keep_live_runs", {"schedule_id": 7}), ("find_live_schedules", {"ids": "{7}"})):
+    for name, params in (("track_live_runs", {"schedule_id": 7}), ("find_live_schedules", {"ids": "{7}"})):
         assert explain(caller, name, params).rows["schedule_run"] <= 40
 
 
@@ -180,7 +180,7 @@ def test_recent_history_queries_use_occurrence_index(filled):
     latest_first = ScheduleRun.objects.filter(schedule_id=7).order_by("-scheduled_for")
 
     page = latest_first[:21].explain(analyze=True)
-    strip = latest_first.filter(scheduled_for__gte=since)[: MAX_IN_STRIP + 1].explain(analyze=True)
+    strip = latest_first.filter(scheduled_for__gte=since)[: MAX_HEATMAP_RUNS + 1].explain(analyze=True)
 
     assert "Index Scan Backward using schedule_run_occurrence_key" in page
     assert "Sort" not in page

@@ -8,10 +8,10 @@ from django.db import connection
 from psycopg import errors
 
 from django_pgbroker.domain.schedules.occurrence_states import Cause
-from django_pgbroker.domain.schedules.schedule_plan import plan_schedule
-from django_pgbroker.operations.schedules import scheduling
-from django_pgbroker.operations.schedules.occurrences import describe_new, make_plain
-from django_pgbroker.operations.schedules.scheduling import make_due_occurrences
+from django_pgbroker.domain.schedules.planning import plan_schedule
+from django_pgbroker.operations.schedules import scheduler
+from django_pgbroker.operations.schedules.occurrences import create_plain, prepare_occurrence
+from django_pgbroker.operations.schedules.scheduler import create_due_occurrences
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.schedules import occurrences as store
 from tests.fixtures.schedules import JOB, NOON
@@ -41,8 +41,8 @@ class EnqueueGateway(Gateway):
 def make(gateway, held):
     """Store the due occurrences as a tick would, without taking its locks."""
     plan = plan_schedule(held)
-    new = [describe_new("default", plan.schedule, plan.spec, planned) for planned in plan.occurrences]
-    return make_plain(EnqueueGateway(gateway), new), plan
+    new = [prepare_occurrence("default", plan.schedule, plan.spec, planned) for planned in plan.occurrences]
+    return create_plain(EnqueueGateway(gateway), new), plan
 
 
 def add_names(rows):
@@ -62,7 +62,7 @@ def test_concurrent_ticks_create_each_occurrence_once(schedules, due):
         def tick(barrier=barrier, ticks=ticks):
             try:
                 barrier.wait(60)
-                ticks.append(make_due_occurrences("default", 1000))
+                ticks.append(create_due_occurrences("default", 1000))
             finally:
                 connection.close()
 
@@ -85,8 +85,8 @@ def test_locked_schedule_is_skipped_even_without_tick_lock(gateway, other_gatewa
         assert [each.id for each in store.find_due_schedules(gateway, 10).plain] == [due]
         with other_gateway.transaction():
             assert store.find_due_schedules(other_gateway, 10) == ([], [])
-            assert store.hold_due_schedules(other_gateway, [due]) == []
-    assert len(store.hold_due_schedules(other_gateway, [due])) == 1
+            assert store.lock_schedules_if_due(other_gateway, [due]) == []
+    assert len(store.lock_schedules_if_due(other_gateway, [due])) == 1
 
 
 def test_concurrently_stored_occurrence_creates_one_job(gateway, other_gateway, schedules, due, rows):
@@ -112,7 +112,7 @@ def test_concurrently_stored_occurrence_creates_one_job(gateway, other_gateway, 
     ] * 3
 
 
-@pytest.mark.parametrize("hold", ["find_due_schedules", "hold_due_schedules"])
+@pytest.mark.parametrize("hold", ["find_due_schedules", "lock_schedules_if_due"])
 def test_schedule_advanced_during_query_is_no_longer_due(  # noqa: PLR0917
     gateway, other_gateway, schedules, rows, gate, hold
 ):
@@ -131,12 +131,12 @@ def test_run_started_during_query_is_seen_after_lock(gateway, other_gateway, sch
     add_names(rows)
     start = schedules.now - MINUTE
     schedule = schedules.add(every=1, anchor=start, since=start, overlap="skip", grace=3600)
-    with gate.held(gateway, lambda: store.hold_due_schedules(gateway, [schedule])) as future:
+    with gate.held(gateway, lambda: store.lock_schedules_if_due(gateway, [schedule])) as future:
         [held] = store.find_due_schedules(other_gateway, 10).plain
         assert held.has_live_run is False
         plan = plan_schedule(held)
-        [first] = [planned for planned in plan.occurrences if planned.is_made]
-        made = make_plain(EnqueueGateway(other_gateway), [describe_new("default", held, plan.spec, first)])
+        [first] = [planned for planned in plan.occurrences if planned.creates_run]
+        made = create_plain(EnqueueGateway(other_gateway), [prepare_occurrence("default", held, plan.spec, first)])
         assert made[0]
         made_at, following = first.scheduled_for, first.scheduled_for + timedelta(seconds=1)
         store.advance_schedules(other_gateway, [store.Advance(schedule, made_at, following, made_at, 1, 0, 0, 0)])
@@ -218,7 +218,7 @@ def test_failure_is_not_recorded_for_schedule_advanced_elsewhere(gateway, other_
 
 
 def test_tick_succeeds_when_queue_is_created_concurrently(other_gateway, schedules, due, monkeypatch):
-    monkeypatch.setattr(scheduling, "PATIENCE_MILLISECONDS", 60_000)
+    monkeypatch.setattr(scheduler, "LOCK_TIMEOUT_MILLISECONDS", 60_000)
     with other_gateway.transaction():
         other_gateway.connection.execute("insert into pgbroker.queue (name) values ('default') on conflict do nothing")
         other_gateway.connection.execute("select 1")
@@ -226,7 +226,7 @@ def test_tick_succeeds_when_queue_is_created_concurrently(other_gateway, schedul
 
         def tick():
             try:
-                tick_thread.append(make_due_occurrences("default", 10))
+                tick_thread.append(create_due_occurrences("default", 10))
             finally:
                 connection.close()
 

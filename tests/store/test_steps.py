@@ -8,12 +8,10 @@ from django.db import DatabaseError, connection, transaction
 from django_pgbroker.domain.progress import ProgressReport
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.acknowledge import acknowledge_jobs, read_ack_report
-from django_pgbroker.store.expire import expire_jobs
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.progress import send_record_progress
-from django_pgbroker.store.reclaim import reclaim_jobs
-from django_pgbroker.store.renew import renew_leases
-from django_pgbroker.store.steps import CURSOR, find_steps, record_step
+from django_pgbroker.store.leases import reclaim_jobs, renew_leases
+from django_pgbroker.store.progress import CURSOR, find_steps, record_step, send_record_progress
+from django_pgbroker.store.waiting_jobs import expire_jobs
 from tests.maintenance.waiting import wait_until
 from tests.store.jobs import completed, result
 

@@ -5,9 +5,9 @@ import logging
 import psycopg
 import pytest
 
+from django_pgbroker.domain.attempt_results import decide_after_error, decide_after_return
 from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.domain.verdicts import judge_error, judge_result
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.worker.cycle import acknowledge_separately, run_cycle
 from django_pgbroker.worker.fetching.poller import QueuePoller
@@ -108,7 +108,7 @@ class Hostile(Exception):
 )
 def test_any_exception_produces_storable_result(gateway, job_rows, error):
     claim = job_rows.claim_one(gateway)
-    judged = judge_error(claim, error, 10, Constant(60))
+    judged = decide_after_error(claim, error, 10, Constant(60))
     assert not any(acknowledge_jobs(gateway, [judged]))
     assert job_rows.rows.state_of(claim.id) is JobState.SCHEDULED
     [row] = job_rows.executions(claim.id)
@@ -120,7 +120,7 @@ def test_a_result_that_cannot_be_stored_leaves_the_job_completed_without_it(gate
     values = ["\x00", "\ud800", float("nan"), 10**5_000, {1: 2}, object(), {"a": "x" * 100_000}]
     job_rows.fill(len(values))
     claims = job_rows.claim(gateway, len(values))
-    results = [judge_result(claim, value, 10, 65_536) for claim, value in zip(claims, values, strict=True)]
+    results = [decide_after_return(claim, value, 10, 65_536) for claim, value in zip(claims, values, strict=True)]
     assert not any(acknowledge_jobs(gateway, results))
     for claim in claims:
         row = job_rows.archived(claim.id)

@@ -4,8 +4,8 @@ import pytest
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import Callback, CompletionPolicy, GroupState, OnFailure
-from django_pgbroker.store.workflows import dependants
-from django_pgbroker.store.workflows.settle import settle_endings
+from django_pgbroker.store.workflows import dependents
+from django_pgbroker.store.workflows.dependents import process_dependency_updates
 from tests.messages import Mentions
 from tests.store.workflow_rows import WorkflowRows
 
@@ -57,7 +57,7 @@ def test_wide_fan_out_is_processed_in_batches(gateway, flow):
     flow.kill(parent)
 
     with gateway.transaction():
-        first = settle_endings(gateway, 10)
+        first = process_dependency_updates(gateway, 10)
     assert (first.edges, first.has_more, flow.notices()) == (10, True, 1)
     assert flow.states(*children[9:11]) == [JobState.CANCELLED, JobState.BLOCKED]
     flow.settle(gateway, batch=10)
@@ -182,13 +182,13 @@ def test_duplicate_parent_ending_decrements_unmet_once(gateway, flow):
 
 
 def test_poll_cycle_releases_limited_dependents_and_leaves_rest(gateway, flow, monkeypatch):
-    monkeypatch.setattr(dependants, "MAX_RELEASED", 3)
+    monkeypatch.setattr(dependents, "MAX_RELEASED", 3)
     parent = flow.job()
     children = [flow.child(parent) for _ in range(8)]
     flow.end(parent, JobState.COMPLETED, record_ending=False)
 
     with gateway.transaction():
-        dependants.send_release_dependants(gateway, [parent])
+        dependents.send_release_dependents(gateway, [parent])
     assert flow.states(*children).count(JobState.PENDING) == 3
     assert flow.notices() == 1
 

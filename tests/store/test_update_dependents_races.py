@@ -7,11 +7,15 @@ import pytest
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState, OnFailure
-from django_pgbroker.operations.job_verbs import cancel_jobs, redrive_jobs, release_jobs
+from django_pgbroker.operations.actions.jobs import cancel_jobs, redrive_jobs, release_jobs
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from django_pgbroker.store.workflows.dependants import read_released, send_release_dependants
-from django_pgbroker.store.workflows.group_fold import fold_groups
-from django_pgbroker.store.workflows.settle import settle_endings, settle_endings_of
+from django_pgbroker.store.workflows.dependents import (
+    process_dependency_updates,
+    process_dependency_updates_of,
+    read_released,
+    send_release_dependents,
+)
+from django_pgbroker.store.workflows.run_groups import aggregate_groups
 from tests.maintenance.waiting import wait_until
 from tests.store.jobs import completed
 from tests.store.workflow_rows import WorkflowRows
@@ -35,7 +39,7 @@ def short_lock_timeout(gateway, other_gateway):
 
 def acknowledge(gateway, claims):
     acknowledge_jobs(gateway, [completed(claim) for claim in claims])
-    return read_released(send_release_dependants(gateway, sorted(claim.id for claim in claims))).queues
+    return read_released(send_release_dependents(gateway, sorted(claim.id for claim in claims))).queues
 
 
 def is_waiting(rows, gateway):
@@ -67,10 +71,10 @@ def test_two_updaters_share_work_without_duplicates(gateway, other_gateway, flow
     for parent in parents:
         flow.kill(parent)
     with gateway.transaction():
-        first = settle_endings(gateway, 2)
+        first = process_dependency_updates(gateway, 2)
         with other_gateway.transaction():
-            second = settle_endings(other_gateway, 100)
-    assert (first.told, first.edges) == (0, 2)
+            second = process_dependency_updates(other_gateway, 100)
+    assert (first.finished, first.edges) == (0, 2)
     assert second.edges == 10
     flow.settle(gateway)
     assert set(flow.states(*children)) == {JobState.CANCELLED}
@@ -104,7 +108,7 @@ def test_redrive_waits_for_updater_and_restores_cancelled_dependents(gateway, fl
     flow.kill(parent)
     with ThreadPoolExecutor(1) as pool:
         with gateway.transaction():
-            assert settle_endings(gateway, 10).edges == 1
+            assert process_dependency_updates(gateway, 10).edges == 1
             redriving = pool.submit(redrive_jobs, [parent], actor="ada")
             wait_until(flow.rows.has_lock_waiter, "the redrive waits")
         assert redriving.result(60).changed == 1
@@ -166,7 +170,7 @@ def test_release_racing_with_updater_finds_job_already_cancelled(gateway, flow):
     flow.kill(parent)
     with ThreadPoolExecutor(1) as pool:
         with gateway.transaction():
-            settle_endings(gateway, 10)
+            process_dependency_updates(gateway, 10)
             releasing = pool.submit(release_jobs, [child], actor="ada")
             wait_until(flow.rows.has_lock_waiter, "the release waits")
         report = releasing.result(60)
@@ -179,7 +183,7 @@ def test_manual_cancel_racing_with_updater_cancels_job_once(gateway, flow):
     flow.kill(parent)
     with ThreadPoolExecutor(1) as pool:
         with gateway.transaction():
-            settle_endings(gateway, 10)
+            process_dependency_updates(gateway, 10)
             cancelling = pool.submit(cancel_jobs, [child], actor="ada", reason="no")
             wait_until(flow.rows.has_lock_waiter, "the cancel waits")
         assert cancelling.result(60).changed == 0
@@ -210,7 +214,7 @@ def test_group_being_aggregated_is_busy_and_not_counted_twice(gateway, other_gat
     group = flow.group()
     flow.end(flow.member(group), JobState.COMPLETED)
     with gateway.transaction():
-        assert fold_groups(gateway, [group]).decided == {group}
+        assert aggregate_groups(gateway, [group]).decided == {group}
         folded = flow.fold(other_gateway, group)
         assert (folded.busy, folded.deltas) == ({group}, 0)
     assert flow.fold(other_gateway, group).busy == frozenset()
@@ -245,8 +249,8 @@ def test_concurrent_aggregation_counts_each_delta_once(gateways, gateway, flow):
                 "insert into pgbroker.run_group_delta (run_group_id, completed) values (%s, 1)", [group]
             )
             with other_gateway.transaction():
-                folded = fold_groups(other_gateway, [group], batch=30)
-                settle_endings_of(other_gateway, 10, group_ids=folded.decided)
+                folded = aggregate_groups(other_gateway, [group], batch=30)
+                process_dependency_updates_of(other_gateway, 10, group_ids=folded.decided)
 
     with ThreadPoolExecutor(4) as pool:
         for each in [pool.submit(work, other_gateway) for other_gateway in gateways]:
@@ -303,13 +307,13 @@ def test_concurrent_workers_and_updaters_leave_no_job_blocked(gateways, flow):
                 with other_gateway.transaction():
                     busy = acknowledge_jobs(other_gateway, results).busy
                     done = [each.job_id for each in results if each.next_state is JobState.COMPLETED]
-                    send_release_dependants(other_gateway, sorted(set(done) - busy))
+                    send_release_dependents(other_gateway, sorted(set(done) - busy))
                 # The other worker's claim can briefly lock rows that it doesn't take.
                 results = [each for each in results if each.job_id in busy]
 
     def settle(other_gateway):
         with other_gateway.transaction():
-            return settle_endings(other_gateway, 20)
+            return process_dependency_updates(other_gateway, 20)
 
     def settle_on(other_gateway):
         for _ in range(200):

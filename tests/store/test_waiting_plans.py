@@ -56,7 +56,7 @@ def statistics(request, gateway):
 
 
 @pytest.mark.parametrize("mode", ["custom", "generic"])
-@pytest.mark.parametrize("name", ["find_held_dependants", "find_quarantined_jobs"])
+@pytest.mark.parametrize("name", ["find_held_dependents", "find_quarantined_jobs"])
 def test_statement_uses_its_index_and_reads_only_its_batch(gateway, statistics, name, mode):
     gateway.connection.execute(f"set plan_cache_mode = force_{mode}_plan")
 

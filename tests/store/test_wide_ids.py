@@ -5,17 +5,16 @@ from collections.abc import Iterator
 import pytest
 
 from django_pgbroker.domain.job_spec import JobSpec
-from django_pgbroker.domain.options import Instant
 from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.validation import TimeSpec
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.identifiers import find_job_type_ids, find_queue_ids
-from django_pgbroker.store.lookup import find_job
-from django_pgbroker.store.promote import promote_jobs
-from django_pgbroker.store.reclaim import find_claims_of_worker, find_recorded_claims, reclaim_jobs
-from django_pgbroker.store.renew import renew_leases
+from django_pgbroker.store.job_queries import find_job
+from django_pgbroker.store.leases import find_claims_of_worker, find_recorded_claims, reclaim_jobs, renew_leases
+from django_pgbroker.store.names import find_job_type_ids, find_queue_ids
 from django_pgbroker.store.unknown_types import park_unknown_jobs, wake_known_jobs
-from django_pgbroker.store.workflows.dependants import read_released, send_release_dependants
+from django_pgbroker.store.waiting_jobs import promote_jobs
+from django_pgbroker.store.workflows.dependents import read_released, send_release_dependents
 from tests.factories import insert_job
 from tests.maintenance.rows import Rows
 from tests.store.jobs import JobRows, completed, result
@@ -50,7 +49,7 @@ def wide(rows: Rows) -> Iterator[JobRows]:
 
 
 def spec(**fields: object) -> JobSpec:
-    never = Instant()
+    never = TimeSpec()
     given = {
         "queue": "default", "job_type": "shop.send_receipt", "tenant": "default", "version": 1,
         "priority": 0, "max_attempts": 5, "timeout_seconds": 60, "available": never, "expires": never,
@@ -116,7 +115,7 @@ def test_dependency_is_released_with_64_bit_ids(gateway, wide):
         "insert into pgbroker.job_dependency (job_id, depends_on_job_id) values (%s, %s)", child.id, parent.id
     )
     assert not any(acknowledge_jobs(gateway, [completed(parent)]))
-    assert read_released(send_release_dependants(gateway, [parent.id])) == (["default"], [])
+    assert read_released(send_release_dependents(gateway, [parent.id])) == (["default"], [])
     assert wide.rows.state_of(child.id) is JobState.PENDING
 
 

@@ -5,8 +5,13 @@ from typing import Any
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import Callback, CompletionPolicy, GroupState, OnFailure
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.workflows.group_fold import Folded, fold_groups
-from django_pgbroker.store.workflows.settle import Settled, join, settle_endings, settle_late_edges
+from django_pgbroker.store.workflows.dependents import (
+    UpdateResult,
+    fail_overdue_edges,
+    merge_results,
+    process_dependency_updates,
+)
+from django_pgbroker.store.workflows.run_groups import AggregationResult, aggregate_groups
 from tests.maintenance.rows import Rows
 from tests.store.jobs import JobRows
 
@@ -157,17 +162,17 @@ class WorkflowRows(JobRows):
     def group_state(self, group_id: int) -> GroupState:
         return GroupState(self.group_row(group_id)["state"])
 
-    def settle(self, gateway: Gateway, batch: int = 100) -> Settled:
+    def settle(self, gateway: Gateway, batch: int = 100) -> UpdateResult:
         """Update dependents until there is no more work, with one transaction per batch."""
         done = []
         for _ in range(_MAX_ROUNDS):
             with gateway.transaction():
-                done.append(settle_endings(gateway, batch))
-                done.append(settle_late_edges(gateway, batch))
+                done.append(process_dependency_updates(gateway, batch))
+                done.append(fail_overdue_edges(gateway, batch))
             if not any(each.has_more for each in done[-2:]):
-                return join(done)
+                return merge_results(done)
         raise AssertionError("updating dependents didn't finish")
 
-    def fold(self, gateway: Gateway, *ids: int) -> Folded:
+    def fold(self, gateway: Gateway, *ids: int) -> AggregationResult:
         with gateway.transaction():
-            return fold_groups(gateway, ids)
+            return aggregate_groups(gateway, ids)

@@ -10,7 +10,7 @@ from django.db.transaction import TransactionManagementError
 from django.utils import timezone, translation
 
 from django_pgbroker import JobState, job, pause_queue
-from django_pgbroker.runtime import new_names
+from django_pgbroker.runtime import names
 from django_pgbroker.testing import run_jobs
 from django_pgbroker.worker.handlers.hygiene import OpenTransaction
 from example_project.documents.models import Batch
@@ -191,7 +191,7 @@ def test_new_names_need_no_second_connection(db, monkeypatch):
     child = job("t.child")(write)
     job("t.parent", queue="other")(lambda: child.using(queue="new", tenant="new").enqueue("child").id).enqueue()
     pause_queue("default", actor="test")
-    monkeypatch.delattr(new_names, "add_names_apart")
+    monkeypatch.delattr(names, "add_names_separately")
 
     run_jobs()
 

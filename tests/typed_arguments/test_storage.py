@@ -18,7 +18,7 @@ from django_pgbroker import (
     redrive_jobs,
 )
 from django_pgbroker.conf import read_settings
-from django_pgbroker.maintenance.payload_files import PayloadFilePruner
+from django_pgbroker.maintenance.retention import PayloadFilePruner
 from django_pgbroker.models import Job, JobPayload
 from django_pgbroker.runtime.payloads import read_payload
 from tests.maintenance.waiting import wait_until

@@ -9,11 +9,11 @@ from django.core.files.storage import FileSystemStorage, storages
 
 from django_pgbroker import ConfigurationError, InvalidPayload
 from django_pgbroker.maintenance import runner, scheduler
-from django_pgbroker.maintenance.duty import MaintenanceTask, TickResult
-from django_pgbroker.maintenance.payload_files import PayloadFilePruner
+from django_pgbroker.maintenance.base import MaintenanceTask, TickResult
+from django_pgbroker.maintenance.retention import PayloadFilePruner
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.payloads import read_payload
-from django_pgbroker.store.payload_files import find_folder
+from django_pgbroker.store.payloads import find_folder
 from tests.fixtures.schedules import JOB, NOON, begin_scheduler, note
 from tests.maintenance.test_runner import events, running
 from tests.maintenance.waiting import wait_until
@@ -64,7 +64,7 @@ def test_other_maintenance_tasks_run_while_the_storage_hangs(hang, monkeypatch, 
             ticks.append(len(hang.threads))
             return TickResult(0)
 
-    monkeypatch.setattr("django_pgbroker.maintenance.pace._STAGGER_SECONDS", 0)
+    monkeypatch.setattr("django_pgbroker.maintenance.timing._STAGGER_SECONDS", 0)
     monkeypatch.setattr(FileSystemStorage, "listdir", hang)
     with running(PayloadFilePruner, Other) as maintenance:
         wait_until(lambda: ticks.count(1) > 1, "another task runs")

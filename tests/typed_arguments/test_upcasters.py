@@ -107,7 +107,7 @@ def test_invalid_upcasters_are_refused(deploy, upcasters):
 
 
 def test_the_check_finds_each_kind_of_problem(deploy, declare, monkeypatch):
-    monkeypatch.setattr("django_pgbroker.operations.check_jobs._BATCH", 2)
+    monkeypatch.setattr("django_pgbroker.operations.setup.deploy_check._BATCH", 2)
     old = deploy(lambda **anything: None)
     unknown, missing = old.enqueue(cents=1), old.using(delay=60).enqueue()
     plain = old.enqueue_many([{"amount": "10"}] * 7)

@@ -19,9 +19,8 @@ from django_pgbroker import ArgumentTypeWarning, InvalidArguments, InvalidPayloa
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.payload import RESERVED_KEYS
 from django_pgbroker.domain.typed.annotations import KnownClasses
-from django_pgbroker.domain.typed.decoding import decode
-from django_pgbroker.domain.typed.encoding import encode
-from django_pgbroker.operations.enqueue_form import list_fields, read_arguments
+from django_pgbroker.domain.typed.serialization import decode, encode
+from django_pgbroker.operations.enqueue.argument_fields import list_fields, read_arguments
 from django_pgbroker.operations.job_types import DeclaredJob
 from django_pgbroker.runtime.payloads import dump_arguments, load_arguments
 from tests.typed_arguments.values import Access, Anything, Cart, GiftLine, Item, Line, Order, Point, Rate, Status

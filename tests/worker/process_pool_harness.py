@@ -7,9 +7,9 @@ from queue import SimpleQueue
 import pytest
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.attempt_results import AttemptResult
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import Stop, StopKind
-from django_pgbroker.domain.verdicts import AttemptResult
 from django_pgbroker.registry import registry
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats
 from django_pgbroker.worker.pools.process.pool import ProcessPool

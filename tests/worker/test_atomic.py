@@ -9,7 +9,7 @@ from django_pgbroker import ConfigurationError, InvalidOption, JobState, Retry, 
 from django_pgbroker.domain.errors import ResultNotStored
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job, StatMinute
-from django_pgbroker.store.reclaim import reclaim_jobs
+from django_pgbroker.store.leases import reclaim_jobs
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentioning, mentions
 

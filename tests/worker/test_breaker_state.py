@@ -4,8 +4,8 @@ import pytest
 
 from django_pgbroker import DeliveryFailed, Discard, DuplicateJob, MessageRejected
 from django_pgbroker.domain.failures.breakers import StoredBreaker
-from django_pgbroker.domain.failures.error_classes import name_class
-from django_pgbroker.domain.records import AttemptResult, ErrorRecord, Gates
+from django_pgbroker.domain.failures.classification import name_class
+from django_pgbroker.domain.records import AttemptResult, ErrorRecord, Suspensions
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.failures.breakers import Counts
 from django_pgbroker.worker.breakers import BreakerCounts, BreakerState
@@ -16,7 +16,7 @@ from tests.worker.claims import make_claim
 BREAKER = StoredBreaker(3, "type:a", 60.0, None, (1,))
 
 
-def adopted(gates: Gates, highest_token: int = 1_000) -> BreakerState:
+def adopted(gates: Suspensions, highest_token: int = 1_000) -> BreakerState:
     state = BreakerState()
     state.note(gates)
     state.adopt(highest_token)
@@ -30,20 +30,20 @@ def failed(next_state=JobState.SCHEDULED, outcome=Outcome.FAILED, fingerprint=5)
 def test_suspended_types_and_queues_block_claims_except_probes():
     claim = make_claim(7)
     assert BreakerState().may_begin(claim)
-    assert not adopted(Gates(barred_types=frozenset({1}))).may_begin(claim)
-    assert not adopted(Gates(barred_queues=frozenset({1}))).may_begin(claim)
-    assert adopted(Gates(barred_types=frozenset({2}), barred_queues=frozenset({2}))).may_begin(claim)
-    assert adopted(Gates(barred_types=frozenset({1}), probes=frozenset({7}))).may_begin(claim)
+    assert not adopted(Suspensions(suspended_types=frozenset({1}))).may_begin(claim)
+    assert not adopted(Suspensions(suspended_queues=frozenset({1}))).may_begin(claim)
+    assert adopted(Suspensions(suspended_types=frozenset({2}), suspended_queues=frozenset({2}))).may_begin(claim)
+    assert adopted(Suspensions(suspended_types=frozenset({1}), probes=frozenset({7}))).may_begin(claim)
 
 
 def test_claims_made_after_a_suspension_are_not_blocked_locally():
-    state = adopted(Gates(barred_types=frozenset({1})), highest_token=69)
+    state = adopted(Suspensions(suspended_types=frozenset({1})), highest_token=69)
     assert state.may_begin(make_claim(7))
     assert not state.may_begin(make_claim(6))
 
 
 def test_state_change_is_reported_once_and_applies_after_adopt():
-    state, gates = BreakerState(), Gates(barred_types=frozenset({1}))
+    state, gates = BreakerState(), Suspensions(suspended_types=frozenset({1}))
     assert state.note(gates)
     assert state.may_begin(make_claim(7))
     state.adopt(1_000)
@@ -53,23 +53,23 @@ def test_state_change_is_reported_once_and_applies_after_adopt():
 
 def test_breaker_opened_by_this_worker_is_a_state_change():
     state = BreakerState()
-    state.shut([BREAKER, StoredBreaker(4, "queue:q", 60.0, 9, ())])
-    assert state.has_news
+    state.mark_open([BREAKER, StoredBreaker(4, "queue:q", 60.0, 9, ())])
+    assert state.has_update
     state.adopt(1_000)
     assert not state.may_begin(make_claim(7))
     assert not state.may_begin(make_claim(7, job_type_id=2, queue_id=9))
 
 
 def test_probe_of_another_breaker_is_blocked_by_newly_opened_breaker():
-    state = adopted(Gates(barred_queues=frozenset({1}), probes=frozenset({7})))
+    state = adopted(Suspensions(suspended_queues=frozenset({1}), probes=frozenset({7})))
     assert state.may_begin(make_claim(7))
-    state.shut([BREAKER])
+    state.mark_open([BREAKER])
     state.adopt(1_000)
     assert not state.may_begin(make_claim(7))
 
 
 def test_only_retries_of_quarantined_errors_are_parked():
-    state = adopted(Gates(quarantined=frozenset({5})))
+    state = adopted(Suspensions(quarantined=frozenset({5})))
     [parked] = state.divert([failed()], InFlightJobs().identify)
     assert (parked.next_state, parked.delay_seconds) == (JobState.PARKED, 0)
     assert mentions(parked.reason, "0000000000000005")
@@ -81,7 +81,7 @@ def test_only_retries_of_quarantined_errors_are_parked():
 
 
 def test_is_muted_matches_muted_fingerprints():
-    state = adopted(Gates(muted=frozenset({5})))
+    state = adopted(Suspensions(muted=frozenset({5})))
     assert (state.is_muted(5), state.is_muted(6)) == (True, False)
 
 

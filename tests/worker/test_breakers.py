@@ -6,9 +6,9 @@ import pytest
 from django.db import connection
 
 from django_pgbroker import Cancel, CircuitBreaker, RateLimit, Retry, Snooze
-from django_pgbroker.domain.failures.breaker_states import BreakerState
+from django_pgbroker.domain.failures.breakers import BreakerState
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.maintenance.gatekeeper import Gatekeeper
+from django_pgbroker.maintenance.breakers import BreakerMonitor
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.models import Breaker, BreakerChange, Job, JobType
 from tests.maintenance.waiting import wait_until
@@ -28,7 +28,7 @@ def start_breaker_task(broker_database):
     stopping, runners = threading.Event(), []
 
     def start_breaker_task():
-        runners.append(MaintenanceRunner("default", [Gatekeeper], stopping))
+        runners.append(MaintenanceRunner("default", [BreakerMonitor], stopping))
         runners[-1].run_once()
         runners[-1].start()
 

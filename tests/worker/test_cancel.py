@@ -207,7 +207,7 @@ def test_handler_blocked_in_c_is_abandoned_and_its_late_result_ignored(declare, 
 def test_b094_cancelled_job_is_not_retried_whatever_the_handler_outcome(declare, start, gate, ending, monkeypatch):
     """The execution records the handler's outcome, while the job ends up cancelled."""
     # The handler finishes before any heartbeat reports the cancellation.
-    monkeypatch.setattr(Controller, "note_cancelled", lambda *_: None)
+    monkeypatch.setattr(Controller, "mark_cancelled", lambda *_: None)
 
     @declare(max_attempts=5)
     def decided():

@@ -7,10 +7,10 @@ from django.db import transaction
 from django_pgbroker.domain.errors import GroupNotFound, InvalidOption
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import GroupState
-from django_pgbroker.maintenance.group_folder import GroupFolder
+from django_pgbroker.maintenance.workflows import GroupAggregator
 from django_pgbroker.models import ArchivedJob, Job, JobDependency, RunGroup
 from django_pgbroker.operations.workflows.canvas import chain, chord, group
-from django_pgbroker.operations.workflows.group_verbs import cancel_group, redrive_group
+from django_pgbroker.operations.workflows.group_actions import cancel_group, redrive_group
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.operations.workflows.run_groups import open_group
 from tests.messages import mentioning
@@ -102,7 +102,7 @@ def test_a_chord_without_a_header_runs_its_body(add, gateway, run_until_empty):
     body = chord([], add.s(7)).enqueue()
 
     with gateway.transaction():
-        GroupFolder().tick(gateway, 100)
+        GroupAggregator().tick(gateway, 100)
     run_until_empty()
 
     assert body.result() == 7

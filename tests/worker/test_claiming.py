@@ -9,7 +9,7 @@ from django.utils import timezone
 
 from django_pgbroker import pause_queue, resume_queue
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.maintenance.expirer import Expirer
+from django_pgbroker.maintenance.waiting_jobs import Expirer
 from django_pgbroker.models import ArchivedJob, Execution, Job, Worker
 from django_pgbroker.registry import registry
 from tests.factories import ArchivedJobFactory

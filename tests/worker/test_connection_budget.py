@@ -4,9 +4,9 @@ import pytest
 from django.db import connections
 
 from django_pgbroker.domain.errors import ConfigurationError
-from django_pgbroker.store.connection_limits import ConnectionLimit, find_connection_limits
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.worker.budget import Budget, count_connections, make_budget
+from django_pgbroker.store.sessions import ConnectionLimit, find_connection_limits
+from django_pgbroker.worker.connection_budget import Budget, count_connections, make_budget
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from tests.messages import mentioning, mentions, numbers_in
 
@@ -82,7 +82,7 @@ def test_unused_executors_are_not_counted(broker_database, declare, settings):
             child_processes=4,
             types=tuple(f"tests.{each}" for each in names),
         )
-        return make_budget(options, with_maintenance=False, asks_limits=False).needed - 4, set(
+        return make_budget(options, with_maintenance=False, query_limits=False).needed - 4, set(
             numbers_in(options.describe_capacity())
         )
 
@@ -139,6 +139,6 @@ def test_find_connection_limits_returns_server_limit_and_usage(broker_database, 
 def test_limits_are_not_queried_behind_a_pooler(broker_database, django_assert_num_queries):
     options = WorkerOptions(parse_queues("default"), 10, types=("documents.*",))
     with django_assert_num_queries(0):
-        assert make_budget(options, with_maintenance=True, asks_limits=False) == Budget(15)
+        assert make_budget(options, with_maintenance=True, query_limits=False) == Budget(15)
     with django_assert_num_queries(1):
         assert make_budget(options, with_maintenance=True).limits

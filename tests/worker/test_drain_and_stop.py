@@ -7,15 +7,11 @@ import pytest
 from django.db import transaction
 from django.utils import timezone
 
-from django_pgbroker.domain.presence import Presence
 from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.worker_status import WorkerStatus
 from django_pgbroker.models import Execution, Job, Worker
-from django_pgbroker.operations.overview import presence_of
-from django_pgbroker.operations.workers import (
-    drain_worker,
-    pause_queue_on_worker,
-    stop_worker,
-)
+from django_pgbroker.operations.actions.workers import drain_worker, pause_queue_on_worker, stop_worker
+from django_pgbroker.operations.queries.overview import liveness_of
 from tests.maintenance.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -92,12 +88,12 @@ def test_draining_is_recorded_before_next_heartbeat(stuck, start, gate, settings
     stuck.enqueue()
     worker = start(concurrency=1)
     gate.wait_until_arrived()
-    assert presence_of(Worker.objects.get(), timezone.now()) is Presence.ALIVE
+    assert liveness_of(Worker.objects.get(), timezone.now()) is WorkerStatus.ALIVE
     worker.worker.stopping.request_drain()
     wait_until(lambda: Worker.objects.get().draining_at, "the drain is recorded before the next heartbeat")
     first = Worker.objects.get()
-    assert presence_of(first, timezone.now()) is Presence.DRAINING
-    worker.worker._keeper.beat_now()
+    assert liveness_of(first, timezone.now()) is WorkerStatus.DRAINING
+    worker.worker._keeper.request_heartbeat()
     later = "select heartbeat_at > %s::timestamptz from pgbroker.worker"
     wait_until(lambda: rows.one(later, first.heartbeat_at), "another heartbeat is recorded")
     assert Worker.objects.get().draining_at == first.draining_at
@@ -228,7 +224,7 @@ def test_drain_worker_action_drains_the_worker(stuck, start, gate):
     gate.open()
     assert worker.join() == 0
     assert (first.status(), second.status()) == (JobState.COMPLETED, JobState.PENDING)
-    assert worker.worker.is_ordered_away
+    assert worker.worker.is_stopped_by_operator
 
 
 def test_stop_worker_action_releases_running_jobs(stuck, start, gate):

@@ -1,7 +1,7 @@
 """Test that failures with the same cause share a fingerprint and an error group."""
 
 from django_pgbroker import find_error, list_errors
-from django_pgbroker.maintenance.error_groups import ErrorGrouper
+from django_pgbroker.maintenance.error_groups import ErrorAggregator
 from django_pgbroker.models import Execution
 from tests.worker import middleware
 from tests.worker.workers import QUICK
@@ -45,7 +45,7 @@ def test_handler_failures_are_counted_in_error_group(declare, run_until_empty, g
     handles = [charge.enqueue(number) for number in range(3)]
     run_until_empty(concurrency=2, types=("tests.*",))
     with gateway.transaction():
-        ErrorGrouper().tick(gateway, 100)
+        ErrorAggregator().tick(gateway, 100)
 
     [group] = list_errors().rows
     assert (group.error_class, group.seen_count, group.dead_count) == ("builtins.ValueError", 6, 3)

@@ -24,9 +24,9 @@ from django_pgbroker import (
 )
 from django_pgbroker.conf import read_settings
 from django_pgbroker.domain.failures.retry_preview import describe_policy
-from django_pgbroker.domain.own_headers import RETRY_HEADER
+from django_pgbroker.domain.internal_headers import RETRY_HEADER
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.maintenance.reclaimer import Reclaimer
+from django_pgbroker.maintenance.reclaim import Reclaimer
 from django_pgbroker.models import ArchivedJob, Execution, Job, JobPayload
 from tests.domain.errors import CardRefused
 from tests.maintenance.waiting import wait_until

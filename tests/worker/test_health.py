@@ -47,7 +47,7 @@ def serve():
 
 @pytest.fixture
 def health():
-    return HealthState("web1:7", is_draining=lambda: False, is_database_away=lambda: False)
+    return HealthState("web1:7", is_draining=lambda: False, is_database_down=lambda: False)
 
 
 def attach(health, running=frozenset(), keeper=None):
@@ -56,7 +56,7 @@ def attach(health, running=frozenset(), keeper=None):
 
 def test_running_worker_is_live_and_ready(serve, health):
     attach(health, {1, 2})
-    health.note_cycle()
+    health.record_cycle()
     request = serve(health)
     status, body = request("/livez")
     assert (status, body["status"], body["worker"], body["worker_id"], body["running"]) == (200, "ok", "web1:7", 3, 2)
@@ -81,7 +81,7 @@ def test_stuck_main_loop_fails_liveness(serve, health):
     assert (status, body["status"]) == (503, "failing")
     assert body["reason"]
     health.loop_limit_seconds = 60.0
-    health.note_iteration()
+    health.record_iteration()
     assert health.liveness_failure() is None
 
 

@@ -8,11 +8,10 @@ import pytest
 from django_pgbroker import ConfigurationError, Discard, JobFailure, Snooze, job
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.maintenance.overdue import Overdue
-from django_pgbroker.maintenance.reclaimer import Reclaimer
+from django_pgbroker.maintenance.reclaim import OverdueJobMonitor, Reclaimer
 from django_pgbroker.models import ArchivedJob, Execution
 from django_pgbroker.runtime.signal_sender import HookCall, SignalSender, flush_signals
-from django_pgbroker.store.reclaim import reclaim_jobs
+from django_pgbroker.store.leases import reclaim_jobs
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentioning, mentions, numbers_in
 
@@ -203,7 +202,7 @@ def test_overdue_job_calls_on_failure_and_on_dead(declare, gateway, run_elsewher
         """Do nothing."""
 
     run_elsewhere(noop.enqueue(), 600)
-    run_task(Overdue(), gateway)
+    run_task(OverdueJobMonitor(), gateway)
 
     assert hook_calls.names == ["on_failure", "on_dead"]
     assert {failure.outcome for _, failure in hook_calls} == {Outcome.TIMED_OUT}

@@ -2,8 +2,8 @@
 
 import pytest
 
+from django_pgbroker.domain.attempt_results import decide_after_return
 from django_pgbroker.domain.records import AckReport
-from django_pgbroker.domain.verdicts import judge_result
 from django_pgbroker.worker.claims import InFlightJobs
 from tests.worker.claims import make_claim
 
@@ -11,7 +11,7 @@ NOTHING = frozenset()
 
 
 def completed(claim):
-    return judge_result(claim, None, 10, 1000)
+    return decide_after_return(claim, None, 10, 1000)
 
 
 @pytest.fixture
@@ -94,7 +94,7 @@ def test_cycle_ending_during_renewal_does_not_mark_lease_lost(first):
             return super().get(job_id)
 
     jobs._claims = EndsCycle(jobs._claims)
-    jobs.note_lost(first.id, first.lease_token)
+    jobs.mark_lost(first.id, first.lease_token)
     assert jobs.is_empty
     assert not jobs.is_lost(first.lease_token)
 

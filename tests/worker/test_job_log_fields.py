@@ -7,8 +7,7 @@ from pathlib import Path
 import pytest
 
 from django_pgbroker import Snooze
-from django_pgbroker.maintenance.overdue import Overdue
-from django_pgbroker.maintenance.reclaimer import Reclaimer
+from django_pgbroker.maintenance.reclaim import OverdueJobMonitor, Reclaimer
 from django_pgbroker.models import JobPayload, Worker
 from django_pgbroker.worker.handlers.job_log import job_log
 from tests.maintenance.waiting import wait_until
@@ -89,7 +88,7 @@ def test_events_of_a_completed_job(declare, run_until_empty, caplog):
 
 @pytest.mark.parametrize(
     ("task", "column", "event"),
-    [(Reclaimer, "lease_expires_at", "lease.lapsed"), (Overdue, "started_at", "job.overdue")],
+    [(Reclaimer, "lease_expires_at", "lease.lapsed"), (OverdueJobMonitor, "started_at", "job.overdue")],
 )
 def test_events_of_a_reclaimed_job(declare, start, gate, rows, caplog, *, task, column, event):
     @declare(max_attempts=1)

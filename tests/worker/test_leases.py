@@ -9,7 +9,7 @@ from django.db import transaction
 from django_pgbroker import pause_queue
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job
-from django_pgbroker.store.reclaim import reclaim_jobs
+from django_pgbroker.store.leases import reclaim_jobs
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentions
 

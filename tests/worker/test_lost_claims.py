@@ -12,7 +12,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Execution, Job
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.store.claim import claim_jobs
-from django_pgbroker.store.reclaim import reclaim_jobs
+from django_pgbroker.store.leases import reclaim_jobs
 from django_pgbroker.worker.leases import LeaseKeeper
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from django_pgbroker.worker.state import WorkerState
@@ -88,7 +88,7 @@ def test_lease_keeper_reports_token_of_lost_claim(declare, gateway, other_gatewa
     keeper = LeaseKeeper(Mock(options=WorkerOptions(parse_queues("default")), worker_id=1), state)
     keeper.start(
         Mock(
-            capacity=1, running_ids=set, note_lost=lambda *claim: reported.append(claim), note_cancelled=reported.append
+            capacity=1, running_ids=set, mark_lost=lambda *claim: reported.append(claim), mark_cancelled=reported.append
         )
     )
     wait_until(lambda: reported, "the keeper has renewed")

@@ -9,7 +9,7 @@ from django_pgbroker.domain.errors import ResultNotStored, TooManyResults
 from django_pgbroker.domain.workflows.dependencies import Dependency
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.models import ArchivedJob, JobDependency, JobName, RunGroup, Tenant
-from django_pgbroker.operations.workflows.send_signal import send_signal
+from django_pgbroker.operations.workflows.signals import send_signal
 from django_pgbroker.worker.handlers import parent_results
 from django_pgbroker.worker.handlers.parent_results import read_parent_results
 from tests.factories import ArchivedJobFactory

@@ -5,11 +5,11 @@ import threading
 
 import pytest
 
+from django_pgbroker.domain.attempt_results import decide_after_return
 from django_pgbroker.domain.progress import Progress, ProgressReport
 from django_pgbroker.domain.records import AckReport
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
-from django_pgbroker.domain.verdicts import judge_result
 from django_pgbroker.models import ArchivedJob, Execution, JobProgress
 from django_pgbroker.worker.claims import InFlightJobs
 from django_pgbroker.worker.handlers.context import JobContext
@@ -49,7 +49,7 @@ def count_writes(rows):
 def stored_progress(job_id):
     """Return the stored progress of an unfinished job."""
     found = JobProgress.objects.filter(pk=job_id).first()
-    return found and found.told
+    return found and found.reported
 
 
 def archived(job_id):
@@ -253,11 +253,11 @@ def test_only_the_newest_report_of_a_claim_is_taken(buffer):
 def test_only_finished_jobs_are_flushed_between_intervals(buffer, clock):
     buffer.report(1, 10, Progress(1))
     buffer.take([])
-    buffer.settle(AckReport(frozenset(), frozenset()), InFlightJobs().identify)
+    buffer.end_cycle(AckReport(frozenset(), frozenset()), InFlightJobs().identify)
     clock.now += INTERVAL_SECONDS / 2
     buffer.report(1, 10, Progress(2))
     buffer.report(2, 20, Progress(2))
-    assert buffer.take([judge_result(make_claim(2), None, 1, 9)]) == [ProgressReport(2, 20, Progress(2))]
+    assert buffer.take([decide_after_return(make_claim(2), None, 1, 9)]) == [ProgressReport(2, 20, Progress(2))]
     clock.now += INTERVAL_SECONDS / 2
     assert buffer.take([]) == [ProgressReport(1, 10, Progress(2))]
 
@@ -276,7 +276,7 @@ def test_busy_reports_are_retried_and_stale_ones_dropped(buffer, clock):
     buffer.report(1, 10, Progress(1))
     buffer.report(2, 20, Progress(1))
     buffer.take([])
-    buffer.settle(AckReport(busy=frozenset({1}), stale=frozenset({2})), InFlightJobs().identify)
+    buffer.end_cycle(AckReport(busy=frozenset({1}), stale=frozenset({2})), InFlightJobs().identify)
     buffer.report(2, 20, Progress(2))
     clock.now += INTERVAL_SECONDS
     assert buffer.take([]) == [ProgressReport(1, 10, Progress(1))]
@@ -291,7 +291,7 @@ def test_report_with_later_lease_token_wins(buffer):
 def test_mark_is_buffered_but_never_replaces_progress(buffer, clock):
     buffer.mark(1, 10)
     assert buffer.take([]) == [ProgressReport(1, 10, None)]
-    buffer.settle(AckReport(busy=frozenset({1}), stale=frozenset()), InFlightJobs().identify)
+    buffer.end_cycle(AckReport(busy=frozenset({1}), stale=frozenset()), InFlightJobs().identify)
     buffer.report(1, 10, Progress(1))
     buffer.mark(1, 10)
     clock.now += INTERVAL_SECONDS

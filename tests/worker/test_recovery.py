@@ -2,8 +2,8 @@
 
 import pytest
 
+from django_pgbroker.domain.attempt_results import AttemptResult
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.domain.verdicts import AttemptResult
 from django_pgbroker.models import Execution, Job
 from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.worker.cycle import acknowledge_separately, run_cycle

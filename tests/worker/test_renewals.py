@@ -8,7 +8,7 @@ from django.db.backends.postgresql.base import DatabaseWrapper
 
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Job
-from django_pgbroker.store.reclaim import reclaim_jobs
+from django_pgbroker.store.leases import reclaim_jobs
 from django_pgbroker.worker.handlers.link import HandlerHeartbeats
 from django_pgbroker.worker.leases import LEASES_NOT_KEPT
 from tests.maintenance.waiting import wait_until
@@ -36,7 +36,7 @@ def long_leases(settings):
 def backdate_failure(worker, seconds):
     """Make a renewal fail, and pretend that the last successful renewal was ``seconds`` earlier."""
     keeper = worker._keeper
-    keeper.beat_now()
+    keeper.request_heartbeat()
     wait_until(lambda: keeper._failures, "a renewal fails")
     keeper._tried_since -= seconds - HEARTBEAT_SECONDS
     keeper._renewed_at -= seconds

@@ -10,7 +10,7 @@ from django.db import transaction
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Execution, Job, Worker
-from django_pgbroker.operations.workers import pause_queue_on_worker, resize_worker, resume_queue_on_worker
+from django_pgbroker.operations.actions.workers import pause_queue_on_worker, resize_worker, resume_queue_on_worker
 from django_pgbroker.worker.options import MAX_CAPACITY
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentions
@@ -180,7 +180,7 @@ def test_pause_on_worker_releases_only_that_queues_prefetched_jobs(declare, star
     monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher._STALL_SECONDS", 3600)
     # Prefetch and keep all jobs, however long the first handlers take.
     monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher._PREFETCH_SECONDS", 3600)
-    monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher._PATIENCE_SECONDS", 3600)
+    monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher._MAX_BACKLOG_SECONDS", 3600)
     ran = []
 
     @declare()

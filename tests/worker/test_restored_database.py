@@ -7,8 +7,8 @@ import pytest
 
 from django_pgbroker import JobState, enqueue
 from django_pgbroker.models import Job, Worker
-from django_pgbroker.store.reclaim import find_claims_of_worker
-from django_pgbroker.store.workers import beat_worker, end_worker
+from django_pgbroker.store.leases import find_claims_of_worker
+from django_pgbroker.store.workers import mark_worker_stopped, record_heartbeat
 from django_pgbroker.worker.leases import LEASES_NOT_KEPT
 from tests.maintenance.waiting import wait_until
 
@@ -62,12 +62,12 @@ def test_a_worker_cannot_use_the_row_of_another_worker_with_its_id(broker_databa
     rows.job(rows.queue(), JobState.RUNNING, worker_id=worker_id)
     beat = {"running_count": 0, "concurrency": 1, "wall_clock": 0.0}
 
-    end_worker(gateway, worker_id, "stopped", mine)
+    mark_worker_stopped(gateway, worker_id, "stopped", mine)
 
     assert Worker.objects.get().stopped_at is None
-    assert beat_worker(gateway, worker_id, registration=mine, **beat) is None
+    assert record_heartbeat(gateway, worker_id, registration=mine, **beat) is None
     assert not find_claims_of_worker(gateway, worker_id, mine)
-    assert beat_worker(gateway, worker_id, registration=theirs, **beat)
+    assert record_heartbeat(gateway, worker_id, registration=theirs, **beat)
     assert find_claims_of_worker(gateway, worker_id, theirs)
 
 

@@ -64,15 +64,15 @@ def test_idle_worker_updates_immediately_and_busy_worker_waits(gateway, flow, cl
     updater = RunGroupUpdater()
     updater.note([finish_job(flow, gateway)])
     assert updater.seconds_left > 0, "a busy worker handles failures first"
-    updater.settle(gateway, is_idle=False)
+    updater.update(gateway, is_idle=False)
     assert flow.group_row(group)["completed_count"] == 0
     updater.note([finish_job(flow, gateway)])
-    updater.settle(gateway, is_idle=True)
+    updater.update(gateway, is_idle=True)
     assert flow.group_row(group)["completed_count"] == 2
     assert updater.seconds_left is None
     updater.note([finish_job(flow, gateway)])
     clock.now += updater.seconds_left
-    updater.settle(gateway, is_idle=False)
+    updater.update(gateway, is_idle=False)
     assert flow.group_state(group) is GroupState.COMPLETED
 
 
@@ -87,7 +87,7 @@ def test_locked_group_is_retried_with_backoff_then_left_to_maintenance(gateway, 
         while (left := updater.seconds_left) is not None:
             waits.append(left)
             clock.now += left
-            updater.settle(gateway, is_idle=True)
+            updater.update(gateway, is_idle=True)
     assert len(waits) == 7
     assert waits[1:] == sorted(waits[1:])
     assert flow.deltas() == 3
@@ -101,7 +101,7 @@ def test_database_error_is_logged_and_connection_stays_usable(gateway, other_gat
     with other_gateway.transaction():
         other_gateway.connection.execute("lock table pgbroker.run_group in access exclusive mode")
         with caplog.at_level(logging.WARNING):
-            assert updater.settle(gateway, is_idle=True) == frozenset()
+            assert updater.update(gateway, is_idle=True) == frozenset()
     assert "group.not_settled" in caplog.text
     assert updater.seconds_left is None
     assert gateway.fetch_one("find_uncounted_groups", {"after": 0, "batch": 5})
@@ -115,7 +115,7 @@ def test_failure_propagates_along_chain_over_several_updates(gateway, flow):
     updater.note([finish_job(flow, gateway, JobState.DEAD)])
     updates = 0
     while updater.seconds_left is not None:
-        updater.settle(gateway, is_idle=True)
+        updater.update(gateway, is_idle=True)
         updates += 1
     assert set(flow.states(*chain[1:])) == {JobState.CANCELLED}
     assert 1 < updates < 10

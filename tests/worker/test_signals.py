@@ -11,10 +11,10 @@ from django.db import connection, transaction
 from django_pgbroker import Cancel, Snooze, signals
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.maintenance.reclaimer import Reclaimer
+from django_pgbroker.maintenance.reclaim import Reclaimer
 from django_pgbroker.models import ArchivedJob, Job
 from django_pgbroker.registry import JobType
-from django_pgbroker.runtime.signal_sender import Sending, SignalSender, flush_signals
+from django_pgbroker.runtime.signal_sender import SignalCall, SignalSender, flush_signals
 from django_pgbroker.worker.handlers.events import asend_started
 from tests.maintenance.waiting import wait_until
 from tests.worker.claims import make_claim
@@ -256,11 +256,11 @@ def test_signals_are_dropped_and_logged_once_when_buffer_is_full(caplog):
         received.append(number)
 
     signals.job_dead.connect(slow)
-    sender = SignalSender(most_waiting=3)
-    sender.put([Sending(signals.job_dead, None, {"number": 0})])
+    sender = SignalSender(max_waiting=3)
+    sender.put([SignalCall(signals.job_dead, None, {"number": 0})])
     wait_until(lambda: not sender._waiting, "the first one is being sent")
     for number in range(1, 9):
-        sender.put([Sending(signals.job_dead, None, {"number": number})])
+        sender.put([SignalCall(signals.job_dead, None, {"number": number})])
     assert not sender.flush(0.01)
     release.set()
     assert sender.flush(60)

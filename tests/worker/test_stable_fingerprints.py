@@ -9,7 +9,7 @@ from django.db import connection
 
 from django_pgbroker import JobFailed
 from django_pgbroker.domain.failures.fingerprint import _CALLERS
-from django_pgbroker.domain.options import write_fingerprint
+from django_pgbroker.domain.validation import write_fingerprint
 from django_pgbroker.models import DeadLetter
 from django_pgbroker.worker.pools.process.child import MainRegion
 

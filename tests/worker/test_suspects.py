@@ -16,7 +16,7 @@ from django_pgbroker.models import ArchivedJob, Job
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.claim import read_claimed_jobs, send_claim_jobs
-from django_pgbroker.store.reclaim import reclaim_jobs
+from django_pgbroker.store.leases import reclaim_jobs
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from django_pgbroker.worker.state import WorkerState
 from django_pgbroker.worker.suspects import Suspects
@@ -297,7 +297,7 @@ def test_a_waiting_suspect_is_released_when_its_worker_drains(isolated):
 def test_a_waiting_suspect_can_be_cancelled(isolated):
     worker, handle, ordinary, observed = isolated
     cancel_jobs([handle.id], actor="alice")
-    worker.worker._keeper.beat_now()
+    worker.worker._keeper.request_heartbeat()
     wait_until(lambda: handle.status() is JobState.CANCELLED, "it is cancelled")
     ordinary.enqueue()
     wait_until(lambda: Job.objects.filter(state=JobState.RUNNING).count() == 2, "the worker claims again")

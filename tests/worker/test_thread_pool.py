@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from django_pgbroker.domain.attempt_results import AttemptResult
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.domain.verdicts import AttemptResult
 from django_pgbroker.worker.pools.thread import ThreadPool
 from tests.maintenance.waiting import wait_until
 from tests.worker.claims import make_claim

@@ -16,7 +16,9 @@ def test_a_handler_is_interrupted_half_a_grace_period_before_it_is_abandoned(pol
         abandon=lambda token: events.append(("abandoned", now)),
     )
     stops = Mock(find=lambda token: Stop(StopKind.CANCELLED, "test"))
-    monitor = TimeoutMonitor(pools, stops, Mock(), grace_seconds=10, identify=Mock(), judge=Mock(), deliver=Mock())
+    monitor = TimeoutMonitor(
+        pools, stops, Mock(), grace_seconds=10, identify=Mock(), make_result=Mock(), deliver=Mock()
+    )
 
     for now in polls:
         monitor._check(now)

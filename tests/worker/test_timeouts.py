@@ -8,7 +8,7 @@ import pytest
 from django_pgbroker import JobState, StopKind
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution
-from django_pgbroker.runtime.database_clock import DatabaseClock
+from django_pgbroker.runtime.clocks import DatabaseClock
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentions, numbers_in
 from tests.worker.timing import LONG_GRACE_SECONDS

@@ -8,8 +8,8 @@ from django.core.management import CommandError, call_command
 from django_pgbroker import JobState
 from django_pgbroker.maintenance.scheduler import ScheduleRetrier
 from django_pgbroker.models import Execution, Job
-from django_pgbroker.operations.doctor.finding import Level, Subject
-from django_pgbroker.operations.doctor.workers import examine_versions
+from django_pgbroker.operations.doctor.finding import CheckContext, Level
+from django_pgbroker.operations.doctor.workers import check_versions
 from django_pgbroker.registry import JobType, registry
 from tests.fixtures.schedules import NOON
 
@@ -47,10 +47,10 @@ def test_newer_job_version_waits_for_newer_worker_without_using_attempt(declare,
 
 def test_the_doctor_reports_a_newer_version_and_the_run_command_refuses_it(declare, gateway, rows):
     handle = declare("tests.charge", version=2)(lambda: 1).enqueue()
-    assert examine_versions(Subject("default", gateway)).level is Level.OK
+    assert check_versions(CheckContext("default", gateway)).level is Level.OK
     rows.run("update pgbroker.job_payload set version = 3")
 
-    found = examine_versions(Subject("default", gateway))
+    found = check_versions(CheckContext("default", gateway))
     with pytest.raises(CommandError):
         call_command("pgbroker_run", str(handle.id))
 

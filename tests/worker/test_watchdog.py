@@ -12,8 +12,8 @@ import pytest
 
 from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.domain.stops import CUT_OFF, JobStopped
-from django_pgbroker.runtime import awake_clock
+from django_pgbroker.domain.stops import LEASE_NOT_RENEWED, JobStopped
+from django_pgbroker.runtime import clocks
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.worker.handlers.interruption import Interruptible
 from django_pgbroker.worker.health import LOOP_LIMIT_SECONDS
@@ -37,7 +37,7 @@ def outage(rows, worker):
             "select pg_terminate_backend(pid, 5000) from pg_stat_activity"
             " where datname = current_database() and application_name ~ '^pgbroker (worker|heartbeat) '"
         )
-        wait_until(worker.worker.health.is_database_away, "the worker notices")
+        wait_until(worker.worker.health.is_database_down, "the worker notices")
         yield
 
 
@@ -75,7 +75,7 @@ def test_outage_keeps_finished_results_and_stops_running_jobs(declare, start, ga
         wait_until(lambda: "waiting" in runs, "the async handler is cancelled")
         assert worker.worker.health.liveness_failure() is None
         release.set()
-    worker.worker._keeper.beat_now()
+    worker.worker._keeper.request_heartbeat()
 
     wait_until(lambda: all(each.status() is JobState.COMPLETED for each in (kept, *stopped)), "all complete")
     assert not worker.is_killed.is_set()
@@ -194,7 +194,7 @@ def test_an_interrupted_handler_leaves_no_logging_lock_held():
         region.enter()
         try:
             handler.acquire()
-            region.throw(CUT_OFF, lambda: True)
+            region.throw(LEASE_NOT_RENEWED, lambda: True)
             wait_until(lambda: False, "the interrupt arrives")
         finally:
             region.leave()
@@ -208,8 +208,8 @@ def test_an_interrupted_handler_leaves_no_logging_lock_held():
 
 def test_awake_clock_ignores_time_while_process_was_suspended(monkeypatch):
     time = ManualClock()
-    monkeypatch.setattr(awake_clock, "time", type("Time", (), {"monotonic": time}))
-    clock = awake_clock.AwakeClock(longest_step=2.0)
+    monkeypatch.setattr(clocks, "time", type("Time", (), {"monotonic": time}))
+    clock = clocks.AwakeClock(max_step=2.0)
     time.now += 1.5
     assert clock() == 1.5
     time.now += 300

@@ -7,7 +7,7 @@ from typing import Any
 
 from django.db import connections
 
-from django_pgbroker.operations.schedules.scheduling import make_due_occurrences
+from django_pgbroker.operations.schedules.scheduler import create_due_occurrences
 from tests.maintenance.rows import Rows
 from tests.maintenance.waiting import wait_until
 
@@ -54,7 +54,7 @@ def tick_with(injector: FaultInjector, batch: int = 1000) -> None:
     connection._commit = counted_commit
     try:
         with connection.execute_wrapper(injector):
-            make_due_occurrences("default", batch)
+            create_due_occurrences("default", batch)
     finally:
         del connection._commit
 

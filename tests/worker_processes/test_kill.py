@@ -7,7 +7,7 @@ import pytest
 
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution
-from django_pgbroker.store.reclaim import reclaim_jobs
+from django_pgbroker.store.leases import reclaim_jobs
 from tests.maintenance.waiting import wait_until
 from tests.worker_processes import jobs
 from tests.worker_processes.processes import SHORT_LEASE

@@ -8,7 +8,7 @@ from django_pgbroker import JobHandle
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job
-from django_pgbroker.operations.job_verbs import redrive_jobs
+from django_pgbroker.operations.actions.jobs import redrive_jobs
 from tests.maintenance.waiting import wait_until
 from tests.operations.job_actions.bulk_rows import add_dead_letters
 

@@ -17,7 +17,7 @@ from django.db import Error
 
 from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.interrupts import sigterm_interrupts
-from django_pgbroker.bench.report import conditions
+from django_pgbroker.bench.report import read_environment
 from django_pgbroker.bench.scratch import scratch_database
 from example_project.settings import DATABASES
 from tools.soak.controller import Controller
@@ -44,7 +44,7 @@ def main() -> int:
     settings.configure(**plan.settings(DATABASES["default"]))
     django.setup()
     with sigterm_interrupts(), scratch_database("default") as gateway:
-        results = Results(server={**conditions(gateway), **read_server_settings(gateway)})
+        results = Results(server={**read_environment(gateway), **read_server_settings(gateway)})
         check_server(results.server)
         folder = Path(tempfile.mkdtemp(prefix="pgbroker-soak-"))
         print(f"Writing samples, logs and the report to {folder}", flush=True)

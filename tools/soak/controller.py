@@ -13,7 +13,7 @@ from django.db import connection
 
 from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.interrupts import no_interrupts
-from django_pgbroker.bench.process_figures import resident_mb
+from django_pgbroker.bench.resource_usage import resident_mb
 from django_pgbroker.bench.scratch import open_bench_gateway
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.gateway import Gateway

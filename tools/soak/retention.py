@@ -12,8 +12,8 @@ from unittest.mock import patch
 from psycopg.sql import SQL, Identifier
 
 from django_pgbroker.bench.errors import BenchError
-from django_pgbroker.maintenance.partitioner import Partitioner
-from django_pgbroker.maintenance.retention import Retention
+from django_pgbroker.maintenance.retention import PartitionPruner
+from django_pgbroker.maintenance.tables import Partitioner
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.partitions import Partition, list_partitions
 from django_pgbroker.store.retention import OldPartition, find_old_partitions
@@ -64,7 +64,7 @@ def expire(gateway: Gateway, partition: Partition) -> None:
 def short_retention(plan: Plan) -> Iterator[None]:
     """Make the retention task of this process run often and use the short cutoff."""
     with (
-        patch.object(Retention, "interval_seconds", plan.retention_interval_seconds),
+        patch.object(PartitionPruner, "interval_seconds", plan.retention_interval_seconds),
         patch("django_pgbroker.maintenance.retention.find_old_partitions", _find_expired),
         patch("django_pgbroker.store.retention.find_old_partitions", _find_expired),
     ):

@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 from django.core.management import call_command
 
-from django_pgbroker.bench.worker_process import TellingWorker
+from django_pgbroker.bench.worker_process import ReportingWorker
 from tools.soak.jobs import register
 from tools.soak.plan import Plan
 from tools.soak.retention import short_retention
@@ -20,7 +20,7 @@ def run_worker(plan: Plan, claims_path: Path) -> None:
         short_retention(plan),
         patch(
             "django_pgbroker.management.commands.pgbroker_worker.Worker",
-            lambda options, **_: TellingWorker(options, partial(print, file=claims)),
+            lambda options, **_: ReportingWorker(options, partial(print, file=claims)),
         ),
     ):
         call_command("pgbroker_worker")

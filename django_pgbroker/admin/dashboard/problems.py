@@ -8,20 +8,20 @@ from typing import NamedTuple
 from django.db.models import OuterRef, Subquery
 from django.utils.translation import gettext as _
 
+from django_pgbroker.admin.access import Viewer
 from django_pgbroker.admin.display import duration_between, shorten, shorten_error
 from django_pgbroker.admin.queue_cells import find_other_database
-from django_pgbroker.admin.viewer import Viewer
 from django_pgbroker.conf import current_database
-from django_pgbroker.domain.durations import describe_seconds
-from django_pgbroker.domain.failures.breaker_states import BreakerState
-from django_pgbroker.domain.schedules.schedule_filter import ScheduleStanding
+from django_pgbroker.domain.failures.breakers import BreakerState
+from django_pgbroker.domain.formatting import describe_seconds
+from django_pgbroker.domain.schedules.status import ScheduleStatus
 from django_pgbroker.models import Breaker, ErrorGroup, ErrorGroupMember, Job, JobType, Queue, Schedule
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.state_labels import state_label
-from django_pgbroker.operations.latency import ERROR_BUDGET, Latency
-from django_pgbroker.operations.overview import list_unknown_types
-from django_pgbroker.operations.queue_status import SAMPLE_LIFETIME, QueueStatus
-from django_pgbroker.operations.schedules.schedule_overview import condition_of
+from django_pgbroker.operations.queries.activity import ERROR_BUDGET, Latency
+from django_pgbroker.operations.queries.overview import list_unknown_types
+from django_pgbroker.operations.queries.queue_status import SAMPLE_LIFETIME, QueueStatus
+from django_pgbroker.operations.schedules.overview import status_condition
 
 #: The maximum number of problems of one kind. A link leads to the rest.
 SHOWN = 5
@@ -140,7 +140,9 @@ def _new_errors(viewer: Viewer) -> Iterator[Problem]:
 
 
 def _late_schedules(viewer: Viewer) -> Iterator[Problem]:
-    rows = viewer.rows(Schedule).filter(condition_of(ScheduleStanding.LATE) | condition_of(ScheduleStanding.FAILING))
+    rows = viewer.rows(Schedule).filter(
+        status_condition(ScheduleStatus.LATE) | status_condition(ScheduleStatus.FAILING)
+    )
     columns = rows.order_by("next_run_at", "pk").values_list("pk", "name", "failures", "next_run_at", Clock())
     for pk, name, failures, next_run_at, now in columns[: SHOWN + 1]:
         subject = viewer.link(name, Schedule, pk)

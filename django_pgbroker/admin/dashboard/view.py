@@ -11,22 +11,20 @@ from django.utils import timezone
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
+from django_pgbroker.admin.access import Viewer
 from django_pgbroker.admin.dashboard.charts import build_charts
 from django_pgbroker.admin.dashboard.problems import find_problems
-from django_pgbroker.admin.navigation import NAVIGATION_MEDIA, main_pages
+from django_pgbroker.admin.databases import read_from_replica
+from django_pgbroker.admin.navigation import NAVIGATION_MEDIA, main_pages, theme_media
 from django_pgbroker.admin.queue_cells import read_queue_cells
-from django_pgbroker.admin.replica import read_from_replica
-from django_pgbroker.admin.themes import theme_media
-from django_pgbroker.admin.viewer import Viewer
 from django_pgbroker.domain.actions import PAUSE_QUEUE, RESUME_QUEUE
 from django_pgbroker.domain.activity import RANGES
-from django_pgbroker.domain.durations import describe_seconds
+from django_pgbroker.domain.formatting import describe_seconds
 from django_pgbroker.models import Breaker, DeadLetter, ErrorGroup, Execution, Job, Queue, Schedule
-from django_pgbroker.models.broker_manager import replica_alias
+from django_pgbroker.models.managers import replica_alias
 from django_pgbroker.models.state_labels import state_label
-from django_pgbroker.operations.activity import read_activity
-from django_pgbroker.operations.latency import Latency, read_latencies
-from django_pgbroker.operations.queue_status import DEPTH_STATES, Depth, with_status
+from django_pgbroker.operations.queries.activity import Latency, read_activity, read_latencies
+from django_pgbroker.operations.queries.queue_status import DEPTH_STATES, Depth, with_status
 from django_pgbroker.tenancy import active_scope, is_limited
 
 _RANGE_NAMES = {
@@ -74,9 +72,9 @@ def show_dashboard(request: HttpRequest, site: AdminSite, response: TemplateResp
 
 
 def _activity(viewer: Viewer, queues: list[Queue]) -> dict[str, Any]:
-    chosen = viewer.request.GET
-    since = chosen["since"] if chosen.get("since") in RANGES else "1h"
-    queue_id = next((queue.pk for queue in queues if str(queue.pk) == chosen.get("queue")), None)
+    params = viewer.request.GET
+    since = params["since"] if params.get("since") in RANGES else "1h"
+    queue_id = next((queue.pk for queue in queues if str(queue.pk) == params.get("queue")), None)
     activity = read_activity(Execution.objects.all().db, RANGES[since], queue_id)
     return {
         "activity": activity,

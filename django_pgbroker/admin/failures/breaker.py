@@ -9,26 +9,25 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.acting import ActingScreen, with_actions
-from django_pgbroker.admin.audit_sections import audit_sections
-from django_pgbroker.admin.display import NOTHING, badge, breakable, link, moment
-from django_pgbroker.admin.keyset import KeysetChangeList
-from django_pgbroker.admin.screen import Rows
-from django_pgbroker.admin.whole_list import WholeChangeList
-from django_pgbroker.domain.durations import describe_seconds
-from django_pgbroker.domain.failures.breaker_states import BreakerState
+from django_pgbroker.admin.actions.base import ActionAdmin, with_actions
+from django_pgbroker.admin.audit_entry import audit_sections
+from django_pgbroker.admin.base import Rows
+from django_pgbroker.admin.display import NOTHING, badge, breakable, link, relative_time
+from django_pgbroker.admin.pagination import KeysetChangeList, UnpaginatedChangeList
+from django_pgbroker.domain.failures.breakers import BreakerState
+from django_pgbroker.domain.formatting import describe_seconds
 from django_pgbroker.models import Breaker, Job, JobType
-from django_pgbroker.operations.audit_log import AuditQuery
-from django_pgbroker.operations.failures.breaker_overview import count_lately, read_history
+from django_pgbroker.operations.failures.breaker_overview import count_recent, read_history
+from django_pgbroker.operations.queries.audit_log import AuditQuery
 from django_pgbroker.presenters.text import format_count, job_label
 from django_pgbroker.presenters.values import Badge, Joined, Section, Table, named_link
 
 
 @with_actions("breaker")
-class BreakerAdmin(ActingScreen):
+class BreakerAdmin(ActionAdmin):
     """Circuit breakers, tripped ones first."""
 
-    whole_order: ClassVar[tuple[Any, ...]] = ("-state", "name")
+    unpaginated_order: ClassVar[tuple[Any, ...]] = ("-state", "name")
 
     list_display = ("title", "status", "counted", "since", "trial", "why")
     list_per_page = 1_000
@@ -41,24 +40,24 @@ class BreakerAdmin(ActingScreen):
     )
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        return WholeChangeList
+        return UnpaginatedChangeList
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         return super().get_queryset(request).select_related("queue")
 
-    def target_of(self, row: Breaker) -> str:
+    def get_target(self, row: Breaker) -> str:
         return row.name
 
-    def phrase_of(self, row: Breaker) -> str:
+    def describe_row(self, row: Breaker) -> str:
         return _("circuit breaker %(name)s") % {"name": row.name}
 
-    def short_phrase_of(self, row: Breaker) -> str:
+    def describe_row_briefly(self, row: Breaker) -> str:
         return _("this breaker")
 
-    def place_of(self, row: Breaker) -> dict[str, str]:
+    def get_permission_scope(self, row: Breaker) -> dict[str, str]:
         return {"queue": row.queue.name} if row.queue else {}
 
-    def heading_of(self, obj: Breaker) -> str:
+    def get_heading(self, obj: Breaker) -> str:
         return _("Circuit breaker %(name)s") % {"name": obj.name}
 
     @admin.display(description=gettext_lazy("name"))
@@ -72,7 +71,7 @@ class BreakerAdmin(ActingScreen):
     @admin.display(description=gettext_lazy("failures"))
     def counted(self, breaker: Breaker) -> str:
         """Show the failures among the attempts in the current window."""
-        failures, successes = count_lately(breaker)
+        failures, successes = count_recent(breaker)
         return _("%(count)s of %(total)s") % {
             "count": format_count(failures),
             "total": format_count(failures + successes),
@@ -80,7 +79,7 @@ class BreakerAdmin(ActingScreen):
 
     @admin.display(description=gettext_lazy("since"))
     def since(self, breaker: Any) -> SafeString | str:
-        return moment(breaker.changed_at, breaker.read_at)
+        return relative_time(breaker.changed_at, breaker.read_at)
 
     @admin.display(description=gettext_lazy("next probe"))
     def trial(self, breaker: Any) -> SafeString | str:
@@ -88,7 +87,9 @@ class BreakerAdmin(ActingScreen):
         if breaker.state == BreakerState.CLOSED:
             return NOTHING
         if breaker.state == BreakerState.OPEN:
-            return moment(breaker.probes_at, breaker.read_at) if breaker.probes_at else _("none (opened manually)")
+            return (
+                relative_time(breaker.probes_at, breaker.read_at) if breaker.probes_at else _("none (opened manually)")
+            )
         links = [(link(self.admin_site, Job, job_id, job_label(job_id)),) for job_id in breaker.probe_ids]
         return format_html_join(", ", "{}", links) or _("waiting for a job")
 
@@ -116,13 +117,13 @@ class BreakerAdmin(ActingScreen):
         guarded: list[tuple[str, Any]] = [(_("Queue"), named_link("queue", obj.queue))] if obj.queue else []
         if obj.job_type_ids:
             guarded.append((_("Job types"), self._type_links(obj)))
-        acts = audit_sections(request, AuditQuery(breaker=obj.name))
+        history = audit_sections(request, AuditQuery(breaker=obj.name))
         return [
             Section(_("Circuit breaker"), status),
             Section(_("Applies to"), guarded),
             Section(_("Settings"), rules),
             _history(obj),
-            *acts,
+            *history,
         ]
 
     def _type_links(self, breaker: Breaker) -> Joined:

@@ -1,45 +1,124 @@
-"""The screen of errors: what is the same fault, how often it was seen, whose jobs it took."""
+"""The admin pages of error groups and their list filters, including the filter of dead letters by error."""
 
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Any
+from typing import Any, cast
 
 from django.contrib import admin
-from django.db.models import Q
+from django.contrib.admin import ModelAdmin, SimpleListFilter
+from django.contrib.admin.options import IncorrectLookupParameters
+from django.db.models import OuterRef, Q, QuerySet, Subquery
 from django.http import HttpRequest
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext
 
-from django_pgbroker.admin.acting import ActingScreen, with_actions
-from django_pgbroker.admin.audit_sections import audit_sections
+from django_pgbroker.admin.access import Viewer
+from django_pgbroker.admin.actions.base import ActionAdmin, with_actions
+from django_pgbroker.admin.audit_entry import audit_sections
+from django_pgbroker.admin.base import Rows
 from django_pgbroker.admin.display import (
     NOTHING,
     badge,
-    moment,
+    is_id,
+    relative_time,
     shorten,
 )
-from django_pgbroker.admin.failures.error_filters import (
-    DeadFilter,
-    MemberJobTypeFilter,
-    MemberQueueFilter,
-    MutedFilter,
-    QuarantinedFilter,
-)
 from django_pgbroker.admin.failures.error_names import parse_fingerprint, with_job_types
-from django_pgbroker.admin.keyset import Key, KeysetChangeList
-from django_pgbroker.admin.screen import Rows
-from django_pgbroker.domain.action import Action
-from django_pgbroker.domain.instants import from_microseconds, to_microseconds
-from django_pgbroker.domain.options import write_fingerprint
-from django_pgbroker.models import ErrorGroup
-from django_pgbroker.models.left import Left
-from django_pgbroker.operations.audit_log import AuditQuery
+from django_pgbroker.admin.filters import BooleanFilter, JobTypeFilter, QueueFilter
+from django_pgbroker.admin.pagination import Key, KeysetChangeList
+from django_pgbroker.domain.action_types import Action
+from django_pgbroker.domain.errors import InvalidOption
+from django_pgbroker.domain.timestamps import from_microseconds, to_microseconds
+from django_pgbroker.domain.validation import read_fingerprint, write_fingerprint
+from django_pgbroker.models import ErrorGroup, ErrorGroupMember
+from django_pgbroker.models.managers import ArchivedJobQuerySet, Left
 from django_pgbroker.operations.failures.error_groups import find_error
+from django_pgbroker.operations.queries.audit_log import AuditQuery
 from django_pgbroker.presenters.error_groups import error_group_sections
 from django_pgbroker.presenters.text import format_count
 from django_pgbroker.presenters.values import Section
+
+#: The number of error groups that the dead letter filter offers. Others still work in a link.
+_MAX_CHOICES = 20
+
+
+class DeadFilter(BooleanFilter):
+    title = gettext_lazy("dead letters")
+    parameter_name = "dead"
+    condition = Q(dead_count__gt=0)
+    labels = (gettext_lazy("with dead letters"), gettext_lazy("without dead letters"))
+
+
+class MutedFilter(BooleanFilter):
+    title = gettext_lazy("mute status")
+    parameter_name = "muted"
+    condition = Q(muted_at__isnull=False)
+    labels = (gettext_lazy("muted"), gettext_lazy("not muted"))
+
+
+class QuarantinedFilter(BooleanFilter):
+    title = gettext_lazy("quarantine status")
+    parameter_name = "quarantined"
+    condition = Q(quarantined_at__isnull=False)
+    labels = (gettext_lazy("quarantined"), gettext_lazy("not quarantined"))
+
+
+class _MemberFilter(SimpleListFilter):
+    """Filters error groups by a column of their members. Mix it in before a ``NameFilter``."""
+
+    column: str
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
+        selected = self.value()
+        if selected is None:
+            return queryset
+        if not is_id(selected):
+            raise IncorrectLookupParameters(f"Invalid {self.parameter_name} ID: {selected!r}.")
+        members = ErrorGroupMember.objects.filter(fingerprint=OuterRef("fingerprint"), **{self.column: int(selected)})
+        # Use a scalar subquery for each row. EXISTS would become a join that reads the members of all groups.
+        found: QuerySet[Any, Any] = queryset.alias(member=Subquery(members.values("pk")[:1]))
+        return found.filter(member__isnull=False)
+
+
+class MemberQueueFilter(_MemberFilter, QueueFilter):
+    """Filters error groups by the queue of a failed job."""
+
+
+class MemberJobTypeFilter(_MemberFilter, JobTypeFilter):
+    """Filters error groups by the type of a failed job."""
+
+
+class FingerprintFilter(SimpleListFilter):
+    """Filters dead letters by error group."""
+
+    title = gettext_lazy("error group")
+    parameter_name = "fingerprint"
+
+    def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
+        """Offer the latest error groups that have dead letters, and the selected one."""
+        selected, offered = request.GET.get(self.parameter_name, ""), {}
+        if Viewer(model_admin.admin_site, request).can_view(ErrorGroup):
+            groups = with_job_types(ErrorGroup.objects.only("error_class").annotate(start=Left("message", 41)))
+            shown = groups.filter(dead_count__gt=0).order_by("-last_seen_at", "-fingerprint")[:_MAX_CHOICES]
+            if (fingerprint := parse_fingerprint(selected)) is not None:
+                shown = shown.union(groups.filter(pk=fingerprint), all=True)
+            for group in shown:
+                offered[write_fingerprint(group.pk)] = f"{group}: {shorten(group.start or '', 40)}".removesuffix(": ")
+        if selected:
+            offered.setdefault(selected, selected)
+        return list(offered.items())
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
+        selected = self.value()
+        if selected is None:
+            return queryset
+        try:
+            return cast("ArchivedJobQuerySet", queryset).with_fingerprint(read_fingerprint(selected))
+        except InvalidOption as error:
+            raise IncorrectLookupParameters(str(error)) from None
+
 
 #: No index serves a text search, so a page searches only this many groups.
 _SEARCHED_GROUPS = 10_000
@@ -74,7 +153,7 @@ def _in_microseconds(key: tuple[Any, ...]) -> Key:
 
 
 @with_actions("error")
-class ErrorGroupAdmin(ActingScreen):
+class ErrorGroupAdmin(ActionAdmin):
     """Error groups, most recently seen first."""
 
     key = ("last_seen_at", "fingerprint")
@@ -93,9 +172,9 @@ class ErrorGroupAdmin(ActingScreen):
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
         return ErrorGroupChangeList
 
-    def index_serves(self, chosen: Mapping[str, str]) -> bool:
+    def is_filter_indexed(self, filters: Mapping[str, str]) -> bool:
         """Only the groups with dead letters have an index."""
-        return chosen == {DeadFilter.parameter_name: "1"}
+        return filters == {DeadFilter.parameter_name: "1"}
 
     def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
         term = search_term.strip().replace("\x00", "")
@@ -105,16 +184,16 @@ class ErrorGroupAdmin(ActingScreen):
             return queryset.filter(fingerprint=fingerprint), False
         return queryset.filter(Q(error_class__icontains=term) | Q(error_start__icontains=term)), False
 
-    def serves_search(self, term: str) -> bool:
+    def is_search_indexed(self, term: str) -> bool:
         return parse_fingerprint(term) is not None
 
-    def phrase_of(self, row: ErrorGroup) -> str:
+    def describe_row(self, row: ErrorGroup) -> str:
         return _("“%(name)s”") % {"name": row}
 
-    def short_phrase_of(self, row: ErrorGroup) -> str:
+    def describe_row_briefly(self, row: ErrorGroup) -> str:
         return _("this error group")
 
-    def remark_on(self, action: Action, row: ErrorGroup) -> str:
+    def get_confirmation_note(self, action: Action, row: ErrorGroup) -> str:
         """Report how many dead letters the action applies to."""
         if action.subject != "job":
             return ""
@@ -126,7 +205,7 @@ class ErrorGroupAdmin(ActingScreen):
             row.dead_count,
         ) % {"count": format_count(row.dead_count)}
 
-    def heading_of(self, obj: ErrorGroup) -> str:
+    def get_heading(self, obj: ErrorGroup) -> str:
         return str(obj)
 
     @admin.display(description=gettext_lazy("fingerprint"))
@@ -149,12 +228,12 @@ class ErrorGroupAdmin(ActingScreen):
 
     @admin.display(description=gettext_lazy("last seen"))
     def last_seen(self, group: Any) -> SafeString | str:
-        return moment(group.last_seen_at, group.read_at)
+        return relative_time(group.last_seen_at, group.read_at)
 
     @admin.display(description=gettext_lazy("status"))
     def flags(self, group: ErrorGroup) -> SafeString | str:
-        decided = (("muted", group.muted_at), ("quarantined", group.quarantined_at), ("noted", group.note))
-        found = [(badge(word),) for word, value in decided if value]
+        flag_values = (("muted", group.muted_at), ("quarantined", group.quarantined_at), ("noted", group.note))
+        found = [(badge(label),) for label, value in flag_values if value]
         return format_html_join(" ", "{}", found) if found else NOTHING
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:

@@ -7,7 +7,7 @@ from django.contrib.postgres.expressions import ArraySubquery
 from django.db.models import OuterRef, QuerySet, Subquery
 
 from django_pgbroker.domain.errors import InvalidOption
-from django_pgbroker.domain.options import read_fingerprint
+from django_pgbroker.domain.validation import read_fingerprint
 from django_pgbroker.models import ErrorGroup, ErrorGroupMember, JobType
 
 #: A group has a member per tenant, queue and job type. Only this many are read for its name.

@@ -9,24 +9,23 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.acting import ActingScreen, with_actions
-from django_pgbroker.admin.audit_sections import audit_sections
-from django_pgbroker.admin.display import NOTHING, badge, breakable, moment
-from django_pgbroker.admin.keyset import KeysetChangeList
-from django_pgbroker.admin.whole_list import WholeChangeList
-from django_pgbroker.domain.failures.breaker_states import BreakerState
+from django_pgbroker.admin.actions.base import ActionAdmin, with_actions
+from django_pgbroker.admin.audit_entry import audit_sections
+from django_pgbroker.admin.display import NOTHING, badge, breakable, relative_time
+from django_pgbroker.admin.pagination import KeysetChangeList, UnpaginatedChangeList
+from django_pgbroker.domain.failures.breakers import BreakerState
 from django_pgbroker.models import Breaker, JobType
-from django_pgbroker.operations.audit_log import AuditQuery
+from django_pgbroker.operations.queries.audit_log import AuditQuery
 from django_pgbroker.presenters.text import format_count
-from django_pgbroker.presenters.values import ListLink, Section, Table, decision, named_link
+from django_pgbroker.presenters.values import ListLink, Section, Table, named_link, operator_decision
 from django_pgbroker.registry import registry
 
 
 @with_actions("job_type")
-class JobTypeAdmin(ActingScreen):
+class JobTypeAdmin(ActionAdmin):
     """Job types, quarantined ones first."""
 
-    whole_order: ClassVar[tuple[Any, ...]] = (F("quarantined_at").desc(nulls_last=True), "name")
+    unpaginated_order: ClassVar[tuple[Any, ...]] = (F("quarantined_at").desc(nulls_last=True), "name")
 
     list_display = ("title", "status", "since", "by", "why", "deaths")
     list_per_page = 1_000
@@ -35,15 +34,15 @@ class JobTypeAdmin(ActingScreen):
     empty_note = gettext_lazy("There are no job types. They appear when a worker starts or a job is enqueued.")
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        return WholeChangeList
+        return UnpaginatedChangeList
 
-    def target_of(self, row: JobType) -> str:
+    def get_target(self, row: JobType) -> str:
         return row.name
 
-    def short_phrase_of(self, row: JobType) -> str:
+    def describe_row_briefly(self, row: JobType) -> str:
         return _("this job type")
 
-    def heading_of(self, obj: JobType) -> str:
+    def get_heading(self, obj: JobType) -> str:
         return _("Job type %(name)s") % {"name": obj.name}
 
     @admin.display(description=gettext_lazy("job type"))
@@ -56,7 +55,7 @@ class JobTypeAdmin(ActingScreen):
 
     @admin.display(description=gettext_lazy("quarantined"))
     def since(self, row: Any) -> SafeString | str:
-        return moment(row.quarantined_at, row.read_at)
+        return relative_time(row.quarantined_at, row.read_at)
 
     @admin.display(description=gettext_lazy("quarantined by"))
     def by(self, row: JobType) -> str:
@@ -81,7 +80,7 @@ class JobTypeAdmin(ActingScreen):
         ]
         return [
             Section(_("Job type"), facts),
-            decision(_("Quarantine"), obj.quarantined_at, obj.quarantined_by, obj.quarantine_reason),
+            operator_decision(_("Quarantine"), obj.quarantined_at, obj.quarantined_by, obj.quarantine_reason),
             self._breakers(obj),
             *audit_sections(request, AuditQuery(job_type=obj.name)),
         ]

@@ -16,6 +16,7 @@ from django.utils.text import capfirst
 from django.utils.translation import gettext as _
 from psycopg.errors import UntranslatableCharacter
 
+from django_pgbroker.admin.base import ReadOnlyAdmin, Rows
 from django_pgbroker.admin.filters import ConditionFilter
 from django_pgbroker.admin.job_list.filters import ANY_TIME, JOB_FILTERS, PERIODS, SEARCH_PERIOD, can_view_executions
 from django_pgbroker.admin.job_list.finder import (
@@ -30,17 +31,16 @@ from django_pgbroker.admin.job_list.finder import (
 from django_pgbroker.admin.job_list.preview import ArgumentsPreview
 from django_pgbroker.admin.job_list.search import JobSearch, from_payload, last_error
 from django_pgbroker.admin.job_list.tabs import ALL_STATES, TAB_PARAMETERS, Count, Tab, TabCounts, list_tabs
-from django_pgbroker.admin.keyset import AFTER, BEFORE, FURTHER, FURTHER_SCALE, KeysetChangeList
-from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
+from django_pgbroker.admin.pagination import AFTER, BEFORE, FURTHER, FURTHER_SCALE, KeysetChangeList
 from django_pgbroker.domain.job_search import parse_search
-from django_pgbroker.domain.options import MAX_ID
 from django_pgbroker.domain.states import FINISHED_STATES, JobState
+from django_pgbroker.domain.validation import MAX_ID
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, Worker
 from django_pgbroker.models.index_scan import has_id
-from django_pgbroker.models.job import PREFETCHED_HELP
-from django_pgbroker.models.left import Left
+from django_pgbroker.models.jobs import PREFETCHED_HELP
+from django_pgbroker.models.managers import Left
 from django_pgbroker.models.state_labels import state_label
-from django_pgbroker.operations.job_sampling import estimate_job_counts
+from django_pgbroker.operations.queries.job_list import estimate_job_counts
 from django_pgbroker.presenters.text import format_count
 
 _MODELS: dict[str, list[Any]] = {"live": [Job], "finished": [ArchivedJob], "dead": [DeadLetter, ArchivedJob]}
@@ -87,7 +87,7 @@ class JobChangeList(KeysetChangeList):
     def get_queryset(self, request: HttpRequest, exclude_parameters: Any = None) -> Rows:
         """Apply the filters. The finder does the search, unless a subclass of the admin has its own."""
         query = self.query = self.query.strip()
-        if query and type(self.model_admin).get_search_results is ReadOnlyScreen.get_search_results:
+        if query and type(self.model_admin).get_search_results is ReadOnlyAdmin.get_search_results:
             self.search, self.query = JobSearch(parse_search(query), can_view_executions(request)), ""
         rows = super().get_queryset(request, exclude_parameters)
         self.query = query
@@ -115,10 +115,12 @@ class JobChangeList(KeysetChangeList):
             spec
             for spec in self.filter_specs
             if isinstance(spec, ConditionFilter)
-            and spec.parameter_name in self.chosen.keys() - {*TAB_PARAMETERS, "since"}
+            and spec.parameter_name in self.active_filters.keys() - {*TAB_PARAMETERS, "since"}
         ]
         tables = {table: self._rows_of(table) for table in self.admins}
-        self.finder = JobFinder(tables, filters, self.chosen, self.states if is_scanned else frozenset(), self.search)
+        self.finder = JobFinder(
+            tables, filters, self.active_filters, self.states if is_scanned else frozenset(), self.search
+        )
         self.cursor = self._read_cursor() if is_scanned else FIRST
         self.batch = self._find()
         if is_scanned:
@@ -134,13 +136,13 @@ class JobChangeList(KeysetChangeList):
     def states(self) -> frozenset[int]:
         """The states that the page lists."""
         states: frozenset[int] = self.model_admin.states
-        if self.search and "fingerprint" not in self.chosen:
+        if self.search and "fingerprint" not in self.active_filters:
             states = ALL_STATES
-        if "state" in self.chosen:
-            states &= {int(self.chosen["state"])}
+        if "state" in self.active_filters:
+            states &= {int(self.active_filters["state"])}
         if JobState.RUNNING in states:
             states |= CLAIMED
-        if flag := self.chosen.get("prefetched"):
+        if flag := self.active_filters.get("prefetched"):
             return states & {PREFETCHED_STATE} if flag == "1" else states - {PREFETCHED_STATE}
         return states
 
@@ -153,7 +155,7 @@ class JobChangeList(KeysetChangeList):
         if self.search:
             return True
         has_plain_position = bool(self.before or self.after) and self.resume in {"", FURTHER}
-        is_filtered = bool(self.chosen.keys() - {"run_group"})
+        is_filtered = bool(self.active_filters.keys() - {"run_group"})
         return is_filtered and not (self._is_customized or has_plain_position)
 
     def _admin_of(self, state: int) -> Any:
@@ -194,7 +196,7 @@ class JobChangeList(KeysetChangeList):
     @property
     def _signer(self) -> Signer:
         """The cursor's signer. Its salt binds a cursor to the filters and search that it was created with."""
-        return Signer(salt=f"{__name__}{sorted(self.chosen.items())}{self.query}")
+        return Signer(salt=f"{__name__}{sorted(self.active_filters.items())}{self.query}")
 
     def _read_cursor(self) -> Cursor:
         try:
@@ -259,7 +261,7 @@ class JobChangeList(KeysetChangeList):
         # An estimate covers a whole table, so it is wrong for a filter or a subclass that hides rows.
         is_filtered = (
             self.search
-            or self.chosen.keys() - {"state", "prefetched"}
+            or self.active_filters.keys() - {"state", "prefetched"}
             or any(
                 admin.get_queryset(self.request).query.where != admin.model.objects.all().query.where
                 for admin in self.admins.values()
@@ -278,7 +280,7 @@ class JobChangeList(KeysetChangeList):
             dropped = {name for name in self.get_filters_params() if name not in admin.filter_names()}
             dropped.update(() if is_current else TAB_PARAMETERS)
             query = self.get_query_string({**dict.fromkeys(dropped), **tab.params})
-            is_narrowed = "fingerprint" in self.chosen and tab.states > TABLE_STATES["dead"]
+            is_narrowed = "fingerprint" in self.active_filters and tab.states > TABLE_STATES["dead"]
             total = counts.of(tab.states) if counts and not is_narrowed else Count()
             yield tab._replace(url=admin.list_url() + query.rstrip("?"), total=total, is_current=is_current)
 
@@ -289,7 +291,7 @@ class JobChangeList(KeysetChangeList):
         return SEARCH_PERIOD if self.search and not self.search.indexed_term else ANY_TIME
 
     def search_period(self) -> dict[str, Any] | None:
-        period = self.chosen.get("since", self.default_period)
+        period = self.active_filters.get("since", self.default_period)
         if not self.search or period == ANY_TIME:
             return None
         return {"label": PERIODS[period][1], "widen_query": self.get_query_string({"since": ANY_TIME})}
@@ -310,7 +312,7 @@ class JobChangeList(KeysetChangeList):
         return self.get_query_string(dict.fromkeys(names)) if names else ""
 
     def prefetched_note(self) -> dict[str, Any] | None:
-        if "prefetched" not in self.chosen:
+        if "prefetched" not in self.active_filters:
             return None
         return {"text": PREFETCHED_HELP, "both_query": self.get_query_string({"prefetched": None})}
 

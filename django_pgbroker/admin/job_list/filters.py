@@ -23,7 +23,7 @@ from django_pgbroker.admin.job_list.search import NEVER, attempts, has_row
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Execution, Job, Tenant, Worker
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.models.job import PREFETCHED
+from django_pgbroker.models.jobs import PREFETCHED
 from django_pgbroker.models.state_labels import state_label
 
 ANY_TIME = "all"

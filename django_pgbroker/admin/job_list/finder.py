@@ -11,17 +11,17 @@ from typing import Any, NamedTuple
 from django.db.models import Case, F, IntegerField, OuterRef, Q, Subquery, Value, When
 from django.db.models.functions import Coalesce
 
+from django_pgbroker.admin.base import Rows
 from django_pgbroker.admin.filters import ConditionFilter
 from django_pgbroker.admin.job_list.filters import ANY_TIME, SEARCH_PERIOD, within
 from django_pgbroker.admin.job_list.search import JobSearch, arguments_size
-from django_pgbroker.admin.screen import Rows
-from django_pgbroker.domain.options import read_fingerprint
 from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, JobState
+from django_pgbroker.domain.validation import read_fingerprint
 from django_pgbroker.models import Job, JobTag
 from django_pgbroker.models.index_scan import NO_MATCH, IndexScan, ScanResult, has_id, run_scans
-from django_pgbroker.models.job import PREFETCHED
-from django_pgbroker.models.querysets import Leads, in_group
-from django_pgbroker.operations.job_sampling import find_recently_finished
+from django_pgbroker.models.jobs import PREFETCHED
+from django_pgbroker.models.managers import IndexPrefix, in_group
+from django_pgbroker.operations.queries.job_list import find_recently_finished
 
 #: The list treats prefetched jobs as a state of their own.
 PREFETCHED_STATE = 100
@@ -152,7 +152,7 @@ class JobFinder:
                 yield from self._live_sources(rows)
                 continue
             elif table == "dead" and "fingerprint" in self.params:
-                dead = rows.died_of(read_fingerprint(self.params["fingerprint"]))  # type: ignore[attr-defined]
+                dead = rows.with_fingerprint(read_fingerprint(self.params["fingerprint"]))  # type: ignore[attr-defined]
                 scan = self._scan(table, dead, table, pinned=["fingerprint"])
             else:
                 is_listed = self.search or TABLE_STATES[table] & self.listed
@@ -163,7 +163,7 @@ class JobFinder:
         live = TABLE_STATES["live"]
         yield "newest", _Source(self._scan("live", rows, "live"), live, is_shortcut=True)
         if (tenant := int(self.params.get("tenant", 0))) > 1:
-            waiting = rows.filter(Leads("tenant_id", tenant), ~Q(state=JobState.RUNNING), tenant_id__gt=1)
+            waiting = rows.filter(IndexPrefix("tenant_id", tenant), ~Q(state=JobState.RUNNING), tenant_id__gt=1)
             scan = self._scan("live", waiting, "live", can_be_claimed=False, pinned=["tenant_id"], key=())
             yield "tenant", _Source(scan, live - CLAIMED, is_shortcut=True)
         for state, key in _STATE_INDEXES.items():
@@ -173,7 +173,7 @@ class JobFinder:
             limit = "listed" if states & self.listed and not self.search else "state"
             scan = self._scan("live", rows.filter(state=state), limit, can_be_claimed=states == CLAIMED, key=key)
             if "queue" in self.params and key[0] == "queue_id":
-                in_queue = scan.rows.filter(Leads("queue_id", int(self.params["queue"])))
+                in_queue = scan.rows.filter(IndexPrefix("queue_id", int(self.params["queue"])))
                 scan = replace(scan, rows=in_queue, pinned=key[:1], key=key[1:])
             yield state.label, _Source(scan, states)
 
@@ -183,7 +183,7 @@ class JobFinder:
             for table, rows in self.tables.items()
         ]
         scan = IndexScan(
-            rows=JobTag.objects.filter(Leads("tag", Value(tag), template="%(expressions)s]::text[])")),
+            rows=JobTag.objects.filter(IndexPrefix("tag", Value(tag), template="%(expressions)s]::text[])")),
             label=Coalesce(*labels, NO_MATCH),
             limit=SCAN_ROWS["lookup"],
             pinned=["tag"],

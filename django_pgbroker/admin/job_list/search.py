@@ -10,7 +10,7 @@ from django.db.models import BooleanField, Case, Func, IntegerField, OuterRef, Q
 from django.db.models.functions import Concat
 from django.db.models.lookups import IContains, IsNull
 
-from django_pgbroker.admin.screen import Rows
+from django_pgbroker.admin.base import Rows
 from django_pgbroker.domain.job_search import Term
 from django_pgbroker.models import Execution, JobPayload, JobTag, JobType
 

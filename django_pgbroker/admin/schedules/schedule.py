@@ -10,32 +10,22 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.acting import ActingScreen, with_actions
-from django_pgbroker.admin.audit_sections import audit_sections
-from django_pgbroker.admin.choice import Choice, choose_named
-from django_pgbroker.admin.display import NOTHING, badge, breakable, is_key, link, moment, wall_time
-from django_pgbroker.admin.keyset import KeysetChangeList
+from django_pgbroker.admin.actions.base import ActionAdmin, with_actions
+from django_pgbroker.admin.actions.selection import Selection, select_named
+from django_pgbroker.admin.audit_entry import audit_sections
+from django_pgbroker.admin.base import RestrictedColumns, Rows
+from django_pgbroker.admin.display import NOTHING, badge, breakable, is_id, link, relative_time, wall_time
+from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.admin.rendering import HtmlRenderer
-from django_pgbroker.admin.restricted_columns import RestrictedColumns
-from django_pgbroker.admin.schedules.schedule_filters import (
-    OwnerFilter,
-    ScheduledTypeFilter,
-    ScheduleStateFilter,
-    TenantFilter,
-)
-from django_pgbroker.admin.schedules.schedule_pages import with_schedule_pages
-from django_pgbroker.admin.screen import Rows
-from django_pgbroker.domain.durations import describe_seconds
+from django_pgbroker.admin.schedules.filters import OwnerFilter, ScheduledTypeFilter, ScheduleStateFilter, TenantFilter
+from django_pgbroker.admin.schedules.views import with_schedule_pages
+from django_pgbroker.domain.formatting import describe_seconds
+from django_pgbroker.domain.schedules.descriptions import describe_owner
 from django_pgbroker.domain.schedules.occurrence_states import Cause
-from django_pgbroker.domain.schedules.schedule_words import describe_owner
 from django_pgbroker.domain.schedules.time_zones import UTC_NAME, find_zone
 from django_pgbroker.models import Schedule, ScheduleRun
-from django_pgbroker.operations.audit_log import AuditQuery
-from django_pgbroker.operations.schedules.schedule_overview import (
-    ScheduleOverview,
-    overview_schedules,
-    read_schedule_detail,
-)
+from django_pgbroker.operations.queries.audit_log import AuditQuery
+from django_pgbroker.operations.schedules.overview import ScheduleOverview, describe_schedules, read_schedule_detail
 from django_pgbroker.presenters.schedules import created_link, schedule_badge, schedule_sections
 from django_pgbroker.presenters.values import Section
 
@@ -45,7 +35,7 @@ class ScheduleChangeList(KeysetChangeList):
 
     def get_results(self, request: HttpRequest) -> None:
         super().get_results(request)
-        for overview in overview_schedules(self.result_list, self.queryset.db):
+        for overview in describe_schedules(self.result_list, self.queryset.db):
             overview.schedule.overview = overview
             created = created_link(overview.last) if overview.last else None
             renderer = HtmlRenderer(self.model_admin.admin_site, overview.schedule.read_at, request)
@@ -54,7 +44,7 @@ class ScheduleChangeList(KeysetChangeList):
 
 @with_schedule_pages
 @with_actions("schedule")
-class ScheduleAdmin(RestrictedColumns, ActingScreen):
+class ScheduleAdmin(RestrictedColumns, ActionAdmin):
     """Schedules, newest first."""
 
     kind = "schedule"
@@ -77,25 +67,25 @@ class ScheduleAdmin(RestrictedColumns, ActingScreen):
     def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
         """Search by the start of a name, or by ``#ID``."""
         term = search_term.strip().replace("\x00", "")
-        if term.startswith("#") and is_key(term[1:]):
+        if term.startswith("#") and is_id(term[1:]):
             return queryset.filter(pk=int(term[1:])), False
         return (queryset.filter(name__startswith=term) if term else queryset), False
 
-    def serves_search(self, term: str) -> bool:
+    def is_search_indexed(self, term: str) -> bool:
         """Only a search by ID uses an index."""
         return term.strip().startswith("#")
 
-    def choose_rows(self, rows: list[Any], gone: int, back_url: str, slug: str) -> Choice:
+    def select_rows(self, rows: list[Any], gone: int, back_url: str, slug: str) -> Selection:
         """List the selected schedules by name."""
-        return choose_named(rows, gone, self.kind, back_url, slug)
+        return select_named(rows, gone, self.kind, back_url, slug)
 
-    def place_of(self, row: Any) -> dict[str, str]:
+    def get_permission_scope(self, row: Any) -> dict[str, str]:
         return {"tenant": row.tenant.name}
 
-    def short_phrase_of(self, row: Schedule) -> str:
+    def describe_row_briefly(self, row: Schedule) -> str:
         return _("this schedule")
 
-    def heading_of(self, obj: Schedule) -> str:
+    def get_heading(self, obj: Schedule) -> str:
         return _("Schedule %(name)s") % {"name": obj.name}
 
     @admin.display(description=gettext_lazy("name"))
@@ -111,15 +101,15 @@ class ScheduleAdmin(RestrictedColumns, ActingScreen):
 
     @admin.display(description=gettext_lazy("state"))
     def state(self, schedule: Any) -> SafeString:
-        return badge(*schedule_badge(schedule.overview.standing.value))
+        return badge(*schedule_badge(schedule.overview.status.value))
 
     @admin.display(description=gettext_lazy("timing"))
     def due(self, schedule: Any) -> SafeString:
         overview: ScheduleOverview = schedule.overview
         if overview.spec is None:
-            return format_html('<span class="pgb-warning">{}</span>', overview.words)
+            return format_html('<span class="pgb-warning">{}</span>', overview.description)
         written = overview.spec.recurrence.cron or overview.spec.recurrence.zone
-        return format_html('{} <span class="pgb-under">{}</span>', overview.words, written)
+        return format_html('{} <span class="pgb-under">{}</span>', overview.description, written)
 
     @admin.display(description=gettext_lazy("next run"))
     def next_due(self, schedule: Any) -> SafeString | str:
@@ -131,7 +121,7 @@ class ScheduleAdmin(RestrictedColumns, ActingScreen):
             times.insert(0, wall_time(schedule.next_run_at.astimezone(find_zone(spec.recurrence.zone))))
         return format_html(
             "{} {}",
-            moment(schedule.next_run_at, schedule.read_at),
+            relative_time(schedule.next_run_at, schedule.read_at),
             format_html_join("", '<span class="pgb-under">{}</span>', ((each,) for each in times)),
         )
 
@@ -146,7 +136,7 @@ class ScheduleAdmin(RestrictedColumns, ActingScreen):
             '{} {}<span class="pgb-under">{}</span><span class="pgb-under">{}</span>',
             badge(*schedule_badge(last.outcome)),
             schedule.last_created,
-            moment(last.run.scheduled_for, schedule.read_at), delay_text,
+            relative_time(last.run.scheduled_for, schedule.read_at), delay_text,
         )  # fmt: skip
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:

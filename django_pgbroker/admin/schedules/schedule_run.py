@@ -10,14 +10,13 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
+from django_pgbroker.admin.base import ReadOnlyAdmin, RestrictedColumns, Rows
 from django_pgbroker.admin.display import NOTHING, breakable, link
-from django_pgbroker.admin.keyset import Key, KeysetChangeList
-from django_pgbroker.admin.restricted_columns import RestrictedColumns
-from django_pgbroker.admin.schedules.schedule_filters import CauseFilter, OccurrenceStateFilter, ScheduleFilter
-from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
+from django_pgbroker.admin.pagination import Key, KeysetChangeList
+from django_pgbroker.admin.schedules.filters import CauseFilter, OccurrenceStateFilter, ScheduleFilter
 from django_pgbroker.models import Job, Schedule, ScheduleRun
 from django_pgbroker.models.state_labels import state_label
-from django_pgbroker.operations.schedules.schedule_history import overview_runs
+from django_pgbroker.operations.schedules.history import describe_runs
 from django_pgbroker.presenters.schedules import created_link, delay_of, missed_by, schedule_badge
 from django_pgbroker.presenters.values import Section, named_link
 
@@ -32,12 +31,12 @@ class OccurrenceChangeList(KeysetChangeList):
     """Orders occurrences by ID, or those of one schedule by time, to match the index."""
 
     def __init__(self, request: HttpRequest, *args: Any, **kwargs: Any) -> None:
-        chosen = {name for name in ("schedule", "state", "cause") if request.GET.get(name)}
-        self.is_of_one = chosen == {"schedule"}
+        filters = {name for name in ("schedule", "state", "cause") if request.GET.get(name)}
+        self.is_single_schedule = filters == {"schedule"}
         super().__init__(request, *args, **kwargs)
 
     def get_ordering(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> list[Any]:
-        if not self.is_of_one:
+        if not self.is_single_schedule:
             return super().get_ordering(request, queryset)
         self.order = ["schedule_id", "scheduled_for"]
         return [f"-{name}" for name in self.order]
@@ -45,19 +44,19 @@ class OccurrenceChangeList(KeysetChangeList):
     def get_results(self, request: HttpRequest) -> None:
         """Load the jobs and run groups for the whole page at once."""
         super().get_results(request)
-        for overview in overview_runs(self.result_list, self.queryset.db):
+        for overview in describe_runs(self.result_list, self.queryset.db):
             overview.run.overview = overview
 
     def _beyond(self, key: Key, direction: str) -> Q:
-        if not self.is_of_one:
+        if not self.is_single_schedule:
             return super()._beyond(key, direction)
         return Q(**{f"scheduled_for__{direction}": _EPOCH + min(key[0], _LAST_POSITION) * _TICK})
 
     def _key_of(self, row: Any) -> Key:
-        return ((row.scheduled_for - _EPOCH) // _TICK,) if self.is_of_one else super()._key_of(row)
+        return ((row.scheduled_for - _EPOCH) // _TICK,) if self.is_single_schedule else super()._key_of(row)
 
 
-class ScheduleRunAdmin(RestrictedColumns, ReadOnlyScreen):
+class ScheduleRunAdmin(RestrictedColumns, ReadOnlyAdmin):
     """Occurrences, newest first."""
 
     search_fields: ClassVar[tuple[str, ...]] = ()
@@ -76,11 +75,11 @@ class ScheduleRunAdmin(RestrictedColumns, ReadOnlyScreen):
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
         return OccurrenceChangeList
 
-    def index_serves(self, chosen: Any) -> bool:
+    def is_filter_indexed(self, filters: Any) -> bool:
         """Only the filter by schedule has an index."""
-        return set(chosen) == {"schedule"}
+        return set(filters) == {"schedule"}
 
-    def heading_of(self, obj: Any) -> str:
+    def get_heading(self, obj: Any) -> str:
         schedule = _schedule_of(obj)
         if schedule is None:
             return _("Occurrence of a deleted schedule, %(time)s") % {"time": obj}
@@ -116,7 +115,7 @@ class ScheduleRunAdmin(RestrictedColumns, ReadOnlyScreen):
         return self.html(run, missed_by(run.overview))
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
-        [overview] = overview_runs([obj])
+        [overview] = describe_runs([obj])
         facts = [
             (_("Schedule"), named_link("schedule", _schedule_of(obj))),
             (_("Due"), obj.scheduled_for),

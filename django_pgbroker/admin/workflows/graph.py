@@ -11,14 +11,12 @@ from django.template.loader import render_to_string
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext
 
+from django_pgbroker.admin.access import Viewer
 from django_pgbroker.admin.display import shorten
-from django_pgbroker.admin.viewer import Viewer
+from django_pgbroker.admin.workflows.graph_layout import GENERATED_NAME, NODE_WIDTH, collapse, lay_out_rows
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.workflows.collapse import GENERATED_NAME, collapse
 from django_pgbroker.domain.workflows.dependency_states import Callback
-from django_pgbroker.domain.workflows.edges import Standing
-from django_pgbroker.domain.workflows.graph import Graph, Link, Node, NodeKind
-from django_pgbroker.domain.workflows.layout import NODE_WIDTH, lay_out_rows
+from django_pgbroker.domain.workflows.graph import EdgeStatus, Graph, Link, Node, NodeKind
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobType, RunGroup, Signal
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.workflows.graph_sample import sample_graph
@@ -187,10 +185,10 @@ def _model_for(viewer: Viewer, state: JobState) -> type[Model] | None:
 
 def _describe_arrow(link: Link) -> tuple[str, str]:
     """Return the status and the tooltip."""
-    if link.standing is None:
+    if link.status is None:
         return "member", _("member of the run group")
     # A callback for another outcome is not a failure.
-    status = Standing.NOT_MET if link.callback and link.standing is Standing.FAILED else link.standing
+    status = EdgeStatus.NOT_MET if link.callback and link.status is EdgeStatus.FAILED else link.status
     return status, ": ".join(filter(None, (state_label(status), link.reason)))
 
 

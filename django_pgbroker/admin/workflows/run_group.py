@@ -12,23 +12,22 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.acting import ActingScreen, with_actions
-from django_pgbroker.admin.audit_sections import audit_sections
-from django_pgbroker.admin.display import breakable, is_key, moment
-from django_pgbroker.admin.filters import SwitchFilter
-from django_pgbroker.admin.keyset import KeysetChangeList
-from django_pgbroker.admin.restricted_columns import RestrictedColumns
-from django_pgbroker.admin.screen import Rows
-from django_pgbroker.admin.viewer import Viewer
+from django_pgbroker.admin.access import Viewer
+from django_pgbroker.admin.actions.base import ActionAdmin, with_actions
+from django_pgbroker.admin.audit_entry import audit_sections
+from django_pgbroker.admin.base import RestrictedColumns, Rows
+from django_pgbroker.admin.display import breakable, is_id, relative_time
+from django_pgbroker.admin.filters import BooleanFilter
+from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.admin.workflows.graph import graph_section
-from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.models import Job, RunGroup
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.state_labels import state_label
-from django_pgbroker.operations.audit_log import AuditQuery
-from django_pgbroker.operations.workflows.group_lookup import find_called
-from django_pgbroker.operations.workflows.group_overview import overview_groups, read_group
+from django_pgbroker.operations.queries.audit_log import AuditQuery
+from django_pgbroker.operations.workflows.group_lookup import find_groups_by_number
+from django_pgbroker.operations.workflows.group_overview import describe_groups, read_group
 from django_pgbroker.presenters.run_groups import group_bar, group_status, run_group_sections
 from django_pgbroker.presenters.text import format_count, run_group_label
 from django_pgbroker.presenters.values import Section, job_link
@@ -45,33 +44,33 @@ class GroupStateFilter(SimpleListFilter):
         return [(str(state.value), state_label(state.label)) for state in GroupState]
 
     def queryset(self, request: HttpRequest, queryset: Rows) -> Rows:
-        chosen = self.value()
-        if chosen is None:
+        selected = self.value()
+        if selected is None:
             return queryset
-        return queryset.filter(state=int(chosen)) if is_key(chosen) else queryset.none()
+        return queryset.filter(state=int(selected)) if is_id(selected) else queryset.none()
 
 
-class UnsealedFilter(SwitchFilter):
+class UnsealedFilter(BooleanFilter):
     title = gettext_lazy("seal status")
     parameter_name = "unsealed"
     condition = Q(sealed_at__isnull=True)
-    words = (gettext_lazy("unsealed"), gettext_lazy("sealed"))
+    labels = (gettext_lazy("unsealed"), gettext_lazy("sealed"))
 
 
-class OverdueFilter(SwitchFilter):
+class OverdueFilter(BooleanFilter):
     """Selects the groups that are still unsealed after their deadline."""
 
     title = gettext_lazy("seal deadline")
     parameter_name = "overdue"
     condition = Q(sealed_at__isnull=True, seal_by__lt=Clock())
-    words = (gettext_lazy("overdue"), gettext_lazy("not overdue"))
+    labels = (gettext_lazy("overdue"), gettext_lazy("not overdue"))
 
 
-class TopLevelFilter(SwitchFilter):
+class TopLevelFilter(BooleanFilter):
     title = gettext_lazy("nesting")
     parameter_name = "top"
     condition = Q(parent_id__isnull=True)
-    words = (gettext_lazy("top-level only"), gettext_lazy("nested only"))
+    labels = (gettext_lazy("top-level only"), gettext_lazy("nested only"))
 
 
 class RunGroupChangeList(KeysetChangeList):
@@ -79,12 +78,12 @@ class RunGroupChangeList(KeysetChangeList):
 
     def get_results(self, request: HttpRequest) -> None:
         super().get_results(request)
-        for overview in overview_groups(self.result_list, self.queryset.db):
+        for overview in describe_groups(self.result_list, self.queryset.db):
             overview.group.overview = overview
 
 
 @with_actions("run_group")
-class RunGroupAdmin(RestrictedColumns, ActingScreen):
+class RunGroupAdmin(RestrictedColumns, ActionAdmin):
     """Run groups, newest first."""
 
     search_fields: ClassVar[tuple[str, ...]] = ("name",)
@@ -106,13 +105,13 @@ class RunGroupAdmin(RestrictedColumns, ActingScreen):
         term = search_term.strip()
         if not term:
             return queryset, False
-        if not is_key(term.removeprefix("#")):
+        if not is_id(term.removeprefix("#")):
             return queryset.filter(name__icontains=term.replace("\x00", "")), False
-        return queryset.filter(pk__in=find_called(term)), False
+        return queryset.filter(pk__in=find_groups_by_number(term)), False
 
-    def serves_search(self, term: str) -> bool:
+    def is_search_indexed(self, term: str) -> bool:
         """Only a search for a number uses an index."""
-        return is_key(term.strip().removeprefix("#"))
+        return is_id(term.strip().removeprefix("#"))
 
     @admin.display(description=gettext_lazy("name"))
     def title(self, group: Any) -> SafeString:
@@ -124,24 +123,24 @@ class RunGroupAdmin(RestrictedColumns, ActingScreen):
         within = _("in run group %(name)s") % {"name": group.parent.name}
         return format_html('<span class="pgb-quiet" title="{}">↳</span>\N{NO-BREAK SPACE}{}', within, name)
 
-    def phrase_of(self, row: RunGroup) -> str:
+    def describe_row(self, row: RunGroup) -> str:
         return run_group_label(row.name)
 
-    def short_phrase_of(self, row: RunGroup) -> str:
+    def describe_row_briefly(self, row: RunGroup) -> str:
         return _("this run group")
 
-    def place_of(self, row: Any) -> dict[str, str]:
+    def get_permission_scope(self, row: Any) -> dict[str, str]:
         return {"tenant": row.tenant.name}
 
-    def remark_on(self, action: Action, row: Any) -> str:
+    def get_confirmation_note(self, action: Action, row: Any) -> str:
         """Report the group's progress."""
-        [overview] = overview_groups([row])
+        [overview] = describe_groups([row])
         return _("Members: %(summary)s. Unfinished: %(count)s.") % {
             "summary": overview.counts.sentence,
             "count": format_count(overview.counts.open),
         }
 
-    def heading_of(self, obj: RunGroup) -> str:
+    def get_heading(self, obj: RunGroup) -> str:
         return _("Run group %(name)s") % {"name": obj.name}
 
     @admin.display(description=gettext_lazy("state"))
@@ -162,7 +161,7 @@ class RunGroupAdmin(RestrictedColumns, ActingScreen):
 
     @admin.display(description=gettext_lazy("created"))
     def created(self, group: Any) -> SafeString | str:
-        return moment(group.created_at, group.read_at)
+        return relative_time(group.created_at, group.read_at)
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
         detail, viewer = read_group(obj), Viewer(self.admin_site, request)

@@ -8,26 +8,26 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.acting import ActingScreen
-from django_pgbroker.admin.audit_sections import audit_sections
-from django_pgbroker.admin.choice import Choice
-from django_pgbroker.admin.confirmation import confirm_or_carry_out
-from django_pgbroker.admin.display import NOTHING, moment
-from django_pgbroker.admin.keyset import AFTER, BEFORE
-from django_pgbroker.admin.post_button import make_button
-from django_pgbroker.admin.screen import Rows
+from django_pgbroker.admin.actions.base import ActionAdmin
+from django_pgbroker.admin.actions.buttons import make_button
+from django_pgbroker.admin.actions.confirmation import confirm_or_perform
+from django_pgbroker.admin.actions.selection import Selection
+from django_pgbroker.admin.audit_entry import audit_sections
+from django_pgbroker.admin.base import Rows
+from django_pgbroker.admin.display import NOTHING, relative_time
+from django_pgbroker.admin.pagination import AFTER, BEFORE
 from django_pgbroker.admin.workflows.signal_links import send_url
 from django_pgbroker.domain import actions
 from django_pgbroker.models import Signal, Tenant
-from django_pgbroker.operations.audit_log import AuditQuery
-from django_pgbroker.operations.clock import read_clock
+from django_pgbroker.operations.queries.audit_log import AuditQuery
+from django_pgbroker.operations.queries.lookups import read_clock
 from django_pgbroker.operations.workflows.signal_overview import list_awaited_signals
 from django_pgbroker.presenters.text import pretty_json
 from django_pgbroker.presenters.values import Section
 from django_pgbroker.tenancy import current_tenant
 
 
-class SignalAdmin(ActingScreen):
+class SignalAdmin(ActionAdmin):
     """Sent signals, newest first."""
 
     search_fields: ClassVar[tuple[str, ...]] = ("name",)
@@ -65,19 +65,19 @@ class SignalAdmin(ActingScreen):
                 "name": each.name,
                 "tenant": each.tenant,
                 "count": each.count,
-                "deadline": moment(each.deadline_at, now),
+                "deadline": relative_time(each.deadline_at, now),
                 "url": send_url(self.admin_site, request, each.name, each.tenant),
             }
             for each in found.signals
         ]
         return {"rows": rows, "has_more": found.has_more}
 
-    def heading_of(self, obj: Signal) -> str:
+    def get_heading(self, obj: Signal) -> str:
         return _("Signal %(name)s") % {"name": obj.name}
 
     @admin.display(description=gettext_lazy("sent"))
     def sent(self, signal: Any) -> SafeString | str:
-        return moment(signal.sent_at, signal.read_at)
+        return relative_time(signal.sent_at, signal.read_at)
 
     @admin.display(description=gettext_lazy("sent by"))
     def sender(self, signal: Signal) -> str:
@@ -89,23 +89,23 @@ class SignalAdmin(ActingScreen):
             (_("Sent by"), obj.sent_by),
             (_("Tenant"), obj.tenant.name),
         ]
-        acts = audit_sections(request, AuditQuery(signal=obj.name))
-        return [Section(_("Signal"), facts), Section(_("Payload"), text=pretty_json(obj.payload)), *acts]
+        history = audit_sections(request, AuditQuery(signal=obj.name))
+        return [Section(_("Signal"), facts), Section(_("Payload"), text=pretty_json(obj.payload)), *history]
 
-    def answer_send(self, request: HttpRequest) -> HttpResponse:
+    def send_view(self, request: HttpRequest) -> HttpResponse:
         """Handle the "Send a signal" button."""
         self.require(request, actions.SEND_SIGNAL)
         given = {name: request.GET[name] for name in ("name", "tenant") if request.GET.get(name)}
         if active := current_tenant():
             given.setdefault("tenant", active)
-        choice = Choice(None, _("a signal"), self.list_url(), short=_("a signal"), initial=given)
-        return confirm_or_carry_out(self, request, actions.SEND_SIGNAL, choice)
+        selection = Selection(None, _("a signal"), self.list_url(), short=_("a signal"), initial=given)
+        return confirm_or_perform(self, request, actions.SEND_SIGNAL, selection)
 
 
 _name, _handler = make_button(
     actions.SEND_SIGNAL,
-    lambda screen, request: screen.answer_send(request),
-    is_offered=lambda screen, request, _: screen.is_permitted(request, actions.SEND_SIGNAL),
+    lambda model_admin, request: model_admin.send_view(request),
+    is_offered=lambda model_admin, request, _: model_admin.is_permitted(request, actions.SEND_SIGNAL),
     is_for_one=False,
     label=gettext_lazy("Send a signal"),
 )

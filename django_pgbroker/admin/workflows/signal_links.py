@@ -11,13 +11,13 @@ from django.utils.translation import gettext as _
 
 from django_pgbroker.domain.actions import SEND_SIGNAL
 from django_pgbroker.models import Signal
-from django_pgbroker.operations.permissions import may
+from django_pgbroker.operations.actions.permissions import user_can
 
 
 def send_url(site: AdminSite, request: HttpRequest, name: str, tenant: str) -> str:
     """Return the URL to post to, or an empty string if the user lacks permission or the site lacks the page."""
     is_seen = request.user.has_perm("django_pgbroker.view_signal")
-    if not (is_seen and may(request.user, SEND_SIGNAL, tenant=tenant)):
+    if not (is_seen and user_can(request.user, SEND_SIGNAL, tenant=tenant)):
         return ""
     try:
         list_url = reverse(

@@ -83,12 +83,12 @@ class Comparison:
         for role in self.catalog.roles.values():
             granted = ", ".join(name for name in self.runtime if name in role.member_of)
             for name in (role.name, *role.member_of) if granted else ():
-                powers = [each.upper() for each in self.catalog.roles[name].attributes if each in _BYPASSING]
-                if powers := powers + ["ownership"] * (name in owners):
+                excess = [each.upper() for each in self.catalog.roles[name].attributes if each in _BYPASSING]
+                if excess := excess + ["ownership"] * (name in owners):
                     source = "" if name == role.name else f" through {name}"
                     yield Difference(
                         "unsafe_member",
-                        f"{role.name} is a member of {granted} and has {' and '.join(powers)}{source}. "
+                        f"{role.name} is a member of {granted} and has {' and '.join(excess)}{source}. "
                         "Remove that, or use a separate login at runtime.",
                     )
 
@@ -157,15 +157,15 @@ class Comparison:
             for privilege, column in access.list_privileges(role, found.columns)
         }
         wanted -= {grant for grant in wanted if grant[2] and (*grant[:2], "") in wanted}
-        held = {(name, privilege, column) for name, privilege, column, _ in found.grants if name != self.owner}
-        for name, privileges in _by_grantee(held - wanted):
+        granted_now = {(name, privilege, column) for name, privilege, column, _ in found.grants if name != self.owner}
+        for name, privileges in _by_grantee(granted_now - wanted):
             message, revoke = (
                 f"{name} has excess {privileges} on {found}.",
                 f"revoke {privileges} on {found} from {name}",
             )
             if name == "PUBLIC" or name in self.runtime:
                 # Revoking a privilege on a table also revokes it on each column.
-                kept = _by_grantee(grant for grant in wanted & held if grant[0] == name and grant[2])
+                kept = _by_grantee(grant for grant in wanted & granted_now if grant[0] == name and grant[2])
                 restore = (f"grant {columns} on {found} to {name}" for _, columns in kept)
                 yield Difference("excess_grant", message, (f"{revoke} cascade", *restore))
             else:
@@ -174,7 +174,7 @@ class Comparison:
         for name, privileges in _by_grantee(grantable & wanted):
             revoke = f"revoke grant option for {privileges} on {found} from {name} cascade"
             yield Difference("excess_grant", f"{name} has the GRANT OPTION for {privileges} on {found}.", (revoke,))
-        for name, privileges in _by_grantee(wanted - held):
+        for name, privileges in _by_grantee(wanted - granted_now):
             grant = f"grant {privileges} on {found} to {name}"
             yield Difference("missing_grant", f"{name} lacks {privileges} on {found}.", (grant,))
 

@@ -6,7 +6,7 @@ from datetime import timedelta
 from typing import Protocol, runtime_checkable
 
 from django_pgbroker.domain.errors import ConfigurationError, show_value
-from django_pgbroker.domain.plain import make_fields_plain, plain
+from django_pgbroker.domain.validation import make_fields_plain, plain
 
 MAX_DELAY_SECONDS = 365 * 24 * 3600.0
 MAX_CAP_SECONDS = 256.0
@@ -140,7 +140,7 @@ class Constant:
 
     def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
         """Return the number of seconds to wait after the given attempt fails."""
-        return _spread(self.seconds, self.jitter, MAX_DELAY_SECONDS, random)
+        return _add_jitter(self.seconds, self.jitter, MAX_DELAY_SECONDS, random)
 
 
 @dataclass(frozen=True)
@@ -174,7 +174,7 @@ class Linear:
             return 0.0
         is_capped = attempt >= self.cap_seconds / self.step_seconds
         seconds = self.cap_seconds if is_capped else self.step_seconds * max(attempt, 1)
-        return _spread(seconds, self.jitter, self.cap_seconds, random)
+        return _add_jitter(seconds, self.jitter, self.cap_seconds, random)
 
 
 @dataclass(frozen=True)
@@ -206,14 +206,14 @@ class Delays:
     def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
         """Return the number of seconds to wait after the given attempt fails."""
         seconds = self.seconds[min(max(attempt, 1), len(self.seconds)) - 1]
-        return _spread(seconds, self.jitter, MAX_DELAY_SECONDS, random)
+        return _add_jitter(seconds, self.jitter, MAX_DELAY_SECONDS, random)
 
 
-def _spread(seconds: float, jitter: float, cap: float, random: Callable[[], float]) -> float:
+def _add_jitter(seconds: float, jitter: float, cap: float, random: Callable[[], float]) -> float:
     """Add jitter to a delay, so that jobs that failed together are not retried together."""
-    most = min(seconds * (1 + jitter), float(cap))
-    least = min(float(seconds), cap / (1 + jitter))
-    return min(least + (most - least) * random(), most)
+    high = min(seconds * (1 + jitter), float(cap))
+    low = min(float(seconds), cap / (1 + jitter))
+    return min(low + (high - low) * random(), high)
 
 
 def _is_number(value: object) -> bool:

@@ -1,14 +1,24 @@
-"""Circuit breakers as the code declares them: their rules, and what they guard. For ``@job`` and the settings."""
+"""Circuit breakers: their states, their declaration in ``@job`` and the settings, and the errors that they ignore."""
 
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields
+from enum import IntEnum
 from typing import Any, NamedTuple
 
-from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, show_value
-from django_pgbroker.domain.names import suggest
-from django_pgbroker.domain.options import Duration, read_duration, read_whole
-from django_pgbroker.domain.plain import make_fields_plain
+from django_pgbroker.domain.directives import Discard
+from django_pgbroker.domain.errors import (
+    ConfigurationError,
+    DuplicateJob,
+    IdempotencyKeyReused,
+    InvalidOption,
+    InvalidPayload,
+    MessageRejected,
+    show_value,
+)
+from django_pgbroker.domain.failures.classification import name_class
+from django_pgbroker.domain.names import OUTBOX_QUEUE, is_delivery, suggest
+from django_pgbroker.domain.validation import Duration, make_fields_plain, read_duration, read_integer
 
 MAX_FAILURES = 100_000
 MAX_PROBES = 100
@@ -56,10 +66,10 @@ class CircuitBreaker:
     def __post_init__(self) -> None:
         make_fields_plain(self)
         try:
-            read_whole("failures", self.failures, 1, MAX_FAILURES)
-            read_whole("probes", self.probes, 1, MAX_PROBES)
-            _read_span("open_for", self.open_for)
-            _read_span("window", self.window)
+            read_integer("failures", self.failures, 1, MAX_FAILURES)
+            read_integer("probes", self.probes, 1, MAX_PROBES)
+            _read_period("open_for", self.open_for)
+            _read_period("window", self.window)
             _check_resource(self.resource)
         except InvalidOption as error:
             raise ConfigurationError(f"CircuitBreaker: {error}") from None
@@ -160,8 +170,35 @@ def _check_resource(value: Any) -> None:
     )
 
 
-def _read_span(name: str, value: Any) -> float:
+def _read_period(name: str, value: Any) -> float:
     seconds = read_duration(name, value)
     if not 1 <= seconds <= MAX_SECONDS:
         raise InvalidOption(f"{name} must be between 1 and {MAX_SECONDS:,} seconds (one day), got {show_value(value)}.")
     return seconds
+
+
+class BreakerState(IntEnum):
+    """The value of ``breaker.state``. A closed breaker lets all jobs run, an open one none, a half-open one probes."""
+
+    CLOSED = 0
+    OPEN = 1
+    HALF_OPEN = 2
+
+    @property
+    def label(self) -> str:
+        return self.name.lower().replace("_", "-")
+
+    def __str__(self) -> str:
+        return self.label
+
+
+_REJECTIONS = frozenset(map(name_class, (Discard, DuplicateJob, IdempotencyKeyReused, InvalidPayload, MessageRejected)))
+
+
+def list_ignored_errors(breaker: str) -> frozenset[str]:
+    """Return the names of the exception classes that never open the breaker with this name.
+
+    The rejection of one outbox message or forwarded job doesn't suggest that its destination is down.
+    """
+    guards_deliveries = is_delivery(breaker.removeprefix("type:")) or breaker == f"queue:{OUTBOX_QUEUE}"
+    return _REJECTIONS if guards_deliveries else frozenset()

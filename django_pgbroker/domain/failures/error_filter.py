@@ -5,8 +5,7 @@ from datetime import datetime
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.job_filter import JobFilter
-from django_pgbroker.domain.options import read_text, read_time
-from django_pgbroker.domain.plain import make_fields_plain
+from django_pgbroker.domain.validation import make_fields_plain, read_text, read_time
 
 
 @dataclass(frozen=True)

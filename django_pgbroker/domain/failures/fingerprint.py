@@ -1,24 +1,110 @@
-"""Group errors that are the same fault: a stable number of class, message, functions and causes of an exception."""
+"""Group errors by fingerprint: a stable hash of an exception's class, normalized message, functions and causes."""
 
 import hashlib
+import re
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from functools import lru_cache
 from types import CodeType, TracebackType
+from urllib.parse import urlsplit
 
-from django_pgbroker.domain.failures.message_shape import shape_message
 from django_pgbroker.domain.failures.reworded import original_text
-from django_pgbroker.domain.failures.stack_memory import StackMemory
+from django_pgbroker.domain.failures.tracebacks import StackCache
 from django_pgbroker.domain.text import bounded_str
 
+#: Only the start of a message is read, which bounds the cost of a huge one.
+_READ_CHARACTERS = 4_000
+
+#: The length of a normalized message. The start is enough to distinguish errors.
+_KEPT_CHARACTERS = 300
+
+_DAY = r"(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)[a-z]*,?\s+"
+_MONTH = r"(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)[a-z]*\.?"
+_CLOCK = r"\d{1,2}:\d{2}(?::\d{2}(?:[.,]\d+)?)?(?:\s?(?:Z|UTC|GMT|[+-]\d{2}:?\d{2}))?"
+
+#: Messages that Python words differently from one version to the next.
+_VERSION_DIFFERENCES = (
+    (r"\(expected (at least )?(\d+), got \d+\)", r"(expected \1\2)"),
+    (r"cannot use .{1,200}? as a (?:dict key|set element) \((unhashable type: .{1,200}?)\)", r"\1"),
+    (r"(?:max|min)\(\) arg is an empty sequence", "iterable argument is empty"),
+    (r"(?:max|min)\(\) iterable argument is empty", "iterable argument is empty"),
+    (
+        r"(?:float |integer |complex )?(?:floor )?(?:division|modulo|divmod\(\))(?: or modulo)?(?: by zero|\(\))",
+        "by zero",
+    ),
+    (r"\(most likely due to a circular import\) \(.*\)", "(most likely due to a circular import)"),
+)
+
+
+def _normalize_url(found: re.Match[str]) -> str:
+    """Reduce a URL to its scheme, its host and the path segments that look like words."""
+    try:
+        parts = urlsplit(found[0])
+        host = parts.hostname or ""
+    except ValueError:
+        return "<url>"
+    path = "/".join(part if part.isalpha() and len(part) <= 20 else "#" for part in parts.path.split("/") if part)
+    return f"{parts.scheme}://{host}/{path}" if path else f"{parts.scheme}://{host}"
+
+
+#: The order matters: a pattern whose matches can contain other values comes first.
+_REPLACEMENTS: tuple[tuple[str, str | Callable[[re.Match[str]], str]], ...] = (
+    *_VERSION_DIFFERENCES,
+    (r"[\s.;,(]*\bDid you (?:mean|forget)\b[^\n]*", ""),
+    (r"""(?s)(?<!\w)[bruf]{0,2}(?:'(?:[^'\\]|\\.)*+'|"(?:[^"\\]|\\.)*+")(?!\w)""", "<text>"),
+    (r"`[^`]*+`|“[^”]*+”|«[^»]*+»", "<text>"),
+    (r"\b[a-zA-Z][a-zA-Z0-9+.-]{1,20}://[^\s<>)\]}]++", _normalize_url),
+    (r"[\w.+%-]{1,64}@[\w-]{1,63}(?:\.[\w-]{1,63})+", "<email>"),
+    (r"(?<![\w/\\.>#])(?:[A-Za-z]:)?(?:[\\/][\w.@+~=-]{1,255})*[\\/](?=[\w.@+~=-])", "<path>/"),
+    (r"\bdatetime\.(?:datetime|date|time|timedelta)\([^()]*(?:\([^()]*\)[^()]*)*\)", "<time>"),
+    (rf"\d{{4}}-\d{{2}}-\d{{2}}(?:[T ]{_CLOCK})?", "<time>"),
+    (rf"(?:{_DAY})?\d{{1,2}}[ -]{_MONTH}[ -]\d{{4}}(?:[ :]{_CLOCK})?", "<time>"),
+    (rf"(?:{_DAY})?{_MONTH}\s+\d{{1,2}}(?:,?\s+{_CLOCK})?,?\s+\d{{4}}\b", "<time>"),
+    (rf"\b{_CLOCK}(?![\w:])", "<time>"),
+    (r"\b(?=\d*[a-fA-F-])[0-9a-fA-F]{8}-?(?:[0-9a-fA-F]{4}-?){3}[0-9a-fA-F]{12}\b", "#"),
+    (
+        r"(?<![\w:.])(?=[0-9a-fA-F:]*:[0-9a-fA-F:]*:)[0-9a-fA-F:]{2,39}(?:\.\d{1,3}){0,3}(?:%\w+)?(?![\w:])",
+        "<ip>",
+    ),
+    (r"\b\d{1,3}(?:\.\d{1,3}){3}(?:/\d{1,2}|:\d{1,5})?\b", "<ip>"),
+    (r"\btmp[a-z0-9_]{6,}", "#"),
+    (r"\b0[xX][0-9a-fA-F]+\b", "#"),
+    (r"(?<![\w)])[-+]?\d[\d_]*(?:,\d{3})*(?:\.\d+)?(?:[eE][-+]?\d+)?(?!\w)", "#"),
+    (r"(?<![\w)])[-+]?(?:(?=[a-fA-F]*\d)[0-9a-fA-F]{6,}|[0-9a-fA-F]{32,})\b", "#"),
+    (r"\b(?=[a-fA-F]*\d)[0-9a-fA-F]{6,}\b|\b[0-9a-fA-F]{32,}\b", "#"),
+    (r"(?<![\w)])[-+]\d+|\d+", "#"),
+    (r"(#|<text>|<time>)(?:,\s*\1)+", r"\1"),
+)
+
+_COMPILED_REPLACEMENTS = tuple((re.compile(pattern), replacement) for pattern, replacement in _REPLACEMENTS)
+
+
+def normalize_message(message: str) -> str:
+    """Return the first line of a message with its values replaced by placeholders, in bounded time.
+
+    The placeholders are ``<text>``, ``<time>``, ``<email>``, ``<ip>``, ``<path>`` and ``#``.
+    """
+    return _normalize(message[:_READ_CHARACTERS])
+
+
+@lru_cache(maxsize=1024)
+def _normalize(text: str) -> str:
+    """Normalize a message. Cached, because frequent errors often have identical messages."""
+    for pattern, replacement in _COMPILED_REPLACEMENTS:
+        text = pattern.sub(replacement, text)
+    first = next((line for line in text.splitlines() if line.strip()), "")
+    return " ".join(first.split())[:_KEPT_CHARACTERS]
+
+
 #: The number of innermost functions that count. Outer frames only identify the caller.
-_FRAMES = 5
+_MAX_FRAMES = 5
 
 #: The number of causes, and of members of an exception group, that count.
-_CAUSES = 10
-_LEAVES = 100
+_MAX_CAUSES = 10
+_MAX_LEAVES = 100
 
 #: Frames from these packages are ignored, because they differ between threads, the event loop and processes.
-_PLUMBING = frozenset({"django_pgbroker", "asgiref", *sys.stdlib_module_names})
+_IGNORED_PACKAGES = frozenset({"django_pgbroker", "asgiref", *sys.stdlib_module_names})
 
 #: The modules that call handlers. Frames above them, such as a project's middleware, are unrelated to the error.
 _CALLERS = (
@@ -43,7 +129,7 @@ def fingerprint_error(error: BaseException) -> int:
         return _digest([type.__getattribute__(type(error), "__name__")])
 
 
-def fingerprint_absence(error_class: str, job_type: str) -> int:
+def fingerprint_without_exception(error_class: str, job_type: str) -> int:
     """Return the fingerprint of a failure without an exception, such as a lost worker. There is one per job type."""
     return _digest([error_class, job_type])
 
@@ -55,28 +141,33 @@ def _digest(pieces: Iterable[str]) -> int:
 
 def _describe(error: BaseException) -> list[str]:
     causes = _find_causes(error)
-    pieces = [_name_class(error), shape_message(_text_of(error)), *_function_names(error), *map(_name_class, causes)]
-    return [*pieces, shape_message(_text_of(causes[-1]))] if causes else pieces
+    pieces = [
+        _name_class(error),
+        normalize_message(_text_of(error)),
+        *_function_names(error),
+        *map(_name_class, causes),
+    ]
+    return [*pieces, normalize_message(_text_of(causes[-1]))] if causes else pieces
 
 
 def _describe_group(group: BaseExceptionGroup[BaseException]) -> list[str]:
-    leaves, left = {}, [group]
+    leaves, pending = {}, [group]
     seen = 0
-    while left and seen < _LEAVES:
-        for each in left.pop().exceptions[:_LEAVES]:
+    while pending and seen < _MAX_LEAVES:
+        for each in pending.pop().exceptions[:_MAX_LEAVES]:
             seen += 1
             if isinstance(each, BaseExceptionGroup):
-                left.append(each)
+                pending.append(each)
             elif id(each) not in leaves:
                 leaves[id(each)] = fingerprint_error(each)
-    return [_name_class(group), shape_message(bounded_str(group.message)), *map(str, sorted(set(leaves.values())))]
+    return [_name_class(group), normalize_message(bounded_str(group.message)), *map(str, sorted(set(leaves.values())))]
 
 
 def _find_causes(error: BaseException) -> list[BaseException]:
     """Return the causes, nearest first. Stop at a cycle."""
     found: list[BaseException] = []
     known, cause = {id(error)}, _cause_of(error)
-    while cause is not None and id(cause) not in known and len(found) < _CAUSES:
+    while cause is not None and id(cause) not in known and len(found) < _MAX_CAUSES:
         found.append(cause)
         known.add(id(cause))
         cause = _cause_of(cause)
@@ -105,7 +196,7 @@ def _text_of(error: BaseException) -> str:
 
 def _function_names(error: BaseException) -> list[str]:
     """Return the innermost functions without repeats, because the depth of a recursion varies."""
-    names = [] if error.__traceback__ is None else _stacks.recall(error.__traceback__)
+    names = [] if error.__traceback__ is None else _stacks.get(error.__traceback__)
     # In mutual recursion, any of the functions can be the one that hits the limit.
     return sorted(names) if isinstance(error, RecursionError) else names
 
@@ -119,11 +210,11 @@ def _application_functions(traceback: TracebackType) -> list[str]:
         module = str(frame.f_globals.get("__name__", "?"))
         if module.startswith(_CALLERS):
             found.clear()
-        elif module.partition(".")[0] not in _PLUMBING:
+        elif module.partition(".")[0] not in _IGNORED_PACKAGES:
             found.pop(frame.f_code, None)
             found[frame.f_code] = module
         step = step.tb_next
-    return [f"{module}.{code.co_qualname}" for code, module in list(found.items())[-_FRAMES:]]
+    return [f"{module}.{code.co_qualname}" for code, module in list(found.items())[-_MAX_FRAMES:]]
 
 
-_stacks = StackMemory(_application_functions)
+_stacks = StackCache(_application_functions)

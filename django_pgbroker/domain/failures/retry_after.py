@@ -17,12 +17,12 @@ _MAX_CHAIN_LENGTH = 10
 _JITTER = 0.1
 
 
-def lengthen_to_request(seconds: float, error: BaseException, choose: Callable[[], float]) -> float:
+def apply_retry_after(seconds: float, error: BaseException, draw: Callable[[], float]) -> float:
     """Extend a retry delay to the one that the server requested, plus up to 10% jitter and at most a year."""
-    asked = find_retry_after(error)
-    if asked is None or asked <= 0:
+    requested = find_retry_after(error)
+    if requested is None or requested <= 0:
         return seconds
-    return max(seconds, min(asked * (1 + _JITTER * choose()), MAX_DELAY_SECONDS))
+    return max(seconds, min(requested * (1 + _JITTER * draw()), MAX_DELAY_SECONDS))
 
 
 def find_retry_after(error: BaseException) -> float | None:
@@ -85,7 +85,7 @@ def _is_plain_number(text: str) -> bool:
 def _read_date(value: object) -> float | None:
     if not isinstance(value, str) or len(value) > _MAX_TEXT_LENGTH:
         return None
-    moment = parsedate_to_datetime(value)
-    if moment.tzinfo is None:
-        moment = moment.replace(tzinfo=UTC)
-    return _read_seconds((moment - datetime.now(UTC)).total_seconds())
+    retry_at = parsedate_to_datetime(value)
+    if retry_at.tzinfo is None:
+        retry_at = retry_at.replace(tzinfo=UTC)
+    return _read_seconds((retry_at - datetime.now(UTC)).total_seconds())

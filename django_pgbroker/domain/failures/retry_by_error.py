@@ -8,21 +8,21 @@ from typing import Any, NamedTuple
 
 from django_pgbroker.domain.errors import ConfigurationError, show_value
 from django_pgbroker.domain.failures.backoff import MAX_DELAY_SECONDS, Exponential, RetryPolicy
-from django_pgbroker.domain.failures.error_classes import (
+from django_pgbroker.domain.failures.classification import (
     MAX_NAMES,
     ErrorName,
+    dotted_error_name,
     is_named,
     list_classes,
     name_class,
     read_error_name,
-    spell_error_name,
 )
 
 #: Starts the reason of a failure whose retry policy could not be evaluated.
 POLICY_FAILED = "retry policy failed"
 
 _FALLBACK = Exponential()
-_DEEPEST = 5
+_MAX_DEPTH = 5
 
 
 @dataclass(frozen=True)
@@ -58,7 +58,7 @@ class ByError:
             )
         read = {}
         for name, policy in self.policies.items():
-            read[read_error_name("ByError", name)] = read_policy(policy, f"ByError[{spell_error_name(name)}]")
+            read[read_error_name("ByError", name)] = read_policy(policy, f"ByError[{dotted_error_name(name)}]")
         object.__setattr__(self, "policies", read)
         object.__setattr__(self, "default", read_policy(self.default, "ByError.default"))
 
@@ -95,8 +95,8 @@ class Computed:
 
     def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
         """Call the function. ``error`` is ``None`` after a timeout or a lost worker."""
-        answer = self.function(attempt, self.error) if self.takes_error else self.function(attempt)
-        return answer.total_seconds() if isinstance(answer, timedelta) else answer
+        delay = self.function(attempt, self.error) if self.takes_error else self.function(attempt)
+        return delay.total_seconds() if isinstance(delay, timedelta) else delay
 
 
 def _takes_error(function: Callable[..., Any]) -> bool:
@@ -144,7 +144,7 @@ def _check_method(method: Callable[..., Any], place: str) -> None:
 
 
 @dataclass(frozen=True)
-class Substitute:
+class FallbackPolicy:
     """Uses ``policy`` in place of a stored policy that can't be read. ``fault`` is added to the failure's reason."""
 
     policy: RetryPolicy
@@ -154,15 +154,15 @@ class Substitute:
         return self.policy.delay_seconds(attempt, random)
 
 
-def walk_choices(policy: RetryPolicy) -> Iterator[tuple[ErrorName, RetryPolicy]]:
+def walk_error_policies(policy: RetryPolicy) -> Iterator[tuple[ErrorName, RetryPolicy]]:
     """Yield each exception class that a policy or its nested policies list, with the policy for that class."""
-    if isinstance(policy, Substitute):
-        yield from walk_choices(policy.policy)
+    if isinstance(policy, FallbackPolicy):
+        yield from walk_error_policies(policy.policy)
     elif isinstance(policy, ByError):
-        for name, chosen in policy.policies.items():
-            yield from walk_choices(chosen)
-            yield name, chosen
-        yield from walk_choices(policy.default)
+        for name, nested in policy.policies.items():
+            yield from walk_error_policies(nested)
+            yield name, nested
+        yield from walk_error_policies(policy.default)
 
 
 class Wait(NamedTuple):
@@ -173,29 +173,29 @@ class Wait(NamedTuple):
 
 
 def wait_after(
-    policy: RetryPolicy, attempt: int, choose: Callable[[], float], error: BaseException | None = None
+    policy: RetryPolicy, attempt: int, draw: Callable[[], float], error: BaseException | None = None
 ) -> Wait:
     """Return the delay after ``attempt``, which starts at 1. ``draw`` returns a random number in [0, 1).
 
     A policy that raises or returns an invalid value is replaced by ``Exponential()``, so that the job is not lost.
     """
-    if isinstance(policy, Substitute):
-        wait = wait_after(policy.policy, attempt, choose, error)
+    if isinstance(policy, FallbackPolicy):
+        wait = wait_after(policy.policy, attempt, draw, error)
         return Wait(wait.seconds, "; ".join(fault for fault in (policy.fault, wait.fault) if fault))
     try:
-        seconds = _read_answer(_settle(policy, error).delay_seconds(attempt, choose))
-    except BaseException as broken:
-        return _fall_back(attempt, choose, name_class(type(broken)).removeprefix("builtins."))
+        seconds = _read_delay(_resolve(policy, error).delay_seconds(attempt, draw))
+    except BaseException as policy_error:
+        return _fall_back(attempt, draw, name_class(type(policy_error)).removeprefix("builtins."))
     if seconds is None:
-        return _fall_back(attempt, choose, "did not return a non-negative number of seconds")
+        return _fall_back(attempt, draw, "did not return a non-negative number of seconds")
     return Wait(seconds)
 
 
-def _settle(policy: RetryPolicy, error: BaseException | None) -> RetryPolicy:
+def _resolve(policy: RetryPolicy, error: BaseException | None) -> RetryPolicy:
     """Follow ``for_error()`` through nested policies. Without an exception, return the policy unchanged."""
     if error is None:
         return policy
-    for _ in range(_DEEPEST):
+    for _ in range(_MAX_DEPTH):
         for_error = getattr(policy, "for_error", None)
         if for_error is None:
             break
@@ -205,15 +205,15 @@ def _settle(policy: RetryPolicy, error: BaseException | None) -> RetryPolicy:
     return policy
 
 
-def _read_answer(answer: object) -> float | None:
-    if isinstance(answer, timedelta):
-        answer = answer.total_seconds()
-    if not isinstance(answer, int | float) or isinstance(answer, bool):
+def _read_delay(delay: object) -> float | None:
+    if isinstance(delay, timedelta):
+        delay = delay.total_seconds()
+    if not isinstance(delay, int | float) or isinstance(delay, bool):
         return None
-    if not answer >= 0:  # Also rejects NaN.
+    if not delay >= 0:  # Also rejects NaN.
         return None
-    return float(min(answer, MAX_DELAY_SECONDS))
+    return float(min(delay, MAX_DELAY_SECONDS))
 
 
-def _fall_back(attempt: int, choose: Callable[[], float], why: str) -> Wait:
-    return Wait(_FALLBACK.delay_seconds(attempt, choose), f"{POLICY_FAILED} ({why}); using Exponential()")
+def _fall_back(attempt: int, draw: Callable[[], float], reason: str) -> Wait:
+    return Wait(_FALLBACK.delay_seconds(attempt, draw), f"{POLICY_FAILED} ({reason}); using Exponential()")

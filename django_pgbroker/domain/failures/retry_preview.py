@@ -4,12 +4,12 @@ import math
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.errors import ConfigurationError, show_value
 from django_pgbroker.domain.failures.backoff import Constant, Decorrelated, Delays, Exponential, Linear, RetryPolicy
-from django_pgbroker.domain.failures.error_classes import spell_error_name
-from django_pgbroker.domain.failures.retry_by_error import ByError, Computed, Substitute, read_policy, wait_after
-from django_pgbroker.domain.plain import plain
+from django_pgbroker.domain.failures.classification import dotted_error_name
+from django_pgbroker.domain.failures.retry_by_error import ByError, Computed, FallbackPolicy, read_policy, wait_after
+from django_pgbroker.domain.formatting import describe_seconds
+from django_pgbroker.domain.validation import plain
 
 MAX_PREVIEWED = 1000
 
@@ -72,11 +72,11 @@ def list_delays(policy: RetryPolicy, attempts: Iterable[int]) -> list[DelayBound
 def describe_policy(policy: RetryPolicy) -> str:
     match policy:
         case ByError():
-            rules = [f"{spell_error_name(name)}: {describe_policy(each)}" for name, each in policy.policies.items()]
+            rules = [f"{dotted_error_name(name)}: {describe_policy(each)}" for name, each in policy.policies.items()]
             return "; ".join([*rules, f"otherwise {describe_policy(policy.default)}"])
         case Computed():
             return f"computed by {getattr(policy.function, '__qualname__', type(policy.function).__qualname__)}()"
-        case Substitute():
+        case FallbackPolicy():
             return f"{describe_policy(policy.policy)} ({policy.fault})"
     return _describe_plain(policy)
 
@@ -86,16 +86,16 @@ def _describe_plain(policy: RetryPolicy) -> str:
         case Exponential():
             growth = "exponential" if policy.factor == 2 else f"exponential (factor {policy.factor:g})"
             spread = ", full jitter" if policy.jitter else ""
-            return f"{growth} from {_span(policy.base_seconds)} up to {_span(policy.cap_seconds)}{spread}"
+            return f"{growth} from {_duration(policy.base_seconds)} up to {_duration(policy.cap_seconds)}{spread}"
         case Decorrelated():
-            return f"decorrelated jitter from {_span(policy.base_seconds)} up to {_span(policy.cap_seconds)}"
+            return f"decorrelated jitter from {_duration(policy.base_seconds)} up to {_duration(policy.cap_seconds)}"
         case Constant():
-            return f"{_span(policy.seconds)}{_jitter(policy.jitter)}"
+            return f"{_duration(policy.seconds)}{_jitter(policy.jitter)}"
         case Linear():
-            step, cap = _span(policy.step_seconds), _span(policy.cap_seconds)
+            step, cap = _duration(policy.step_seconds), _duration(policy.cap_seconds)
             return f"linear in steps of {step} up to {cap}{_jitter(policy.jitter)}"
         case Delays():
-            return f"{', '.join(map(_span, policy.seconds))} (last delay repeats){_jitter(policy.jitter)}"
+            return f"{', '.join(map(_duration, policy.seconds))} (last delay repeats){_jitter(policy.jitter)}"
     return f"computed by {type(policy).__qualname__}"
 
 
@@ -105,13 +105,13 @@ def describe_delays(delays: Iterable[DelayBounds]) -> str:
 
 
 def _describe_bounds(bounds: DelayBounds) -> str:
-    least, most = _span(bounds.least_seconds), _span(bounds.most_seconds)
-    if least == most:
-        return most
-    return f"up to {most}" if bounds.least_seconds == 0 else f"{least} to {most}"
+    low, high = _duration(bounds.least_seconds), _duration(bounds.most_seconds)
+    if low == high:
+        return high
+    return f"up to {high}" if bounds.least_seconds == 0 else f"{low} to {high}"
 
 
-def _span(seconds: float) -> str:
+def _duration(seconds: float) -> str:
     return "0 s" if seconds == 0 else describe_seconds(round(seconds, 3))
 
 

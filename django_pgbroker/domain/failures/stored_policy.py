@@ -7,9 +7,9 @@ from typing import Any
 
 from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, show_value
 from django_pgbroker.domain.failures.backoff import Constant, Decorrelated, Delays, Exponential, Linear, RetryPolicy
-from django_pgbroker.domain.failures.error_classes import spell_error_name
+from django_pgbroker.domain.failures.classification import dotted_error_name
 from django_pgbroker.domain.failures.retry_by_error import ByError, Computed, read_policy
-from django_pgbroker.domain.own_headers import RETRY_HEADER
+from django_pgbroker.domain.internal_headers import RETRY_HEADER
 
 _KINDS: dict[str, type[Any]] = {
     "exponential": Exponential,
@@ -20,15 +20,15 @@ _KINDS: dict[str, type[Any]] = {
 }
 _NAMES = {kind: name for name, kind in _KINDS.items()}
 _BY_ERROR = "by_error"
-_DEEPEST = 3
+_MAX_DEPTH = 3
 
 
 def as_json(policy: object, *, depth: int = 0) -> dict[str, Any]:
     """Return a built-in policy as JSON values. Raise ``InvalidOption`` for a function or a custom class."""
     if name := _NAMES.get(type(policy)):
         return {"kind": name, **{each.name: _as_value(getattr(policy, each.name)) for each in fields(policy)}}  # type: ignore[arg-type]
-    if type(policy) is ByError and depth < _DEEPEST:
-        rules = [[spell_error_name(name), as_json(each, depth=depth + 1)] for name, each in policy.policies.items()]
+    if type(policy) is ByError and depth < _MAX_DEPTH:
+        rules = [[dotted_error_name(name), as_json(each, depth=depth + 1)] for name, each in policy.policies.items()]
         return {"kind": _BY_ERROR, "rules": rules, "default": as_json(policy.default, depth=depth + 1)}
     shown = show_value(policy.function if isinstance(policy, Computed) else policy)
     raise InvalidOption(
@@ -43,7 +43,7 @@ def _as_value(value: object) -> object:
 
 def from_json(stored: object, *, depth: int = 0) -> RetryPolicy:
     """Restore a policy from ``as_json()``, or raise ``ConfigurationError``."""
-    if not isinstance(stored, Mapping) or depth > _DEEPEST:
+    if not isinstance(stored, Mapping) or depth > _MAX_DEPTH:
         raise ConfigurationError(f"The stored retry policy must be a JSON object, got {show_value(stored)}.")
     values = dict(stored)
     kind = values.pop("kind", None)

@@ -1,15 +1,59 @@
-"""Write tracebacks as Python does, quickly where the same fault comes again and again. For the record of an error."""
+"""Inspect exceptions and format their tracebacks with bounded size and time. Repeated stacks are cached."""
 
-from collections import deque
-from collections.abc import Iterator
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterator
 from itertools import islice
 from textwrap import indent
+from threading import Lock
 from traceback import format_exception, format_exception_only, format_tb
-from types import TracebackType
+from types import CodeType, TracebackType
 
-from django_pgbroker.domain.failures.stack_memory import StackMemory
 from django_pgbroker.domain.redaction import redact
 from django_pgbroker.domain.text import abridge, bounded_str, is_cheap_to_print, make_lines_printable, make_printable
+
+#: The number of distinct stacks to cache.
+_MAX_CACHED_STACKS = 256
+
+#: A longer key is replaced by its hash, so that huge tracebacks don't fill the memory.
+_MAX_KEY_LENGTH = 4_000
+
+
+class StackCache[T]:
+    """An LRU cache for a function of a traceback, keyed by the traceback's path through the code.
+
+    The function's result must depend only on the code objects and the positions in them. Keys contain the addresses of
+    code objects, so each entry keeps those objects alive.
+    """
+
+    def __init__(self, compute: Callable[[TracebackType], T]) -> None:
+        self._compute = compute
+        self._cache: OrderedDict[tuple[int, ...], tuple[list[CodeType], T]] = OrderedDict()
+        self._lock = Lock()
+
+    def get(self, traceback: TracebackType) -> T:
+        """Return the function's result for this traceback."""
+        codes: list[CodeType] = []
+        positions: list[int] = []
+        step: TracebackType | None = traceback
+        while step is not None:
+            code = step.tb_frame.f_code
+            codes.append(code)
+            positions += (id(code), step.tb_lasti)
+            step = step.tb_next
+        key = tuple(positions)
+        if len(key) > _MAX_KEY_LENGTH:
+            key, codes = (hash(key),), list({id(code): code for code in codes}.values())
+        with self._lock:
+            if found := self._cache.get(key):
+                self._cache.move_to_end(key)
+                return found[1]
+        value = self._compute(traceback)
+        with self._lock:
+            self._cache[key] = (codes, value)
+            if len(self._cache) > _MAX_CACHED_STACKS:
+                self._cache.popitem(last=False)
+        return value
+
 
 TRACEBACK_LIMIT = 20_000
 
@@ -35,7 +79,7 @@ _SHOWN_STACK = 6_000
 _FOLLOWED_CAUSES = 100_000
 
 
-_stacks = StackMemory(lambda traceback: "".join(format_tb(traceback)))
+_stacks = StackCache(lambda traceback: "".join(format_tb(traceback)))
 
 
 def format_traceback(error: BaseException) -> str:
@@ -49,10 +93,10 @@ def format_traceback(error: BaseException) -> str:
     if len(chain) > _MAX_CHAIN_LENGTH or any(isinstance(link, BaseExceptionGroup) for link, _ in chain):
         return redact("".join(format_exception(error)))
     parts = []
-    for link, joint in reversed(chain):
+    for link, separator in reversed(chain):
         if link.__traceback__ is not None:
-            parts += [_HEAD, _stacks.recall(link.__traceback__)]
-        parts += [*format_exception_only(link), joint]
+            parts += [_HEAD, _stacks.get(link.__traceback__)]
+        parts += [*format_exception_only(link), separator]
     return redact("".join(parts))
 
 
@@ -92,10 +136,10 @@ def _summarize_chain(error: BaseException, allowance: Iterator[int]) -> list[str
     """Keep the latest exceptions and the root cause. Each one that is shown takes an item from ``allowance``."""
     chain = list(islice(_follow_causes(error), _FOLLOWED_CAUSES))
     if (omitted := len(chain) - _SHOWN_PER_LIST) > 0:
-        root, joint = chain[-1]
-        chain[_SHOWN_PER_LIST - 1 :] = [(root, f"\n[{omitted:,} more chained exceptions omitted]\n{joint}")]
-    shown = [(link, joint) for (link, joint), _ in zip(chain, allowance, strict=False)]
-    return ["".join(_summarize_link(link, allowance)) + joint for link, joint in reversed(shown)]
+        root, separator = chain[-1]
+        chain[_SHOWN_PER_LIST - 1 :] = [(root, f"\n[{omitted:,} more chained exceptions omitted]\n{separator}")]
+    shown = [(link, separator) for (link, separator), _ in zip(chain, allowance, strict=False)]
+    return ["".join(_summarize_link(link, allowance)) + separator for link, separator in reversed(shown)]
 
 
 def _summarize_link(error: BaseException, allowance: Iterator[int]) -> Iterator[str]:
@@ -117,7 +161,7 @@ def _summarize_link(error: BaseException, allowance: Iterator[int]) -> Iterator[
 def _summarize_stack(traceback: TracebackType) -> str:
     outer, omitted, inner = _split_stack(traceback)
     if not omitted:
-        return abridge(_stacks.recall(traceback), _SHOWN_STACK)
+        return abridge(_stacks.get(traceback), _SHOWN_STACK)
     first, last = (abridge("".join(format_tb(_join_frames(end))), _SHOWN_STACK // 2) for end in (outer, inner))
     return f"{first}  [{omitted:,} frames omitted]\n{last}"
 
@@ -181,11 +225,27 @@ def _follow_causes(error: BaseException) -> Iterator[tuple[BaseException, str]]:
     """Yield the error and then its causes, each with the sentence that follows it in a traceback."""
     seen: set[int] = set()
     link: BaseException | None = error
-    joint = ""
+    separator = ""
     while link is not None and id(link) not in seen:
         seen.add(id(link))
-        yield link, joint
+        yield link, separator
         if link.__cause__ is not None:
-            link, joint = link.__cause__, _CAUSED
+            link, separator = link.__cause__, _CAUSED
         else:
-            link, joint = None if link.__suppress_context__ else link.__context__, _DURING
+            link, separator = None if link.__suppress_context__ else link.__context__, _DURING
+
+
+def walk_leaves(error: BaseException) -> Iterator[BaseException]:
+    """Yield each exception in a group once, or the exception itself if it is not a group.
+
+    ``BaseExceptionGroup.split()`` is no substitute: it recurses, and visits a shared member every time it appears.
+    """
+    pending, seen = [error], set()
+    while pending:
+        each = pending.pop()
+        if id(each) not in seen:
+            seen.add(id(each))
+            if isinstance(each, BaseExceptionGroup):
+                pending += each.exceptions
+            else:
+                yield each

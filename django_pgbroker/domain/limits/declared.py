@@ -9,8 +9,8 @@ from django_pgbroker.domain.errors import ConfigurationError, show_value
 from django_pgbroker.domain.limits.key_template import KeyTemplate
 from django_pgbroker.domain.limits.rules import Concurrency, LimitKind, LimitScope, RateLimit
 from django_pgbroker.domain.limits.tenant_settings import TenantSettings
-from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.queue_settings import QueueSettings
+from django_pgbroker.domain.validation import plain
 
 type ConcurrencyOption = int | Concurrency | list[int | Concurrency] | tuple[int | Concurrency, ...]
 type RateLimitOption = RateLimit | list[RateLimit] | tuple[RateLimit, ...]

@@ -1,21 +1,72 @@
-"""``Unique``, ``Debounce`` and the keys that identify duplicate jobs."""
+"""``Unique``, ``Debounce`` and the keys that identify duplicate jobs, including the keys that 0.2.0 stored."""
 
+import json
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
+from enum import Enum
 from hashlib import blake2b
 from typing import Any, Literal, NamedTuple, get_args
 from uuid import UUID
 
 from django_pgbroker.domain.arguments import HandlerSignature
 from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, show_value
-from django_pgbroker.domain.limits.former_keys import list_key_texts
 from django_pgbroker.domain.limits.key_template import KeyTemplate
-from django_pgbroker.domain.limits.rules import blaming
-from django_pgbroker.domain.options import Duration, read_duration
-from django_pgbroker.domain.plain import plain
+from django_pgbroker.domain.limits.rules import prefixing_errors
 from django_pgbroker.domain.typed.handler_types import HandlerTypes
 from django_pgbroker.domain.typed.identity import Distinguish, identify, write_identity
+from django_pgbroker.domain.typed.serialization import without_types
+from django_pgbroker.domain.typed.supported_types import dump_record, is_pydantic, is_record
+from django_pgbroker.domain.validation import Duration, plain, read_duration
+
+
+def list_key_texts(
+    current: str, template: KeyTemplate | None, arguments: Mapping[str, object], signature: HandlerSignature
+) -> list[str]:
+    """Return the current text of a key, followed by the text that 0.2.0 hashed if that differs.
+
+    Different arguments can have the same 0.2.0 text, so a job that is found by it must be compared with the new job.
+    """
+    is_simple = template is None and {*map(type, arguments.values())} <= {int, str}
+    if is_simple and all(each.is_required or each.name not in arguments for each in signature.parameters):
+        return [current]
+    return list(dict.fromkeys((current, _write_legacy_key(template, arguments, signature))))
+
+
+def _write_legacy_key(
+    template: KeyTemplate | None, arguments: Mapping[str, object], signature: HandlerSignature
+) -> str:
+    """Return the 0.2.0 text of a key with this template, or of the key that consists of all arguments."""
+    if template is not None:
+        return template.pattern % tuple(map(_write_legacy_part, template.list_values(arguments, signature)))
+    given = dict(arguments)
+    for name, is_required, _, default in signature.parameters:
+        if not is_required and name in given and type(given[name]) is type(default) and given[name] == default:
+            del given[name]
+    return _LEGACY_JSON.encode(given)
+
+
+def _write_legacy_part(value: Any) -> str:
+    value = _simplify_legacy(value)
+    if value is None or isinstance(value, str):
+        return value or ""
+    return json.dumps(value, ensure_ascii=False, sort_keys=True, default=_simplify_legacy)
+
+
+def _simplify_legacy(value: Any) -> Any:
+    if isinstance(value, Enum):
+        return _simplify_legacy(value.value)
+    if isinstance(value, Mapping):
+        return dict(value)
+    if is_record(type(value)):
+        return dump_record(value)
+    if is_pydantic(type(value)):
+        return without_types(value)
+    return value if isinstance(value, float | list | tuple) else identify(value)
+
+
+_LEGACY_JSON = json.JSONEncoder(sort_keys=True, separators=(",", ":"), default=_simplify_legacy)
+
 
 type OnConflict = Literal["ignore", "replace", "raise"]
 #: ``"skip"`` is like ``"ignore"``, but never changes the existing job.
@@ -46,7 +97,7 @@ class Unique:
     on_conflict: OnConflict = "ignore"
 
     def __post_init__(self) -> None:
-        with blaming("Unique"):
+        with prefixing_errors("Unique"):
             read_duration("period", self.period)
             if self.on_conflict not in get_args(OnConflict.__value__):
                 raise InvalidOption(
@@ -76,7 +127,7 @@ class Debounce:
     key: str | None = None
 
     def __post_init__(self) -> None:
-        with blaming("Debounce"):
+        with prefixing_errors("Debounce"):
             wait = read_duration("wait", self.wait)
             if self.max_wait is not None and read_duration("max_wait", self.max_wait) < wait:
                 raise InvalidOption(f"max_wait ({self.max_wait!r}) must be at least as long as wait ({self.wait!r}).")

@@ -10,10 +10,10 @@ from typing import Any, Self
 from django_pgbroker.domain.arguments import HandlerSignature
 from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, InvalidPayload, show_value
 from django_pgbroker.domain.names import suggest
-from django_pgbroker.domain.options import read_required_text
-from django_pgbroker.domain.typed.encoding import without_types
 from django_pgbroker.domain.typed.identity import Distinguish, identify, write_identity
-from django_pgbroker.domain.typed.records import dump_record, is_record
+from django_pgbroker.domain.typed.serialization import without_types
+from django_pgbroker.domain.typed.supported_types import dump_record, is_record
+from django_pgbroker.domain.validation import read_required_text
 
 
 @dataclass(frozen=True)
@@ -55,7 +55,7 @@ class KeyTemplate:
                 f'"{{{self.text}}}".'
             )
         for name in self.names:
-            if name not in signature.names and not signature.is_open:
+            if name not in signature.names and not signature.accepts_kwargs:
                 raise ConfigurationError(
                     f"{option}={self.text!r} refers to {name!r}, which is not an argument of the handler. "
                     f"{suggest(name, signature.names)}".rstrip()

@@ -10,7 +10,7 @@ from django_pgbroker.domain.limits.deduplication import KeyRule
 _TOLERANCE = 1.0
 
 
-class Terms(NamedTuple):
+class MergeOptions(NamedTuple):
     """The options of a job or an enqueue. Times are in seconds from now, and ``retry`` is its stored policy."""
 
     queue: str
@@ -35,7 +35,7 @@ class KeyHolder(NamedTuple):
 
     job_type: str
     version: int
-    terms: Terms
+    terms: MergeOptions
     age: float = 0
     is_running: bool = False
     has_started: bool = False
@@ -46,9 +46,9 @@ class KeyHolder(NamedTuple):
     def can_run(self) -> bool:
         return not self.is_cancelled and (self.terms.deadline_in if self.is_running else self.terms.expires_in) > 0
 
-    def is_enough_for(self, asked: Terms) -> bool:
+    def is_enough_for(self, requested: MergeOptions) -> bool:
         """Return whether this job can stand in for a new call. The deadline of a running job cannot be extended."""
-        has_less_time = self.is_running and self.terms.deadline_in + self.age + _TOLERANCE < asked.deadline_in
+        has_less_time = self.is_running and self.terms.deadline_in + self.age + _TOLERANCE < requested.deadline_in
         return self.can_run and not (self.is_followed or has_less_time)
 
 
@@ -67,7 +67,7 @@ class Merge(Enum):
     WITHOUT_KEY = auto()
 
 
-def decide_merge(rule: KeyRule, asked: Terms, holder: KeyHolder | None, *, is_own: bool = False) -> Merge:
+def decide_merge(rule: KeyRule, requested: MergeOptions, holder: KeyHolder | None, *, is_own: bool = False) -> Merge:
     """Return the result for a call with the options ``requested``.
 
     Args:
@@ -76,8 +76,8 @@ def decide_merge(rule: KeyRule, asked: Terms, holder: KeyHolder | None, *, is_ow
     """
     if rule.wait is not None:
         # A stream of repeats could otherwise keep the row locked after max_wait, and keep workers away.
-        longest = inf if rule.max_wait is None else rule.max_wait
-        if holder is None or not _is_replaceable(holder) or holder.age >= longest:
+        max_wait = inf if rule.max_wait is None else rule.max_wait
+        if holder is None or not _is_replaceable(holder) or holder.age >= max_wait:
             return Merge.NEW
     elif holder is not None and not holder.can_run:
         return Merge.FOLLOW if holder.is_running else Merge.NEW
@@ -85,9 +85,9 @@ def decide_merge(rule: KeyRule, asked: Terms, holder: KeyHolder | None, *, is_ow
         return Merge.DUPLICATE
     if rule.on_conflict == "ignore":
         # A job's own call without a delay is probably a side effect such as post_save, which would repeat forever.
-        is_next_run = is_own and asked.starts_in > 0
-        return Merge.FOLLOW if is_next_run or (holder and not holder.is_enough_for(asked)) else Merge.DUPLICATE
-    if asked.expires_in <= asked.starts_in:
+        is_next_run = is_own and requested.starts_in > 0
+        return Merge.FOLLOW if is_next_run or (holder and not holder.is_enough_for(requested)) else Merge.DUPLICATE
+    if requested.expires_in <= requested.starts_in:
         return Merge.WITHOUT_KEY
     return Merge.REPLACE if holder and _is_replaceable(holder) else Merge.FOLLOW
 
@@ -96,24 +96,26 @@ def _is_replaceable(holder: KeyHolder) -> bool:
     return holder.can_run and not (holder.has_started or holder.is_followed)
 
 
-def asks_nothing_new(asked: Terms, holder: KeyHolder | None) -> bool:
+def asks_nothing_new(requested: MergeOptions, holder: KeyHolder | None) -> bool:
     """Return whether a job that has started can stand in for a call with the same arguments."""
-    is_fit = holder is None or (holder.is_enough_for(asked) and not list_ignored(asked, holder))
-    return is_fit and asked.starts_in == 0
+    is_fit = holder is None or (holder.is_enough_for(requested) and not list_ignored(requested, holder))
+    return is_fit and requested.starts_in == 0
 
 
-def needs_more_time(asked: Terms, holder: KeyHolder) -> bool:
+def needs_more_time(requested: MergeOptions, holder: KeyHolder) -> bool:
     """Return whether a waiting job could expire although its duplicate would not."""
     terms = holder.terms
-    return not holder.is_running and (terms.expires_in < asked.expires_in or terms.deadline_in < asked.deadline_in)
+    return not holder.is_running and (
+        terms.expires_in < requested.expires_in or terms.deadline_in < requested.deadline_in
+    )
 
 
-def list_ignored(asked: Terms, holder: KeyHolder) -> list[str]:
+def list_ignored(requested: MergeOptions, holder: KeyHolder) -> list[str]:
     """Return the options of a duplicate that the existing job doesn't have."""
     terms = holder.terms
     names = ("queue", "priority", "max_attempts", "timeout", "retry")
-    ignored = [name for name in names if getattr(asked, name) != getattr(terms, name)]
-    is_late = not holder.has_started and terms.starts_in > asked.starts_in + _TOLERANCE
+    ignored = [name for name in names if getattr(requested, name) != getattr(terms, name)]
+    is_late = not holder.has_started and terms.starts_in > requested.starts_in + _TOLERANCE
     # Repeating a call with the same delay asks for nothing new.
-    is_early = asked.starts_in > terms.starts_in + holder.age + _TOLERANCE
+    is_early = requested.starts_in > terms.starts_in + holder.age + _TOLERANCE
     return [*ignored, "start time"] if is_late or is_early else ignored

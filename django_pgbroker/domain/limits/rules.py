@@ -8,8 +8,7 @@ from enum import IntEnum
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName, InvalidOption, show_value
 from django_pgbroker.domain.limits.key_template import KeyTemplate
 from django_pgbroker.domain.names import check_job_type_name
-from django_pgbroker.domain.options import Duration, read_duration, read_whole
-from django_pgbroker.domain.plain import make_fields_plain
+from django_pgbroker.domain.validation import Duration, make_fields_plain, read_duration, read_integer
 
 #: A key's row lists its running jobs, and each claim for the key checks all of them.
 MAX_RUNNING = 10_000
@@ -66,8 +65,8 @@ class Concurrency:
 
     def __post_init__(self) -> None:
         make_fields_plain(self)
-        with blaming("Concurrency"):
-            read_whole("limit", self.limit, 1, MAX_RUNNING)
+        with prefixing_errors("Concurrency"):
+            read_integer("limit", self.limit, 1, MAX_RUNNING)
             _check_sharing(self)
 
 
@@ -103,13 +102,13 @@ class RateLimit:
 
     def __post_init__(self) -> None:
         make_fields_plain(self)
-        with blaming("RateLimit"):
-            read_whole("limit", self.limit, 1, MAX_RATE)
-            read_whole("burst", self.burst, 1, MAX_RATE)
+        with prefixing_errors("RateLimit"):
+            read_integer("limit", self.limit, 1, MAX_RATE)
+            read_integer("burst", self.burst, 1, MAX_RATE)
             if not _MIN_PERIOD_SECONDS <= self.per_seconds <= _MAX_PERIOD_SECONDS:
                 raise InvalidOption(f"per must be between 0.01 seconds and 366 days, got {show_value(self.per)}.")
             if not isinstance(self.cost, str):
-                read_whole("cost", self.cost, 1, MAX_RATE)
+                read_integer("cost", self.cost, 1, MAX_RATE)
             elif KeyTemplate.parse("cost", self.cost).pattern != "%s":
                 raise InvalidOption(f'cost must be an integer or one argument, such as "{{count}}", got {self.cost!r}.')
             _check_sharing(self)
@@ -147,13 +146,13 @@ def read_plain_rate(option: str, value: object) -> RateLimit | None:
     return value
 
 
-def read_count(option: str, value: object, most: int) -> int | None:
+def read_count(option: str, value: object, maximum: int) -> int | None:
     """Return a positive integer, or ``None`` for no limit."""
-    return None if value is None else read_whole(option, value, 1, most)
+    return None if value is None else read_integer(option, value, 1, maximum)
 
 
 @contextmanager
-def blaming(owner: str) -> Iterator[None]:
+def prefixing_errors(owner: str) -> Iterator[None]:
     """Report an invalid value in the block as a ``ConfigurationError`` that starts with ``owner``."""
     try:
         yield

@@ -9,13 +9,13 @@ from django_pgbroker.domain.limits.rules import (
     MAX_RUNNING,
     MAX_WEIGHT,
     RateLimit,
-    blaming,
+    prefixing_errors,
     read_count,
     read_plain_rate,
 )
 from django_pgbroker.domain.names import check_queue_name, check_tenant_name
-from django_pgbroker.domain.options import MAX_ID, describe_unknown
-from django_pgbroker.domain.plain import plain
+from django_pgbroker.domain.options import describe_unknown
+from django_pgbroker.domain.validation import MAX_ID, plain
 
 #: The entry that applies to every tenant, option by option, unless the tenant's own entry sets the option.
 EVERY_TENANT = "*"
@@ -48,7 +48,7 @@ def read_tenants(value: object) -> Mapping[str, TenantSettings]:
 
 
 def _read_tenant(name: str, options: object) -> TenantSettings:
-    with blaming(f"PGBROKER['TENANTS'][{show_value(name)}]"):
+    with prefixing_errors(f"PGBROKER['TENANTS'][{show_value(name)}]"):
         check_tenant_name(name)
         if not isinstance(options, Mapping):
             raise ConfigurationError(f"Expected a dict of options, got {show_value(options)}.")

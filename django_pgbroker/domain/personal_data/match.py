@@ -13,7 +13,7 @@ from uuid import UUID
 
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.job_search import CONSTANTS, NUMBER, argument_paths
-from django_pgbroker.domain.typed.decoding import split_types
+from django_pgbroker.domain.typed.serialization import split_types
 
 ERASED = "[erased]"
 

@@ -12,7 +12,6 @@ from typing import Final
 from croniter import CroniterBadDateError, croniter
 
 from django_pgbroker.domain.errors import InvalidSchedule, show_value
-from django_pgbroker.domain.schedules.choices import read_choice
 from django_pgbroker.domain.schedules.cron_fields import (
     DAY_OF_MONTH,
     DAY_OF_WEEK,
@@ -24,6 +23,7 @@ from django_pgbroker.domain.schedules.cron_fields import (
     Form,
     read_field,
 )
+from django_pgbroker.domain.validation import read_schedule_choice
 
 MAX_EXPRESSION_LENGTH = 500
 
@@ -38,9 +38,9 @@ ALIASES: Final = {
 }
 
 #: The start of the search that detects impossible dates. Within 50 years, every date falls on every weekday.
-_YEAR_OF_PROOF = datetime(2000, 1, 1)
-_SHORTEST = timedelta(seconds=1)
-_EVERY_SO_MANY_HOURS = re.compile(r"\*(/\d+)?")
+_VALIDATION_START = datetime(2000, 1, 1)
+_ONE_SECOND = timedelta(seconds=1)
+_HOUR_STEP = re.compile(r"\*(/\d+)?")
 
 
 class DayRule(StrEnum):
@@ -65,7 +65,7 @@ class CronExpression:
     has_seconds: bool
     day_rule: DayRule
     fields: tuple[Field, Field, Field, Field, Field, Field]
-    arms: tuple[croniter, ...] = field(compare=False, repr=False)
+    iterators: tuple[croniter, ...] = field(compare=False, repr=False)
 
     @property
     def follows_the_clock(self) -> bool:
@@ -74,7 +74,7 @@ class CronExpression:
         ``*/24`` is a fixed time of day, like ``0``.
         """
         hour = self.fields[2]
-        return _EVERY_SO_MANY_HOURS.fullmatch(hour.text) is not None and len(hour.values) > 1
+        return _HOUR_STEP.fullmatch(hour.text) is not None and len(hour.values) > 1
 
     @property
     def steps_over_hours(self) -> bool:
@@ -87,22 +87,22 @@ class CronExpression:
 
     def previous_before(self, wall: datetime) -> datetime | None:
         """Return the last matching time before ``wall``, or ``None`` if there is none."""
-        return max(_ask(self, "get_prev", wall), default=None)
+        return max(_search(self, "get_prev", wall), default=None)
 
     def matches(self, wall: datetime) -> bool:
-        return self.next_after(wall - _SHORTEST) == wall
+        return self.next_after(wall - _ONE_SECOND) == wall
 
 
 @lru_cache(maxsize=1024)
 def _find_next(expression: CronExpression, wall: datetime) -> datetime | None:
     """Cached because croniter is slow, and schedules that are due together usually share a few expressions."""
-    return min(_ask(expression, "get_next", wall), default=None)
+    return min(_search(expression, "get_next", wall), default=None)
 
 
-def _ask(expression: CronExpression, method: str, wall: datetime) -> Iterable[datetime]:
-    for arm in expression.arms:
+def _search(expression: CronExpression, method: str, wall: datetime) -> Iterable[datetime]:
+    for iterator in expression.iterators:
         try:
-            yield getattr(_copy(arm), method)(datetime, start_time=wall)
+            yield getattr(_copy(iterator), method)(datetime, start_time=wall)
         except (CroniterBadDateError, OverflowError, ValueError):
             # There is no match within 50 years, or within the range of datetime.
             continue
@@ -124,52 +124,52 @@ def parse_cron(text: object, *, has_seconds: bool = False, day_rule: DayRule | s
             f"The cron expression has {len(text):,} characters, but the limit is {MAX_EXPRESSION_LENGTH}. Split it "
             "into two schedules.",
         )
-    return _parse(text, bool(has_seconds), read_choice("day_rule", day_rule, DayRule))
+    return _parse(text, bool(has_seconds), read_schedule_choice("day_rule", day_rule, DayRule))
 
 
 @lru_cache(maxsize=4096)
 def _parse(text: str, has_seconds: bool, day_rule: DayRule) -> CronExpression:
-    words = _split(text, has_seconds)
+    texts = _split(text, has_seconds)
     kinds = (SECOND, MINUTE, HOUR, DAY_OF_MONTH, MONTH, DAY_OF_WEEK)
     second, minute, hour, day, month, weekday = (
-        read_field(kind, word) for kind, word in zip(kinds, words, strict=True)
+        read_field(kind, field_text) for kind, field_text in zip(kinds, texts, strict=True)
     )
     fields = (second, minute, hour, day, month, weekday)
     times = " ".join(_write_numbers(each) for each in ((second, minute, hour) if has_seconds else (minute, hour)))
-    arms = tuple(
-        _make_arm((times, days, _write_numbers(month), weekdays), has_seconds, fields)
+    iterators = tuple(
+        _make_iterator((times, days, _write_numbers(month), weekdays), has_seconds, fields)
         for days, weekdays in _pair_days(day, weekday, day_rule)
     )
-    return CronExpression(" ".join(text.split()), has_seconds, day_rule, fields, arms)
+    return CronExpression(" ".join(text.split()), has_seconds, day_rule, fields, iterators)
 
 
 def _split(text: str, has_seconds: bool) -> list[str]:
     """Split an expression into six fields, expanding an alias and adding the seconds if necessary."""
-    words = text.split()
-    if not words:
+    texts = text.split()
+    if not texts:
         raise InvalidSchedule("cron", "The cron expression is empty. Use five fields, such as '0 7 * * mon-fri'.")
-    if words[0].startswith("@"):
-        words = _expand_alias(words)
-        return ["0", *words]
-    if len(words) == 6 and not has_seconds:
+    if texts[0].startswith("@"):
+        texts = _expand_alias(texts)
+        return ["0", *texts]
+    if len(texts) == 6 and not has_seconds:
         raise InvalidSchedule("cron", "Expected 5 fields, got 6. To use seconds as the first field, set has_seconds.")
-    if len(words) == 5 and has_seconds:
+    if len(texts) == 5 and has_seconds:
         raise InvalidSchedule(
             "cron", "Expected 6 fields because has_seconds is set, got 5. Put the seconds first, as in '0 0 7 * * *'."
         )
-    if len(words) != 5 + has_seconds:
+    if len(texts) != 5 + has_seconds:
         order = ("second, " if has_seconds else "") + "minute, hour, day of month, month, day of week"
-        raise InvalidSchedule("cron", f"Expected {5 + has_seconds} fields ({order}), got {len(words)}.")
-    return words if has_seconds else ["0", *words]
+        raise InvalidSchedule("cron", f"Expected {5 + has_seconds} fields ({order}), got {len(texts)}.")
+    return texts if has_seconds else ["0", *texts]
 
 
-def _expand_alias(words: list[str]) -> list[str]:
-    alias = words[0].lower()
-    if len(words) == 1 and alias in ALIASES:
+def _expand_alias(texts: list[str]) -> list[str]:
+    alias = texts[0].lower()
+    if len(texts) == 1 and alias in ALIASES:
         return ALIASES[alias].split()
     if alias == "@every":
         raise InvalidSchedule("cron", "@every is not supported. Use an interval schedule instead.")
-    raise InvalidSchedule("cron", f"Unknown alias {show_value(' '.join(words))}. Choices are: {', '.join(ALIASES)}.")
+    raise InvalidSchedule("cron", f"Unknown alias {show_value(' '.join(texts))}. Choices are: {', '.join(ALIASES)}.")
 
 
 def _pair_days(day: Field, weekday: Field, rule: DayRule) -> list[tuple[str, str]]:
@@ -205,26 +205,26 @@ def _write_weekdays(weekday: Field) -> list[str]:
     return [each for each in (plain, ",".join(special)) if each]
 
 
-def _make_arm(words: tuple[str, str, str, str], has_seconds: bool, fields: tuple[Field, ...]) -> croniter:
+def _make_iterator(texts: tuple[str, str, str, str], has_seconds: bool, fields: tuple[Field, ...]) -> croniter:
     """Return a croniter for the time, day of month, month and day of week in ``texts``."""
-    arm = croniter(" ".join(words), _YEAR_OF_PROOF, second_at_beginning=has_seconds, day_or=False)
-    _, days, _, weekdays = words
+    iterator = croniter(" ".join(texts), _VALIDATION_START, second_at_beginning=has_seconds, day_or=False)
+    _, days, _, weekdays = texts
     if days != "*":
         try:
-            _copy(arm).get_next(datetime)
+            _copy(iterator).get_next(datetime)
         except CroniterBadDateError:
-            raise _refuse_dates(days, weekdays, fields) from None
-    return arm
+            raise _impossible_date_error(days, weekdays, fields) from None
+    return iterator
 
 
-def _copy(arm: croniter) -> croniter:
+def _copy(iterator: croniter) -> croniter:
     """Copy a croniter, because it stores its position and threads share an expression."""
-    twin = croniter.__new__(croniter)
-    twin.__dict__.update(arm.__dict__)
-    return twin
+    copy = croniter.__new__(croniter)
+    copy.__dict__.update(iterator.__dict__)
+    return copy
 
 
-def _refuse_dates(days: str, weekdays: str, fields: tuple[Field, ...]) -> InvalidSchedule:
+def _impossible_date_error(days: str, weekdays: str, fields: tuple[Field, ...]) -> InvalidSchedule:
     day, month, weekday = fields[3:]
     when = "" if month.covers_all else f" in month {month.text}"
     if weekdays == "*":

@@ -34,18 +34,18 @@ class FieldKind(NamedTuple):
         """Return the number for digits or a name. The range is not checked here."""
         if _NUMBER.fullmatch(text):
             return int(text)
-        meant = {name[:3] for name in _FULL_NAMES if name.startswith(text)}.intersection(self.names)
-        if len(meant) == 1 and len(text) > 1:
-            return self.names.index(meant.pop()) + self.first_name
+        candidates = {name[:3] for name in _FULL_NAMES if name.startswith(text)}.intersection(self.names)
+        if len(candidates) == 1 and len(text) > 1:
+            return self.names.index(candidates.pop()) + self.first_name
         known = f" or a name from {self.names[0]} to {self.names[-1]}" if self.names else ""
-        raise self.refuse(f"Expected a number from {self.lowest} to {self.highest}{known}, got {_show(text)}.")
+        raise self.error(f"Expected a number from {self.lowest} to {self.highest}{known}, got {_show(text)}.")
 
     @property
     def size(self) -> int:
         """The number of different values."""
         return _LAST_OF_ALL.get(self, self.highest) - self.lowest + 1
 
-    def refuse(self, reason: str) -> InvalidSchedule:
+    def error(self, reason: str) -> InvalidSchedule:
         """Return an error about this field."""
         return InvalidSchedule(self.name, reason)
 
@@ -110,13 +110,13 @@ def read_field(kind: FieldKind, text: str) -> Field:
     """Parse a field, ignoring case, or raise ``InvalidSchedule``."""
     lowered = text.lower()
     if lowered == "?" and kind not in {DAY_OF_MONTH, DAY_OF_WEEK}:
-        raise kind.refuse("'?' is only allowed in the day of month and day of week fields. Use '*'.")
+        raise kind.error("'?' is only allowed in the day of month and day of week fields. Use '*'.")
     return Field(kind, lowered, tuple(_read_part(kind, item) for item in lowered.split(",")))
 
 
 def _read_part(kind: FieldKind, item: str) -> Part:
     if not item:
-        raise kind.refuse("The list has an empty item. Remove the extra comma.")
+        raise kind.error("The list has an empty item. Remove the extra comma.")
     special = _read_special(kind, item)
     if special is not None:
         return special
@@ -136,7 +136,7 @@ def _read_bounds(kind: FieldKind, base: str, *, is_open: bool) -> tuple[int, int
     low = _read_number(kind, low_text)
     if not dash:
         if is_open and low > end:
-            raise kind.refuse("A step cannot start at 7, because weeks end on Saturday. Use 0 for Sunday.")
+            raise kind.error("A step cannot start at 7, because weeks end on Saturday. Use 0 for Sunday.")
         return low, (end if is_open else low)
     high = _read_number(kind, high_text)
     if kind is DAY_OF_WEEK:
@@ -146,7 +146,7 @@ def _read_bounds(kind: FieldKind, base: str, *, is_open: bool) -> tuple[int, int
         elif low == 7 and high < 7:
             low = 0
     if low > high:
-        raise kind.refuse(
+        raise kind.error(
             f"The range {_show(base)} runs backwards. Use {_suggest_forward(kind, base, low, high)} instead."
         )
     return low, high
@@ -155,18 +155,18 @@ def _read_bounds(kind: FieldKind, base: str, *, is_open: bool) -> tuple[int, int
 def _read_number(kind: FieldKind, text: str) -> int:
     number = kind.read(text)
     if not kind.lowest <= number <= kind.highest:
-        raise kind.refuse(f"{number} is out of range. Use a value from {kind.lowest} to {kind.highest}.")
+        raise kind.error(f"{number} is out of range. Use a value from {kind.lowest} to {kind.highest}.")
     return number
 
 
 def _read_step(kind: FieldKind, item: str, text: str, first: int) -> int:
     if not re.fullmatch(r"[0-9]+", text):
-        raise kind.refuse(f"The step in {_show(item)} must be an integer, as in */5.")
+        raise kind.error(f"The step in {_show(item)} must be an integer, as in */5.")
     step = int(text)
     if step == 0:
-        raise kind.refuse(f"The step in {_show(item)} must be at least 1.")
+        raise kind.error(f"The step in {_show(item)} must be at least 1.")
     if step > kind.size:
-        raise kind.refuse(
+        raise kind.error(
             f"The step in {_show(item)} is larger than {kind.size}, so only {first} matches. Use {first}, or an "
             "interval schedule."
         )
@@ -175,7 +175,7 @@ def _read_step(kind: FieldKind, item: str, text: str, first: int) -> int:
 
 def _read_special(kind: FieldKind, item: str) -> Part | None:
     if item in {"h", "r"} or item.startswith(("h(", "h/", "r(", "r/")):
-        raise kind.refuse(
+        raise kind.error(
             f"Hashed and random values such as {_show(item)} are not supported. Use a number and set the schedule's "
             "jitter."
         )
@@ -184,7 +184,7 @@ def _read_special(kind: FieldKind, item: str) -> Part | None:
     if kind is DAY_OF_WEEK:
         return _read_special_day_of_week(item)
     if "#" in item:
-        raise kind.refuse(f"Invalid value {_show(item)}. '#' is only allowed in the day of week field. Use a number.")
+        raise kind.error(f"Invalid value {_show(item)}. '#' is only allowed in the day of week field. Use a number.")
     return None
 
 
@@ -197,12 +197,12 @@ def _read_special_day_of_month(item: str) -> Part | None:
     if nearest:
         return Part(Form.NEAREST_WEEKDAY, first=_read_number(DAY_OF_MONTH, nearest[1] or nearest[2]))
     if "l" in item or "w" in item:
-        raise DAY_OF_MONTH.refuse(
+        raise DAY_OF_MONTH.error(
             f"Invalid value {_show(item)}. Use L for the last day of the month, or 15W for the weekday nearest to the "
             "15th."
         )
     if "#" in item:
-        raise DAY_OF_MONTH.refuse(
+        raise DAY_OF_MONTH.error(
             f"Invalid value {_show(item)}. '#' is only allowed in the day of week field, as in mon#2."
         )
     return None
@@ -216,12 +216,12 @@ def _read_special_day_of_week(item: str) -> Part | None:
     if nth:
         weekday = _read_number(DAY_OF_WEEK, nth[1]) % 7
         if nth[2] not in {"1", "2", "3", "4", "5"}:
-            raise DAY_OF_WEEK.refuse(
+            raise DAY_OF_WEEK.error(
                 f"Invalid value {_show(item)}. Use 1 to 5 after '#', as in mon#2 for the second Monday."
             )
         return Part(Form.NTH_WEEKDAY, first=weekday, nth=int(nth[2]))
     if item == "l" or re.fullmatch(r"[0-9a-z]+l", item):
-        raise DAY_OF_WEEK.refuse(f"Invalid value {_show(item)}. Use L5 for the last Friday of the month.")
+        raise DAY_OF_WEEK.error(f"Invalid value {_show(item)}. Use L5 for the last Friday of the month.")
     return None
 
 
@@ -232,11 +232,11 @@ def _suggest_forward(kind: FieldKind, base: str, low: int, high: int) -> str:
         first, last = 1, 7  # Write the week from Monday to Sunday.
     else:
         first, last = kind.lowest, kind.highest
-    head = _spell(kind, last, base) if low == last else f"{low_text}-{_spell(kind, last, base)}"
-    return f"{head},{high_text}" if high == first else f"{head},{_spell(kind, first, base)}-{high_text}"
+    head = _format_like(kind, last, base) if low == last else f"{low_text}-{_format_like(kind, last, base)}"
+    return f"{head},{high_text}" if high == first else f"{head},{_format_like(kind, first, base)}-{high_text}"
 
 
-def _spell(kind: FieldKind, number: int, like: str) -> str:
+def _format_like(kind: FieldKind, number: int, like: str) -> str:
     """Format a number as a name if ``like`` uses names."""
     if like[0].isdigit():
         return str(number)

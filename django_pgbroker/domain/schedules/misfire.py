@@ -10,8 +10,8 @@ from itertools import islice, takewhile
 from typing import NamedTuple
 
 from django_pgbroker.domain.errors import InvalidSchedule, show_value
-from django_pgbroker.domain.schedules.choices import read_choice
 from django_pgbroker.domain.schedules.recurrence import MAX_LISTED, Recurrence
+from django_pgbroker.domain.validation import read_schedule_choice
 
 DEFAULT_GRACE = timedelta(minutes=1)
 DEFAULT_CATCH_UP_COUNT = 10
@@ -50,9 +50,9 @@ class MisfireRule:
     window: timedelta = DEFAULT_CATCH_UP_WINDOW
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "policy", read_choice("misfire", self.policy, MisfirePolicy))
-        _check_span("grace", self.grace, MAX_GRACE)
-        _check_span("window", self.window, MAX_WINDOW)
+        object.__setattr__(self, "policy", read_schedule_choice("misfire", self.policy, MisfirePolicy))
+        _check_duration("grace", self.grace, MAX_GRACE)
+        _check_duration("window", self.window, MAX_WINDOW)
         if type(self.count) is not int or not 1 <= self.count <= MAX_LISTED:
             raise InvalidSchedule(
                 "count", f"Expected an integer between 1 and {MAX_LISTED:,}, got {show_value(self.count)}."
@@ -75,9 +75,9 @@ class Missed:
     def __str__(self) -> str:
         if self.count == 1:
             return f"1 occurrence was missed, at {self.first:%Y-%m-%d %H:%M:%S} UTC"
-        least = "" if self.is_exact else "at least "
+        prefix = "" if self.is_exact else "at least "
         return (
-            f"{least}{self.count} occurrences were missed, "
+            f"{prefix}{self.count} occurrences were missed, "
             f"from {self.first:%Y-%m-%d %H:%M:%S} to {self.last:%Y-%m-%d %H:%M:%S} UTC"
         )
 
@@ -126,26 +126,26 @@ def decide(recurrence: Recurrence, rule: MisfireRule, next_run_at: datetime, now
     on_time_from = max(next_run_at, now - rule.grace)
     missed = _find_missed(recurrence, next_run_at, on_time_from)
     caught_up, dropped = _catch_up(recurrence, rule, missed, now) if missed else ([], None)
-    owed = [Due(each, is_missed=True) for each in caught_up]
-    on_time, following = _walk_on_time(recurrence, on_time_from, now, MAX_DUE + 1 - len(owed))
-    owed += [Due(each) for each in on_time]
+    due = [Due(each, is_missed=True) for each in caught_up]
+    on_time, following = _walk_on_time(recurrence, on_time_from, now, MAX_DUE + 1 - len(due))
+    due += [Due(each) for each in on_time]
     if missed and rule.policy is MisfirePolicy.RUN_ONCE:
         # The first on-time run replaces the missed ones. If there is none, the last missed occurrence runs.
-        owed = [owed[0]._replace(missed=missed), *owed[1:]] if owed else [Due(missed.last, True, missed)]
+        due = [due[0]._replace(missed=missed), *due[1:]] if due else [Due(missed.last, True, missed)]
         dropped = None
-    if len(owed) > MAX_DUE:
-        following = owed[MAX_DUE].scheduled_for
-        return Decision(tuple(owed[:MAX_DUE]), dropped, following, following - _TICK)
-    return Decision(tuple(owed), dropped, following, max(now, next_run_at - _TICK))
+    if len(due) > MAX_DUE:
+        following = due[MAX_DUE].scheduled_for
+        return Decision(tuple(due[:MAX_DUE]), dropped, following, following - _TICK)
+    return Decision(tuple(due), dropped, following, max(now, next_run_at - _TICK))
 
 
 def _walk_on_time(
-    recurrence: Recurrence, first: datetime, now: datetime, most: int
+    recurrence: Recurrence, first: datetime, now: datetime, limit: int
 ) -> tuple[list[datetime], datetime | None]:
     """Return the occurrences from ``first`` to ``now`` and the next one, in a single pass because iterating is slow."""
     found: list[datetime] = []
     for each in recurrence.walk_from(first - _TICK):
-        if each > now or len(found) >= most:
+        if each > now or len(found) >= limit:
             return found, each
         found.append(each)
     return found, None
@@ -177,8 +177,8 @@ def _catch_up(
     return kept, Missed(*recurrence.count_between(missed.first, last_dropped), missed.first, last_dropped)
 
 
-def _check_span(name: str, value: object, longest: timedelta) -> None:
-    if not isinstance(value, timedelta) or not MIN_GRACE <= value <= longest:
+def _check_duration(name: str, value: object, maximum: timedelta) -> None:
+    if not isinstance(value, timedelta) or not MIN_GRACE <= value <= maximum:
         raise InvalidSchedule(
-            name, f"Expected a duration between 1 second and {longest.days} days, got {show_value(value)}."
+            name, f"Expected a duration between 1 second and {maximum.days} days, got {show_value(value)}."
         )

@@ -8,12 +8,12 @@ from itertools import islice
 from typing import NamedTuple
 
 from django_pgbroker.domain.errors import InvalidSchedule, show_value
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.domain.schedules.choices import read_choice
+from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.schedules.cron import DayRule, parse_cron
-from django_pgbroker.domain.schedules.occurrences import CronPattern, IntervalPattern, OncePattern, Pattern
+from django_pgbroker.domain.schedules.patterns import CronPattern, IntervalPattern, OncePattern, Pattern
 from django_pgbroker.domain.schedules.time_zones import find_zone
 from django_pgbroker.domain.schedules.wall_time import FIRST_YEAR, LAST_YEAR, MissingTime, RepeatedTime
+from django_pgbroker.domain.validation import read_schedule_choice
 
 MIN_INTERVAL = timedelta(seconds=1)
 MAX_INTERVAL = timedelta(days=3660)
@@ -76,14 +76,14 @@ class Recurrence:
     def __post_init__(self) -> None:
         find_zone(self.zone)
         for name, kind in (("day_rule", DayRule), ("missing", MissingTime), ("repeated", RepeatedTime)):
-            object.__setattr__(self, name, read_choice(name, getattr(self, name), kind))
+            object.__setattr__(self, name, read_schedule_choice(name, getattr(self, name), kind))
         if not isinstance(self.has_seconds, bool):
             raise InvalidSchedule("has_seconds", f"Expected True or False, got {show_value(self.has_seconds)}.")
         for name in ("at", "anchor", "start", "end"):
-            object.__setattr__(self, name, _check_instant(name, getattr(self, name), self.zone))
+            object.__setattr__(self, name, _check_time(name, getattr(self, name), self.zone))
         if self.start is not None and self.end is not None and self.end <= self.start:
             raise InvalidSchedule("end", f"The end ({self.end}) must be later than the start ({self.start}).")
-        _check_span("jitter", self.jitter, timedelta(0), MAX_JITTER)
+        _check_duration("jitter", self.jitter, timedelta(0), MAX_JITTER)
         object.__setattr__(self, "_pattern", self._make_pattern())
 
     def next_after(self, when: datetime) -> datetime | None:
@@ -137,7 +137,7 @@ class Recurrence:
             found.append(each)
         return found
 
-    def count_between(self, first: datetime, last: datetime, most: int = MAX_LISTED) -> tuple[int, bool]:
+    def count_between(self, first: datetime, last: datetime, limit: int = MAX_LISTED) -> tuple[int, bool]:
         """Return the number of occurrences from ``first`` to ``last``, inclusive, and whether it is exact.
 
         An interval is counted by division. A cron expression is iterated, up to ``limit`` occurrences.
@@ -149,7 +149,7 @@ class Recurrence:
         for each in self.walk_from(first):
             if each > last:
                 break
-            if count == most:
+            if count == limit:
                 return count, False
             count += 1
         return count, True
@@ -194,7 +194,7 @@ class Recurrence:
         if self.anchor is not None and self.every is None:
             raise InvalidSchedule("anchor", "An anchor only applies to an interval. Remove it or set 'every'.")
         if self.every is not None:
-            _check_span("every", self.every, MIN_INTERVAL, MAX_INTERVAL)
+            _check_duration("every", self.every, MIN_INTERVAL, MAX_INTERVAL)
             return IntervalPattern(self.every, self.anchor or self.start or _EPOCH)
         if self.at is not None:
             if self.start is not None or self.end is not None:
@@ -210,24 +210,26 @@ def _to_utc(when: datetime) -> datetime:
     return when.astimezone(UTC)
 
 
-def _check_instant(name: str, value: object, zone: str) -> datetime | None:
+def _check_time(name: str, value: object, zone: str) -> datetime | None:
     if value is None:
         return None
     if not isinstance(value, datetime):
         raise InvalidSchedule(name, f"Expected an aware datetime, got {show_value(value)}.")
     if value.utcoffset() is None:
         # Don't assume the schedule's zone, because a local time can be missing or ambiguous.
-        meant = value.replace(tzinfo=find_zone(zone)).isoformat()
-        raise InvalidSchedule(name, f"{value.isoformat()} has no time zone. For that time in {zone}, use '{meant}'.")
+        suggestion = value.replace(tzinfo=find_zone(zone)).isoformat()
+        raise InvalidSchedule(
+            name, f"{value.isoformat()} has no time zone. For that time in {zone}, use '{suggestion}'."
+        )
     if not FIRST_YEAR <= value.year < LAST_YEAR:
         raise InvalidSchedule(name, f"The year must be between {FIRST_YEAR} and {LAST_YEAR - 1}, got {value}.")
     return value.astimezone(UTC)
 
 
-def _check_span(name: str, value: object, shortest: timedelta, longest: timedelta) -> None:
-    if not isinstance(value, timedelta) or not shortest <= value <= longest:
+def _check_duration(name: str, value: object, minimum: timedelta, maximum: timedelta) -> None:
+    if not isinstance(value, timedelta) or not minimum <= value <= maximum:
         raise InvalidSchedule(
             name,
-            f"Expected a duration between {counted(shortest.seconds, 'second')} and {counted(longest.days, 'day')}, "
+            f"Expected a duration between {counted(minimum.seconds, 'second')} and {counted(maximum.days, 'day')}, "
             f"got {show_value(value)}.",
         )

@@ -6,7 +6,7 @@ from functools import cache, lru_cache
 from zoneinfo import ZoneInfo, available_timezones
 
 from django_pgbroker.domain.errors import InvalidSchedule, show_value
-from django_pgbroker.domain.plain import plain
+from django_pgbroker.domain.validation import plain
 
 UTC_NAME = "UTC"
 

@@ -32,7 +32,7 @@ class RepeatedTime(StrEnum):
     BOTH = "both"
 
 
-class Change(NamedTuple):
+class ClockChange(NamedTuple):
     """The time of a clock change, and the UTC offsets before and after it."""
 
     at: datetime
@@ -40,7 +40,7 @@ class Change(NamedTuple):
     after: timedelta
 
 
-class Stretch(NamedTuple):
+class OffsetPeriod(NamedTuple):
     """The period between two clock changes, during which the UTC offset is constant.
 
     Args:
@@ -80,18 +80,18 @@ class Stretch(NamedTuple):
         return to_wall(self.start, first), to_wall(self.end, until)
 
 
-def to_wall(instant: datetime, offset: timedelta) -> datetime:
+def to_wall(when: datetime, offset: timedelta) -> datetime:
     """Convert a UTC time to naive local time."""
-    return instant.replace(tzinfo=None) + offset
+    return when.replace(tzinfo=None) + offset
 
 
-def to_instant(wall: datetime, offset: timedelta) -> datetime:
+def to_utc(wall: datetime, offset: timedelta) -> datetime:
     """Convert a naive local time to UTC."""
     return (wall - offset).replace(tzinfo=UTC)
 
 
 @lru_cache(maxsize=8192)
-def list_changes(zone: str, year: int) -> tuple[Change, ...]:
+def list_changes(zone: str, year: int) -> tuple[ClockChange, ...]:
     """Return a zone's clock changes in a UTC year, in order.
 
     A year without changes gets a no-op change on 1 July. Every period then has an end, and no artificial boundary falls
@@ -99,8 +99,8 @@ def list_changes(zone: str, year: int) -> tuple[Change, ...]:
     """
     tz = find_zone(zone)
 
-    def offset_at(instant: datetime) -> timedelta:
-        offset = instant.astimezone(tz).utcoffset()
+    def offset_at(when: datetime) -> timedelta:
+        offset = when.astimezone(tz).utcoffset()
         assert offset is not None
         return offset
 
@@ -116,57 +116,57 @@ def list_changes(zone: str, year: int) -> tuple[Change, ...]:
             while changed - known > _SECOND:
                 middle = known + timedelta(seconds=(changed - known) // (2 * _SECOND))
                 known, changed = (middle, changed) if offset_at(middle) == offset else (known, middle)
-            found.append(Change(changed, offset, next_offset))
+            found.append(ClockChange(changed, offset, next_offset))
         known, offset = next_known, next_offset
-    return tuple(found) or (Change(datetime(year, 7, 1, tzinfo=UTC), offset, offset),)
+    return tuple(found) or (ClockChange(datetime(year, 7, 1, tzinfo=UTC), offset, offset),)
 
 
-def stretches_from(zone: str, instant: datetime) -> Iterator[Stretch]:
+def periods_from(zone: str, when: datetime) -> Iterator[OffsetPeriod]:
     """Yield the period that contains ``when``, and all later ones."""
-    year = _clamp(instant.year)
+    year = _clamp(when.year)
     known = [*list_changes(zone, year - 1), *list_changes(zone, year)]
-    position = max(bisect_right(known, instant, key=lambda change: change.at), 1)
+    position = max(bisect_right(known, when, key=lambda change: change.at), 1)
     opened = known[position - 1]
     later = known[position:]
     while year < LAST_YEAR:
         for closed in later:
-            yield Stretch(opened.at, closed.at, opened.after, opened.before, closed.after)
+            yield OffsetPeriod(opened.at, closed.at, opened.after, opened.before, closed.after)
             opened = closed
         year += 1
         later = list(list_changes(zone, year))
 
 
-def stretches_back_from(zone: str, instant: datetime) -> Iterator[Stretch]:
+def periods_back_from(zone: str, when: datetime) -> Iterator[OffsetPeriod]:
     """Yield the period just before ``when``, and all earlier ones, latest first."""
-    year = _clamp(instant.year)
+    year = _clamp(when.year)
     known = [*list_changes(zone, year), *list_changes(zone, year + 1)]
-    position = min(bisect_left(known, instant, key=lambda change: change.at), len(known) - 1)
+    position = min(bisect_left(known, when, key=lambda change: change.at), len(known) - 1)
     closed = known[position]
     earlier = known[:position]
     while year > FIRST_YEAR:
         for opened in reversed(earlier):
-            yield Stretch(opened.at, closed.at, opened.after, opened.before, closed.after)
+            yield OffsetPeriod(opened.at, closed.at, opened.after, opened.before, closed.after)
             closed = opened
         year -= 1
         earlier = list(list_changes(zone, year))
 
 
-def find_stretch(zone: str, instant: datetime) -> Stretch:
+def find_period(zone: str, when: datetime) -> OffsetPeriod:
     """Return the period that contains ``when``."""
-    return next(stretches_from(zone, instant))
+    return next(periods_from(zone, when))
 
 
 def resolve(wall: datetime, zone: str, missing: MissingTime, repeated: RepeatedTime) -> tuple[datetime, ...]:
     """Return the zero, one or two UTC times for a naive local time under these policies."""
     found: list[datetime] = []
-    for stretch in stretches_from(zone, wall.replace(tzinfo=UTC) - 2 * _DAY):
-        if stretch.gap_start > wall + 3 * _DAY:
+    for period in periods_from(zone, wall.replace(tzinfo=UTC) - 2 * _DAY):
+        if period.gap_start > wall + 3 * _DAY:
             break
-        if stretch.gap_start <= wall < stretch.wall_start:
-            found += [stretch.start] if missing is MissingTime.NEXT_VALID else []
-        first, until = stretch.bounds(repeated)
+        if period.gap_start <= wall < period.wall_start:
+            found += [period.start] if missing is MissingTime.NEXT_VALID else []
+        first, until = period.bounds(repeated)
         if first <= wall < until:
-            found.append(to_instant(wall, stretch.offset))
+            found.append(to_utc(wall, period.offset))
     return tuple(found)
 
 

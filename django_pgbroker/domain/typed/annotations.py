@@ -21,8 +21,7 @@ from typing import (
     is_typeddict,
 )
 
-from django_pgbroker.domain.typed.records import is_pydantic, is_record
-from django_pgbroker.domain.typed.scalars import SCALARS, find_scalar
+from django_pgbroker.domain.typed.supported_types import SCALARS, find_scalar, is_pydantic, is_record
 
 if sys.version_info >= (3, 14):
     from annotationlib import Format

@@ -10,9 +10,8 @@ from typing import Any, Literal, NamedTuple, Union, is_typeddict
 
 from django_pgbroker.domain.payload import TYPES_KEY
 from django_pgbroker.domain.typed.annotations import field_hints, is_typed, split
-from django_pgbroker.domain.typed.encoding import without_types
-from django_pgbroker.domain.typed.records import is_pydantic, is_record, load_model
-from django_pgbroker.domain.typed.scalars import Scalar, find_scalar
+from django_pgbroker.domain.typed.serialization import without_types
+from django_pgbroker.domain.typed.supported_types import Scalar, find_scalar, is_pydantic, is_record, load_model
 
 _SEQUENCES = (list, tuple, Sequence, MutableSequence, Collection, Iterable)
 _MAPPINGS = (dict, Mapping, MutableMapping)

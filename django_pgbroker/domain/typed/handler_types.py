@@ -11,7 +11,7 @@ from django_pgbroker.domain.errors import ConfigurationError, InvalidPayload, sh
 from django_pgbroker.domain.payload import member_path
 from django_pgbroker.domain.typed.annotations import KnownClasses, evaluate, is_typed, walk_classes
 from django_pgbroker.domain.typed.conversion import Entered, convert, matches
-from django_pgbroker.domain.typed.decoding import decode
+from django_pgbroker.domain.typed.serialization import decode
 
 type Upcaster = Callable[[dict[str, Any]], Mapping[str, Any]]
 

@@ -15,8 +15,7 @@ from typing import Any, Literal, Union, is_typeddict
 from django_pgbroker.domain.payload import TYPES_KEY, VALUE_KEY
 from django_pgbroker.domain.typed.annotations import class_name, field_hints, needs_annotation, split
 from django_pgbroker.domain.typed.conversion import item_hints, member_hints
-from django_pgbroker.domain.typed.records import dump_model, dump_record, is_pydantic, is_record
-from django_pgbroker.domain.typed.scalars import find_scalar
+from django_pgbroker.domain.typed.supported_types import dump_model, dump_record, find_scalar, is_pydantic, is_record
 
 _EXACT = Context(MAX_PREC, Emin=MIN_EMIN, Emax=MAX_EMAX, traps=[])
 _JSON = json.JSONEncoder(sort_keys=True, separators=(",", ":"))

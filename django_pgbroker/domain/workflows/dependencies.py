@@ -6,16 +6,16 @@ from enum import IntEnum
 from typing import Any, NamedTuple
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
-from django_pgbroker.domain.options import (
+from django_pgbroker.domain.options import JobOptions
+from django_pgbroker.domain.validation import (
     MAX_ID,
     NOT_GIVEN,
-    Instant,
-    JobOptions,
-    Moment,
-    read_moment,
+    TimeOrDuration,
+    TimeSpec,
+    plain,
     read_required_text,
+    read_time_spec,
 )
-from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.workflows.dependency_states import Callback, OnFailure
 
 #: The maximum number of dependencies per job. For more, depend on a run group.
@@ -66,7 +66,7 @@ class Dependency:
 
     target: Any
     on_failure: str | OnFailure = "cancel"
-    deadline: Moment | None = None
+    deadline: TimeOrDuration | None = None
     deferred: bool = False
 
 
@@ -115,7 +115,7 @@ class Edge(NamedTuple):
 
     target: Target
     on_failure: OnFailure = OnFailure.CANCEL
-    deadline: Instant = NOT_GIVEN
+    deadline: TimeSpec = NOT_GIVEN
     is_deferred: bool = False
     callback: Callback | None = None
     using: str | None = None
@@ -181,7 +181,7 @@ def read_dependencies(depends_on: object) -> tuple[Edge, ...]:
     items: Iterable[object] = depends_on if isinstance(depends_on, list | tuple | set | frozenset) else [depends_on]
     # Handles with different aliases stay separate until it is known whether the aliases are the same database.
     edges = tuple(dict.fromkeys(read_edge(item) for item in items))
-    unite_edges(edges)
+    deduplicate_edges(edges)
     if len(edges) > MAX_EDGES:
         raise InvalidOption(
             f"depends_on has {len(edges):,} items, but the limit is {MAX_EDGES:,}. Put those jobs in a run_group() "
@@ -190,7 +190,7 @@ def read_dependencies(depends_on: object) -> tuple[Edge, ...]:
     return edges
 
 
-def unite_edges(edges: Iterable[Edge]) -> tuple[Edge, ...]:
+def deduplicate_edges(edges: Iterable[Edge]) -> tuple[Edge, ...]:
     """Return one edge per target. Raise ``InvalidOption`` if a target appears twice with different options."""
     known: dict[Target, Edge] = {}
     for edge in edges:
@@ -209,21 +209,21 @@ def read_edge(item: object) -> Edge:
         raise InvalidOption(f"depends_on sets the deadline for {target} twice. Remove one of them.")
     edge = Edge(
         target,
-        read_policy(given.on_failure),
-        read_moment("The dependency's deadline", given.deadline if own_deadline is None else own_deadline),
+        read_failure_policy(given.on_failure),
+        read_time_spec("The dependency's deadline", given.deadline if own_deadline is None else own_deadline),
         _read_deferred(given.deferred, target),
         using=getattr(given.target, "using", None) if target.kind in _BY_ID else None,
     )
     if edge.deadline == NOT_GIVEN and (edge.is_deferred or target.kind is TargetKind.SIGNAL):
-        why = "may never be enqueued" if edge.is_deferred else "may never be sent"
+        reason = "may never be enqueued" if edge.is_deferred else "may never be sent"
         raise InvalidOption(
-            f"depends_on requires a deadline for {target} because it {why}. Use Dependency(..., "
+            f"depends_on requires a deadline for {target} because it {reason}. Use Dependency(..., "
             "deadline=timedelta(days=1))."
         )
     return edge
 
 
-def _read_target(target: object) -> tuple[Target, Moment | None]:
+def _read_target(target: object) -> tuple[Target, TimeOrDuration | None]:
     if (kind := _kind_of_handle(target)) is not None:
         return Target(kind, _read_id("The ID of a handle in depends_on", target.id)), None  # type: ignore[attr-defined]
     if isinstance(target, Mapping):
@@ -238,7 +238,7 @@ def _read_target(target: object) -> tuple[Target, Moment | None]:
     )
 
 
-def _read_reference(reference: Mapping[Any, Any]) -> tuple[Target, Moment | None]:
+def _read_reference(reference: Mapping[Any, Any]) -> tuple[Target, TimeOrDuration | None]:
     match {str(plain(name)): value for name, value in reference.items()}:
         case {"kind": "job", "id": job_id, **rest} if not rest:
             return Target(TargetKind.JOB, _read_id("id in depends_on", job_id)), None
@@ -246,8 +246,10 @@ def _read_reference(reference: Mapping[Any, Any]) -> tuple[Target, Moment | None
             return Target(TargetKind.KEY, name=read_required_text("key in depends_on", key)), None
         case {"kind": "job", "name": name, **rest} if rest.keys() <= {"group"}:
             group = rest.get("group")
-            named = None if group is None else read_required_text("group in depends_on", group)
-            return Target(TargetKind.MEMBER, name=read_required_text("name in depends_on", name), group=named), None
+            group_name = None if group is None else read_required_text("group in depends_on", group)
+            return Target(
+                TargetKind.MEMBER, name=read_required_text("name in depends_on", name), group=group_name
+            ), None
         case {"kind": "group", "name": name, **rest} if not rest:
             return Target(TargetKind.GROUP_NAME, name=read_required_text("name in depends_on", name)), None
         case {"kind": "signal", "name": name, **rest} if rest.keys() <= {"deadline"}:
@@ -256,15 +258,15 @@ def _read_reference(reference: Mapping[Any, Any]) -> tuple[Target, Moment | None
     raise InvalidOption(f"Invalid reference {show_value(dict(reference))} in depends_on. Use {_REFERENCES}.")
 
 
-def read_policy(given: object) -> OnFailure:
+def read_failure_policy(given: object) -> OnFailure:
     """Validate an ``on_failure`` option, or raise ``InvalidOption``."""
     if isinstance(given, OnFailure):
         return given
     for policy in OnFailure:
         if given == policy.label:
             return policy
-    words = ", ".join(repr(policy.label) for policy in OnFailure)
-    raise InvalidOption(f"on_failure must be one of {words}, got {show_value(given)}.")
+    choices = ", ".join(repr(policy.label) for policy in OnFailure)
+    raise InvalidOption(f"on_failure must be one of {choices}, got {show_value(given)}.")
 
 
 def _read_deferred(given: object, target: Target) -> bool:

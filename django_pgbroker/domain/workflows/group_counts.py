@@ -56,8 +56,8 @@ class GroupCounts(NamedTuple):
     def summary(self) -> str:
         """A summary such as `"3 of 5 completed, 1 dead"`."""
         others = (("dead", self.failed), ("cancelled", self.cancelled), ("expired", self.expired))
-        told = [f"{count:,} {word}" for word, count in others if count]
-        return ", ".join([f"{self.completed:,} of {self.members:,} completed", *told])
+        parts = [f"{count:,} {label}" for label, count in others if count]
+        return ", ".join([f"{self.completed:,} of {self.members:,} completed", *parts])
 
     @property
     def ended(self) -> int:
@@ -97,7 +97,7 @@ class GroupProgress(GroupCounts):
         return f"GroupProgress({', '.join(f'{name}={getattr(self, name)}' for name in names)})"
 
 
-def describe_need(policy: CompletionPolicy, threshold: float | None, members: int) -> str:
+def describe_completion(policy: CompletionPolicy, threshold: float | None, members: int) -> str:
     """Describe a completion policy: ``needs all``, ``needs 3``, ``needs 80% (4 of 5)``."""
     match policy:
         case CompletionPolicy.ANY:

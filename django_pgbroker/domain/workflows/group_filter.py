@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.names import check_tenant_name, suggest
-from django_pgbroker.domain.options import read_text
+from django_pgbroker.domain.validation import read_text
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 
 
@@ -26,13 +26,13 @@ class GroupFilter:
     text: str | None = None
 
     def __post_init__(self) -> None:
-        self.chosen_state  # noqa: B018 - raises for an unknown state
+        self.group_state  # noqa: B018 - raises for an unknown state
         if self.tenant is not None:
             check_tenant_name(self.tenant)
         read_text("text", self.text)
 
     @property
-    def chosen_state(self) -> GroupState | None:
+    def group_state(self) -> GroupState | None:
         """``state`` as a ``GroupState``. Raises ``InvalidOption`` if it is unknown."""
         labels = {state.label: state for state in GroupState}
         if self.state is not None and self.state not in labels:

@@ -7,8 +7,8 @@ from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from django_pgbroker.domain.errors import ResultNotStored, TooManyResults
+from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.payload import JsonList
-from django_pgbroker.domain.plurals import counted
 
 #: Callers that need more results must page through the archive.
 MAX_RESULTS = 10_000
@@ -41,7 +41,7 @@ class ParentResults(JsonList):
     def __init__(self, found: Sequence[ParentResult] = (), load: Callable[[str], Any] = json.loads) -> None:
         super().__init__(_decode(each, load) for each in found)
         self._keys = tuple((each.job_id, each.name) for each in found)
-        self._kept = tuple(self)
+        self._values = tuple(self)
 
     def __repr__(self) -> str:
         return f"ParentResults({super().__repr__()})"
@@ -49,16 +49,18 @@ class ParentResults(JsonList):
     @cached_property
     def by_name(self) -> Mapping[str, Any]:
         """The results of jobs that have a `name` or `key`, by that name or key."""
-        named = zip(self._keys, self._kept, strict=True)
+        named = zip(self._keys, self._values, strict=True)
         return MappingProxyType({name: value for (_, name), value in named if name is not None})
 
     @cached_property
     def by_id(self) -> Mapping[int, Any]:
         """The results by job ID."""
-        return MappingProxyType({job_id: value for (job_id, _), value in zip(self._keys, self._kept, strict=True)})
+        return MappingProxyType({job_id: value for (job_id, _), value in zip(self._keys, self._values, strict=True)})
 
 
-def collect_results(found: Sequence[ParentResult], most: int, whose: str, load: Callable[[str], Any]) -> ParentResults:
+def collect_results(
+    found: Sequence[ParentResult], limit: int, subject: str, load: Callable[[str], Any]
+) -> ParentResults:
     """Decode the results, unless there are too many or one is missing.
 
     Args:
@@ -71,9 +73,9 @@ def collect_results(found: Sequence[ParentResult], most: int, whose: str, load: 
         ResultNotStored: A job completed, but its result was not stored or has been deleted.
     """
     gone = [each for each in found if each.gone]
-    if len(found) - len(gone) > most:
+    if len(found) - len(gone) > limit:
         raise TooManyResults(
-            f"{whose} more than {counted(most, 'completed job')}, too many results to load at "
+            f"{subject} more than {counted(limit, 'completed job')}, too many results to load at "
             "once. Page through ArchivedJob by run_group and id instead."
         )
     if gone:

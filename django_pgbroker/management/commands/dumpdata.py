@@ -1,11 +1,11 @@
-"""``manage.py dumpdata``, without the job tables unless you name them. See ``management.fixtures``."""
+"""``manage.py dumpdata``, without the job tables unless you name them. See ``management.overrides``."""
 
 from typing import Any
 
 from django.db import DEFAULT_DB_ALIAS
 
-from django_pgbroker.management.fixtures import APP_LABEL, find_overridden_command
-from django_pgbroker.operations.installation import has_stored_work
+from django_pgbroker.management.overrides import APP_LABEL, find_overridden_command
+from django_pgbroker.operations.setup.installation import has_stored_work
 
 
 class Command(find_overridden_command("dumpdata")):  # type: ignore[misc]

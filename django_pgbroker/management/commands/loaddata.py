@@ -1,10 +1,10 @@
-"""``manage.py loaddata``, which skips rows of the job tables. See ``management.fixtures``."""
+"""``manage.py loaddata``, which skips rows of the job tables. See ``management.overrides``."""
 
 from typing import Any
 
 from django.core.serializers.base import DeserializedObject
 
-from django_pgbroker.management.fixtures import APP_LABEL, find_overridden_command
+from django_pgbroker.management.overrides import APP_LABEL, find_overridden_command
 
 
 class Command(find_overridden_command("loaddata")):  # type: ignore[misc]

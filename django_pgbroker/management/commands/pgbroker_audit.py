@@ -4,12 +4,18 @@ from argparse import Namespace
 
 from django.core.management.base import CommandParser
 
-from django_pgbroker.management.audit_rows import AUDIT_HEAD, audit_row, encode_entry
-from django_pgbroker.management.broker_command import BrokerCommand
-from django_pgbroker.management.listing import write_json, write_rows
-from django_pgbroker.management.moments import MOMENT_HELP, place_in_past, read_moment
-from django_pgbroker.management.paging import add_paging_options, read_fingerprint_word, tell_more
-from django_pgbroker.operations.audit_log import AuditQuery, read_audit
+from django_pgbroker.management.base import BrokerCommand
+from django_pgbroker.management.options.common import (
+    TIME_HELP,
+    add_paging_options,
+    parse_fingerprint,
+    parse_time_or_duration,
+    resolve_past_time,
+    write_next_page_hint,
+)
+from django_pgbroker.management.output.audit import AUDIT_COLUMNS, audit_row, encode_entry
+from django_pgbroker.management.output.text import write_json, write_rows
+from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
 
 
 class Command(BrokerCommand):
@@ -30,14 +36,19 @@ manage.py pgbroker_audit --queue mail --until 2026-11-30T08:00+01:00
         parser.add_argument(
             "--source", help="Show actions from this source: ui, command, code or duty (a maintenance task)."
         )
-        parser.add_argument("--since", type=read_moment, metavar="WHEN", help=f"Show entries since {MOMENT_HELP} ago.")
         parser.add_argument(
-            "--until", type=read_moment, metavar="WHEN", help="Show entries up to this time. Same format as --since."
+            "--since", type=parse_time_or_duration, metavar="WHEN", help=f"Show entries since {TIME_HELP} ago."
+        )
+        parser.add_argument(
+            "--until",
+            type=parse_time_or_duration,
+            metavar="WHEN",
+            help="Show entries up to this time. Same format as --since.",
         )
         parser.add_argument("--job", type=int, metavar="ID", help="Show actions on this job.")
         parser.add_argument("--queue", metavar="NAME", help="Show actions on this queue.")
         text = "Show actions on this error or its dead letters."
-        parser.add_argument("--error", type=read_fingerprint_word, metavar="FINGERPRINT", help=text)
+        parser.add_argument("--error", type=parse_fingerprint, metavar="FINGERPRINT", help=text)
         parser.add_argument("--worker", type=int, metavar="ID", help="Show actions on this worker.")
         add_paging_options(parser)
         self.add_read_options(parser)
@@ -47,8 +58,8 @@ manage.py pgbroker_audit --queue mail --until 2026-11-30T08:00+01:00
             actor=options.actor,
             action=options.action,
             source=options.source,
-            since=place_in_past(options.since, options.database),
-            until=place_in_past(options.until, options.database),
+            since=resolve_past_time(options.since, options.database),
+            until=resolve_past_time(options.until, options.database),
             job_id=options.job,
             queue=options.queue,
             worker_id=options.worker,
@@ -59,5 +70,5 @@ manage.py pgbroker_audit --queue mail --until 2026-11-30T08:00+01:00
             entries = [encode_entry(entry) for entry in page.rows]
             write_json(self.stdout, {"entries": entries, "next_after": page.next_before})
         else:
-            write_rows(self.stdout, AUDIT_HEAD, list(map(audit_row, page.rows)), empty="No audit log entries found.")
-        tell_more(self.stderr, page)
+            write_rows(self.stdout, AUDIT_COLUMNS, list(map(audit_row, page.rows)), empty="No audit log entries found.")
+        write_next_page_hint(self.stderr, page)

@@ -12,29 +12,27 @@ from django.core.management.base import CommandError
 from django.db import Error, connections
 
 from django_pgbroker.bench.backlog import BATCH, measure_backlog
+from django_pgbroker.bench.baselines import baseline_statements
 from django_pgbroker.bench.churn import measure_churn
-from django_pgbroker.bench.drain import HANDLERS, measure_drain
+from django_pgbroker.bench.drain import HANDLERS, measure_drain, measure_processes
 from django_pgbroker.bench.enqueue import measure_enqueue
-from django_pgbroker.bench.floor import floor_statements
 from django_pgbroker.bench.idle import measure_idle
 from django_pgbroker.bench.interrupts import sigterm_interrupts
 from django_pgbroker.bench.isolation import BACKLOGS, measure_isolation
 from django_pgbroker.bench.latency import measure_latency
-from django_pgbroker.bench.processes import measure_processes
 from django_pgbroker.bench.report import Report
 from django_pgbroker.bench.schedules import measure_schedules
-from django_pgbroker.bench.shapes import SHAPES
-from django_pgbroker.bench.workflow import measure_workflow
+from django_pgbroker.bench.workflow import SHAPES, measure_workflow
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import PgbrokerError
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.management.printable_command import PrintableCommand
-from django_pgbroker.operations.schedules.tick_work import MAX_TOGETHER
+from django_pgbroker.domain.formatting import counted
+from django_pgbroker.management.base import PrintableCommand
+from django_pgbroker.operations.schedules.tick_transaction import MAX_PLAIN_OCCURRENCES
 
 #: The shell's status for Ctrl-C.
-_STOPPED = 130
+_INTERRUPTED = 130
 
-_A_DAY = 86_400
+_DAY_SECONDS = 86_400
 
 
 class Option(NamedTuple):
@@ -46,7 +44,7 @@ class Option(NamedTuple):
     help: str
 
 
-class Measurement(NamedTuple):
+class Benchmark(NamedTuple):
     """A benchmark's help text, options and function."""
 
     help: str
@@ -65,14 +63,14 @@ def _drain(alias: str, *, processes: int, **options: Any) -> Report:
     return measure_drain(alias, **options)
 
 
-MEASUREMENTS = {
-    "enqueue": Measurement(
+BENCHMARKS = {
+    "enqueue": Benchmark(
         "Measure enqueueing against the equivalent raw SQL.",
         "--jobs 20000 --runs 5",
         {"jobs": _JOBS, "runs": _RUNS, "batch": Option(100, 1, 100_000, "Commit after this many jobs.")},
         measure_enqueue,
     ),
-    "drain": Measurement(
+    "drain": Benchmark(
         "Measure how fast a worker empties a full queue, compared with raw SQL.",
         "--jobs 20000 --processes 4 --json",
         {
@@ -88,7 +86,7 @@ MEASUREMENTS = {
         },
         _drain,
     ),
-    "latency": Measurement(
+    "latency": Benchmark(
         "Measure the time from committing an enqueue to the start of its handler in an idle worker.",
         "--jobs 200 --gap-seconds 1",
         {
@@ -99,7 +97,7 @@ MEASUREMENTS = {
         },
         measure_latency,
     ),
-    "backlog": Measurement(
+    "backlog": Benchmark(
         f"Measure claims of {BATCH} jobs from a large queue and from a small queue.",
         "--pending 10000000 --claims 300",
         {
@@ -109,18 +107,18 @@ MEASUREMENTS = {
         },
         measure_backlog,
     ),
-    "churn": Measurement(
+    "churn": Benchmark(
         "Measure table size, index size and claim time under sustained load.",
         "--seconds 600 --old-snapshot-seconds 60",
         {
-            "seconds": Option(600.0, 4, _A_DAY, "Run for this many seconds."),
+            "seconds": Option(600.0, 4, _DAY_SECONDS, "Run for this many seconds."),
             "old_snapshot_seconds": Option(
-                0.0, 0, _A_DAY // 2, "Hold a snapshot open for this many seconds in the middle of the run."
+                0.0, 0, _DAY_SECONDS // 2, "Hold a snapshot open for this many seconds in the middle of the run."
             ),
         },
         measure_churn,
     ),
-    "workflow": Measurement(
+    "workflow": Benchmark(
         "Measure no-op jobs with dependencies or in a run group against independent jobs.",
         "--shape group --jobs 100000 --processes 4",
         {
@@ -131,7 +129,7 @@ MEASUREMENTS = {
         },
         measure_workflow,
     ),
-    "isolation": Measurement(
+    "isolation": Benchmark(
         "Measure how long jobs wait beside a backlog of other jobs, compared with the same jobs without it.",
         "--shape full-key --pending 100000",
         {
@@ -141,20 +139,20 @@ MEASUREMENTS = {
         },
         measure_isolation,
     ),
-    "schedules": Measurement(
+    "schedules": Benchmark(
         "Measure a scheduler tick against raw SQL, the calculation of next run times, and an idle tick.",
         "--schedules 1000 --planned 10000",
         {
-            "schedules": Option(1_000, 1, MAX_TOGETHER, "Make this many schedules due at once."),
+            "schedules": Option(1_000, 1, MAX_PLAIN_OCCURRENCES, "Make this many schedules due at once."),
             "planned": Option(10_000, 1, 1_000_000, "Calculate the next run time for this many schedules."),
             "runs": _RUNS,
         },
         measure_schedules,
     ),
-    "idle": Measurement(
+    "idle": Benchmark(
         "Measure the memory, CPU time and transactions of an idle worker (Linux only).",
         "--seconds 60",
-        {"seconds": Option(60.0, 1, _A_DAY, "Run for this many seconds.")},
+        {"seconds": Option(60.0, 1, _DAY_SECONDS, "Run for this many seconds.")},
         measure_idle,
     ),
 }
@@ -171,13 +169,11 @@ class Command(PrintableCommand):
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         """Add a subcommand for each benchmark."""
-        measurements = parser.add_subparsers(dest="what", required=True, title="benchmarks", metavar="BENCHMARK")
-        for what, measurement in MEASUREMENTS.items():
-            example = f"Example: manage.py pgbroker_bench {what} {measurement.example}"
-            subparser = measurements.add_parser(
-                what, help=measurement.help, description=f"{measurement.help} {example}"
-            )
-            for name, option in measurement.options.items():
+        subparsers = parser.add_subparsers(dest="what", required=True, title="benchmarks", metavar="BENCHMARK")
+        for what, benchmark in BENCHMARKS.items():
+            example = f"Example: manage.py pgbroker_bench {what} {benchmark.example}"
+            subparser = subparsers.add_parser(what, help=benchmark.help, description=f"{benchmark.help} {example}")
+            for name, option in benchmark.options.items():
                 subparser.add_argument(
                     f"--{name.replace('_', '-')}",
                     type=_number(option),
@@ -234,12 +230,12 @@ class Command(PrintableCommand):
         alias = options["database"] or current_database()
         values = {
             name: options[name]
-            for name in (*MEASUREMENTS[what].options, "handler", "listens", "many", "shape", "unique")
+            for name in (*BENCHMARKS[what].options, "handler", "listens", "many", "shape", "unique")
             if name in options
         }
         _check(what, values, alias, explain=options.get("explain", False))
         if options.get("explain"):
-            for name, text in floor_statements().items():
+            for name, text in baseline_statements().items():
                 self.stdout.write(f"-- {name}\n{text};\n")
         output = self.stderr if options["json"] else self.stdout
 
@@ -250,14 +246,14 @@ class Command(PrintableCommand):
         write_progress(f"{what}: creating a temporary database, which takes a few seconds")
         try:
             with sigterm_interrupts():
-                report = MEASUREMENTS[what].run(alias, **values, tell=write_progress)
+                report = BENCHMARKS[what].run(alias, **values, log=write_progress)
         except PgbrokerError as error:
             raise CommandError(str(error)) from error
         except (Error, psycopg.Error) as error:
             raise CommandError(f"Cannot use the database: {error}".strip()) from error
         except KeyboardInterrupt:
             write_progress("Interrupted. The temporary database was dropped.")
-            sys.exit(_STOPPED)
+            sys.exit(_INTERRUPTED)
         if options["json"]:
             self.stdout.write(json.dumps({"measurement": what, **asdict(report)}))
             return

@@ -5,11 +5,10 @@ from dataclasses import asdict
 
 from django.core.management.base import CommandParser
 
-from django_pgbroker.domain.action import Action
-from django_pgbroker.domain.durations import describe_seconds
-from django_pgbroker.domain.plurals import counted
+from django_pgbroker.domain.action_types import Action
+from django_pgbroker.domain.formatting import counted, describe_seconds
 from django_pgbroker.management.action_command import ActionCommand
-from django_pgbroker.management.listing import write_json, write_moment, write_rows
+from django_pgbroker.management.output.text import format_time, write_json, write_rows
 from django_pgbroker.operations.failures.breaker_overview import (
     BreakerOverview,
     find_breaker,
@@ -17,8 +16,8 @@ from django_pgbroker.operations.failures.breaker_overview import (
     read_history,
 )
 
-_HEAD = ("breaker", "state", "failures", "successes", "since", "probes", "by", "reason")
-_HISTORY_HEAD = ("when", "from", "to", "by", "reason")
+_COLUMNS = ("breaker", "state", "failures", "successes", "since", "probes", "by", "reason")
+_HISTORY_COLUMNS = ("when", "from", "to", "by", "reason")
 
 
 class Command(ActionCommand):
@@ -61,7 +60,9 @@ manage.py pgbroker_breakers close resource:stripe
         if options.json:
             write_json(self.stdout, {"breakers": [_as_json(each) for each in breakers]})
         else:
-            write_rows(self.stdout, _HEAD, [_row(each) for each in breakers], empty="No circuit breakers are declared.")
+            write_rows(
+                self.stdout, _COLUMNS, [_row(each) for each in breakers], empty="No circuit breakers are declared."
+            )
 
     def show(self, options: Namespace) -> None:
         breaker = find_breaker(options.target, options.database)
@@ -69,13 +70,13 @@ manage.py pgbroker_breakers close resource:stripe
         if options.json:
             write_json(self.stdout, _as_json(breaker) | {"history": [asdict(change) for change in history]})
             return
-        write_rows(self.stdout, ("field", "value"), _facts(breaker), is_whole=True)
+        write_rows(self.stdout, ("field", "value"), _fields(breaker), is_whole=True)
         self.stdout.write("")
         rows = [
-            (write_moment(each.occurred_at), each.from_state, each.to_state, each.actor or "", each.reason or "")
+            (format_time(each.occurred_at), each.from_state, each.to_state, each.actor or "", each.reason or "")
             for each in history
         ]
-        write_rows(self.stdout, _HISTORY_HEAD, rows, empty="No state changes yet.")
+        write_rows(self.stdout, _HISTORY_COLUMNS, rows, empty="No state changes yet.")
 
 
 def _as_json(breaker: BreakerOverview) -> dict[str, object]:
@@ -88,7 +89,7 @@ def _row(breaker: BreakerOverview) -> tuple[str, ...]:
         breaker.state,
         str(breaker.failures),
         str(breaker.successes),
-        write_moment(breaker.changed_at) if breaker.is_tripped else "",
+        format_time(breaker.changed_at) if breaker.is_tripped else "",
         _describe_probes(breaker),
         breaker.changed_by or "",
         breaker.change_reason or "",
@@ -97,11 +98,11 @@ def _row(breaker: BreakerOverview) -> tuple[str, ...]:
 
 def _describe_probes(breaker: BreakerOverview) -> str:
     if breaker.state == "open":
-        return f"from {write_moment(breaker.probes_at)}" if breaker.probes_at else "none (opened manually)"
+        return f"from {format_time(breaker.probes_at)}" if breaker.probes_at else "none (opened manually)"
     return ", ".join(map(str, breaker.probe_ids))
 
 
-def _facts(breaker: BreakerOverview) -> list[tuple[str, str]]:
+def _fields(breaker: BreakerOverview) -> list[tuple[str, str]]:
     rules = (
         f"opens at {counted(breaker.failure_count, 'failure')} and a {breaker.failure_share:.0%} failure rate within "
         f"{describe_seconds(breaker.window_seconds)}; stays open for {describe_seconds(breaker.open_seconds)}; "
@@ -110,7 +111,7 @@ def _facts(breaker: BreakerOverview) -> list[tuple[str, str]]:
     return [
         ("breaker", breaker.name),
         ("state", breaker.state),
-        ("since", write_moment(breaker.changed_at)),
+        ("since", format_time(breaker.changed_at)),
         ("by", breaker.changed_by or ""),
         ("reason", breaker.change_reason or ""),
         ("probes", _describe_probes(breaker)),

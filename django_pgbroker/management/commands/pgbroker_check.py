@@ -5,11 +5,11 @@ from dataclasses import asdict
 
 from django.core.management.base import CommandError, CommandParser
 
-from django_pgbroker.domain.plurals import counted
+from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.text import make_printable
-from django_pgbroker.management.broker_command import BrokerCommand
-from django_pgbroker.management.listing import write_json
-from django_pgbroker.operations.check_jobs import Problem, check_stored
+from django_pgbroker.management.base import BrokerCommand
+from django_pgbroker.management.output.text import write_json
+from django_pgbroker.operations.setup.deploy_check import Problem, check_stored
 
 
 class Command(BrokerCommand):

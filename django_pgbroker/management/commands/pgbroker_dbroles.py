@@ -5,11 +5,10 @@ from argparse import Namespace
 from django.core.management.base import CommandError, CommandParser
 
 from django_pgbroker.domain.dbroles.comparison import Comparison
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.management.broker_command import BrokerCommand
-from django_pgbroker.management.database_command import add_database_option
-from django_pgbroker.management.listing import write_json
-from django_pgbroker.operations.database_roles import apply_roles, choose_rls, compare_roles, write_script
+from django_pgbroker.domain.formatting import counted
+from django_pgbroker.management.base import BrokerCommand, add_database_option
+from django_pgbroker.management.output.text import write_json
+from django_pgbroker.operations.setup.database_roles import apply_roles, choose_rls, compare_roles, write_script
 
 
 class Command(BrokerCommand):

@@ -10,12 +10,12 @@ from django.core.management.base import CommandError, CommandParser
 from django.db import DatabaseError
 
 from django_pgbroker.domain.errors import ConfigurationError
-from django_pgbroker.domain.plurals import counted
+from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.text import make_printable
-from django_pgbroker.management.columns import align_columns
-from django_pgbroker.management.database_command import DatabaseCommand, add_database_option
-from django_pgbroker.operations.doctor.examination import DISPLAY_NAMES, Diagnosis, examine
+from django_pgbroker.management.base import DatabaseCommand, add_database_option
+from django_pgbroker.management.output.text import align_columns
 from django_pgbroker.operations.doctor.finding import Level
+from django_pgbroker.operations.doctor.runner import DISPLAY_NAMES, Diagnosis, run_checks
 
 #: The exit status if no check could run.
 _FAILED = 3
@@ -66,7 +66,7 @@ class Command(DatabaseCommand):
     def handle_database(self, *, database: str, **options: Any) -> None:
         """Run the checks, print the findings, and exit with the status of the most severe one."""
         try:
-            diagnosis = examine(database)
+            diagnosis = run_checks(database)
         except ConfigurationError as error:
             raise CommandError(str(error), returncode=_FAILED) from error
         except (DatabaseError, psycopg.Error) as error:

@@ -4,16 +4,20 @@ from argparse import Namespace
 
 from django.core.management.base import CommandError, CommandParser
 
-from django_pgbroker.domain.plurals import counted
+from django_pgbroker.domain.formatting import counted
 from django_pgbroker.management.action_command import confirm, require_terminal
-from django_pgbroker.management.data_command import DataCommand
-from django_pgbroker.management.exit_codes import ExitCode
-from django_pgbroker.operations.personal_data.combined_erasure import erase_each, erase_everywhere
-from django_pgbroker.operations.personal_data.erase import ErasureReport, require_erasure_access
+from django_pgbroker.management.errors import ExitCode
+from django_pgbroker.management.personal_data_command import PersonalDataCommand
+from django_pgbroker.operations.personal_data.erase import (
+    ErasureReport,
+    erase_each,
+    erase_everywhere,
+    require_erasure_access,
+)
 from django_pgbroker.operations.personal_data.request import RequestReader
 
 
-class Command(DataCommand):
+class Command(PersonalDataCommand):
     help = (
         "Permanently erase the data of a tenant, or of the jobs with a given argument. If the command is interrupted, "
         "run it again."
@@ -42,7 +46,7 @@ manage.py pgbroker_erase --tenant acme --yes --json
         self.write_report(options, {"is_dry_run": options.dry_run, **report.as_json()})
         summary = f"{'Would erase' if options.dry_run else 'Erased'} {_describe(report)}."
         if not report.is_complete:
-            raise CommandError(" ".join([summary, *_list_leftovers(report)]), returncode=ExitCode.IN_PART)
+            raise CommandError(" ".join([summary, *_list_leftovers(report)]), returncode=ExitCode.PARTIAL)
         if not report.rows.total():
             raise CommandError("No data matches. Nothing was erased.", returncode=ExitCode.NOTHING)
         if self.stdout.isatty() and not options.json:

@@ -4,19 +4,31 @@ from argparse import BooleanOptionalAction, Namespace
 
 from django.core.management.base import CommandParser
 
-from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.failures.error_filter import ErrorFilter
 from django_pgbroker.management.action_command import ActionCommand
-from django_pgbroker.management.error_page import encode_error_detail, write_error_detail
-from django_pgbroker.management.error_rows import ERROR_HEAD, SPARE_COLUMNS, encode_error, error_row
-from django_pgbroker.management.listing import write_json, write_rows
-from django_pgbroker.management.moments import MOMENT_HELP, place_in_past, read_moment
-from django_pgbroker.management.paging import add_limit_option, read_fingerprint_word, tell_more
-from django_pgbroker.operations.audit_log import AuditQuery, read_audit
+from django_pgbroker.management.options.common import (
+    TIME_HELP,
+    add_limit_option,
+    parse_fingerprint,
+    parse_time_or_duration,
+    resolve_past_time,
+    write_next_page_hint,
+)
+from django_pgbroker.management.output.error_groups import (
+    ERROR_COLUMNS,
+    OPTIONAL_COLUMNS,
+    encode_error,
+    encode_error_detail,
+    error_row,
+    write_error_detail,
+)
+from django_pgbroker.management.output.text import write_json, write_rows
 from django_pgbroker.operations.failures import error_groups
+from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
 
 #: The number of audit entries that ``show`` prints.
-_SHOWN_ACTS = 20
+_SHOWN_ENTRIES = 20
 
 
 class Command(ActionCommand):
@@ -52,7 +64,7 @@ manage.py pgbroker_errors redrive 1f2c41d06b7e5a38 --dry-run
             "--text", metavar="TEXT", help="Show errors whose latest message contains this text, ignoring case."
         )
         listing.add_argument(
-            "--since", type=read_moment, metavar="WHEN", help=f"Show errors seen since {MOMENT_HELP} ago."
+            "--since", type=parse_time_or_duration, metavar="WHEN", help=f"Show errors seen since {TIME_HELP} ago."
         )
         text = "Continue from the position printed with the previous page."
         listing.add_argument("--after", metavar="POSITION", help=text)
@@ -64,7 +76,7 @@ manage.py pgbroker_errors redrive 1f2c41d06b7e5a38 --dry-run
 
     def add_target(self, parser: CommandParser, action: Action | None) -> None:
         text = "The error fingerprint (16 hexadecimal digits)."
-        parser.add_argument("target", type=read_fingerprint_word, metavar="FINGERPRINT", help=text)
+        parser.add_argument("target", type=parse_fingerprint, metavar="FINGERPRINT", help=text)
 
     def describe_target(self, options: Namespace) -> str:
         return f"error {options.target}"
@@ -78,7 +90,7 @@ manage.py pgbroker_errors redrive 1f2c41d06b7e5a38 --dry-run
             muted=options.muted,
             quarantined=options.quarantined,
             text=options.text,
-            since=place_in_past(options.since, options.database),
+            since=resolve_past_time(options.since, options.database),
         )
         page = error_groups.list_errors(error_filter, before=options.after, limit=options.limit, using=options.database)
         if options.json:
@@ -86,12 +98,12 @@ manage.py pgbroker_errors redrive 1f2c41d06b7e5a38 --dry-run
             write_json(self.stdout, {"errors": groups, "next_after": page.next_before})
         else:
             rows = [error_row(group) for group in page.rows]
-            write_rows(self.stdout, ERROR_HEAD, rows, empty="No errors found.", optional_columns=SPARE_COLUMNS)
-        tell_more(self.stderr, page)
+            write_rows(self.stdout, ERROR_COLUMNS, rows, empty="No errors found.", optional_columns=OPTIONAL_COLUMNS)
+        write_next_page_hint(self.stderr, page)
 
     def show(self, options: Namespace) -> None:
         detail = error_groups.find_error(options.target, using=options.database)
-        history = read_audit(AuditQuery(error=options.target), limit=_SHOWN_ACTS, using=options.database).rows
+        history = read_audit(AuditQuery(error=options.target), limit=_SHOWN_ENTRIES, using=options.database).rows
         if options.json:
             write_json(self.stdout, encode_error_detail(detail, history))
         else:

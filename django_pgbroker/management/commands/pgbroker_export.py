@@ -10,15 +10,15 @@ from typing import TextIO
 
 from django.core.management.base import CommandError, CommandParser
 
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.management.data_command import DataCommand
-from django_pgbroker.management.exit_codes import ExitCode
-from django_pgbroker.management.printable_command import read_path
+from django_pgbroker.domain.formatting import counted
+from django_pgbroker.management.base import read_path
+from django_pgbroker.management.errors import ExitCode
+from django_pgbroker.management.personal_data_command import PersonalDataCommand
 from django_pgbroker.operations.personal_data.export import export_data
 from django_pgbroker.operations.personal_data.request import RequestReader
 
 
-class Command(DataCommand):
+class Command(PersonalDataCommand):
     help = "Export the data of a tenant, or of the jobs with a given argument, to a JSON Lines file."
     examples = """
 manage.py pgbroker_export --tenant acme --output acme.jsonl
@@ -47,7 +47,7 @@ manage.py pgbroker_export --match user_id=42 --output user.jsonl --reveal --reas
         if not report["is_complete"]:
             raise CommandError(
                 f"The export may be incomplete: {counted(report['problem_count'], 'object')} could not be read.",
-                returncode=ExitCode.IN_PART,
+                returncode=ExitCode.PARTIAL,
             )
         if not report["rows"]:
             raise CommandError("No data matches. The file contains only the summary.", returncode=ExitCode.NOTHING)

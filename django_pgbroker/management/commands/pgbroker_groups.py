@@ -6,22 +6,27 @@ from functools import partial
 from django.core.management.base import CommandError, CommandParser
 
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.domain.workflows.group_filter import GroupFilter
 from django_pgbroker.management.action_command import ActionCommand, Call
-from django_pgbroker.management.graph_drawing import can_draw, draw_graph, encode_graph
-from django_pgbroker.management.group_page import encode_group_detail, write_group_detail
-from django_pgbroker.management.group_rows import GROUP_HEAD, encode_group, group_row
-from django_pgbroker.management.listing import write_json, write_rows
-from django_pgbroker.management.paging import add_paging_options, read_id, tell_more
-from django_pgbroker.operations.audit_log import AuditQuery, read_audit
-from django_pgbroker.operations.job_changes import Matches
+from django_pgbroker.management.options.common import add_paging_options, parse_id, write_next_page_hint
+from django_pgbroker.management.output.graph import can_draw, draw_graph, encode_graph
+from django_pgbroker.management.output.run_groups import (
+    GROUP_COLUMNS,
+    encode_group,
+    encode_group_detail,
+    group_row,
+    write_group_detail,
+)
+from django_pgbroker.management.output.text import write_json, write_rows
+from django_pgbroker.operations.actions.job_selection import Matches
+from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
 from django_pgbroker.operations.workflows.dependency_graph import MAX_NODES, read_group_graph, read_job_graph
 from django_pgbroker.operations.workflows.group_overview import find_group, list_groups
 
 #: The number of audit entries that ``show`` prints.
-_SHOWN_ACTS = 20
+_SHOWN_ENTRIES = 20
 
 
 class Command(ActionCommand):
@@ -85,7 +90,7 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
         graph.add_argument(
             "group", nargs="?", metavar="GROUP", help="The group's name, ID or #ID. Omit it to use --job."
         )
-        graph.add_argument("--job", type=read_id, metavar="ID", help="Draw the graph around this job.")
+        graph.add_argument("--job", type=parse_id, metavar="ID", help="Draw the graph around this job.")
         _add_tenant(graph)
         graph.add_argument("--ascii", action="store_true", help="Use only ASCII characters.")
         self.add_read_options(graph)
@@ -103,13 +108,15 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
             groups = [encode_group(each) for each in page.rows]
             write_json(self.stdout, {"groups": groups, "next_after": page.next_before})
         else:
-            write_rows(self.stdout, GROUP_HEAD, [group_row(each) for each in page.rows], empty="No run groups found.")
-        tell_more(self.stderr, page)
+            write_rows(
+                self.stdout, GROUP_COLUMNS, [group_row(each) for each in page.rows], empty="No run groups found."
+            )
+        write_next_page_hint(self.stderr, page)
 
     def show(self, options: Namespace) -> None:
         detail = find_group(options.target, tenant=options.tenant, using=options.database)
         query = AuditQuery(run_group=detail.overview.pk)
-        history = read_audit(query, limit=_SHOWN_ACTS, using=options.database).rows
+        history = read_audit(query, limit=_SHOWN_ENTRIES, using=options.database).rows
         if options.json:
             write_json(self.stdout, encode_group_detail(detail, history))
         else:

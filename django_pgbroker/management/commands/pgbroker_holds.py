@@ -4,10 +4,10 @@ from argparse import Namespace
 
 from django.core.management.base import CommandError, CommandParser
 
-from django_pgbroker.management.action_command import name_system
-from django_pgbroker.management.broker_command import BrokerCommand
-from django_pgbroker.management.exit_codes import ExitCode
-from django_pgbroker.management.listing import write_json, write_moment, write_rows
+from django_pgbroker.management.action_command import system_actor_name
+from django_pgbroker.management.base import BrokerCommand
+from django_pgbroker.management.errors import ExitCode
+from django_pgbroker.management.output.text import format_time, write_json, write_rows
 from django_pgbroker.operations.actors import read_actor
 from django_pgbroker.operations.personal_data.holds import list_holds, set_hold
 
@@ -41,12 +41,12 @@ class Command(BrokerCommand):
         if options.json:
             write_json(self.stdout, {"holds": [{name: getattr(hold, name) for name in _COLUMNS} for hold in holds]})
         else:
-            rows = [(hold.tenant, write_moment(hold.placed_at), hold.placed_by, hold.reason) for hold in holds]
+            rows = [(hold.tenant, format_time(hold.placed_at), hold.placed_by, hold.reason) for hold in holds]
             write_rows(self.stdout, _COLUMNS, rows, "No tenant is under a legal hold.", is_whole=True)
 
     def _change(self, options: Namespace) -> None:
         tenant, is_held = options.tenant, options.is_held
-        actor = read_actor(name_system(), "command", options.reason)
+        actor = read_actor(system_actor_name(), "command", options.reason)
         is_changed = set_hold(options.database, actor, tenant, is_held=is_held)
         if options.json:
             write_json(self.stdout, {"tenant": tenant, "is_held": is_held, "changed": int(is_changed)})

@@ -7,22 +7,29 @@ from django.core.management.base import CommandError, CommandParser
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.action_report import VerbReport
+from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.options import JobOptions
 from django_pgbroker.domain.states import FINISHED_STATES
-from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.management.action_command import ActionCommand, Call
-from django_pgbroker.management.exit_codes import ExitCode
-from django_pgbroker.management.job_page import encode_detail, write_detail
-from django_pgbroker.management.job_rows import FINISHED_HEAD, LIVE_HEAD, encode_job, finished_row, live_row
-from django_pgbroker.management.job_selection import add_filter_options, add_selection, read_filter
-from django_pgbroker.management.listing import write_json, write_rows
-from django_pgbroker.management.paging import add_paging_options, read_id, tell_more
-from django_pgbroker.operations.action_results import ResultText
-from django_pgbroker.operations.audit_log import AuditQuery, read_audit
-from django_pgbroker.operations.job_detail import SHOWN_ROWS, read_job
-from django_pgbroker.operations.listing import list_jobs
-from django_pgbroker.operations.pipeline.prepare import decide
+from django_pgbroker.management.errors import ExitCode
+from django_pgbroker.management.options.common import add_paging_options, parse_id, write_next_page_hint
+from django_pgbroker.management.options.jobs import add_filter_options, add_selection, read_filter
+from django_pgbroker.management.output.jobs import (
+    FINISHED_COLUMNS,
+    LIVE_COLUMNS,
+    encode_job,
+    encode_job_detail,
+    finished_row,
+    live_row,
+    write_job_detail,
+)
+from django_pgbroker.management.output.text import write_json, write_rows
+from django_pgbroker.operations.actions.results import ResultText
+from django_pgbroker.operations.enqueue.prepare import resolve_options
+from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
+from django_pgbroker.operations.queries.job_detail import SHOWN_ROWS, read_job
+from django_pgbroker.operations.queries.job_list import list_jobs
 from django_pgbroker.registry import registry
 
 
@@ -60,7 +67,9 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
 
     def find_queue(self, options: Namespace) -> str | None:
         if getattr(options, "action", None) is actions.ENQUEUE_JOB and (job_type := registry.find(options.target)):
-            return decide(job_type, JobOptions(queue=options.queue, tenant=options.tenant), get_settings()).queue
+            return resolve_options(
+                job_type, JobOptions(queue=options.queue, tenant=options.tenant), get_settings()
+            ).queue
         return super().find_queue(options)
 
     def add_target(self, parser: CommandParser, action: Action | None) -> None:
@@ -69,7 +78,7 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
         elif action and action.filter_states:
             add_selection(parser)
         else:
-            parser.add_argument("id", type=read_id, metavar="ID", help="The job ID.")
+            parser.add_argument("id", type=parse_id, metavar="ID", help="The job ID.")
 
     def list_matching(self, options: Namespace) -> None:
         page = list_jobs(
@@ -86,7 +95,7 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
             rows = [finished_row(job) for job in page.rows]
             write_rows(
                 self.stdout,
-                FINISHED_HEAD,
+                FINISHED_COLUMNS,
                 rows,
                 empty="No finished jobs found.",
                 optional_columns=("created", "attempt"),
@@ -94,17 +103,21 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
         else:
             rows = [live_row(job) for job in page.rows]
             write_rows(
-                self.stdout, LIVE_HEAD, rows, empty="No waiting or running jobs found.", optional_columns=("created",)
+                self.stdout,
+                LIVE_COLUMNS,
+                rows,
+                empty="No waiting or running jobs found.",
+                optional_columns=("created",),
             )
-        tell_more(self.stderr, page)
+        write_next_page_hint(self.stderr, page)
 
     def show(self, options: Namespace) -> None:
         detail = read_job(options.id, using=options.database)
         history = read_audit(AuditQuery(job_id=options.id), limit=SHOWN_ROWS, using=options.database).rows
         if options.json:
-            write_json(self.stdout, encode_detail(detail, history))
+            write_json(self.stdout, encode_job_detail(detail, history))
         else:
-            write_detail(self.stdout, detail, history)
+            write_job_detail(self.stdout, detail, history)
 
     def perform(self, options: Namespace, call: Call) -> None:
         if options.action.filter_states:

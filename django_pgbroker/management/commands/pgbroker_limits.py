@@ -6,18 +6,18 @@ from typing import Any
 from django.core.management.base import CommandParser
 from django.utils import translation
 
-from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.limits.declared import LimitValue
 from django_pgbroker.domain.limits.rules import LimitKind
 from django_pgbroker.management.action_command import ActionCommand
-from django_pgbroker.management.audit_rows import encode_entry
-from django_pgbroker.management.listing import write_json, write_rows
-from django_pgbroker.management.rendering import write_page
-from django_pgbroker.operations.audit_log import AuditQuery, read_audit
+from django_pgbroker.management.output.audit import encode_entry
+from django_pgbroker.management.output.rendering import write_page
+from django_pgbroker.management.output.text import write_json, write_rows
 from django_pgbroker.operations.limits.overview import LimitOverview, find_limit, list_limits, read_job_types
+from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
 from django_pgbroker.presenters.limits import describe_busiest, describe_count, describe_value, limit_sections
 
-_HEAD = ("limit", "kind", "value", "declared", "by", "usage", "parked")
+_COLUMNS = ("limit", "kind", "value", "declared", "by", "usage", "parked")
 _SHOWN_ENTRIES = 20
 
 
@@ -58,7 +58,7 @@ manage.py pgbroker_limits reset stripe
             return
         with translation.override("en"):
             rows = [_row(each) for each in overviews]
-        write_rows(self.stdout, _HEAD, rows, empty="No limits are declared or set.", is_whole=True)
+        write_rows(self.stdout, _COLUMNS, rows, empty="No limits are declared or set.", is_whole=True)
 
     def show(self, options: Namespace) -> None:
         overviews = find_limit(options.target, options.database)

@@ -8,26 +8,23 @@ from typing import Any
 from django.core.management.base import CommandError, CommandParser
 
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.action import Action
-from django_pgbroker.domain.durations import describe_seconds
+from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.errors import UnknownQueue
+from django_pgbroker.domain.formatting import describe_seconds
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.text import make_printable
 from django_pgbroker.management.action_command import ActionCommand, Call
-from django_pgbroker.management.exit_codes import ExitCode
-from django_pgbroker.management.listing import write_json, write_moment, write_rows
-from django_pgbroker.operations.action_results import ResultText
+from django_pgbroker.management.errors import ExitCode
+from django_pgbroker.management.output.text import format_time, write_json, write_rows
+from django_pgbroker.operations.actions.permissions import require
+from django_pgbroker.operations.actions.queues import QueueChange, read_ageing
+from django_pgbroker.operations.actions.results import ResultText
 from django_pgbroker.operations.actors import read_actor
-from django_pgbroker.operations.overview import QueueOverview, describe_count, list_queues
-from django_pgbroker.operations.permissions import require
-from django_pgbroker.operations.queues import (
-    QueueChange,
-    read_ageing,
-)
+from django_pgbroker.operations.queries.overview import QueueOverview, describe_count, list_queues
 
-_HEAD = (
+_COLUMNS = (
     "queue",
     "pending",
     "oldest",
@@ -76,7 +73,7 @@ manage.py pgbroker_queues purge mail --dry-run
         if options.json:
             write_json(self.stdout, {"queues": [asdict(queue) | {"is_paused": queue.is_paused} for queue in queues]})
         else:
-            write_rows(self.stdout, _HEAD, [_row(queue) for queue in queues], empty="No queues yet.")
+            write_rows(self.stdout, _COLUMNS, [_row(queue) for queue in queues], empty="No queues yet.")
 
     def perform_purge(self, options: Namespace, call: Call) -> None:
         pending = JobFilter(states=(JobState.PENDING.label,), queue=options.target)
@@ -117,7 +114,7 @@ manage.py pgbroker_queues purge mail --dry-run
             ]
             write_rows(self.stdout, ("object", "outcome", "reordered"), rows)
         if is_partial:
-            raise CommandError(sentence, returncode=ExitCode.IN_PART)
+            raise CommandError(sentence, returncode=ExitCode.PARTIAL)
         if is_unchanged:
             raise CommandError(f"{sentence} Nothing was changed.", returncode=ExitCode.NOTHING)
 
@@ -143,6 +140,6 @@ def _row(queue: QueueOverview) -> tuple[str, ...]:
         *map(describe_count, counts),
         f"{queue.ageing_seconds} s",
         f"by {queue.paused_by}" if queue.is_paused else "",
-        write_moment(queue.resume_at),
+        format_time(queue.resume_at),
         queue.pause_reason or "",
     )

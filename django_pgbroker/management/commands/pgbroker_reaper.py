@@ -1,10 +1,10 @@
 """``manage.py pgbroker_reaper``: run the cleanup tasks for workers that use ``--no-maintenance``."""
 
-from django_pgbroker.maintenance.duties import REAPER_DUTIES
-from django_pgbroker.management.duty_command import DutyCommand
+from django_pgbroker.maintenance.registry import REAPER_TASKS
+from django_pgbroker.management.maintenance_command import MaintenanceCommand
 
 
-class Command(DutyCommand):
+class Command(MaintenanceCommand):
     """Any number of these processes can run at once."""
 
     help = (
@@ -12,4 +12,4 @@ class Command(DutyCommand):
         "sample queue statistics. Workers also run these tasks unless you start them with --no-maintenance."
     )
     label = "reaper"
-    duties = REAPER_DUTIES
+    tasks = REAPER_TASKS

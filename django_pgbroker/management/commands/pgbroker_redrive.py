@@ -4,10 +4,10 @@ from argparse import Namespace
 
 from django.core.management.base import CommandParser
 
-from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import REDRIVE_JOB
 from django_pgbroker.management.action_command import ActionCommand, Call
-from django_pgbroker.management.job_selection import add_selection
+from django_pgbroker.management.options.jobs import add_selection
 
 
 class Command(ActionCommand):

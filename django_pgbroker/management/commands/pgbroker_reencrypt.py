@@ -5,14 +5,14 @@ from argparse import Namespace
 from django.core.management.base import CommandError, CommandParser
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.management.action_command import name_system
-from django_pgbroker.management.broker_command import BrokerCommand
-from django_pgbroker.management.exit_codes import ExitCode
-from django_pgbroker.management.listing import write_json
-from django_pgbroker.management.paging import read_id
+from django_pgbroker.domain.formatting import counted
+from django_pgbroker.management.action_command import system_actor_name
+from django_pgbroker.management.base import BrokerCommand
+from django_pgbroker.management.errors import ExitCode
+from django_pgbroker.management.options.common import parse_id
+from django_pgbroker.management.output.text import write_json
+from django_pgbroker.operations.actions.reencrypt import Reencryption
 from django_pgbroker.operations.actors import read_actor
-from django_pgbroker.operations.reencrypt import Reencryption
 
 
 class Command(BrokerCommand):
@@ -27,7 +27,7 @@ manage.py pgbroker_reencrypt --after 4711
 """
 
     def add_arguments(self, parser: CommandParser) -> None:
-        parser.add_argument("--after", type=read_id, default=0, metavar="ID", help="Continue after this job ID.")
+        parser.add_argument("--after", type=parse_id, default=0, metavar="ID", help="Continue after this job ID.")
         self.add_read_options(parser)
 
     def run(self, options: Namespace) -> None:
@@ -35,7 +35,7 @@ manage.py pgbroker_reencrypt --after 4711
         # An ID says nothing about the progress in other databases.
         is_other = options.database in set(settings.databases) - {settings.database_of_id(options.after)}
         after = 0 if is_other else options.after
-        work = Reencryption(read_actor(name_system(), "command", None), options.database, after)
+        work = Reencryption(read_actor(system_actor_name(), "command", None), options.database, after)
         try:
             work.run()
         except BaseException:
@@ -50,4 +50,4 @@ manage.py pgbroker_reencrypt --after 4711
             for reason, count in work.skipped.items():
                 self.stdout.write(f"Skipped {count:,}: {reason}")
         if work.skipped:
-            raise CommandError("The skipped values may still need an older key.", returncode=ExitCode.IN_PART)
+            raise CommandError("The skipped values may still need an older key.", returncode=ExitCode.PARTIAL)

@@ -5,14 +5,13 @@ from argparse import Namespace
 import psycopg
 from django.core.management.base import CommandError, CommandParser
 
-from django_pgbroker.domain.sizes import describe_bytes
+from django_pgbroker.domain.formatting import describe_bytes
 from django_pgbroker.domain.text import make_printable
-from django_pgbroker.management.broker_command import BrokerCommand
-from django_pgbroker.management.database_words import write_lines
-from django_pgbroker.management.exit_codes import ExitCode
-from django_pgbroker.management.listing import write_json
-from django_pgbroker.operations.installation import require_installed
+from django_pgbroker.management.base import BrokerCommand
+from django_pgbroker.management.errors import ExitCode, printable_message
+from django_pgbroker.management.output.text import write_json
 from django_pgbroker.operations.reindex import IndexChange, ReindexBusy, ReindexInterrupted, reindex
+from django_pgbroker.operations.setup.installation import require_installed
 
 
 class Command(BrokerCommand):
@@ -42,7 +41,7 @@ manage.py pgbroker_reindex --database direct
         except ReindexBusy as error:
             raise CommandError(f"{error} Try again later.", returncode=ExitCode.NOTHING) from error
         except (ReindexInterrupted, psycopg.Error) as error:
-            raise CommandError(f"{write_lines(error)}\nRun the command again to clean up and finish.") from error
+            raise CommandError(f"{printable_message(error)}\nRun the command again to clean up and finish.") from error
         if options.json:
             rebuilt = [each._asdict() for each in changes if each.bytes_before is not None]
             dropped = [each.name for each in changes if each.bytes_before is None]

@@ -12,15 +12,13 @@ from django.db import DatabaseError
 from psycopg.errors import LockNotAvailable
 
 from django_pgbroker.domain.errors import ConfigurationError
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.domain.sizes import describe_bytes
-from django_pgbroker.maintenance.retention import Retention
-from django_pgbroker.maintenance.retention_rules import apply_rules_now
+from django_pgbroker.domain.formatting import counted, describe_bytes
+from django_pgbroker.maintenance.retention import PartitionPruner, apply_rules_now
 from django_pgbroker.maintenance.runner import MaintenanceRunner
-from django_pgbroker.management.columns import align_columns
-from django_pgbroker.management.database_command import DatabaseCommand, add_database_option
-from django_pgbroker.management.database_words import tell_refusal
-from django_pgbroker.operations.retention import (
+from django_pgbroker.management.base import DatabaseCommand, add_database_option
+from django_pgbroker.management.errors import describe_database_error
+from django_pgbroker.management.output.text import align_columns
+from django_pgbroker.operations.queries.retention import (
     DuePartition,
     Records,
     RetentionPlan,
@@ -83,7 +81,7 @@ class Command(DatabaseCommand):
         except ConfigurationError as error:
             raise CommandError(str(error)) from error
         except DatabaseError as error:
-            raise CommandError(tell_refusal(database, error)) from error
+            raise CommandError(describe_database_error(database, error)) from error
         outcome = _as_json(before, after, is_dry_run=dry_run) | {"records": _compare(*records)}
         self.stdout.write(json.dumps(outcome, indent=2, default=str) if options["json"] else _as_text(outcome))
 
@@ -109,7 +107,7 @@ def _compare(before: Records, after: Records) -> dict[str, Any]:
 
 def _drop(alias: str) -> None:
     try:
-        MaintenanceRunner(alias, [Retention], threading.Event(), label="retention").run_once()
+        MaintenanceRunner(alias, [PartitionPruner], threading.Event(), label="retention").run_once()
     except LockNotAvailable as error:
         raise CommandError(
             "Could not drop a partition because a query or vacuum holds a lock on it. Earlier partitions were "

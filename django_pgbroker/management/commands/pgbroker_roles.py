@@ -5,9 +5,9 @@ from dataclasses import asdict
 
 from django.core.management.base import CommandParser
 
-from django_pgbroker.management.broker_command import BrokerCommand
-from django_pgbroker.management.listing import write_json, write_rows
-from django_pgbroker.operations.roles import RoleReport, create_roles
+from django_pgbroker.management.base import BrokerCommand
+from django_pgbroker.management.output.text import write_json, write_rows
+from django_pgbroker.operations.setup.roles import RoleReport, create_roles
 
 
 class Command(BrokerCommand):

@@ -12,8 +12,8 @@ from django.db import Error
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.text import make_lines_printable, make_printable
-from django_pgbroker.management.database_command import DatabaseCommand, add_database_option
-from django_pgbroker.management.start import check_database
+from django_pgbroker.management.base import DatabaseCommand, add_database_option
+from django_pgbroker.management.startup.checks import check_database
 from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
 from django_pgbroker.worker.single_run import CannotClaim, Ended, SingleRun
@@ -39,7 +39,7 @@ class Command(DatabaseCommand):
         options = WorkerOptions((QueueShare("default"),), concurrency=1, database=database)
         try:
             check_database(database)
-            ended = SingleRun(job_id, options, ignores_due_time=now, tell=self._write_status).run()
+            ended = SingleRun(job_id, options, ignores_due_time=now, write=self._write_status).run()
         except CannotClaim as error:
             raise CommandError(str(error), returncode=NOT_CLAIMED) from error
         except PgbrokerError as error:

@@ -1,10 +1,10 @@
 """``manage.py pgbroker_scheduler``: run the scheduling tasks for workers that use ``--no-maintenance``."""
 
-from django_pgbroker.maintenance.duties import SCHEDULER_DUTIES
-from django_pgbroker.management.duty_command import DutyCommand
+from django_pgbroker.maintenance.registry import SCHEDULER_TASKS
+from django_pgbroker.management.maintenance_command import MaintenanceCommand
 
 
-class Command(DutyCommand):
+class Command(MaintenanceCommand):
     """Any number of these processes can run at once."""
 
     help = (
@@ -12,4 +12,4 @@ class Command(DutyCommand):
         "dependencies and end timed pauses. Workers also run these tasks unless you start them with --no-maintenance."
     )
     label = "scheduler"
-    duties = SCHEDULER_DUTIES
+    tasks = SCHEDULER_TASKS

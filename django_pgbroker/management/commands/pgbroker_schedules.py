@@ -10,52 +10,57 @@ from django.db import Error
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.action_report import VerbReport
+from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.errors import VerbRefused
+from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.names import DEFAULT_TENANT
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.domain.schedules.schedule_filter import ScheduleFilter, ScheduleStanding
-from django_pgbroker.domain.schedules.schedule_spec import read_schedule
-from django_pgbroker.domain.verb_report import VerbReport
+from django_pgbroker.domain.schedules.spec import read_schedule
+from django_pgbroker.domain.schedules.status import ScheduleFilter, ScheduleStatus
 from django_pgbroker.management.action_command import ActionCommand, Call
-from django_pgbroker.management.definition_options import (
-    add_words,
-    collect_words,
-    merge_words,
-    read_count,
-    read_instant,
+from django_pgbroker.management.errors import ExitCode
+from django_pgbroker.management.options.common import (
+    TIME_HELP,
+    add_limit_option,
+    add_paging_options,
+    parse_duration,
+    parse_time_or_duration,
+    resolve_past_time,
+    write_next_page_hint,
 )
-from django_pgbroker.management.exit_codes import ExitCode
-from django_pgbroker.management.listing import write_json, write_moment, write_rows
-from django_pgbroker.management.moments import MOMENT_HELP, place_in_past, read_moment, read_span
-from django_pgbroker.management.paging import add_limit_option, add_paging_options, tell_more
-from django_pgbroker.management.schedule_page import (
+from django_pgbroker.management.options.schedules import (
+    add_definition_options,
+    merge_definition,
+    parse_count,
+    parse_time,
+    read_definition_options,
+)
+from django_pgbroker.management.output.schedules import (
+    SCHEDULE_COLUMNS,
+    UPCOMING_COLUMNS,
+    encode_preview,
+    encode_schedule,
     encode_schedule_detail,
+    schedule_row,
+    upcoming_row,
     write_preview,
     write_schedule_detail,
 )
-from django_pgbroker.management.schedule_rows import (
-    SCHEDULE_HEAD,
-    UPCOMING_HEAD,
-    encode_preview,
-    encode_schedule,
-    schedule_row,
-    upcoming_row,
-)
-from django_pgbroker.operations.action_results import ResultText
-from django_pgbroker.operations.audit_log import AuditQuery, read_audit
-from django_pgbroker.operations.clock import read_clock
+from django_pgbroker.management.output.text import format_time, write_json, write_rows
+from django_pgbroker.operations.actions.results import ResultText
+from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
+from django_pgbroker.operations.queries.lookups import read_clock
+from django_pgbroker.operations.schedules.lookup import alias_for_schedule
+from django_pgbroker.operations.schedules.manual_runs import Backfill
 from django_pgbroker.operations.schedules.occurrences import find_queues
-from django_pgbroker.operations.schedules.schedule_lookup import alias_for_schedule
-from django_pgbroker.operations.schedules.schedule_overview import find_schedule, list_schedules, list_upcoming
-from django_pgbroker.operations.schedules.schedule_preview import SHOWN_INSTANTS, preview_schedule
-from django_pgbroker.operations.schedules.schedule_runs import Backfill
-from django_pgbroker.operations.schedules.schedule_sync import SyncReport, sync_schedules
+from django_pgbroker.operations.schedules.overview import find_schedule, list_schedules, list_upcoming
+from django_pgbroker.operations.schedules.preview import SHOWN_TIMES, preview_schedule
+from django_pgbroker.operations.schedules.sync import SyncReport, sync_schedules
 from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.runtime.schedule_secrets import redact_definition
 
 #: The number of audit entries that ``show`` prints.
-_SHOWN_ACTS = 20
+_SHOWN_ENTRIES = 20
 
 _EXAMPLE = "--job shop.report --cron '0 7 * * mon-fri' --tz Europe/Berlin"
 
@@ -90,7 +95,7 @@ manage.py pgbroker_schedules sync
         if "target" not in options:
             return {}
         if getattr(options, "action", None) is actions.CREATE_SCHEDULE:
-            queues = find_queues(read_schedule(collect_words(options)), options.tenant or DEFAULT_TENANT)
+            queues = find_queues(read_schedule(read_definition_options(options)), options.tenant or DEFAULT_TENANT)
             return {get_settings().database_of(queue): f"queue {queue!r}" for queue in queues}
         try:
             return {alias_for_schedule(options.target, options.tenant, None): "the schedule"}
@@ -106,7 +111,7 @@ manage.py pgbroker_schedules sync
             "manage.py pgbroker_schedules list --status failing\n"
             "manage.py pgbroker_schedules list --type shop.report --json",
         )
-        statuses = [each.value for each in ScheduleStanding]
+        statuses = [each.value for each in ScheduleStatus]
         listing.add_argument(
             "--status",
             "--standing",
@@ -133,7 +138,7 @@ manage.py pgbroker_schedules sync
         )
         upcoming.add_argument(
             "--within",
-            type=read_span,
+            type=parse_duration,
             default=timedelta(days=1),
             metavar="DURATION",
             help="Look this far ahead. Defaults to 1d.",
@@ -151,15 +156,15 @@ manage.py pgbroker_schedules sync
             f"manage.py pgbroker_schedules check {_EXAMPLE}\n"
             "manage.py pgbroker_schedules check --cron '30 2 * * *' --tz America/New_York --as-of 2026-03-07T00:00Z",
         )
-        add_words(check)
+        add_definition_options(check)
         check.add_argument(
             "--count",
-            type=read_count,
-            default=SHOWN_INSTANTS,
+            type=parse_count,
+            default=SHOWN_TIMES,
             metavar="N",
             help="Show N past and N future times. Defaults to 10.",
         )
-        check.add_argument("--as-of", type=read_instant, metavar="TIME", help="Preview from this time instead of now.")
+        check.add_argument("--as-of", type=parse_time, metavar="TIME", help="Preview from this time instead of now.")
         self.add_read_options(check)
 
     def add_target(self, parser: CommandParser, action: Action | None) -> None:
@@ -168,18 +173,18 @@ manage.py pgbroker_schedules sync
         parser.add_argument("--tenant", metavar="NAME", help=text)
 
     def add_create_arguments(self, parser: CommandParser) -> None:
-        add_words(parser)
+        add_definition_options(parser)
         parser.add_argument("--disabled", action="store_true", help="Create the schedule in the disabled state.")
 
     def add_edit_arguments(self, parser: CommandParser) -> None:
-        add_words(parser)
+        add_definition_options(parser)
 
     def add_backfill_arguments(self, parser: CommandParser) -> None:
         for name, purpose in (("from", "Start of the range (inclusive)"), ("to", "End of the range (exclusive)")):
-            text = f"{purpose}: {MOMENT_HELP} ago."
-            parser.add_argument(f"--{name}", type=read_moment, required=True, metavar="WHEN", help=text)
+            text = f"{purpose}: {TIME_HELP} ago."
+            parser.add_argument(f"--{name}", type=parse_time_or_duration, required=True, metavar="WHEN", help=text)
         text = "Refuse to create more than N occurrences. Defaults to 1000."
-        parser.add_argument("--max", "--most", dest="most", type=read_count, default=1000, metavar="N", help=text)
+        parser.add_argument("--max", "--most", dest="most", type=parse_count, default=1000, metavar="N", help=text)
 
     def list_matching(self, options: Namespace) -> None:
         schedule_filter = ScheduleFilter(
@@ -191,12 +196,12 @@ manage.py pgbroker_schedules sync
             write_json(self.stdout, {"schedules": schedules, "next_after": page.next_before})
         else:
             rows = [schedule_row(each) for each in page.rows]
-            write_rows(self.stdout, SCHEDULE_HEAD, rows, empty="No schedules found.")
-        tell_more(self.stderr, page)
+            write_rows(self.stdout, SCHEDULE_COLUMNS, rows, empty="No schedules found.")
+        write_next_page_hint(self.stderr, page)
 
     def show(self, options: Namespace) -> None:
         detail = find_schedule(options.target, tenant=options.tenant, using=options.database)
-        history = read_audit(AuditQuery(schedule=detail.overview.pk), limit=_SHOWN_ACTS, using=options.database).rows
+        history = read_audit(AuditQuery(schedule=detail.overview.pk), limit=_SHOWN_ENTRIES, using=options.database).rows
         if options.json:
             write_json(self.stdout, encode_schedule_detail(detail, history))
         else:
@@ -210,11 +215,11 @@ manage.py pgbroker_schedules sync
             write_json(self.stdout, {"schedules": [encode_schedule(each) for each in found]})
         else:
             rows = [upcoming_row(each) for each in found]
-            write_rows(self.stdout, UPCOMING_HEAD, rows, empty="No schedules are due in this period.")
+            write_rows(self.stdout, UPCOMING_COLUMNS, rows, empty="No schedules are due in this period.")
 
     def check_definition(self, options: Namespace) -> None:
         """Preview the run times of a definition."""
-        definition = collect_words(options)
+        definition = read_definition_options(options)
         preview = preview_schedule(definition, using=options.database, count=options.count, now=options.as_of)
         if options.json:
             write_json(self.stdout, encode_preview(preview))
@@ -225,16 +230,18 @@ manage.py pgbroker_schedules sync
         self.change_one(options, partial(call, options.target, tenant=options.tenant))
 
     def perform_create(self, options: Namespace, call: Call) -> None:
-        self.perform(options, partial(call, definition=collect_words(options), is_enabled=not options.disabled))
+        self.perform(
+            options, partial(call, definition=read_definition_options(options), is_enabled=not options.disabled)
+        )
 
     def perform_edit(self, options: Namespace, call: Call) -> None:
         found = find_schedule(options.target, tenant=options.tenant, using=options.database).overview.schedule
-        definition = merge_words(redact_definition(found.definition), collect_words(options))
+        definition = merge_definition(redact_definition(found.definition), read_definition_options(options))
         self.change_one(options, partial(call, f"#{found.pk}", definition, tenant=options.tenant))
 
     def perform_backfill(self, options: Namespace, call: Call) -> None:
         """A dry run lists the occurrences instead of counting them."""
-        first, last = (place_in_past(getattr(options, name), options.database) for name in ("from", "to"))
+        first, last = (resolve_past_time(getattr(options, name), options.database) for name in ("from", "to"))
         backfill = partial(call, options.target, first, last, limit=options.most, tenant=options.tenant)
         if options.dry_run:
             self._print_backfill(backfill(dry_run=True), as_json=options.json)
@@ -260,7 +267,7 @@ manage.py pgbroker_schedules sync
         if as_json:
             write_json(self.stdout, {"instants": found.made, "there_already": found.there_already})
             return
-        write_rows(self.stdout, ("would be created",), [(write_moment(each),) for each in found.made])
+        write_rows(self.stdout, ("would be created",), [(format_time(each),) for each in found.made])
         self.stderr.write(_count(found), lambda text: text)
 
     def sync(self, options: Namespace) -> None:
@@ -278,13 +285,13 @@ manage.py pgbroker_schedules sync
         if report.refused:
             raise CommandError(
                 f"{counted(len(report.refused), 'schedule')} declared in code could not be synced.",
-                returncode=ExitCode.IN_PART,
+                returncode=ExitCode.PARTIAL,
             )
         if report.held:
             raise CommandError(
                 f"{counted(len(report.held), 'schedule is', 'schedules are')} locked by another transaction. Run sync "
                 "again after it finishes.",
-                returncode=ExitCode.IN_PART,
+                returncode=ExitCode.PARTIAL,
             )
 
 

@@ -6,8 +6,8 @@ from typing import Any
 from django.core.management.base import CommandParser
 
 from django_pgbroker.management.action_command import ActionCommand, Call
-from django_pgbroker.management.listing import write_json, write_moment, write_rows
-from django_pgbroker.management.paging import add_paging_options, tell_more
+from django_pgbroker.management.options.common import add_paging_options, write_next_page_hint
+from django_pgbroker.management.output.text import format_time, write_json, write_rows
 from django_pgbroker.operations.pages import Page
 from django_pgbroker.operations.workflows.signal_overview import (
     MAX_AWAITED,
@@ -19,7 +19,7 @@ from django_pgbroker.operations.workflows.signal_overview import (
     list_sent_signals,
 )
 
-_HEAD = ("signal", "tenant", "state", "jobs", "nearest deadline", "sent", "by")
+_COLUMNS = ("signal", "tenant", "state", "jobs", "nearest deadline", "sent", "by")
 
 _AWAITED, _SENT = "awaited", "sent"
 
@@ -67,12 +67,12 @@ manage.py pgbroker_signals send paid-order-7 --payload '{"by": "finance"}'
             )
         else:
             rows = [*map(_awaited_row, awaited.signals), *map(_sent_row, sent.rows)]
-            write_rows(self.stdout, _HEAD, rows, empty="No signals found.")
+            write_rows(self.stdout, _COLUMNS, rows, empty="No signals found.")
         if awaited.has_more:
             self.stderr.write(
                 f"Only the first {MAX_AWAITED} awaited signals are listed, ordered by tenant and name.", str
             )
-        tell_more(self.stderr, sent)
+        write_next_page_hint(self.stderr, sent)
 
     def perform_send(self, options: Namespace, call: Call) -> None:
         options.target = options.name
@@ -87,11 +87,11 @@ manage.py pgbroker_signals send paid-order-7 --payload '{"by": "finance"}'
 
 
 def _awaited_row(each: Awaited) -> tuple[str, ...]:
-    return (each.name, each.tenant, _AWAITED, each.count, write_moment(each.deadline_at), "", "")
+    return (each.name, each.tenant, _AWAITED, each.count, format_time(each.deadline_at), "", "")
 
 
 def _sent_row(signal: Any) -> tuple[str, ...]:
-    return (signal.name, signal.tenant.name, _SENT, "", "", write_moment(signal.sent_at), signal.sent_by or "")
+    return (signal.name, signal.tenant.name, _SENT, "", "", format_time(signal.sent_at), signal.sent_by or "")
 
 
 def _encode_awaited(each: Awaited) -> dict[str, Any]:

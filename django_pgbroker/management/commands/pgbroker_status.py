@@ -10,31 +10,29 @@ from django.core.management.base import CommandError, CommandParser
 from django.db import DatabaseError
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.durations import describe_age, describe_seconds
 from django_pgbroker.domain.errors import ConfigurationError
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.domain.presence import Presence, describe_queues
+from django_pgbroker.domain.formatting import counted, describe_age, describe_seconds
 from django_pgbroker.domain.text import make_printable
-from django_pgbroker.management.columns import align_columns
-from django_pgbroker.management.database_command import DatabaseCommand, add_database_option
-from django_pgbroker.management.database_words import tell_refusal
-from django_pgbroker.management.listing import write_moment
-from django_pgbroker.operations.latency import Latency, read_latencies
-from django_pgbroker.operations.overview import (
+from django_pgbroker.domain.worker_status import WorkerStatus, describe_queues
+from django_pgbroker.management.base import DatabaseCommand, add_database_option
+from django_pgbroker.management.errors import describe_database_error
+from django_pgbroker.management.output.text import align_columns, format_time
+from django_pgbroker.operations.queries.activity import Latency, read_latencies
+from django_pgbroker.operations.queries.overview import (
     STALE_AFTER_SECONDS,
     Overview,
     QueueOverview,
     describe_count,
-    name_unserved,
     read_overview,
+    unserved_queue_names,
 )
-from django_pgbroker.operations.schedules.schedule_health import ScheduleHealth, read_schedule_health
-from django_pgbroker.operations.schedules.schedule_overview import LATE_AFTER
+from django_pgbroker.operations.schedules.health import ScheduleHealth, read_schedule_health
+from django_pgbroker.operations.schedules.overview import LATE_AFTER
 
 try:
     from rich.console import Console
 
-    from django_pgbroker.management.status_board import StatusBoard
+    from django_pgbroker.management.output.status_board import StatusBoard
 except ModuleNotFoundError as missing:
     if missing.name is None or missing.name.partition(".")[0] != "rich":
         raise
@@ -110,7 +108,7 @@ class Command(DatabaseCommand):
         except ConfigurationError as error:
             raise CommandError(str(error)) from error
         except DatabaseError as error:
-            raise CommandError(tell_refusal(database, error)) from error
+            raise CommandError(describe_database_error(database, error)) from error
         if options["json"]:
             objectives = {name: asdict(each) for name, each in latencies.items()}
             status = _as_json(overview) | {"schedules": asdict(schedules), "latency_objectives": objectives}
@@ -142,7 +140,7 @@ def _read_interval(text: str) -> float:
 
 def _as_json(overview: Overview) -> dict[str, Any]:
     return {
-        "queues": [asdict(queue) | _judgements(queue) for queue in overview.queues],
+        "queues": [asdict(queue) | _queue_flags(queue) for queue in overview.queues],
         "workers": [asdict(worker) for worker in overview.workers],
         "unknown_types": [asdict(unknown) for unknown in overview.unknown_types],
         "tripped_breakers": list(overview.tripped_breakers),
@@ -151,7 +149,7 @@ def _as_json(overview: Overview) -> dict[str, Any]:
     }
 
 
-def _judgements(queue: QueueOverview) -> dict[str, bool]:
+def _queue_flags(queue: QueueOverview) -> dict[str, bool]:
     return {"is_stale": queue.is_stale, "is_paused": queue.is_paused}
 
 
@@ -163,11 +161,11 @@ def _as_lines(overview: Overview) -> list[str]:
         lines += ["", "No live worker handles these job types. Start a worker that registers them."]
         lines += align_columns(("job type", "waiting"), rows)
     if overview.tripped_breakers:
-        lines += ["", f"Tripped circuit breakers (pgbroker_breakers): {_name_all(overview.tripped_breakers)}"]
+        lines += ["", f"Tripped circuit breakers (pgbroker_breakers): {_join_names(overview.tripped_breakers)}"]
     if overview.quarantined_types:
-        lines += ["", f"Quarantined job types (pgbroker_types): {_name_all(overview.quarantined_types)}"]
+        lines += ["", f"Quarantined job types (pgbroker_types): {_join_names(overview.quarantined_types)}"]
     if overview.quarantined_errors:
-        lines += ["", f"Quarantined errors (pgbroker_errors): {_name_all(overview.quarantined_errors)}"]
+        lines += ["", f"Quarantined errors (pgbroker_errors): {_join_names(overview.quarantined_errors)}"]
     return lines
 
 
@@ -202,7 +200,7 @@ def _schedule_lines(health: ScheduleHealth) -> list[str]:
     return lines
 
 
-def _name_all(names: Iterable[str]) -> str:
+def _join_names(names: Iterable[str]) -> str:
     return make_printable(", ".join(names))
 
 
@@ -210,7 +208,7 @@ def _queue_lines(overview: Overview) -> list[str]:
     if not overview.queues:
         return ["No queues yet. Enqueue a job, or declare a queue in settings.PGBROKER."]
     head = ("queue", "oldest pending", "pending", "running", "scheduled", "parked", "blocked", "sampled", "state")
-    unserved = name_unserved(overview.queues, overview.workers)
+    unserved = unserved_queue_names(overview.queues, overview.workers)
     lines = align_columns(head, [_queue_row(queue, is_unserved=queue.name in unserved) for queue in overview.queues])
     if any(queue.is_stale for queue in overview.queues):
         lines.append(
@@ -228,21 +226,21 @@ def _queue_row(queue: QueueOverview, *, is_unserved: bool) -> tuple[str, ...]:
         "-" if oldest is None else describe_seconds(oldest),
         *(describe_count(depth) for depth in depths),
         ("never" if sampled is None else describe_age(sampled)) + (" *" if queue.is_stale else ""),
-        "no worker" if is_unserved and not queue.is_paused else _pause_words(queue),
+        "no worker" if is_unserved and not queue.is_paused else _describe_pause(queue),
     )
 
 
-def _pause_words(queue: QueueOverview) -> str:
+def _describe_pause(queue: QueueOverview) -> str:
     if not queue.is_paused:
         return "active"
     who = f" by {queue.paused_by}" if queue.paused_by else ""
     why = f": {queue.pause_reason}" if queue.pause_reason else ""
-    until = f" until {write_moment(queue.resume_at)}" if queue.resume_at else ""
+    until = f" until {format_time(queue.resume_at)}" if queue.resume_at else ""
     return f"paused{who}{until}{why}"
 
 
 def _worker_lines(overview: Overview) -> list[str]:
-    if not any(worker.presence is not Presence.LOST for worker in overview.workers):
+    if not any(worker.presence is not WorkerStatus.LOST for worker in overview.workers):
         lines = ["No workers are running. Start one with `manage.py pgbroker_worker`."]
     else:
         lines = []

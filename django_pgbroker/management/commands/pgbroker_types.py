@@ -5,12 +5,12 @@ from dataclasses import asdict
 
 from django.core.management.base import CommandParser
 
-from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.action_types import Action
 from django_pgbroker.management.action_command import ActionCommand
-from django_pgbroker.management.listing import write_json, write_moment, write_rows
-from django_pgbroker.operations.type_overview import TypeOverview, find_type, list_types
+from django_pgbroker.management.output.text import format_time, write_json, write_rows
+from django_pgbroker.operations.queries.job_types import TypeOverview, find_type, list_types
 
-_HEAD = ("job type", "quarantined", "by", "reason", "deaths", "breakers", "declared")
+_COLUMNS = ("job type", "quarantined", "by", "reason", "deaths", "breakers", "declared")
 
 
 class Command(ActionCommand):
@@ -45,14 +45,14 @@ manage.py pgbroker_types release shop.charge
             write_json(self.stdout, {"job_types": [_as_json(each) for each in types]})
         else:
             empty = "No job types are quarantined." if options.quarantined else "No job types yet."
-            write_rows(self.stdout, _HEAD, [_row(each) for each in types], empty=empty)
+            write_rows(self.stdout, _COLUMNS, [_row(each) for each in types], empty=empty)
 
     def show(self, options: Namespace) -> None:
         found = find_type(options.target, options.database)
         if options.json:
             write_json(self.stdout, _as_json(found))
         else:
-            write_rows(self.stdout, ("field", "value"), list(zip(_HEAD, _row(found), strict=True)), is_whole=True)
+            write_rows(self.stdout, ("field", "value"), list(zip(_COLUMNS, _row(found), strict=True)), is_whole=True)
 
 
 def _as_json(job_type: TypeOverview) -> dict[str, object]:
@@ -62,7 +62,7 @@ def _as_json(job_type: TypeOverview) -> dict[str, object]:
 def _row(job_type: TypeOverview) -> tuple[str, ...]:
     return (
         job_type.name,
-        write_moment(job_type.quarantined_at),
+        format_time(job_type.quarantined_at),
         job_type.quarantined_by or "",
         job_type.quarantine_reason or "",
         str(job_type.deaths or ""),

@@ -16,37 +16,39 @@ from django.db import Error, connections
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import PgbrokerError
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.maintenance.duties import DUTIES
+from django_pgbroker.domain.formatting import counted
+from django_pgbroker.maintenance.registry import ALL_TASKS
 from django_pgbroker.maintenance.runner import MaintenanceRunner
-from django_pgbroker.maintenance.sampler import leave_samples
-from django_pgbroker.management.health_place import HealthPlace, add_health_arguments, answering, read_health_place
-from django_pgbroker.management.own_command import repeat_command
-from django_pgbroker.management.printable_command import PrintableCommand
-from django_pgbroker.management.reloading import DRAIN_SECONDS, ReloadingSupervisor
-from django_pgbroker.management.start import check_connections, check_database, load_lazy_modules
-from django_pgbroker.management.title import set_title
-from django_pgbroker.management.worker_databases import divide_queues, find_newest_waiting
-from django_pgbroker.management.worker_report import checking_setup, report_job_types
+from django_pgbroker.maintenance.statistics import take_final_samples
+from django_pgbroker.management.base import PrintableCommand
+from django_pgbroker.management.startup.checks import check_connections, check_database, load_lazy_modules
+from django_pgbroker.management.startup.health import (
+    HealthAddress,
+    add_health_arguments,
+    read_health_address,
+    serving_health,
+)
+from django_pgbroker.management.startup.processes import divide_queues, find_newest_waiting, own_command_line, set_title
+from django_pgbroker.management.startup.reloading import DRAIN_SECONDS, ReloadingSupervisor
+from django_pgbroker.management.startup.report import checking_setup, report_job_types
 from django_pgbroker.metrics.exporter import Exporter
-from django_pgbroker.runtime.announcer import flush_announcements
 from django_pgbroker.runtime.connections import describe_error
+from django_pgbroker.runtime.notifier import flush_notifications
 from django_pgbroker.runtime.stopping import exit_after, ignore_signals
 from django_pgbroker.runtime.tracing import exit_delay, flush_spans
-from django_pgbroker.worker.budget import DUTY_PROCESSES
-from django_pgbroker.worker.green_threads import refuse_green_threads
+from django_pgbroker.worker.connection_budget import MAINTENANCE_PROCESSES
 from django_pgbroker.worker.handlers.job_log import job_log
 from django_pgbroker.worker.leases import LEASES_NOT_KEPT
 from django_pgbroker.worker.options import WorkerOptions, count_children, parse_patterns
-from django_pgbroker.worker.supervisor import MAX_PROCESSES, ORDERED_AWAY, Supervisor, follow_control_pipe
-from django_pgbroker.worker.windows import refuse_windows
+from django_pgbroker.worker.platforms import refuse_green_threads, refuse_windows
+from django_pgbroker.worker.supervisor import MAX_PROCESSES, STOPPED_BY_OPERATOR, Supervisor, follow_control_pipe
 from django_pgbroker.worker.worker import Worker
 
 #: How long flushing logs may take. An abandoned handler may hold a logging lock.
 _FLUSH_SECONDS = 5.0
 
 
-class Place(NamedTuple):
+class ProcessPosition(NamedTuple):
     """This worker's number, the number of workers under its supervisor, and its control pipe's descriptor."""
 
     number: int
@@ -54,7 +56,7 @@ class Place(NamedTuple):
     control_pipe: int
 
     @classmethod
-    def parse(cls, text: str) -> "Place":
+    def parse(cls, text: str) -> "ProcessPosition":
         """Parse a value such as ``2/3:7``, or raise ``ValueError``."""
         number, processes, control_pipe = map(int, text.replace("/", ":").split(":"))
         return cls(number, processes, control_pipe)
@@ -69,7 +71,7 @@ class Command(PrintableCommand):
         "pgbroker_worker --queues default,critical:5 --concurrency 20"
     )
     _argv: Sequence[str] | None = None
-    _health: HealthPlace | None = None
+    _health: HealthAddress | None = None
     _is_verbose = False
 
     def add_arguments(self, parser: ArgumentParser) -> None:
@@ -135,7 +137,7 @@ class Command(PrintableCommand):
         parser.add_argument(
             "--reload", action="store_true", help="Restart the worker when your code changes. For development only."
         )
-        parser.add_argument("--process", type=Place.parse, help=SUPPRESS)
+        parser.add_argument("--process", type=ProcessPosition.parse, help=SUPPRESS)
         parser.add_argument("--probe", action="store_true", help=SUPPRESS)
 
     def run_from_argv(self, argv: list[str]) -> None:
@@ -147,7 +149,13 @@ class Command(PrintableCommand):
         super().before_exit()
 
     def handle(
-        self, *, processes: int | None, process: Place | None, no_maintenance: bool, probe: bool, **options: Any
+        self,
+        *,
+        processes: int | None,
+        process: ProcessPosition | None,
+        no_maintenance: bool,
+        probe: bool,
+        **options: Any,
     ) -> None:
         try:
             refuse_windows()
@@ -155,12 +163,12 @@ class Command(PrintableCommand):
             workers = _read_options(**options)
             if probe:
                 return
-            self._health = read_health_place(process.number if process else 1, **options)
+            self._health = read_health_address(process.number if process else 1, **options)
             self._is_verbose = options["verbosity"] >= 2
             if process:
                 # Processes are assigned to the databases round-robin.
                 rank, index = divmod(process.number - 1, len(workers))
-                workers, no_maintenance = [workers[index]], no_maintenance or rank >= DUTY_PROCESSES
+                workers, no_maintenance = [workers[index]], no_maintenance or rank >= MAINTENANCE_PROCESSES
             for each in workers:
                 check_database(each.database)
             if process:
@@ -210,7 +218,7 @@ class Command(PrintableCommand):
     def _run_supervisor(self, workers: Sequence[WorkerOptions], processes: int, *, with_maintenance: bool) -> int:
         if not 1 <= processes <= MAX_PROCESSES:
             raise CommandError(f"--processes must be between 1 and {MAX_PROCESSES}, got {processes}.")
-        command, total, until_empty = repeat_command(self._argv), processes * len(workers), workers[0].until_empty
+        command, total, until_empty = own_command_line(self._argv), processes * len(workers), workers[0].until_empty
         if self._health:
             self._health.require(total)
         for options in workers:
@@ -239,7 +247,7 @@ class Command(PrintableCommand):
         if processes is not None:
             raise CommandError("--reload cannot be combined with --processes.")
         supervisor = ReloadingSupervisor(
-            repeat_command(self._argv), until_empty=workers[0].until_empty, processes=len(workers)
+            own_command_line(self._argv), until_empty=workers[0].until_empty, processes=len(workers)
         )
         for options in workers:
             self._print_startup(options, None, with_maintenance=with_maintenance)
@@ -249,7 +257,7 @@ class Command(PrintableCommand):
         return status
 
     def _run_worker(
-        self, options: WorkerOptions, position: Place | None, *, with_maintenance: bool, reports: bool = True
+        self, options: WorkerOptions, position: ProcessPosition | None, *, with_maintenance: bool, reports: bool = True
     ) -> int:
         label = f"pgbroker worker {position.number}/{position.processes}" if position else "pgbroker worker"
         capacity = options.capacity
@@ -260,17 +268,17 @@ class Command(PrintableCommand):
             set_title(f"{label}: {queues}: {done}{running} of {capacity} running")
 
         load_lazy_modules()
-        worker = Worker(options, on_beat=update_title, on_expiry=lambda: os._exit(LEASES_NOT_KEPT))
+        worker = Worker(options, on_heartbeat=update_title, on_expiry=lambda: os._exit(LEASES_NOT_KEPT))
         if position:
             follow_control_pipe(position.control_pipe, worker.stopping)
         ended = threading.Event()
-        runner = MaintenanceRunner(options.database, DUTIES, ended, label=options.name) if with_maintenance else None
+        runner = MaintenanceRunner(options.database, ALL_TASKS, ended, label=options.name) if with_maintenance else None
         if runner:
             worker.health.maintenance_failure = runner.describe_failure
         exporter = Exporter(options.database, elects=True, claims=worker.claim_stats, runner=runner)
         # Only the supervisor can abort: a signal and a command on the control pipe may be the same request.
         with (
-            answering(self._health, worker.health, exporter, self.stdout),
+            serving_health(self._health, worker.health, exporter, self.stdout),
             worker.stopping.on_signals(escalates=position is None),
             self._reporting([options], connections.close_all) if reports else nullcontext(),
             job_log.enabled() if self._is_verbose else nullcontext(),
@@ -284,17 +292,17 @@ class Command(PrintableCommand):
                 if runner:
                     runner.join(1.0 if worker.left_running else 10.0)
             if runner and not status:
-                leave_samples(options.database, options.name)
+                take_final_samples(options.database, options.name)
             self.stdout.write(f"pgbroker worker {options.name} stopped.")
-        if position and worker.is_ordered_away:
-            status = ORDERED_AWAY
+        if position and worker.is_stopped_by_operator:
+            status = STOPPED_BY_OPERATOR
         if worker.left_running:
             self._exit_immediately(status)
         return status
 
     def _exit_immediately(self, status: int) -> NoReturn:
         """Exit without joining threads. Abandoned handlers may occupy threads that Python would wait for."""
-        flush_announcements()
+        flush_notifications()
         exit_after(_FLUSH_SECONDS + exit_delay(), status)
         flush_spans()
         self.stdout.flush()

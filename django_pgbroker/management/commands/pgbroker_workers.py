@@ -6,18 +6,31 @@ from functools import partial
 
 from django.core.management.base import CommandParser
 
-from django_pgbroker.domain.action import Action
-from django_pgbroker.domain.durations import describe_age, describe_seconds
+from django_pgbroker.domain.action_report import RefusalKind
+from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.errors import QueueNotServed, WorkerNotFound
-from django_pgbroker.domain.presence import describe_queues
-from django_pgbroker.domain.verb_report import RefusalKind
+from django_pgbroker.domain.formatting import describe_age, describe_seconds
+from django_pgbroker.domain.worker_status import describe_queues
 from django_pgbroker.management.action_command import ActionCommand, Call
-from django_pgbroker.management.listing import write_json, write_rows
-from django_pgbroker.management.paging import read_id
-from django_pgbroker.operations.action_results import ResultText, apply_to_each
-from django_pgbroker.operations.overview import WorkerOverview, list_workers
+from django_pgbroker.management.options.common import parse_id
+from django_pgbroker.management.output.text import write_json, write_rows
+from django_pgbroker.operations.actions.results import ResultText, apply_to_each
+from django_pgbroker.operations.queries.overview import WorkerOverview, list_workers
 
-_HEAD = ("id", "name", "state", "heartbeat", "running", "queues", "leaves", "ordered", "host", "pid", "version", "up")
+_COLUMNS = (
+    "id",
+    "name",
+    "state",
+    "heartbeat",
+    "running",
+    "queues",
+    "leaves",
+    "ordered",
+    "host",
+    "pid",
+    "version",
+    "up",
+)
 
 
 class Command(ActionCommand):
@@ -48,7 +61,7 @@ manage.py pgbroker_workers pause-queue bulk 12
         """Add the IDs last, because there can be several."""
         super().add_parameters(parser, action)
         text = "Worker IDs, as shown by the list subcommand."
-        parser.add_argument("ids", type=read_id, nargs="+", metavar="ID", help=text)
+        parser.add_argument("ids", type=parse_id, nargs="+", metavar="ID", help=text)
 
     def list_all(self, options: Namespace) -> None:
         workers = list_workers(options.database)
@@ -57,7 +70,11 @@ manage.py pgbroker_workers pause-queue bulk 12
         else:
             rows = [_row(worker) for worker in workers]
             write_rows(
-                self.stdout, _HEAD, rows, empty="No workers are running.", optional_columns=("version", "pid", "host")
+                self.stdout,
+                _COLUMNS,
+                rows,
+                empty="No workers are running.",
+                optional_columns=("version", "pid", "host"),
             )
 
     def perform(self, options: Namespace, call: Call) -> None:

@@ -1,6 +1,6 @@
 """``manage.py shell``, in which the project's models take precedence over this app's models of the same name."""
 
-from django_pgbroker.management.fixtures import find_overridden_command
+from django_pgbroker.management.overrides import find_overridden_command
 
 
 class Command(find_overridden_command("shell")):  # type: ignore[misc]

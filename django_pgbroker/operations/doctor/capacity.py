@@ -1,22 +1,20 @@
 """Check how close the queue is to the limits of its PostgreSQL server."""
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.durations import describe_seconds
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.domain.presence import Presence
-from django_pgbroker.domain.sizes import describe_bytes
+from django_pgbroker.domain.formatting import counted, describe_bytes, describe_seconds
+from django_pgbroker.domain.worker_status import WorkerStatus
 from django_pgbroker.models import Worker
-from django_pgbroker.operations.doctor.finding import Finding, Level, Subject, judge
-from django_pgbroker.operations.doctor.sessions import examine_connections
+from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level, level_for
+from django_pgbroker.operations.doctor.sessions import check_connections
 from django_pgbroker.operations.doctor.tables import is_vacuum_behind
-from django_pgbroker.operations.overview import list_workers
+from django_pgbroker.operations.queries.overview import list_workers
 from django_pgbroker.store.database_health import read_replication_lag
 from django_pgbroker.store.doctor import inspect_payload_sizes, inspect_wal_rate
 
 _GUIDE = '"Plan capacity" in the documentation'
 
 _CLAIM_WARNING_SECONDS = 0.1
-_CLAIM_EXIT_SECONDS = 0.2
+_CLAIM_SCALING_SECONDS = 0.2
 _CLAIM_ALARM_SECONDS = 0.5
 _WAL_WARNING_BYTES_PER_SECOND = 100 * 1024**2
 _LAG_WARNING_SECONDS = 5
@@ -25,14 +23,14 @@ _PAYLOAD_WARNING_BYTES = 2048
 _PAYLOAD_SAMPLE = 1000
 
 
-def examine_claim_latency(context: Subject) -> Finding:
-    live = [worker.id for worker in list_workers(context.database) if worker.presence is not Presence.LOST]
+def check_claim_latency(context: CheckContext) -> Finding:
+    live = [worker.id for worker in list_workers(context.database) if worker.presence is not WorkerStatus.LOST]
     measured = Worker.objects.using(context.database).filter(pk__in=live, claim_p99_seconds__isnull=False)
     seconds, name = max(measured.values_list("claim_p99_seconds", "name"), default=(None, None))
     figures = {"p99_seconds": seconds, "worker": name}
     if seconds is None:
         return Finding(Level.OK, "No live worker has made enough recent claims to measure latency.", figures=figures)
-    level = judge(seconds, _CLAIM_WARNING_SECONDS, _CLAIM_ALARM_SECONDS)
+    level = level_for(seconds, _CLAIM_WARNING_SECONDS, _CLAIM_ALARM_SECONDS)
     remedy = (
         "See the `horizon`, `dead_rows`, `index_bloat` and `lock_waits` checks. If they pass, check the server's CPU "
         "and disk."
@@ -41,7 +39,7 @@ def examine_claim_latency(context: Subject) -> Finding:
     return Finding(level, summary, "" if level is Level.OK else remedy, figures)
 
 
-def examine_wal_rate(context: Subject) -> Finding:
+def check_wal_rate(context: CheckContext) -> Finding:
     written, seconds = inspect_wal_rate(context.gateway)
     rate = round(written / seconds)
     summary = f"The server wrote {describe_bytes(rate)} of WAL per second over the last {describe_seconds(seconds)}."
@@ -52,7 +50,7 @@ def examine_wal_rate(context: Subject) -> Finding:
     return Finding(Level.WARNING, summary, remedy, figures)
 
 
-def examine_replication_lag(context: Subject) -> Finding:
+def check_replication_lag(context: CheckContext) -> Finding:
     standbys = read_replication_lag(context.gateway)
     figures = {"standbys": [standby._asdict() for standby in standbys]}
     if not standbys:
@@ -63,7 +61,7 @@ def examine_replication_lag(context: Subject) -> Finding:
     if seconds is None:
         summary = f"Standby {name} is {describe_bytes(size)} behind and has not reported its lag in seconds yet."
         return Finding(Level.UNSEEN, summary, "Run the doctor again in a minute.", figures)
-    level = judge(seconds, _LAG_WARNING_SECONDS, _LAG_ALARM_SECONDS)
+    level = level_for(seconds, _LAG_WARNING_SECONDS, _LAG_ALARM_SECONDS)
     remedy = (
         "Check the standby's network and disk, and look for queries on it that delay replay. See the `wal_rate` check. "
         "A failover loses the jobs that the standby has not received."
@@ -72,7 +70,7 @@ def examine_replication_lag(context: Subject) -> Finding:
     return Finding(level, summary, "" if level is Level.OK else remedy, figures)
 
 
-def examine_payload_size(context: Subject) -> Finding:
+def check_payload_size(context: CheckContext) -> Finding:
     sizes = inspect_payload_sizes(context.gateway, _PAYLOAD_SAMPLE)
     if sizes.p95_bytes is None:
         return Finding(Level.OK, "There are no jobs to measure.", figures=sizes._asdict())
@@ -88,14 +86,14 @@ def examine_payload_size(context: Subject) -> Finding:
     return Finding(Level.WARNING, summary, remedy, sizes._asdict())
 
 
-def examine_exit_signs(context: Subject) -> Finding:
+def check_scaling(context: CheckContext) -> Finding:
     """Report the signs that the queue is outgrowing PostgreSQL, named after the checks that explain them."""
     signs = {
-        "claim_latency": (examine_claim_latency(context).figures["p99_seconds"] or 0) >= _CLAIM_EXIT_SECONDS,
-        "wal_rate": examine_wal_rate(context).level is Level.WARNING,
+        "claim_latency": (check_claim_latency(context).figures["p99_seconds"] or 0) >= _CLAIM_SCALING_SECONDS,
+        "wal_rate": check_wal_rate(context).level is Level.WARNING,
         "dead_rows": is_vacuum_behind(context),
-        "connections": get_settings().is_pooled(context.database) and examine_connections(context).level is Level.ALARM,
-        "replication_lag": examine_replication_lag(context).level in {Level.WARNING, Level.ALARM},
+        "connections": get_settings().is_pooled(context.database) and check_connections(context).level is Level.ALARM,
+        "replication_lag": check_replication_lag(context).level in {Level.WARNING, Level.ALARM},
     }
     present = [name for name, is_present in signs.items() if is_present]
     if not present:

@@ -37,14 +37,14 @@ class Finding:
     figures: Mapping[str, Any] = field(default_factory=dict)
 
 
-class Subject(NamedTuple):
+class CheckContext(NamedTuple):
     """The alias to check, and the doctor's dedicated connection to it."""
 
     database: str
     gateway: Gateway
 
 
-def judge(value: float, warning_from: float, alarm_from: float) -> Level:
+def level_for(value: float, warning_from: float, alarm_from: float) -> Level:
     """Return the level for a value, where higher is worse."""
     if value >= alarm_from:
         return Level.ALARM

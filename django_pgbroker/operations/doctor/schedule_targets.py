@@ -10,19 +10,19 @@ from django.db.models import BooleanField, ExpressionWrapper, Q
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.options import JobOptions
-from django_pgbroker.domain.presence import Presence
+from django_pgbroker.domain.worker_status import WorkerStatus
 from django_pgbroker.models import JobType, Queue, Schedule, Worker
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.operations.doctor.finding import Finding, Level, Subject
-from django_pgbroker.operations.overview import presence_of
-from django_pgbroker.operations.pipeline.prepare import decide
+from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level
+from django_pgbroker.operations.enqueue.prepare import resolve_options
+from django_pgbroker.operations.queries.overview import liveness_of
 from django_pgbroker.registry import registry
 
 #: The maximum number of schedules that are listed for each problem.
 _MAX_NAMED = 100
 
 #: The maximum number of schedules to check, starting with those that are due next.
-_MAX_EXAMINED = 10_000
+_MAX_CHECKED = 10_000
 
 #: A queue's workers may only run at night, so a missing worker counts only for schedules that are due this soon.
 _SOON = timedelta(days=1)
@@ -35,7 +35,7 @@ _REMEDY = (
 )
 
 
-class _Aim(NamedTuple):
+class _ScheduledJob(NamedTuple):
     """A job that a schedule creates. ``queue`` is ``None`` if this process cannot determine it."""
 
     schedule: str
@@ -44,14 +44,14 @@ class _Aim(NamedTuple):
     is_soon: bool
 
 
-class _Service(NamedTuple):
+class _LiveWorker(NamedTuple):
     """The names of the queues and job types that one live worker handles."""
 
     queues: frozenset[str]
     job_types: frozenset[str]
 
 
-class _Obstacles(NamedTuple):
+class _Problems(NamedTuple):
     """Schedule names, grouped by the reason why their jobs would not run."""
 
     unknown_types: dict[str, list[str]]
@@ -60,11 +60,11 @@ class _Obstacles(NamedTuple):
     unserved_types: dict[tuple[str, str], list[str]]
 
 
-def examine_schedule_targets(context: Subject) -> Finding:
-    jobs = list(dict.fromkeys(_list_aims(context.database)))
-    workers = _read_services(context.database, {each.job_type for each in jobs})
-    problems = _find_obstacles(jobs, workers, _find_paused(context.database, jobs))
-    descriptions = list(_tell(problems))
+def check_schedule_targets(context: CheckContext) -> Finding:
+    jobs = list(dict.fromkeys(_list_scheduled_jobs(context.database)))
+    workers = _read_workers(context.database, {each.job_type for each in jobs})
+    problems = _find_problems(jobs, workers, _find_paused(context.database, jobs))
+    descriptions = list(_describe(problems))
     figures = _write_figures(problems)
     if not descriptions:
         return Finding(Level.OK, "No enabled schedule targets a paused queue or lacks a worker.", figures=figures)
@@ -77,13 +77,13 @@ def examine_schedule_targets(context: Subject) -> Finding:
     )
 
 
-def _list_aims(database: str) -> Iterator[_Aim]:
+def _list_scheduled_jobs(database: str) -> Iterator[_ScheduledJob]:
     is_soon = ExpressionWrapper(Q(next_run_at__lte=Clock() + _SOON), output_field=BooleanField())
     due = Schedule.objects.using(database).active().filter(wake_at__isnull=False).annotate(is_soon=is_soon)
-    rows = due.order_by("wake_at", "pk").values_list("name", "definition", "tenant__name", "is_soon")[:_MAX_EXAMINED]
+    rows = due.order_by("wake_at", "pk").values_list("name", "definition", "tenant__name", "is_soon")[:_MAX_CHECKED]
     for name, definition, tenant, soon in rows:
         for each in _list_jobs(definition):
-            yield _Aim(name, _canonical(each["job"]), _queue_of(each, tenant), soon)
+            yield _ScheduledJob(name, _canonical(each["job"]), _queue_of(each, tenant), soon)
 
 
 def _list_jobs(definition: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
@@ -104,34 +104,34 @@ def _queue_of(job: Mapping[str, Any], tenant: str) -> str | None:
     if known is None:
         return job.get("queue")
     try:
-        return decide(known, JobOptions(queue=job.get("queue"), tenant=tenant), get_settings()).queue
+        return resolve_options(known, JobOptions(queue=job.get("queue"), tenant=tenant), get_settings()).queue
     except PgbrokerError:
         return None  # The scheduler reports this error.
 
 
-def _read_services(database: str, wanted: Iterable[str]) -> list[_Service]:
+def _read_workers(database: str, wanted: Iterable[str]) -> list[_LiveWorker]:
     """Return the queues of each live worker, and the ``wanted`` job types that it handles."""
     names = dict(JobType.objects.using(database).filter(name__in=list(wanted)).values_list("pk", "name"))
     running = Worker.objects.using(database).running().annotate(read_at=Clock())
     return [
-        _Service(
+        _LiveWorker(
             frozenset(each.queues) - frozenset(each.paused_queues),
             frozenset(names[type_id] for type_id in each.job_type_ids if type_id in names),
         )
         for each in running
-        if presence_of(each, each.read_at) is not Presence.LOST
+        if liveness_of(each, each.read_at) is not WorkerStatus.LOST
     ]
 
 
-def _find_paused(database: str, jobs: Iterable[_Aim]) -> frozenset[str]:
+def _find_paused(database: str, jobs: Iterable[_ScheduledJob]) -> frozenset[str]:
     queues = {each.queue for each in jobs if each.queue is not None}
     paused = Queue.objects.using(database).filter(paused_at__isnull=False, name__in=queues)
     return frozenset(paused.values_list("name", flat=True))
 
 
-def _find_obstacles(jobs: Iterable[_Aim], workers: Sequence[_Service], paused: frozenset[str]) -> _Obstacles:
+def _find_problems(jobs: Iterable[_ScheduledJob], workers: Sequence[_LiveWorker], paused: frozenset[str]) -> _Problems:
     """Ignore missing workers if there are no live workers at all, because the ``workers`` check reports that."""
-    problems = _Obstacles(defaultdict(list), defaultdict(list), defaultdict(list), defaultdict(list))
+    problems = _Problems(defaultdict(list), defaultdict(list), defaultdict(list), defaultdict(list))
     handled = {name for each in workers for name in each.job_types}
     served = {name for each in workers for name in each.queues}
     for each in jobs:
@@ -143,36 +143,36 @@ def _find_obstacles(jobs: Iterable[_Aim], workers: Sequence[_Service], paused: f
             _add(problems.paused_queues, each.queue, each)
         elif workers and each.is_soon and each.queue not in served:
             _add(problems.unserved_queues, each.queue, each)
-        elif workers and each.is_soon and each.job_type in handled and not _is_taken(each, workers):
+        elif workers and each.is_soon and each.job_type in handled and not _has_worker(each, workers):
             _add(problems.unserved_types, (each.queue, each.job_type), each)
     return problems
 
 
-def _is_taken(job: _Aim, workers: Iterable[_Service]) -> bool:
+def _has_worker(job: _ScheduledJob, workers: Iterable[_LiveWorker]) -> bool:
     return any(job.queue in each.queues and job.job_type in each.job_types for each in workers)
 
 
-def _add[Key](by_key: dict[Key, list[str]], key: Key, job: _Aim) -> None:
+def _add[Key](by_key: dict[Key, list[str]], key: Key, job: _ScheduledJob) -> None:
     if job.schedule not in by_key[key][-1:]:
         by_key[key].append(job.schedule)
 
 
-def _tell(problems: _Obstacles) -> Iterator[str]:
+def _describe(problems: _Problems) -> Iterator[str]:
     for name, names in sorted(problems.unknown_types.items()):
-        yield f"no live worker handles {name} ({_name_some(names)})"
+        yield f"no live worker handles {name} ({_summarize_names(names)})"
     for name, names in sorted(problems.unserved_queues.items()):
-        yield f"no live worker serves queue {name} ({_name_some(names)})"
+        yield f"no live worker serves queue {name} ({_summarize_names(names)})"
     for (queue, job_type), names in sorted(problems.unserved_types.items()):
-        yield f"no live worker handles {job_type} in queue {queue} ({_name_some(names)})"
+        yield f"no live worker handles {job_type} in queue {queue} ({_summarize_names(names)})"
     for name, names in sorted(problems.paused_queues.items()):
-        yield f"queue {name} is paused ({_name_some(names)})"
+        yield f"queue {name} is paused ({_summarize_names(names)})"
 
 
-def _write_figures(problems: _Obstacles) -> dict[str, Any]:
+def _write_figures(problems: _Problems) -> dict[str, Any]:
     return {
-        "unknown_types": _cut(problems.unknown_types),
-        "paused_queues": _cut(problems.paused_queues),
-        "unserved_queues": _cut(problems.unserved_queues),
+        "unknown_types": _truncate(problems.unknown_types),
+        "paused_queues": _truncate(problems.paused_queues),
+        "unserved_queues": _truncate(problems.unserved_queues),
         "untaken": [
             {"queue": queue, "job_type": job_type, "schedules": names[:_MAX_NAMED]}
             for (queue, job_type), names in sorted(problems.unserved_types.items())
@@ -180,9 +180,9 @@ def _write_figures(problems: _Obstacles) -> dict[str, Any]:
     }
 
 
-def _cut(names: Mapping[str, list[str]]) -> dict[str, list[str]]:
+def _truncate(names: Mapping[str, list[str]]) -> dict[str, list[str]]:
     return {key: names[key][:_MAX_NAMED] for key in sorted(names)}
 
 
-def _name_some(names: Sequence[str]) -> str:
+def _summarize_names(names: Sequence[str]) -> str:
     return f"schedule {names[0]!r}" + (f" and {len(names) - 1:,} more" if len(names) > 1 else "")

@@ -1,23 +1,24 @@
-"""Check for schedules that are late, failing or out of sync with the code."""
+"""Check for schedules that are late, failing, out of sync with the code, or stalled by a clock change."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import timedelta
+from itertools import islice
 from typing import Any, NamedTuple
 
-from django.db.models import QuerySet
+from django.db.models import Q, QuerySet
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.durations import describe_seconds
-from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule
+from django_pgbroker.domain.errors import ConfigurationError, InvalidSchedule, PgbrokerError
+from django_pgbroker.domain.formatting import counted, describe_seconds
+from django_pgbroker.domain.schedules.declared import DeclaredSchedule
+from django_pgbroker.domain.schedules.spec import read_schedule
 from django_pgbroker.models import Schedule
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.operations.doctor.finding import Finding, Level, Subject, judge
+from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level, level_for
+from django_pgbroker.operations.schedules.health import read_schedule_health
 from django_pgbroker.operations.schedules.occurrences import check_target
-from django_pgbroker.operations.schedules.schedule_health import read_schedule_health
-from django_pgbroker.operations.schedules.schedule_overview import LATE_AFTER
-from django_pgbroker.operations.schedules.schedule_sync import list_declared
+from django_pgbroker.operations.schedules.overview import LATE_AFTER
+from django_pgbroker.operations.schedules.sync import list_declared
 from django_pgbroker.runtime.schedule_secrets import decrypt_definition
 
 _ALARM_AFTER = timedelta(minutes=5)
@@ -26,7 +27,7 @@ _ALARM_AFTER = timedelta(minutes=5)
 _MAX_NAMED = 100
 
 
-def examine_schedules(context: Subject) -> Finding:
+def check_late_schedules(context: CheckContext) -> Finding:
     """Check that a scheduler is processing the due schedules."""
     health = read_schedule_health(context.database)
     late = list(_list_late(context.database))
@@ -43,7 +44,7 @@ def examine_schedules(context: Subject) -> Finding:
         )
     more = "" if len(late) < _MAX_NAMED else "At least "
     return Finding(
-        judge(_waited(late[0]), LATE_AFTER.total_seconds(), _ALARM_AFTER.total_seconds()),
+        level_for(_waited(late[0]), LATE_AFTER.total_seconds(), _ALARM_AFTER.total_seconds()),
         f"{more}{counted(len(late), 'schedule is', 'schedules are')} late. {late[0].name!r} has been due for "
         f"{describe_seconds(_waited(late[0]))}.",
         "Start `manage.py pgbroker_scheduler` or a worker without --no-maintenance. If one is already running, "
@@ -52,7 +53,7 @@ def examine_schedules(context: Subject) -> Finding:
     )
 
 
-def examine_failing_schedules(context: Subject) -> Finding:
+def check_failing_schedules(context: CheckContext) -> Finding:
     """Check for schedules whose occurrences cannot be created."""
     active = Schedule.objects.using(context.database).active().select_related("tenant")
     failing = list(active.filter(failures__gt=0).order_by("name", "pk")[:_MAX_NAMED])
@@ -82,7 +83,7 @@ def examine_failing_schedules(context: Subject) -> Finding:
     )
 
 
-def examine_declared_schedules(context: Subject) -> Finding:
+def check_declared_schedules(context: CheckContext) -> Finding:
     return compare_declared_schedules(context.database)
 
 
@@ -117,7 +118,7 @@ def compare_declared_schedules(database: str) -> Finding:
     )
 
 
-class _Fault(NamedTuple):
+class _Difference(NamedTuple):
     """A schedule that differs from its declaration in code."""
 
     tenant: str
@@ -147,14 +148,14 @@ def _find_known(database: str, declared: Iterable[DeclaredSchedule], owner: str)
 
 def _compare(
     declared: Iterable[DeclaredSchedule], known: Mapping[tuple[str, str], Any], owner: str
-) -> Iterator[_Fault]:
+) -> Iterator[_Difference]:
     wanted = {(each.tenant, each.name) for each in declared}
     for each in declared:
         if (reason := _find_difference(each, known.get((each.tenant, each.name)), owner)) is not None:
-            yield _Fault(each.tenant, each.name, reason)
+            yield _Difference(each.tenant, each.name, reason)
     for (tenant, name), row in known.items():
         if (tenant, name) not in wanted and row.owner == owner and row.removed_at is None:
-            yield _Fault(tenant, name, "removed from the code but not from the database")
+            yield _Difference(tenant, name, "removed from the code but not from the database")
 
 
 def _find_difference(declared: DeclaredSchedule, row: Any, owner: str) -> str | None:
@@ -173,3 +174,69 @@ def _find_difference(declared: DeclaredSchedule, row: Any, owner: str) -> str | 
     except PgbrokerError as error:
         return str(error)
     return None if stored == declared.spec.as_json() else "definition differs from the database"
+
+
+#: A smaller clock error corrects itself without a noticeable effect.
+_CLOCK_TOLERANCE = timedelta(minutes=1)
+
+#: The maximum number of schedules to check, starting with those that are furthest ahead.
+_MAX_CHECKED = 10_000
+
+
+def check_stalled_schedules(context: CheckContext) -> Finding:
+    """Check for schedules that are stalled because they ran while the database's clock was ahead."""
+    stalled = list(islice(_list_stalled(context.database), _MAX_NAMED))
+    figures = {
+        "silent": [
+            {
+                "id": each.pk,
+                "name": each.name,
+                "tenant": each.tenant.name,
+                "counts_from": each.counts_from,
+                "failed_at": each.failed_at,
+                "wakes_at": each.wake_at,
+            }
+            for each in stalled
+        ]
+    }
+    if not stalled:
+        return Finding(Level.OK, "No schedules are stalled by a clock change.", figures=figures)
+    first = stalled[0]
+    more = "" if len(stalled) < _MAX_NAMED else "At least "
+    return Finding(
+        Level.WARNING,
+        f"{more}{counted(len(stalled), 'schedule is', 'schedules are')} stalled after running while the database clock "
+        f"was ahead. {first.name!r} {_describe_stall(first)}.",
+        "Run `pgbroker_schedules disable` and then `enable` on each schedule to restart it from now. Backfill any "
+        "missed occurrences you need.",
+        figures,
+    )
+
+
+def _list_stalled(database: str) -> Iterator[Any]:
+    return (each for each in _list_ahead(database)[:_MAX_CHECKED] if not _has_ended(each))
+
+
+def _list_ahead(database: str) -> QuerySet[Any, Any]:
+    """Return schedules with future timestamps. ``last_run_at`` is ignored, because re-enabling doesn't reset it."""
+    ahead = Clock() + _CLOCK_TOLERANCE
+    in_future = Q(counts_from__gt=ahead) | Q(failures__gt=0, failed_at__gt=ahead)
+    schedules = Schedule.objects.using(database).active().filter(in_future)
+    listed: QuerySet[Any, Any] = schedules.select_related("tenant").annotate(read_at=Clock())
+    return listed.order_by("-counts_from", "pk")
+
+
+def _has_ended(schedule: Any) -> bool:
+    """Return whether the schedule would have no more occurrences even if it restarted from now."""
+    if schedule.next_run_at is not None:
+        return False
+    try:
+        return read_schedule(schedule.definition).recurrence.next_after(schedule.read_at) is None
+    except InvalidSchedule:
+        return False
+
+
+def _describe_stall(schedule: Any) -> str:
+    if schedule.wake_at is None:
+        return "will never run again"
+    return f"won't run before {schedule.wake_at:%Y-%m-%d %H:%M:%S} UTC"

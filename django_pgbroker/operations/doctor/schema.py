@@ -1,7 +1,7 @@
 """Check the schema: applied migrations, indexes and the query plan for claims."""
 
-from django_pgbroker.operations.doctor.finding import Finding, Level, Subject
-from django_pgbroker.operations.migration_state import read_migration_state
+from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level
+from django_pgbroker.operations.setup.installation import read_migration_state
 from django_pgbroker.store.doctor import find_busiest_queue, inspect_indexes, plan_claim
 
 #: The indexes that the migrations create, by table. A test keeps this in sync.
@@ -77,7 +77,7 @@ EXPECTED_INDEXES = {
 _NO_MORE_INDEXES = ("job", "job_payload")
 
 
-def examine_migrations(context: Subject) -> Finding:
+def check_migrations(context: CheckContext) -> Finding:
     """Check that the applied migrations match this code."""
     state = read_migration_state(context.database)
     figures = {"missing": list(state.missing), "unknown": list(state.unknown)}
@@ -100,7 +100,7 @@ def examine_migrations(context: Subject) -> Finding:
     return Finding(Level.OK, "All migrations are applied.", figures=figures)
 
 
-def examine_indexes(context: Subject) -> Finding:
+def check_indexes(context: CheckContext) -> Finding:
     """Check that the expected indexes exist and are valid, and that the hot tables have no others."""
     found = inspect_indexes(context.gateway)
     by_table: dict[str, set[str]] = {}
@@ -137,7 +137,7 @@ def examine_indexes(context: Subject) -> Finding:
     )
 
 
-def examine_claim_plan(context: Subject) -> Finding:
+def check_claim_plan(context: CheckContext) -> Finding:
     """Check that the claim query uses its index under the planner settings of a worker's connection."""
     queue = find_busiest_queue(context.gateway)
     queue_id, name = (queue[0], f"queue {queue[1]}") if queue else (0, "no queues yet")

@@ -1,20 +1,22 @@
-"""Check the PostgreSQL server: settings, replication slots, the NOTIFY queue and privileges."""
+"""Check the server's configuration: settings, replication slots, the NOTIFY queue, roles and row-level security."""
 
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.domain.sizes import describe_bytes
-from django_pgbroker.operations.doctor.finding import SEVERITY, Finding, Level, Subject, judge
-from django_pgbroker.store.doctor import ServerFigures, inspect_server, inspect_slots
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.formatting import counted, describe_bytes
+from django_pgbroker.operations.doctor.finding import SEVERITY, CheckContext, Finding, Level, level_for
+from django_pgbroker.operations.setup.database_roles import compare_roles
+from django_pgbroker.store.database_roles import inspect_access
+from django_pgbroker.store.doctor import ServerStats, inspect_server, inspect_slots
 
-_KEPT_WARNING = 10 * 1024**3
-_KEPT_ALARM = 100 * 1024**3
+_RETAINED_WAL_WARNING = 10 * 1024**3
+_RETAINED_WAL_ALARM = 100 * 1024**3
 
 
-def examine_server_settings(context: Subject) -> Finding:
+def check_server_settings(context: CheckContext) -> Finding:
     """Check that commits are durable and autovacuum is on."""
-    return judge_settings(inspect_server(context.gateway))
+    return evaluate_settings(inspect_server(context.gateway))
 
 
-def judge_settings(server: ServerFigures) -> Finding:
+def evaluate_settings(server: ServerStats) -> Finding:
     figures = server._asdict() | {"read_at": server.read_at.isoformat()}
     if server.is_standby:
         return Finding(
@@ -52,14 +54,14 @@ def judge_settings(server: ServerFigures) -> Finding:
     return Finding(Level.OK, f"PostgreSQL {server.version}: commits are durable, autovacuum is on.", figures=figures)
 
 
-def examine_notify_queue(context: Subject) -> Finding:
+def check_notify_queue(context: CheckContext) -> Finding:
     """Check the usage of the server's notification queue. When it is full, every NOTIFY fails."""
-    return judge_notify_queue(inspect_server(context.gateway))
+    return evaluate_notify_queue(inspect_server(context.gateway))
 
 
-def judge_notify_queue(server: ServerFigures) -> Finding:
+def evaluate_notify_queue(server: ServerStats) -> Finding:
     usage = server.notify_queue_usage
-    level = judge(usage, 0.1, 0.5)
+    level = level_for(usage, 0.1, 0.5)
     return Finding(
         level,
         f"{usage:.1%} of the NOTIFY queue is in use.",
@@ -73,7 +75,7 @@ def judge_notify_queue(server: ServerFigures) -> Finding:
     )
 
 
-def examine_replication_slots(context: Subject) -> Finding:
+def check_replication_slots(context: CheckContext) -> Finding:
     """Check for a replication slot that retains enough WAL to fill the disk."""
     slots = inspect_slots(context.gateway)
     figures = {"slots": [slot._asdict() for slot in slots]}
@@ -82,7 +84,7 @@ def examine_replication_slots(context: Subject) -> Finding:
     largest = slots[0]
     broken = [slot.name for slot in slots if slot.wal_status in ("unreserved", "lost")]
     level = max(
-        judge(largest.kept_bytes, _KEPT_WARNING, _KEPT_ALARM),
+        level_for(largest.kept_bytes, _RETAINED_WAL_WARNING, _RETAINED_WAL_ALARM),
         Level.WARNING if broken else Level.OK,
         key=SEVERITY.index,
     )
@@ -104,7 +106,7 @@ def examine_replication_slots(context: Subject) -> Finding:
     )
 
 
-def examine_rights(context: Subject) -> Finding:
+def check_privileges(context: CheckContext) -> Finding:
     """Check that this role can see enough statistics for the other checks to be complete."""
     server = inspect_server(context.gateway)
     figures = {"role": server.role, "sees_all": server.sees_all}
@@ -116,3 +118,28 @@ def examine_rights(context: Subject) -> Finding:
         f'Run `GRANT pg_read_all_stats TO "{server.role}";`. This grants access to statistics, not to table data.',
         figures,
     )
+
+
+def check_isolation(context: CheckContext) -> Finding:
+    """Check that ``TENANCY``, the policies and this login agree, and that the roles are as declared."""
+    access, tenancy = inspect_access(context.gateway), get_settings().tenancy
+    figures = {"tenancy": tenancy, **access._asdict()}
+    if problem := access.explain_hidden_rows(tenancy=tenancy):
+        return Finding(Level.WARNING if tenancy else Level.ALARM, *problem, figures)
+    if tenancy and not access.has_rls:
+        summary = "TENANCY is on, but row-level security is not enabled, so tenants are not isolated."
+        return Finding(Level.ALARM, summary, "Run `manage.py pgbroker_dbroles apply`.", figures)
+    if tenancy and not access.obeys_rls:
+        return Finding(
+            Level.ALARM,
+            f"TENANCY is on, but the role {access.user} bypasses row-level security.",
+            "Use a login without SUPERUSER and BYPASSRLS, and run `manage.py pgbroker_dbroles check`.",
+            figures,
+        )
+    if access.prefix is None:
+        return Finding(Level.OK, "Tenant isolation and database roles are not in use.", figures=figures)
+    if found := compare_roles(context.database).list_differences():
+        summary = f"The database roles have {counted(len(found), 'problem')}. {found[0].message}"
+        return Finding(Level.WARNING, summary, "Run `manage.py pgbroker_dbroles check`.", figures)
+    summary = f"The database roles are correct, and row-level security is {'on' if access.has_rls else 'off'}."
+    return Finding(Level.OK, summary, figures=figures)

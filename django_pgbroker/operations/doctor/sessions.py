@@ -1,8 +1,7 @@
 """Check the database sessions: old snapshots, lock waits and the number of connections."""
 
-from django_pgbroker.domain.durations import describe_seconds
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.operations.doctor.finding import SEVERITY, Finding, Level, Subject, judge
+from django_pgbroker.domain.formatting import counted, describe_seconds
+from django_pgbroker.operations.doctor.finding import SEVERITY, CheckContext, Finding, Level, level_for
 from django_pgbroker.store.doctor import HorizonHolder, inspect_connections, inspect_horizon, inspect_lock_waits
 
 #: A transaction that is open this long keeps dead rows that slow down every claim.
@@ -24,33 +23,33 @@ _REMEDIES = {
 }
 
 
-def examine_horizon(context: Subject) -> Finding:
+def check_old_snapshots(context: CheckContext) -> Finding:
     """Find the oldest snapshot that keeps vacuum from removing dead rows."""
     holders = inspect_horizon(context.gateway)
     figures = {"holders": [holder._asdict() for holder in holders]}
     if not holders:
         return Finding(Level.OK, "No old snapshots are blocking vacuum.", figures=figures)
-    worst = max(holders, key=lambda holder: (SEVERITY.index(_judge_holder(holder)), holder.transaction_age))
-    level = _judge_holder(worst)
+    worst = max(holders, key=lambda holder: (SEVERITY.index(_level_of_holder(holder)), holder.transaction_age))
+    level = _level_of_holder(worst)
     since = "" if worst.open_seconds is None else f" open for {describe_seconds(worst.open_seconds)},"
     state = f", {worst.state}" if worst.state else ""
     return Finding(
         level,
-        f"The oldest snapshot is held by {worst.kind} {worst.holder} ({worst.who}{state}),{since} "
+        f"The oldest snapshot is held by {worst.kind} {worst.holder} ({worst.application}{state}),{since} "
         f"{counted(worst.transaction_age, 'transaction')} old.",
         "" if level is Level.OK else _REMEDIES[worst.kind].format(holder=worst.holder),
         figures,
     )
 
 
-def examine_lock_waits(context: Subject) -> Finding:
+def check_lock_waits(context: CheckContext) -> Finding:
     """Check for sessions that are waiting for locks on the tables of django_pgbroker."""
     waits = inspect_lock_waits(context.gateway)
     figures = {"waits": [wait._asdict() for wait in waits]}
     if not waits:
         return Finding(Level.OK, "No sessions are waiting for locks on pgbroker tables.", figures=figures)
     longest = waits[0]
-    level = judge(longest.seconds, 1.0, 10.0)
+    level = level_for(longest.seconds, 1.0, 10.0)
     return Finding(
         level,
         f"{counted(len(waits), 'session is', 'sessions are')} waiting for locks. Session {longest.pid} "
@@ -66,18 +65,18 @@ def examine_lock_waits(context: Subject) -> Finding:
     )
 
 
-def examine_connections(context: Subject) -> Finding:
+def check_connections(context: CheckContext) -> Finding:
     """Check how close the number of connections is to the server's limits."""
     found = inspect_connections(context.gateway)
     usable = max(found.allowed - found.reserved, 1)
     shares = [found.used / usable]
     if found.allowed_here:
         shares.append(found.used_here / found.allowed_here)
-    level = judge(max(shares), 0.8, 0.95)
+    level = level_for(max(shares), 0.8, 0.95)
     here = f" ({found.used_here} of {found.allowed_here} in this database)" if found.allowed_here else ""
     return Finding(
         level,
-        f"{found.used} of {usable} connections are in use{here}, {found.of_broker} by pgbroker.",
+        f"{found.used} of {usable} connections are in use{here}, {found.used_by_pgbroker} by pgbroker.",
         ""
         if level is Level.OK
         else (
@@ -88,7 +87,7 @@ def examine_connections(context: Subject) -> Finding:
     )
 
 
-def _judge_holder(holder: HorizonHolder) -> Level:
+def _level_of_holder(holder: HorizonHolder) -> Level:
     if holder.open_seconds is None:
-        return judge(holder.transaction_age, _AGE_WARNING, _AGE_ALARM)
-    return judge(holder.open_seconds, _OPEN_WARNING_SECONDS, _OPEN_ALARM_SECONDS)
+        return level_for(holder.transaction_age, _AGE_WARNING, _AGE_ALARM)
+    return level_for(holder.open_seconds, _OPEN_WARNING_SECONDS, _OPEN_ALARM_SECONDS)

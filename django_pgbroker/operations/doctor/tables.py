@@ -2,12 +2,10 @@
 
 from typing import Any
 
-from django_pgbroker.domain.durations import describe_age, describe_seconds
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.domain.sizes import describe_bytes
-from django_pgbroker.operations.doctor.finding import SEVERITY, Finding, Level, Subject, judge
+from django_pgbroker.domain.formatting import counted, describe_age, describe_bytes, describe_seconds
+from django_pgbroker.operations.doctor.finding import SEVERITY, CheckContext, Finding, Level, level_for
 from django_pgbroker.store.database_health import BLOATED_RATIO, read_hot_indexes, read_tables, read_vacuums
-from django_pgbroker.store.doctor import ServerFigures, TableFigures, inspect_server, inspect_tables
+from django_pgbroker.store.doctor import ServerStats, TableStats, inspect_server, inspect_tables
 from django_pgbroker.store.reindex import find_leftover_indexes
 
 #: The tables whose rows change with every job.
@@ -17,13 +15,13 @@ HOT_TABLES = ("job", "job_payload", "queue", "stat_minute", "worker")
 _DEAD_WARNING = 20_000
 _DEAD_ALARM = 1_000_000
 
-_DEAD_EXIT_SHARE = 0.3
+_DEAD_SCALING_SHARE = 0.3
 _BLOAT_ALARM_RATIO = 5
 _VACUUM_WARNING_SECONDS = 600
 _VACUUM_ALARM_SECONDS = 3600
 
 
-def examine_dead_rows(context: Subject) -> Finding:
+def check_dead_rows(context: CheckContext) -> Finding:
     """Check that autovacuum keeps up with the hot tables."""
     hot = [table for table in inspect_tables(context.gateway) if table.name in HOT_TABLES]
     figures = {
@@ -36,7 +34,7 @@ def examine_dead_rows(context: Subject) -> Finding:
         }
         for table in hot
     }
-    disabled = [table.name for table in hot if not table.is_looked_after]
+    disabled = [table.name for table in hot if not table.has_autovacuum]
     if disabled:
         return Finding(
             Level.ALARM,
@@ -44,8 +42,8 @@ def examine_dead_rows(context: Subject) -> Finding:
             f"As the owner, run `ALTER TABLE pgbroker.{disabled[0]} RESET (autovacuum_enabled);`.",
             figures,
         )
-    worst = max(hot, key=lambda table: (SEVERITY.index(_judge_dead(table)), table.dead))
-    level = _judge_dead(worst)
+    worst = max(hot, key=lambda table: (SEVERITY.index(_level_of_dead_rows(table)), table.dead))
+    level = _level_of_dead_rows(worst)
     return Finding(
         level,
         f"Table {worst.name} has the most dead rows: {worst.dead:,} dead, {worst.live:,} live. Last vacuum: "
@@ -62,7 +60,7 @@ def examine_dead_rows(context: Subject) -> Finding:
     )
 
 
-def examine_sizes(context: Subject) -> Finding:
+def check_sizes(context: CheckContext) -> Finding:
     """Report the size of the tables on disk, and check them for bloat."""
     tables = inspect_tables(context.gateway)
     groups: dict[str, dict[str, Any]] = {}
@@ -81,7 +79,7 @@ def examine_sizes(context: Subject) -> Finding:
     ratios = {table.name: table.bloat_ratio for table in estimates}
     figures = {name: group | {"bloat_ratio": ratios.get(name)} for name, group in groups.items()}
     worst = max(estimates, key=lambda table: table.bloat_ratio or 0)
-    level = judge(worst.bloat_ratio or 0, BLOATED_RATIO, _BLOAT_ALARM_RATIO)
+    level = level_for(worst.bloat_ratio or 0, BLOATED_RATIO, _BLOAT_ALARM_RATIO)
     if level is Level.OK:
         return Finding(level, f"{summary}.", figures=figures)
     return Finding(
@@ -94,7 +92,7 @@ def examine_sizes(context: Subject) -> Finding:
     )
 
 
-def examine_index_bloat(context: Subject) -> Finding:
+def check_index_bloat(context: CheckContext) -> Finding:
     indexes = read_hot_indexes(context.gateway)
     leftovers = find_leftover_indexes(context.gateway)
     figures = {
@@ -117,7 +115,7 @@ def examine_index_bloat(context: Subject) -> Finding:
     )
 
 
-def examine_vacuums(context: Subject) -> Finding:
+def check_vacuums(context: CheckContext) -> Finding:
     vacuums = read_vacuums(context.gateway)
     figures = {"vacuums": [vacuum._asdict() for vacuum in vacuums]}
     if not vacuums:
@@ -126,7 +124,7 @@ def examine_vacuums(context: Subject) -> Finding:
     if longest.seconds is None:
         summary = f"This role cannot see how long the vacuum of {longest.table} has been running."
         return Finding(Level.UNSEEN, summary, "Grant it pg_read_all_stats.", figures)
-    level = judge(longest.seconds, _VACUUM_WARNING_SECONDS, _VACUUM_ALARM_SECONDS)
+    level = level_for(longest.seconds, _VACUUM_WARNING_SECONDS, _VACUUM_ALARM_SECONDS)
     return Finding(
         level,
         f"The vacuum of {longest.table} has been running for {describe_seconds(longest.seconds)} ({longest.phase}).",
@@ -135,26 +133,26 @@ def examine_vacuums(context: Subject) -> Finding:
     )
 
 
-def is_vacuum_behind(context: Subject) -> bool:
+def is_vacuum_behind(context: CheckContext) -> bool:
     """Require many dead rows as well as a high share, because a nearly empty queue always has a high share."""
     return any(
-        _judge_dead(table) is not Level.OK and table.dead > _DEAD_EXIT_SHARE * (table.live + table.dead)
+        _level_of_dead_rows(table) is not Level.OK and table.dead > _DEAD_SCALING_SHARE * (table.live + table.dead)
         for table in inspect_tables(context.gateway)
         if table.name in HOT_TABLES
     )
 
 
-def examine_wraparound(context: Subject) -> Finding:
+def check_wraparound(context: CheckContext) -> Finding:
     """Check the distance to transaction ID wraparound. At an age of two billion, PostgreSQL refuses writes."""
     oldest = max(inspect_tables(context.gateway), key=lambda table: table.transaction_age)
-    return judge_wraparound(inspect_server(context.gateway), oldest)
+    return evaluate_wraparound(inspect_server(context.gateway), oldest)
 
 
-def judge_wraparound(server: ServerFigures, oldest: TableFigures) -> Finding:
+def evaluate_wraparound(server: ServerStats, oldest: TableStats) -> Finding:
     """Warn if the age has reached 1.5 times the threshold that forces a vacuum."""
     level = max(
-        judge(server.transaction_age, min(server.forced_transaction_age * 1.5, 500_000_000), 1_000_000_000),
-        judge(server.multixact_age, server.forced_multixact_age * 1.5, 1_000_000_000),
+        level_for(server.transaction_age, min(server.forced_transaction_age * 1.5, 500_000_000), 1_000_000_000),
+        level_for(server.multixact_age, server.forced_multixact_age * 1.5, 1_000_000_000),
         key=SEVERITY.index,
     )
     return Finding(
@@ -179,11 +177,11 @@ def judge_wraparound(server: ServerFigures, oldest: TableFigures) -> Finding:
     )
 
 
-def _judge_dead(table: TableFigures) -> Level:
-    return judge(table.dead, max(3 * table.vacuum_at, _DEAD_WARNING), max(20 * table.vacuum_at, _DEAD_ALARM))
+def _level_of_dead_rows(table: TableStats) -> Level:
+    return level_for(table.dead, max(3 * table.vacuum_at, _DEAD_WARNING), max(20 * table.vacuum_at, _DEAD_ALARM))
 
 
-def _group(table: TableFigures) -> str:
+def _group(table: TableStats) -> str:
     """Return the name to report a table under. Partitions count toward their parent, except for dead letters."""
     if table.is_partition and table.name != "archived_job_dead":
         return "archived_job" if table.name.startswith("archived_job") else "execution"

@@ -1,25 +1,39 @@
-"""Check the workers, and look for jobs and maintenance tasks that no worker runs."""
+"""Check the workers, and look for queues, job types and maintenance tasks that no worker serves."""
 
-from django_pgbroker.domain.durations import describe_age
-from django_pgbroker.domain.plurals import counted
-from django_pgbroker.domain.presence import Presence
-from django_pgbroker.models import Worker
+from collections.abc import Collection
+from contextlib import suppress
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.errors import PgbrokerError
+from django_pgbroker.domain.formatting import counted, describe_age
+from django_pgbroker.domain.names import INTERNAL_JOB_TYPES
+from django_pgbroker.domain.options import NO_OPTIONS
+from django_pgbroker.domain.worker_status import WorkerStatus
+from django_pgbroker.models import Queue, Worker
 from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.operations.doctor.finding import Finding, Level, Subject, judge
-from django_pgbroker.operations.overview import UNKNOWN_TYPES_BATCH, QueueOverview, read_overview
+from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level, level_for
+from django_pgbroker.operations.enqueue.prepare import resolve_options
+from django_pgbroker.operations.queries.overview import (
+    UNKNOWN_TYPES_BATCH,
+    QueueOverview,
+    list_workers,
+    read_overview,
+    served_queue_names,
+)
 from django_pgbroker.registry import registry
 from django_pgbroker.store.doctor import count_pending_versions
-from django_pgbroker.store.overview import find_untaken_types
+from django_pgbroker.store.unknown_types import find_unserved_types
+from django_pgbroker.store.workers import find_pending_types
 
 #: Smaller clock differences can be caused by network latency.
 _SKEW_WARNING_SECONDS = 2.0
 _SKEW_ALARM_SECONDS = 60.0
 
 
-def examine_workers(context: Subject) -> Finding:
+def check_workers(context: CheckContext) -> Finding:
     """Check that workers are running, and that none were lost in the last hour."""
     overview = read_overview(context.database)
-    lost = [worker for worker in overview.workers if worker.presence is Presence.LOST]
+    lost = [worker for worker in overview.workers if worker.presence is WorkerStatus.LOST]
     live = len(overview.workers) - len(lost)
     waiting = any(queue.pending for queue in overview.queues)
     figures = {
@@ -51,7 +65,7 @@ def examine_workers(context: Subject) -> Finding:
     )
 
 
-def examine_duties(context: Subject) -> Finding:
+def check_maintenance(context: CheckContext) -> Finding:
     """Check that maintenance tasks are running, judging by the age of the queue samples."""
     queues = read_overview(context.database).queues
     stale = [queue.name for queue in queues if queue.is_stale]
@@ -60,7 +74,7 @@ def examine_duties(context: Subject) -> Finding:
         return Finding(Level.OK, "No queues yet.", figures=figures)
     if len(stale) == len(queues):
         return Finding(
-            Level.ALARM if any(_holds_jobs(queue) for queue in queues) else Level.WARNING,
+            Level.ALARM if any(_has_jobs(queue) for queue in queues) else Level.WARNING,
             "Maintenance tasks are not running: no queue was sampled recently. Expired leases are not recovered and "
             "scheduled jobs don't start.",
             "Start a worker without --no-maintenance, or run `manage.py pgbroker_reaper` and `manage.py "
@@ -82,7 +96,7 @@ def examine_duties(context: Subject) -> Finding:
     )
 
 
-def examine_unknown_types(context: Subject) -> Finding:
+def check_unknown_types(context: CheckContext) -> Finding:
     """Check for waiting jobs of a type that no live worker handles."""
     unknown = read_overview(context.database).unknown_types
     figures = {each.name: each.waiting for each in unknown}
@@ -98,9 +112,9 @@ def examine_unknown_types(context: Subject) -> Finding:
     )
 
 
-def examine_untaken_types(context: Subject) -> Finding:
+def check_unserved_types(context: CheckContext) -> Finding:
     """Check for job types that the workers of their queue exclude with ``--queues`` or ``--types``."""
-    unserved = find_untaken_types(open_caller_gateway(context.database), UNKNOWN_TYPES_BATCH)
+    unserved = find_unserved_types(open_caller_gateway(context.database), UNKNOWN_TYPES_BATCH)
     figures = {"untaken": [{"queue": each.queue, "job_type": each.name, "waiting": each.waiting} for each in unserved]}
     if not unserved:
         return Finding(Level.OK, "No waiting jobs are excluded by the workers of their queue.", figures=figures)
@@ -121,7 +135,7 @@ def examine_untaken_types(context: Subject) -> Finding:
     )
 
 
-def examine_versions(context: Subject) -> Finding:
+def check_versions(context: CheckContext) -> Finding:
     """Check for pending jobs with a newer version than this code, which is assumed to be the workers' code."""
     newer = [
         {"job_type": name, "version": version, "waiting": count}
@@ -139,14 +153,14 @@ def examine_versions(context: Subject) -> Finding:
     )
 
 
-def examine_clocks(context: Subject) -> Finding:
+def check_clocks(context: CheckContext) -> Finding:
     """Check the clock skew between the live workers and the database."""
     workers = Worker.objects.using(context.database).running().filter(clock_skew_seconds__isnull=False)
     skews = {f"{worker.name} ({worker.hostname})": worker.clock_skew_seconds or 0.0 for worker in workers}
     if not skews:
         return Finding(Level.OK, "No live worker has reported its clock.", figures={})
     worst = max(skews, key=lambda name: abs(skews[name]))
-    level = judge(abs(skews[worst]), _SKEW_WARNING_SECONDS, _SKEW_ALARM_SECONDS)
+    level = level_for(abs(skews[worst]), _SKEW_WARNING_SECONDS, _SKEW_ALARM_SECONDS)
     return Finding(
         level,
         f"The largest clock skew is {skews[worst]:+.2f} s, on worker {worst}.",
@@ -160,5 +174,31 @@ def examine_clocks(context: Subject) -> Finding:
     )
 
 
-def _holds_jobs(queue: QueueOverview) -> bool:
+def _has_jobs(queue: QueueOverview) -> bool:
     return any((queue.pending, queue.running, queue.scheduled, queue.parked, queue.blocked))
+
+
+#: Each queue that is searched for pending jobs takes one query.
+_MAX_SEARCHED = 100
+
+
+def find_unserved_queues(database: str, own_queues: Collection[str]) -> list[str]:
+    """Return the unpaused queues without a live worker that have pending jobs or are a job type's default queue."""
+    queues = Queue.objects.using(database)
+    paused = queues.filter(paused_at__isnull=False).values_list("name", flat=True)
+    ignored = {*own_queues, *paused, *served_queue_names(list_workers(database))}
+    routed = _find_default_queues(database) if database in get_settings().databases else set()
+    # The sampled counts are out of date if no worker was running, so query the jobs.
+    others = queues.exclude(name__in=ignored | routed).order_by("-pk").values_list("pk", "name")[:_MAX_SEARCHED]
+    gateway = open_caller_gateway(database)
+    waiting = {name for queue_id, name in others if find_pending_types(gateway, queue_id)}
+    return sorted((routed - ignored) | waiting)
+
+
+def _find_default_queues(database: str) -> set[str]:
+    found = set()
+    for job_type in registry.all():
+        if job_type.name not in INTERNAL_JOB_TYPES:
+            with suppress(PgbrokerError):  # Enqueueing reports an invalid default.
+                found.add(resolve_options(job_type, NO_OPTIONS, get_settings()).queue)
+    return {queue for queue in found if get_settings().database_of(queue, database) == database}

@@ -5,10 +5,10 @@ from datetime import datetime
 
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import UnknownBreaker
-from django_pgbroker.domain.failures.breaker_states import BreakerState
+from django_pgbroker.domain.failures.breakers import BreakerState
 from django_pgbroker.models import Breaker, BreakerChange, JobType
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.operations.failures.breakers import refuse_breaker
+from django_pgbroker.operations.failures.breakers import describe_unknown_breaker
 
 #: The number of state changes to show for one breaker.
 HISTORY_LIMIT = 20
@@ -70,7 +70,7 @@ def find_breaker(name: str, using: str | None = None) -> BreakerOverview:
     """Return one circuit breaker, or raise ``UnknownBreaker`` with a suggestion of similar names."""
     breakers = {breaker.name: breaker for breaker in list_breakers(using)}
     if name not in breakers:
-        raise UnknownBreaker(refuse_breaker(name, breakers))
+        raise UnknownBreaker(describe_unknown_breaker(name, breakers))
     return breakers[name]
 
 
@@ -90,7 +90,7 @@ def read_history(breaker_id: int, using: str | None = None, limit: int = HISTORY
 
 
 def _describe(breaker: Breaker, names: dict[int, str]) -> BreakerOverview:
-    failures, successes = count_lately(breaker)
+    failures, successes = count_recent(breaker)
     return BreakerOverview(
         id=breaker.pk,
         name=breaker.name,
@@ -112,7 +112,7 @@ def _describe(breaker: Breaker, names: dict[int, str]) -> BreakerOverview:
     )
 
 
-def count_lately(breaker: Breaker) -> tuple[int, int]:
+def count_recent(breaker: Breaker) -> tuple[int, int]:
     """Return the failures and successes in the current window, or for a tripped breaker, the counts that opened it.
 
     The row must be annotated with the database's time as ``read_at``.

@@ -4,18 +4,17 @@ from collections.abc import Iterable
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.errors import InvalidOption, UnknownBreaker, show_value
-from django_pgbroker.domain.failures.breaker_states import BreakerState
+from django_pgbroker.domain.failures.breakers import BreakerState
 from django_pgbroker.domain.names import suggest
-from django_pgbroker.domain.plain import plain
-from django_pgbroker.operations.action_runner import ActionRun, performing
-from django_pgbroker.operations.actors import Acting, Actor, read_actor
+from django_pgbroker.domain.validation import plain
+from django_pgbroker.operations.actions.runner import ActionRun, performing
+from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.announcer import announce_on_commit
-from django_pgbroker.runtime.gates_news import announce_gates_on_commit
-from django_pgbroker.store.failures.barred_jobs import wake_barred_jobs
-from django_pgbroker.store.failures.breakers import HeldBreaker, change_breaker, find_breaker_names, hold_breaker
+from django_pgbroker.runtime.notifier import notify_breakers_on_commit, notify_on_commit
+from django_pgbroker.store.failures.breakers import LockedBreaker, change_breaker, find_breaker_names, lock_breaker
+from django_pgbroker.store.failures.suspended_jobs import wake_suspended_jobs
 from django_pgbroker.store.gateway import CallerGateway
 
 MAX_NAME_LENGTH = 220
@@ -25,7 +24,7 @@ _BATCH = 1_000
 
 
 def open_breaker(
-    name: str, *, actor: Acting, reason: str | None = None, source: str = "code", using: str | None = None
+    name: str, *, actor: ActorLike, reason: str | None = None, source: str = "code", using: str | None = None
 ) -> bool:
     """Open a circuit breaker and keep it open, without trial jobs, until you close it.
 
@@ -47,21 +46,21 @@ def open_breaker(
         NotPermitted: The user does not have permission for this action.
         BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
-    return _steer(actions.OPEN_BREAKER, name, read_actor(actor, source, reason), using)
+    return _set_state(actions.OPEN_BREAKER, name, read_actor(actor, source, reason), using)
 
 
 def close_breaker(
-    name: str, *, actor: Acting, reason: str | None = None, source: str = "code", using: str | None = None
+    name: str, *, actor: ActorLike, reason: str | None = None, source: str = "code", using: str | None = None
 ) -> bool:
     """Close a circuit breaker, reset its counts and return whether anything changed.
 
     The first 1,000 held jobs become pending immediately, and a maintenance task releases the rest. Arguments and
     exceptions are the same as for `open_breaker()`.
     """
-    return _steer(actions.CLOSE_BREAKER, name, read_actor(actor, source, reason), using)
+    return _set_state(actions.CLOSE_BREAKER, name, read_actor(actor, source, reason), using)
 
 
-def _steer(action: Action, name: object, requester: Actor, using: str | None) -> bool:
+def _set_state(action: Action, name: object, requester: Actor, using: str | None) -> bool:
     name = plain(name)
     if not isinstance(name, str) or not 0 < len(name) <= MAX_NAME_LENGTH or not name.isprintable():
         raise InvalidOption(
@@ -71,9 +70,9 @@ def _steer(action: Action, name: object, requester: Actor, using: str | None) ->
     queue = name.removeprefix("queue:") if name.startswith("queue:") else None
     with performing(action, requester, using, f"change circuit breaker {name!r}", queue=queue) as run:
         names = _list_names(name)
-        rows = {each: locked for each in sorted(names) if (locked := hold_breaker(run.gateway, each))}
+        rows = {each: locked for each in sorted(names) if (locked := lock_breaker(run.gateway, each))}
         if not rows:
-            raise UnknownBreaker(refuse_breaker(name, find_breaker_names(run.gateway)))
+            raise UnknownBreaker(describe_unknown_breaker(name, find_breaker_names(run.gateway)))
         if action is actions.OPEN_BREAKER and names[0] in rows:
             rows = {names[0]: rows[names[0]]}  # It also covers the aliases.
         changes = [_change(run, each, locked, queue) for each, locked in rows.items()]
@@ -86,7 +85,7 @@ def _list_names(name: str) -> list[str]:
     return [f"type:{each}" for each in registry.names_of(job_type)] if kind == "type" and job_type else [name]
 
 
-def _change(run: ActionRun, name: str, locked: HeldBreaker, queue: str | None) -> bool:
+def _change(run: ActionRun, name: str, locked: LockedBreaker, queue: str | None) -> bool:
     gateway = run.gateway
     target = BreakerState.OPEN if run.action is actions.OPEN_BREAKER else BreakerState.CLOSED
     if locked.state is target and (target is BreakerState.CLOSED or locked.is_held_open):
@@ -95,18 +94,18 @@ def _change(run: ActionRun, name: str, locked: HeldBreaker, queue: str | None) -
     run.audit({"breaker": name}, {"state": locked.state.label}, {"state": target.label})
     if target is BreakerState.CLOSED:
         _wake(gateway, locked, queue)
-    announce_gates_on_commit(gateway.alias, gateway.connection)
+    notify_breakers_on_commit(gateway.alias, gateway.connection)
     return True
 
 
-def _wake(gateway: CallerGateway, locked: HeldBreaker, queue: str | None) -> None:
-    woken = wake_barred_jobs(gateway, [-type_id for type_id in locked.job_type_ids], _BATCH)
+def _wake(gateway: CallerGateway, locked: LockedBreaker, queue: str | None) -> None:
+    woken = wake_suspended_jobs(gateway, [-type_id for type_id in locked.job_type_ids], _BATCH)
     if get_settings().listen:
         for name in [each.queue for each in woken] + ([queue] if queue else []):
-            announce_on_commit(gateway.alias, name, gateway.connection)
+            notify_on_commit(gateway.alias, name, gateway.connection)
 
 
-def refuse_breaker(name: str, known: Iterable[str]) -> str:
+def describe_unknown_breaker(name: str, known: Iterable[str]) -> str:
     """Return the error message for a name that is not among the ``known`` breakers."""
     names = list(known)
     message = f"Unknown circuit breaker {name!r}. {suggest(name, names)}".rstrip()

@@ -10,18 +10,18 @@ from django.db.models import Exists, Func, OuterRef, Q, QuerySet
 
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import MAX_NOTE_LENGTH
 from django_pgbroker.domain.errors import ErrorGroupNotFound, InvalidOption, show_value
 from django_pgbroker.domain.failures.error_filter import EVERY_ERROR, ErrorFilter
-from django_pgbroker.domain.instants import from_microseconds, to_microseconds
-from django_pgbroker.domain.options import read_fingerprint, write_fingerprint
-from django_pgbroker.operations.action_runner import performing
-from django_pgbroker.operations.actors import Acting, Actor, read_actor
+from django_pgbroker.domain.timestamps import from_microseconds, to_microseconds
+from django_pgbroker.domain.validation import read_fingerprint, write_fingerprint
+from django_pgbroker.operations.actions.job_selection import check_names
+from django_pgbroker.operations.actions.runner import performing
+from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.operations.job_changes import check_names
 from django_pgbroker.operations.pages import WINDOW_ROWS, Page
-from django_pgbroker.runtime.gates_news import announce_gates_on_commit
+from django_pgbroker.runtime.notifier import notify_breakers_on_commit
 from django_pgbroker.store.failures import error_groups
 from django_pgbroker.store.gateway import CallerGateway
 
@@ -77,8 +77,8 @@ def list_errors(
     if chosen.dead:
         all_groups = all_groups.filter(dead_count__gt=0)
     if before is not None:
-        all_groups = all_groups.filter(_behind(before))
-    matching = _narrow(all_groups, chosen, database)
+        all_groups = all_groups.filter(_after_position(before))
+    matching = _apply_filter(all_groups, chosen, database)
     window_end = None
     if chosen.is_narrow:
         window_last = all_groups.values_list("last_seen_at", flat=True)[WINDOW_ROWS - 1 : WINDOW_ROWS]
@@ -114,7 +114,9 @@ def find_error(fingerprint: int | str, *, using: str | None = None) -> ErrorDeta
     members = _rows("ErrorGroupMember", database).filter(fingerprint=number)
     dead_letters: Any = _rows("DeadLetter", database)
     dead = (
-        dead_letters.died_of(number).order_by("-fingerprint", "-pk").defer("arguments", "headers", "result", "progress")
+        dead_letters.with_fingerprint(number)
+        .order_by("-fingerprint", "-pk")
+        .defer("arguments", "headers", "result", "progress")
     )
     names = ("tenant", "queue", "job_type")
     return ErrorDetail(
@@ -127,7 +129,7 @@ def find_error(fingerprint: int | str, *, using: str | None = None) -> ErrorDeta
 def mute_error(
     fingerprint: int | str,
     *,
-    actor: Acting,
+    actor: ActorLike,
     reason: str | None = None,
     source: str = "code",
     using: str | None = None,
@@ -156,7 +158,7 @@ def mute_error(
 
     def change(gateway: CallerGateway, number: int, requester: Actor) -> bool:
         is_changed = error_groups.mute_error(gateway, number, requester.name, requester.source, requester.reason)
-        announce_gates_on_commit(gateway.alias, gateway.connection)
+        notify_breakers_on_commit(gateway.alias, gateway.connection)
         return is_changed
 
     return _change(actions.MUTE_ERROR, change, fingerprint, read_actor(actor, source, reason), using)
@@ -165,7 +167,7 @@ def mute_error(
 def unmute_error(
     fingerprint: int | str,
     *,
-    actor: Acting,
+    actor: ActorLike,
     reason: str | None = None,
     source: str = "code",
     using: str | None = None,
@@ -177,7 +179,7 @@ def unmute_error(
 
     def change(gateway: CallerGateway, number: int, requester: Actor) -> bool:
         is_changed = error_groups.unmute_error(gateway, number, requester.name, requester.source, requester.reason)
-        announce_gates_on_commit(gateway.alias, gateway.connection)
+        notify_breakers_on_commit(gateway.alias, gateway.connection)
         return is_changed
 
     return _change(actions.UNMUTE_ERROR, change, fingerprint, read_actor(actor, source, reason), using)
@@ -187,7 +189,7 @@ def note_error(
     fingerprint: int | str,
     note: str,
     *,
-    actor: Acting,
+    actor: ActorLike,
     reason: str | None = None,
     source: str = "code",
     using: str | None = None,
@@ -261,7 +263,7 @@ def _groups(database: str, deferred: Iterable[str] = ("traceback",)) -> QuerySet
     return rows
 
 
-def _narrow(groups: QuerySet[Any, Any], error_filter: ErrorFilter, database: str) -> QuerySet[Any, Any]:
+def _apply_filter(groups: QuerySet[Any, Any], error_filter: ErrorFilter, database: str) -> QuerySet[Any, Any]:
     for name, column in (("muted", "muted_at"), ("quarantined", "quarantined_at")):
         if getattr(error_filter, name) is not None:
             groups = groups.filter(**{f"{column}__isnull": not getattr(error_filter, name)})
@@ -291,7 +293,7 @@ def _write_position(last_seen_at: datetime, fingerprint: int) -> str:
     return f"{to_microseconds(last_seen_at)}-{write_fingerprint(fingerprint)}"
 
 
-def _behind(position: str) -> Q:
+def _after_position(position: str) -> Q:
     """Return the condition for the groups after a ``next_before`` position, or raise ``InvalidOption``."""
     micros, _, digits = position.partition("-")
     try:

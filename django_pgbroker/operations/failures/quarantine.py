@@ -5,27 +5,26 @@ from typing import Any
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.action_report import VerbReport
+from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.errors import ErrorGroupNotFound, UnknownJobType
 from django_pgbroker.domain.names import RELEASE_JOB_TYPE, check_job_type_name, suggest
-from django_pgbroker.domain.options import read_fingerprint, write_fingerprint
-from django_pgbroker.domain.verb_report import VerbReport
-from django_pgbroker.operations.action_runner import ActionRun, performing
-from django_pgbroker.operations.actors import Acting, Actor, read_actor
-from django_pgbroker.operations.background import run_in_background
+from django_pgbroker.domain.validation import read_fingerprint, write_fingerprint
+from django_pgbroker.operations.actions.background import run_in_background
+from django_pgbroker.operations.actions.runner import ActionRun, performing
+from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
 from django_pgbroker.operations.databases import committing, on_each_database, open_caller_gateway
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.announcer import announce_on_commit
-from django_pgbroker.runtime.gates_news import announce_gates_on_commit
-from django_pgbroker.store.failures.barred_jobs import wake_barred_jobs
+from django_pgbroker.runtime.notifier import notify_breakers_on_commit, notify_on_commit
 from django_pgbroker.store.failures.quarantine import (
-    HeldType,
+    LockedJobType,
     find_type_names,
-    hold_error_group,
-    hold_job_type,
+    lock_error_group,
+    lock_job_type,
     set_error_quarantine,
     set_type_quarantine,
 )
+from django_pgbroker.store.failures.suspended_jobs import wake_suspended_jobs
 from django_pgbroker.store.gateway import CallerGateway
 
 #: The number of jobs that one statement wakes.
@@ -36,7 +35,7 @@ _MAX_WOKEN = 100_000
 
 
 def quarantine_job_type(
-    name: str, *, actor: Acting, reason: str | None = None, source: str = "code", using: str | None = None
+    name: str, *, actor: ActorLike, reason: str | None = None, source: str = "code", using: str | None = None
 ) -> bool:
     """Quarantine a job type, so that none of its jobs start until you release it.
 
@@ -60,12 +59,14 @@ def quarantine_job_type(
         BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
     return any(
-        on_each_database(using, partial(_decide_type, actions.QUARANTINE_TYPE, name, read_actor(actor, source, reason)))
+        on_each_database(
+            using, partial(_perform_on_type, actions.QUARANTINE_TYPE, name, read_actor(actor, source, reason))
+        )
     )
 
 
 def release_job_type(
-    name: str, *, actor: Acting, reason: str | None = None, source: str = "code", using: str | None = None
+    name: str, *, actor: ActorLike, reason: str | None = None, source: str = "code", using: str | None = None
 ) -> bool:
     """Release a job type from quarantine and return whether anything changed.
 
@@ -73,14 +74,16 @@ def release_job_type(
     exceptions are the same as for `quarantine_job_type()`.
     """
     return any(
-        on_each_database(using, partial(_decide_type, actions.RELEASE_TYPE, name, read_actor(actor, source, reason)))
+        on_each_database(
+            using, partial(_perform_on_type, actions.RELEASE_TYPE, name, read_actor(actor, source, reason))
+        )
     )
 
 
 def quarantine_error(
     fingerprint: int | str,
     *,
-    actor: Acting,
+    actor: ActorLike,
     reason: str | None = None,
     source: str = "code",
     using: str | None = None,
@@ -105,13 +108,13 @@ def quarantine_error(
         NotPermitted: The user does not have permission for this action.
         BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
-    return _decide_error(actions.QUARANTINE_ERROR, fingerprint, read_actor(actor, source, reason), using)
+    return _perform_on_error(actions.QUARANTINE_ERROR, fingerprint, read_actor(actor, source, reason), using)
 
 
 def release_error(
     fingerprint: int | str,
     *,
-    actor: Acting,
+    actor: ActorLike,
     reason: str | None = None,
     source: str = "code",
     using: str | None = None,
@@ -124,11 +127,11 @@ def release_error(
     Returns:
         `True` if the group was quarantined or any jobs were released.
     """
-    return _decide_error(actions.RELEASE_ERROR, fingerprint, read_actor(actor, source, reason), using)
+    return _perform_on_error(actions.RELEASE_ERROR, fingerprint, read_actor(actor, source, reason), using)
 
 
 def release_error_in_background(
-    fingerprint: int | str, *, actor: Acting, reason: str | None, source: str
+    fingerprint: int | str, *, actor: ActorLike, reason: str | None, source: str
 ) -> bool | VerbReport:
     """Like ``release_error()``, but release one batch of jobs and leave the rest to a background job."""
     requester, number = read_actor(actor, source, reason), read_fingerprint(fingerprint)
@@ -147,7 +150,7 @@ def release_in_background(*, fingerprint: str, using: str, ctx: Any) -> dict[str
         while True:
             ctx.raise_if_stopped()
             with gateway.all_or_nothing(read_committed=True):
-                locked = hold_error_group(gateway, number)
+                locked = lock_error_group(gateway, number)
                 woken = 0 if locked and locked.is_quarantined else _wake(gateway, -number, _BATCH)
             total += woken
             ctx.progress(total, None, actions.RELEASE_ERROR.done)
@@ -155,10 +158,10 @@ def release_in_background(*, fingerprint: str, using: str, ctx: Any) -> dict[str
                 return {"released": total}
 
 
-def _decide_type(action: Action, name: str, requester: Actor, using: str | None) -> bool:
+def _perform_on_type(action: Action, name: str, requester: Actor, using: str | None) -> bool:
     name = check_job_type_name(name)
     with performing(action, requester, using, f"change the quarantine of job type {name!r}") as run:
-        rows = {each: hold_job_type(run.gateway, each) for each in _list_names(name)}
+        rows = {each: lock_job_type(run.gateway, each) for each in _list_names(name)}
         if rows[name] is None:
             known = find_type_names(run.gateway)
             raise UnknownJobType(f"Job type {name!r} does not exist in the database. {suggest(name, known)}".rstrip())
@@ -172,7 +175,7 @@ def _list_names(name: str) -> list[str]:
     return sorted({name} if job_type is None else {name, job_type.name, *job_type.aliases})
 
 
-def _change_type(run: ActionRun, name: str, locked: HeldType) -> bool:
+def _change_type(run: ActionRun, name: str, locked: LockedJobType) -> bool:
     quarantines = run.action is actions.QUARANTINE_TYPE
     if locked.is_quarantined is quarantines:
         return False
@@ -181,11 +184,11 @@ def _change_type(run: ActionRun, name: str, locked: HeldType) -> bool:
     )
     if not quarantines:
         _wake(run.gateway, -locked.id, _BATCH)
-    _audit_and_announce(run, {"job_type": name}, locked.reason)
+    _audit_and_notify(run, {"job_type": name}, locked.reason)
     return True
 
 
-def _decide_error(action: Action, fingerprint: int | str, requester: Actor, using: str | None) -> bool:
+def _perform_on_error(action: Action, fingerprint: int | str, requester: Actor, using: str | None) -> bool:
     number = read_fingerprint(fingerprint)
     with performing(
         action, requester, using, f"change the quarantine of error group {write_fingerprint(number)}"
@@ -196,7 +199,7 @@ def _decide_error(action: Action, fingerprint: int | str, requester: Actor, usin
 def _change_error(run: ActionRun, number: int, max_woken: int) -> tuple[bool, int]:
     """Return whether anything changed, and the number of jobs that were released."""
     name, quarantines = write_fingerprint(number), run.action is actions.QUARANTINE_ERROR
-    locked = hold_error_group(run.gateway, number)
+    locked = lock_error_group(run.gateway, number)
     if locked is None:
         raise ErrorGroupNotFound(f"Error group {name} does not exist. New errors take a few seconds to appear.")
     is_changed = locked.is_quarantined is not quarantines
@@ -206,7 +209,7 @@ def _change_error(run: ActionRun, number: int, max_woken: int) -> tuple[bool, in
         )
     woken = 0 if quarantines else _wake(run.gateway, -number, max_woken)
     if is_changed or woken:
-        _audit_and_announce(run, {"error": name, "class": locked.error_class}, locked.reason, woken)
+        _audit_and_notify(run, {"error": name, "class": locked.error_class}, locked.reason, woken)
     return is_changed or woken > 0, woken
 
 
@@ -214,10 +217,10 @@ def _wake(gateway: CallerGateway, key: int, limit: int) -> int:
     """Wake the jobs that are parked on ``key``, notify their workers, and return the number of jobs."""
     total = 0
     while total < limit:
-        woken = wake_barred_jobs(gateway, [key], _BATCH)
+        woken = wake_suspended_jobs(gateway, [key], _BATCH)
         if get_settings().listen:
             for each in woken:
-                announce_on_commit(gateway.alias, each.queue, gateway.connection)
+                notify_on_commit(gateway.alias, each.queue, gateway.connection)
         count = sum(each.jobs for each in woken)
         total += count
         if count < _BATCH:
@@ -225,10 +228,10 @@ def _wake(gateway: CallerGateway, key: int, limit: int) -> int:
     return total
 
 
-def _audit_and_announce(run: ActionRun, target: dict[str, Any], former_reason: str | None, woken: int = 0) -> None:
+def _audit_and_notify(run: ActionRun, target: dict[str, Any], former_reason: str | None, woken: int = 0) -> None:
     if run.action in (actions.QUARANTINE_TYPE, actions.QUARANTINE_ERROR):
         run.audit(target, {"is_quarantined": False}, {"is_quarantined": True})
     else:
         after: dict[str, Any] = {"is_quarantined": False, **({"jobs": woken} if woken else {})}
         run.audit(target, {"is_quarantined": True, "quarantine_reason": former_reason}, after)
-    announce_gates_on_commit(run.gateway.alias, run.gateway.connection)
+    notify_breakers_on_commit(run.gateway.alias, run.gateway.connection)

@@ -13,7 +13,7 @@ from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.models import Job, Limit, LimitJobType
 from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.operations.limits.changes import check_limit_name
+from django_pgbroker.operations.limits.actions import check_limit_name
 from django_pgbroker.store.limits.usage import (
     MAX_KEYS,
     MAX_PARKED,

@@ -8,10 +8,10 @@ from typing import Any
 
 from django.db import Error
 
+from django_pgbroker.domain.action_report import MAX_NAMED
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY
 from django_pgbroker.domain.personal_data.audit import as_dict
-from django_pgbroker.domain.verb_report import MAX_NAMED
 from django_pgbroker.models import Tenant
 from django_pgbroker.operations.personal_data.request import Request
 from django_pgbroker.runtime.encryption import decrypt_arguments, redact_arguments

@@ -1,4 +1,4 @@
-"""Erase a selection in short transactions.
+"""Erase a selection in short transactions, in one or more databases.
 
 No progress is stored. A row is only deleted after everything that is found through it, so running the same request
 again finishes an interrupted erasure. Files come last, because a file without a job needs no match to be deleted.
@@ -15,25 +15,25 @@ from django.db import OperationalError
 
 from django_pgbroker.domain.actions import CANCEL_JOB
 from django_pgbroker.domain.errors import NotPermitted
-from django_pgbroker.domain.names import OWN_JOB_TYPES
+from django_pgbroker.domain.names import INTERNAL_JOB_TYPES
 from django_pgbroker.domain.personal_data.audit import ERASE, scrub_entry
 from django_pgbroker.domain.personal_data.match import ERASED
-from django_pgbroker.domain.personal_data.owners import Owners
+from django_pgbroker.domain.personal_data.row_owners import Owners
 from django_pgbroker.domain.personal_data.tables import FILES, TABLES, Link, Table
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.operations.job_batch import JobChange
+from django_pgbroker.operations.actions.job_batch import JobChange
 from django_pgbroker.operations.personal_data.arguments import Problems
 from django_pgbroker.operations.personal_data.files import find_files, report_foreign_files
-from django_pgbroker.operations.personal_data.request import Request, require_autocommit
+from django_pgbroker.operations.personal_data.request import Request, RequestReader, find_tenant_id, require_autocommit
 from django_pgbroker.operations.personal_data.selection import UNKNOWN_TENANT, Batch, Selection
 from django_pgbroker.runtime.payload_files import delete_file
 from django_pgbroker.store import job_changes
-from django_pgbroker.store.errors import is_locked_out, is_passing
-from django_pgbroker.store.failures.error_groups import fold_error_deltas
-from django_pgbroker.store.held_jobs import find_existing
+from django_pgbroker.store.errors import is_lock_timeout, is_transient
+from django_pgbroker.store.failures.error_groups import aggregate_error_deltas
+from django_pgbroker.store.job_locks import find_existing
 from django_pgbroker.store.personal_data import lookup, rows, scrubbing
 from django_pgbroker.store.personal_data.holds import Hold, find_holds, lock_holds
-from django_pgbroker.store.workflows.settle import settle_endings_of
+from django_pgbroker.store.workflows.dependents import process_dependency_updates_of
 
 type Counts = Mapping[str, int]
 
@@ -167,7 +167,7 @@ class Erasure:
                     self._holds |= {hold.tenant_id: hold for hold in lock_holds(self._gateway)}
                     counts = step(keys) if (keys := self._without_held(batch)) else {}
             except OperationalError as error:
-                if attempt == _ATTEMPTS or not (is_passing(error) or is_locked_out(error)):
+                if attempt == _ATTEMPTS or not (is_transient(error) or is_lock_timeout(error)):
                     raise
             else:
                 self._report.rows.update(counts)
@@ -185,9 +185,9 @@ class Erasure:
         gateway, request = self._gateway, self._request
         jobs = [
             job
-            for job in scrubbing.lock_free_jobs(gateway, ids, are_finished=False)
+            for job in scrubbing.try_lock_jobs(gateway, ids, are_finished=False)
             # A background action may also be for other jobs, so it is erased when it has finished.
-            if job.job_type not in OWN_JOB_TYPES or (request.match is None and job.tenant == request.tenant)
+            if job.job_type not in INTERNAL_JOB_TYPES or (request.match is None and job.tenant == request.tenant)
         ]
         if request.match:
             # An edit or a debounce may have replaced the arguments with another person's since the scan.
@@ -216,21 +216,21 @@ class Erasure:
         while True:
             with rows.using_indexes(self._gateway):
                 scrubbing.pause_error_grouping(self._gateway)
-                if fold_error_deltas(self._gateway, rows.WINDOW) < rows.WINDOW:
+                if aggregate_error_deltas(self._gateway, rows.WINDOW) < rows.WINDOW:
                     return
 
     def _update_dependents(self, ids: list[int]) -> None:
         """Apply the jobs' outcomes to their dependents first, because a job that doesn't exist counts as failed."""
         while True:
             with rows.using_indexes(self._gateway):
-                if not settle_endings_of(self._gateway, rows.WINDOW, ids).has_more:
+                if not process_dependency_updates_of(self._gateway, rows.WINDOW, ids).has_more:
                     return
 
     def _delete_jobs(self, ids: list[int]) -> Counts:
         """Delete the finished jobs with all their rows. A late worker's writes are fenced by the missing job."""
         gateway = self._gateway
         scrubbing.pause_error_grouping(gateway)
-        locked = scrubbing.lock_free_jobs(gateway, ids, are_finished=True)
+        locked = scrubbing.try_lock_jobs(gateway, ids, are_finished=True)
         existing = lookup.find_jobs(gateway, ids)
         has_pending_update = {row["job_id"] for row in rows.read(gateway, _ENDINGS, ids)}
         jobs = [
@@ -273,3 +273,37 @@ def _delete_files(names: list[str]) -> Counts:
     for name in names:
         delete_file(name)
     return {FILES: len(names)}
+
+
+def erase_each(requests: list[Request], *, is_dry_run: bool) -> ErasureReport:
+    """Erase in each database. Access to all of them is checked before anything is erased."""
+    erasures = [Erasure(request, _find_other_holds(request, requests)) for request in requests]
+    total = ErasureReport()
+    for request, erasure in zip(requests, erasures, strict=True):
+        report = erasure.preview() if is_dry_run else erasure.run()
+        total.rows.update(report.rows)
+        total.remaining_jobs += report.remaining_jobs
+        total.held_tenants |= report.held_tenants
+        total.problems.include(report.problems, request.prefix)
+    return total
+
+
+def erase_everywhere(reader: RequestReader) -> ErasureReport:
+    first = erase_each(reader.read(), is_dry_run=False)
+    if len(reader.aliases) == 1 or not first.is_complete:
+        return first
+    # No forwarding job is left, but one may have created its job, and its tenant, in a database that was already done.
+    second = erase_each(reader.read(), is_dry_run=False)
+    second.rows.update(first.rows)
+    return second
+
+
+def _find_other_holds(request: Request, requests: list[Request]) -> list[Hold]:
+    """Return the legal holds in the other databases. They count because a database added later doesn't have them."""
+    return [
+        hold._replace(tenant_id=tenant_id)
+        for other in requests
+        if other is not request
+        for hold in find_holds(other.gateway)
+        if (tenant_id := find_tenant_id(request.gateway.alias, hold.tenant))
+    ]

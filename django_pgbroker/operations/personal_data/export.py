@@ -15,11 +15,11 @@ from django_pgbroker.domain.schedules.occurrence_states import OccurrenceState
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.models import JobType, Queue, Tenant
+from django_pgbroker.operations.enqueue.forwarded_jobs import find_real_type
 from django_pgbroker.operations.personal_data.arguments import Problems
 from django_pgbroker.operations.personal_data.files import find_files
 from django_pgbroker.operations.personal_data.request import Request, require_autocommit
 from django_pgbroker.operations.personal_data.selection import Batch, Selection, list_recorded_arguments
-from django_pgbroker.operations.real_job_type import find_real_type
 from django_pgbroker.runtime.encryption import redact_arguments
 from django_pgbroker.runtime.schedule_secrets import list_planned_jobs
 from django_pgbroker.store.personal_data import lookup, rows

@@ -15,7 +15,7 @@ from django_pgbroker.operations.personal_data.request import (
     find_tenant_id,
     open_for_all_tenants,
 )
-from django_pgbroker.runtime.new_names import create_missing_tenant
+from django_pgbroker.runtime.names import create_missing_tenant
 from django_pgbroker.store.personal_data.holds import Hold, find_holds, place_hold, release_hold
 
 

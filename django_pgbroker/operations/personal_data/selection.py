@@ -6,20 +6,20 @@ from itertools import batched
 from typing import Any
 
 from django_pgbroker.domain.actions import DELETE_SCHEDULE
-from django_pgbroker.domain.options import read_fingerprint
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, VALUE_KEY
 from django_pgbroker.domain.personal_data.audit import COMPLIANCE_ACTIONS, as_dict, scrub_entry
 from django_pgbroker.domain.personal_data.match import Match
-from django_pgbroker.domain.personal_data.owners import Owners
+from django_pgbroker.domain.personal_data.row_owners import Owners
 from django_pgbroker.domain.personal_data.tables import TABLES, Link, Table
+from django_pgbroker.domain.validation import read_fingerprint
 from django_pgbroker.operations.personal_data.arguments import ArgumentReader
 from django_pgbroker.operations.personal_data.request import Request
 from django_pgbroker.runtime.schedule_secrets import list_planned_jobs
 from django_pgbroker.store.personal_data import lookup, rows
 from django_pgbroker.store.personal_data.rows import Record
 from django_pgbroker.store.retention import find_detached_partitions
-from django_pgbroker.store.workflows.group_fold import DELTA_BATCH
-from django_pgbroker.store.workflows.group_reads import count_group_members
+from django_pgbroker.store.workflows.queries import count_group_members
+from django_pgbroker.store.workflows.run_groups import DELTA_BATCH
 
 #: The keys of some rows, each with the ID of the tenant that it was selected for.
 type Batch = dict[Any, int]

@@ -19,55 +19,54 @@ from django_pgbroker.domain.errors import (
     PgbrokerError,
     VerbRefused,
 )
+from django_pgbroker.domain.internal_headers import SCHEDULE_HEADER
 from django_pgbroker.domain.job_spec import NewJob
-from django_pgbroker.domain.options import MAX_TEXT_LENGTH, JobOptions
-from django_pgbroker.domain.own_headers import SCHEDULE_HEADER
-from django_pgbroker.domain.schedules.group_template import GroupTemplate
-from django_pgbroker.domain.schedules.job_plan import JobPlan
-from django_pgbroker.domain.schedules.occurrence_note import name_occurrence, write_missed, write_occurrence
+from django_pgbroker.domain.options import JobOptions
+from django_pgbroker.domain.schedules.occurrence_header import name_occurrence, write_missed, write_occurrence
 from django_pgbroker.domain.schedules.occurrence_states import Cause
-from django_pgbroker.domain.schedules.overlap import Overlap
-from django_pgbroker.domain.schedules.schedule_plan import DueSchedule, Planned
-from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec
+from django_pgbroker.domain.schedules.planning import DueSchedule, PlannedOccurrence
+from django_pgbroker.domain.schedules.spec import Overlap, ScheduleSpec
+from django_pgbroker.domain.schedules.targets import GroupTemplate, JobPlan
+from django_pgbroker.domain.validation import MAX_TEXT_LENGTH
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Dependency, Links, TargetKind, read_links
 from django_pgbroker.domain.workflows.dependency_states import Callback
-from django_pgbroker.operations.cancel import cancel_job
+from django_pgbroker.operations.actions.jobs_by_id import cancel_job
 from django_pgbroker.operations.databases import is_same_database
-from django_pgbroker.operations.enqueue import enqueue_jobs
+from django_pgbroker.operations.enqueue.api import enqueue_jobs
+from django_pgbroker.operations.enqueue.pipeline import store_jobs
+from django_pgbroker.operations.enqueue.prepare import prepare_job, resolve_options
 from django_pgbroker.operations.handles import JobHandle
-from django_pgbroker.operations.pipeline.prepare import decide, prepare_job
-from django_pgbroker.operations.pipeline.run import store_jobs
 from django_pgbroker.operations.signatures import Signature, refuse_keys
-from django_pgbroker.operations.workflows.group_verbs import cancel_group
+from django_pgbroker.operations.workflows.group_actions import cancel_group
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.operations.workflows.run_groups import fill_group, read_callbacks, read_group, store_callback
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.new_names import missing_names
+from django_pgbroker.runtime.names import missing_names
 from django_pgbroker.runtime.payloads import dump_arguments
 from django_pgbroker.runtime.tracing import find_tracer
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.names import add_names
 from django_pgbroker.store.schedules.occurrences import (
-    NotedOccurrence,
-    keep_live_runs,
-    note_occurrences,
-    tie_occurrences,
+    OccurrenceRow,
+    link_occurrences,
+    record_occurrences,
+    track_live_runs,
 )
 
-_LATER = frozenset({Overlap.QUEUE_BEHIND, Overlap.CANCEL_PREVIOUS})
+_WAITING_POLICIES = frozenset({Overlap.QUEUE_BEHIND, Overlap.CANCEL_PREVIOUS})
 
 #: An operator requested these occurrences, so they start immediately.
-_BY_HAND = frozenset({Cause.MANUAL, Cause.BACKFILL})
+_MANUAL_CAUSES = frozenset({Cause.MANUAL, Cause.BACKFILL})
 
 
 class NewOccurrence(NamedTuple):
     """An occurrence of a plain schedule and its job, ready to be stored."""
 
-    record: NotedOccurrence
+    record: OccurrenceRow
     job: NewJob
 
 
-class MadeJob(NamedTuple):
+class CreatedJob(NamedTuple):
     """The stored job of an occurrence, or the job that holds its unique key."""
 
     id: int
@@ -79,7 +78,7 @@ class MadeJob(NamedTuple):
 
 def is_plain(spec: ScheduleSpec) -> bool:
     """Return whether each occurrence is one job without dependencies."""
-    return isinstance(spec.target, JobPlan) and spec.overlap not in _LATER
+    return isinstance(spec.target, JobPlan) and spec.overlap not in _WAITING_POLICIES
 
 
 def count_jobs(spec: ScheduleSpec) -> int:
@@ -92,11 +91,11 @@ def check_target(spec: ScheduleSpec, tenant: str, name: str) -> frozenset[str]:
     settings = get_settings()
     queues = set()
     for plan in _plans_of(spec):
-        signature = _sign(plan, tenant, name)
+        signature = _build_signature(plan, tenant, name)
         if isinstance(spec.target, GroupTemplate):
             refuse_keys(signature, "in a scheduled run group")
         dump_arguments(signature.job_type, signature.arguments, settings, None)
-        queues.add(decide(signature.job_type, signature.options, settings).queue)
+        queues.add(resolve_options(signature.job_type, signature.options, settings).queue)
     return frozenset(queues)
 
 
@@ -113,7 +112,7 @@ def find_queues(spec: ScheduleSpec, tenant: str) -> frozenset[str]:
     queues = set()
     for plan in _plans_of(spec):
         with suppress(PgbrokerError):
-            queues.add(decide(registry.get(plan.job), plan.options(tenant=tenant), settings).queue)
+            queues.add(resolve_options(registry.get(plan.job), plan.options(tenant=tenant), settings).queue)
     return frozenset(queues)
 
 
@@ -133,12 +132,16 @@ def _plans_of(spec: ScheduleSpec) -> list[JobPlan]:
     return [*(member.job for member in spec.target.jobs), *spec.target.callbacks.values()]
 
 
-def describe_new(alias: str, schedule: DueSchedule, spec: ScheduleSpec, planned: Planned) -> NewOccurrence:
+def prepare_occurrence(
+    alias: str, schedule: DueSchedule, spec: ScheduleSpec, planned: PlannedOccurrence
+) -> NewOccurrence:
     """Prepare a plain occurrence. Errors are those of ``enqueue()``."""
-    return NewOccurrence(describe_noted(schedule.id, planned), _prepare_single(alias, schedule, spec, planned, ()))
+    return NewOccurrence(build_record(schedule.id, planned), _prepare_single(alias, schedule, spec, planned, ()))
 
 
-def make_named(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> tuple[list[MadeJob], list[NewOccurrence]]:
+def create_plain_if_named(
+    gateway: CallerGateway, new: Sequence[NewOccurrence]
+) -> tuple[list[CreatedJob], list[NewOccurrence]]:
     """Store the occurrences whose queue, job type and tenant exist. Return their jobs and the other occurrences."""
     missing = missing_names(gateway, [each.job.spec for each in new])
     ready: list[NewOccurrence] = []
@@ -149,21 +152,21 @@ def make_named(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> tuple[li
             spec.queue in missing.queues or spec.job_type in missing.job_types or spec.tenant in missing.tenants
         )
         (deferred if lacks_name else ready).append(each)
-    return _make(gateway, ready), deferred
+    return _store_plain(gateway, ready), deferred
 
 
-def make_plain(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> list[MadeJob]:
+def create_plain(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> list[CreatedJob]:
     """Store occurrences and return their jobs. Missing names are created in the same transaction."""
     if names := missing_names(gateway, [each.job.spec for each in new]):
         add_names(gateway, names)
-    return _make(gateway, new)
+    return _store_plain(gateway, new)
 
 
-def _make(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> list[MadeJob]:
+def _store_plain(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> list[CreatedJob]:
     """Store occurrences in the open transaction. An occurrence that already exists gets no job."""
     if not new:
         return []
-    recorded = note_occurrences(gateway, [each.record for each in new])
+    recorded = record_occurrences(gateway, [each.record for each in new])
     fresh = {(schedule_id, time.astimezone(UTC)) for schedule_id, time in recorded}
     new = [each for each in new if (each.record.schedule_id, each.record.scheduled_for.astimezone(UTC)) in fresh]
     if not new:
@@ -171,47 +174,47 @@ def _make(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> list[MadeJob]
     tracer = find_tracer()
     ids, duplicates, _ = store_jobs(gateway, [tracer.create(each.job) if tracer else each.job for each in new])
     created = [
-        MadeJob(ids[position], row.schedule_id, row.scheduled_for, job, position in duplicates)
+        CreatedJob(ids[position], row.schedule_id, row.scheduled_for, job, position in duplicates)
         for position, (row, job) in enumerate(new)
     ]
-    tie_occurrences(
+    link_occurrences(
         gateway,
         [(each.schedule_id, each.scheduled_for, None if each.is_duplicate else each.id, None) for each in created],
     )
     return created
 
 
-def make_tied(
-    gateway: CallerGateway, schedule: DueSchedule, spec: ScheduleSpec, planned: Planned
+def create_linked(
+    gateway: CallerGateway, schedule: DueSchedule, spec: ScheduleSpec, planned: PlannedOccurrence
 ) -> JobHandle | RunGroupHandle | None:
     """Store an occurrence that is a run group or waits for the previous one. Return ``None`` if it already exists."""
-    if not note(gateway, schedule.id, planned):
+    if not record_occurrence(gateway, schedule.id, planned):
         return None
-    after = _wait_for_earlier(gateway, schedule, spec.overlap) if spec.overlap in _LATER else ()
+    after = _wait_for_earlier(gateway, schedule, spec.overlap) if spec.overlap in _WAITING_POLICIES else ()
     if isinstance(spec.target, JobPlan):
         [job] = enqueue_jobs([_prepare_single(gateway.alias, schedule, spec, planned, after)])
-        tie_occurrences(gateway, [(schedule.id, planned.scheduled_for, None if job.is_duplicate else job.id, None)])
+        link_occurrences(gateway, [(schedule.id, planned.scheduled_for, None if job.is_duplicate else job.id, None)])
         return job
     group = _store_group(gateway, schedule, spec, planned, after)
-    tie_occurrences(gateway, [(schedule.id, planned.scheduled_for, None, group.id)])
+    link_occurrences(gateway, [(schedule.id, planned.scheduled_for, None, group.id)])
     return group
 
 
-def note(gateway: CallerGateway, schedule_id: int, planned: Planned) -> bool:
+def record_occurrence(gateway: CallerGateway, schedule_id: int, planned: PlannedOccurrence) -> bool:
     """Add an occurrence to the history without a job. Return ``False`` if it already exists."""
-    return bool(note_occurrences(gateway, [describe_noted(schedule_id, planned)]))
+    return bool(record_occurrences(gateway, [build_record(schedule_id, planned)]))
 
 
-def describe_noted(schedule_id: int, planned: Planned) -> NotedOccurrence:
+def build_record(schedule_id: int, planned: PlannedOccurrence) -> OccurrenceRow:
     """Return the history row for an occurrence."""
-    return NotedOccurrence(schedule_id, planned.scheduled_for, planned.state, planned.cause, _describe(planned))
+    return OccurrenceRow(schedule_id, planned.scheduled_for, planned.state, planned.cause, _describe(planned))
 
 
-def _describe(planned: Planned) -> str | None:
+def _describe(planned: PlannedOccurrence) -> str | None:
     return None if planned.missed is None else json.dumps({"missed": write_missed(planned.missed)})
 
 
-def _own_headers(schedule: DueSchedule, planned: Planned) -> dict[str, Any]:
+def _occurrence_headers(schedule: DueSchedule, planned: PlannedOccurrence) -> dict[str, Any]:
     return {SCHEDULE_HEADER: write_occurrence(schedule.name, planned.scheduled_for, planned.cause, planned.missed)}
 
 
@@ -227,7 +230,7 @@ def _wait_for_earlier(gateway: CallerGateway, schedule: DueSchedule, overlap: Ov
 
 def _find_earlier(gateway: CallerGateway, schedule: DueSchedule) -> list[JobHandle | RunGroupHandle]:
     found: list[JobHandle | RunGroupHandle] = []
-    for job_id, group_id in keep_live_runs(gateway, schedule.id):
+    for job_id, group_id in track_live_runs(gateway, schedule.id):
         if job_id is not None:
             found.append(JobHandle(job_id, gateway.alias))
         elif group_id is not None:
@@ -250,16 +253,16 @@ def _cancel(earlier: JobHandle | RunGroupHandle, schedule: DueSchedule) -> None:
             cancel_group(f"#{earlier.id}", **action_kwargs)
 
 
-def _start_of(schedule: DueSchedule, spec: ScheduleSpec, planned: Planned) -> datetime:
+def _start_of(schedule: DueSchedule, spec: ScheduleSpec, planned: PlannedOccurrence) -> datetime:
     """Return the start time of an occurrence's jobs. Manual runs and backfills have no jitter."""
-    if planned.cause in _BY_HAND:
+    if planned.cause in _MANUAL_CAUSES:
         return schedule.now
     key = f"{schedule.tenant}:{schedule.name}"
     return planned.scheduled_for + spec.recurrence.delay_of(planned.scheduled_for, key)
 
 
 def _prepare_single(
-    alias: str, schedule: DueSchedule, spec: ScheduleSpec, planned: Planned, after: tuple[Dependency, ...]
+    alias: str, schedule: DueSchedule, spec: ScheduleSpec, planned: PlannedOccurrence, after: tuple[Dependency, ...]
 ) -> NewJob:
     assert isinstance(spec.target, JobPlan)
     overrides = {
@@ -270,13 +273,15 @@ def _prepare_single(
     job = _prepare(alias, spec.target, schedule, planned, overrides)
     # A schedule never changes an existing job. The scheduler skips a duplicate, and an operator gets an error.
     return job._replace(
-        keys=tuple(key.on_conflict("raise" if planned.cause in _BY_HAND else "skip") for key in job.keys)
+        keys=tuple(key.on_conflict("raise" if planned.cause in _MANUAL_CAUSES else "skip") for key in job.keys)
     )
 
 
-def _prepare(alias: str, plan: JobPlan, schedule: DueSchedule, planned: Planned, overrides: dict[str, Any]) -> NewJob:
-    job = _sign(plan, schedule.tenant, schedule.name, **overrides)
-    headers = _own_headers(schedule, planned)
+def _prepare(
+    alias: str, plan: JobPlan, schedule: DueSchedule, planned: PlannedOccurrence, overrides: dict[str, Any]
+) -> NewJob:
+    job = _build_signature(plan, schedule.tenant, schedule.name, **overrides)
+    headers = _occurrence_headers(schedule, planned)
     new = prepare_job(job.job_type, job.arguments, job.options, alias, _link(job.options), own_headers=headers)
     require_local_queues([new.spec.queue], alias)
     return new
@@ -292,7 +297,11 @@ def _link(options: JobOptions) -> Links:
 
 
 def _store_group(
-    gateway: CallerGateway, schedule: DueSchedule, spec: ScheduleSpec, planned: Planned, after: tuple[Dependency, ...]
+    gateway: CallerGateway,
+    schedule: DueSchedule,
+    spec: ScheduleSpec,
+    planned: PlannedOccurrence,
+    after: tuple[Dependency, ...],
 ) -> RunGroupHandle:
     """Store an occurrence's run group. Members without dependencies in the template depend on ``after``."""
     template = spec.target
@@ -304,12 +313,12 @@ def _store_group(
         created_by=f"schedule {schedule.name}"[:MAX_TEXT_LENGTH],
     )
     callbacks = read_callbacks(
-        **{name: _sign(plan, schedule.tenant, schedule.name) for name, plan in template.callbacks.items()}
+        **{name: _build_signature(plan, schedule.tenant, schedule.name) for name, plan in template.callbacks.items()}
     )
     run_at = _start_of(schedule, spec, planned)
     with fill_group(group_spec, {}, gateway.alias, None) as group:
         for outcome, signature in callbacks.items():
-            store_callback(group, outcome, signature, _own_headers(schedule, planned))
+            store_callback(group, outcome, signature, _occurrence_headers(schedule, planned))
         jobs = []
         for member in template.jobs:
             member_dependencies = tuple(
@@ -326,7 +335,7 @@ def _store_group(
     return group
 
 
-def _sign(plan: JobPlan, tenant: str, schedule: str, /, **overrides: Any) -> Signature:
+def _build_signature(plan: JobPlan, tenant: str, schedule: str, /, **overrides: Any) -> Signature:
     job_type = registry.get(plan.job)
     options = plan.options(tenant=tenant, created_by=f"schedule {schedule}"[:MAX_TEXT_LENGTH], **overrides)
     return Signature(job_type, job_type.bind_stored(plan.arguments, warn=False, strict=False), options)

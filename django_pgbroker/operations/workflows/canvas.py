@@ -12,12 +12,12 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.options import describe_unknown
-from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Dependency, read_policy
+from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Dependency, read_failure_policy
 from django_pgbroker.operations.databases import alias_for_tenant, open_caller_gateway
-from django_pgbroker.operations.enqueue import enqueue_jobs
+from django_pgbroker.operations.enqueue.api import enqueue_jobs
+from django_pgbroker.operations.enqueue.prepare import prepare_job, resolve_options
+from django_pgbroker.operations.enqueue.routing import choose_workflow_connection
 from django_pgbroker.operations.handles import JobHandle
-from django_pgbroker.operations.pipeline.prepare import decide, prepare_job
-from django_pgbroker.operations.pipeline.route import choose_workflow_connection
 from django_pgbroker.operations.signatures import Chainable, Signature, refuse_keys, show_step
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.operations.workflows.run_groups import fill_group, read_callbacks, read_group
@@ -154,7 +154,7 @@ def chain(*steps: Step | Iterable[Step], on_failure: str = "cancel", **unknown: 
     checked = _read_steps("chain", steps)
     if not checked:
         raise InvalidOption("chain() requires at least one step, such as handler.s(...).")
-    return Chain(checked, read_policy(on_failure).label)
+    return Chain(checked, read_failure_policy(on_failure).label)
 
 
 def group(
@@ -188,7 +188,7 @@ def group(
         raise InvalidOption(describe_unknown(option, ("name", "on_failure", *_CALLBACKS, *_GROUP_OPTIONS)))
     read_callbacks(**_choose(options, _CALLBACKS))
     read_group("group:" if name is None else name, **_choose(options, _GROUP_OPTIONS))
-    policy = None if on_failure is None else read_policy(on_failure).label
+    policy = None if on_failure is None else read_failure_policy(on_failure).label
     return Group(_read_steps("group", steps), name, policy, tuple(options.items()))
 
 
@@ -224,7 +224,7 @@ def chord(
     if not isinstance(body, Signature):
         raise InvalidOption(f"The body of chord() must be a signature, such as handler.s(...), got {show_step(body)}.")
     refuse_keys(body, "the body of chord()")
-    if not isinstance(header, Group) and not _is_several(header):
+    if not isinstance(header, Group) and not _is_step_list(header):
         raise InvalidOption(f"The header of chord() must be a group() or a list of steps, got {show_step(header)}.")
     steps = header if isinstance(header, Group) else group(header)
     if name is not None:
@@ -236,7 +236,7 @@ def chord(
         steps = group(steps.steps, on_failure=steps.on_failure, **own, **options)
     if (tenant := _tenant_of(steps)) and body.options.tenant is None:
         body = body.using_options(tenant=tenant)
-    return Chord(steps, body, read_policy(on_failure).label)
+    return Chord(steps, body, read_failure_policy(on_failure).label)
 
 
 def join_steps(first: Step, then: Step) -> Chain:
@@ -249,13 +249,13 @@ def _choose(options: Mapping[str, Any], names: Iterable[str]) -> dict[str, Any]:
     return {name: options[name] for name in names if name in options}
 
 
-def _is_several(value: object) -> bool:
+def _is_step_list(value: object) -> bool:
     return isinstance(value, Iterable) and not isinstance(value, Chainable | str | bytes | Mapping)
 
 
 def _read_steps(shape: str, values: Sequence[Any]) -> tuple[Step, ...]:
     steps = []
-    for step in values[0] if len(values) == 1 and _is_several(values[0]) else values:
+    for step in values[0] if len(values) == 1 and _is_step_list(values[0]) else values:
         if not isinstance(step, Signature | Chain | Group | Chord):
             raise InvalidOption(
                 f"Each step of {shape}() must be a signature, such as handler.s(...), or a chain, group or chord, got "
@@ -270,7 +270,7 @@ def _list_queues(step: Step, tenant: str | None) -> Iterator[str]:
     """Yield the queue of each job. ``tenant`` is that of the enclosing group."""
     if isinstance(step, Signature):
         tenant = step.options.tenant or getattr(step.options.group, "tenant", None) or tenant
-        yield decide(step.job_type, replace(step.options, tenant=tenant), get_settings()).queue
+        yield resolve_options(step.job_type, replace(step.options, tenant=tenant), get_settings()).queue
         return
     parts = (step.header, step.body) if isinstance(step, Chord) else step.steps
     if isinstance(step, Group):
@@ -296,11 +296,11 @@ def _choose_database(step: Step) -> str:
 def _store_all(step: Step, using: str | None) -> Tail:
     alias = using or _choose_database(step)
     with open_caller_gateway(alias).all_or_nothing():
-        return _Storing(alias).store(step)
+        return _WorkflowWriter(alias).store(step)
 
 
 @dataclass(frozen=True)
-class _Storing:
+class _WorkflowWriter:
     """Stores one workflow in the open transaction.
 
     ``tenant`` is the default for steps that are part of a group without being members of it.
@@ -345,7 +345,7 @@ class _Storing:
                 jobs = [self._prepare(part[0], after, within)]
                 for step in part[1:]:
                     job = self._prepare(step, (), within)
-                    jobs.append(job._replace(links=job.links or NO_LINKS, follows=read_policy(on_failure)))
+                    jobs.append(job._replace(links=job.links or NO_LINKS, follows=read_failure_policy(on_failure)))
                 tail = enqueue_jobs(jobs)[-1]
             else:
                 tail = self.store(part, after, within)
@@ -384,7 +384,7 @@ class _Storing:
         if within is None and step.options.group is None and step.options.tenant is None:
             changes["tenant"] = self.tenant
         if after:
-            changes["depends_on"] = (*_read_own(step.options.depends_on), *after)
+            changes["depends_on"] = (*_read_depends_on(step.options.depends_on), *after)
         return prepare_job(step.job_type, step.arguments, replace(step.options, **changes), self.alias)
 
 
@@ -397,7 +397,7 @@ def _join_signatures(steps: Iterable[Step]) -> Iterator[list[Signature] | Step]:
             yield from run
 
 
-def _read_own(depends_on: Any) -> tuple[Any, ...]:
+def _read_depends_on(depends_on: Any) -> tuple[Any, ...]:
     """Return a signature's own ``depends_on`` as a tuple."""
     if depends_on is None:
         return ()

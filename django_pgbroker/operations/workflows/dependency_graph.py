@@ -1,38 +1,43 @@
-"""Read the dependency graph around a run group or a job."""
+"""Read the direct dependencies and dependents of a job, or the whole graph around a job or a run group."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import JobNotFound
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.workflows.edges import (
-    Edge,
+from django_pgbroker.domain.workflows.graph import (
+    EdgeDetail,
+    EdgeStatus,
+    Graph,
     GroupLabel,
     JobLabel,
-    Standing,
+    Link,
+    Node,
+    NodeKind,
     describe_wanted,
     group_key,
     job_key,
 )
-from django_pgbroker.domain.workflows.graph import Graph, Link, Node, NodeKind
 from django_pgbroker.domain.workflows.group_counts import GroupCounts
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.workflows.group_lookup import resolve_group
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.workflows import group_reads
+from django_pgbroker.store.workflows import queries
+from django_pgbroker.store.workflows.redrive import find_retries
 
 #: The default maximum number of nodes.
 MAX_NODES = 200
 
 #: The maximum numbers of nested groups, of dead members per group, and of finished members to search for those.
 MAX_NESTED = 50
-DEAD_OF_GROUP = 5
-LOOKED_AT = 500
+MAX_DEAD_PER_GROUP = 5
+SCANNED_MEMBERS = 500
 
 
 def read_group_graph(
-    reference: int | str, *, most: int = MAX_NODES, tenant: str | None = None, using: str | None = None
+    reference: int | str, *, max_nodes: int = MAX_NODES, tenant: str | None = None, using: str | None = None
 ) -> Graph:
     """Return a run group's members with their dependencies and dependents, including those in other groups.
 
@@ -40,13 +45,13 @@ def read_group_graph(
     """
     gateway = open_caller_gateway(using or current_database())
     group = resolve_group(gateway, reference, tenant)
-    nested = group_reads.find_nested_groups(gateway, group.id, min(MAX_NESTED, most // 2) + 1)
-    counts = group_reads.count_group_members(gateway, {group.id, *nested}, most)
-    dead = _find_dead(gateway, [each for each in nested if each != group.id and counts[each].failed], most // 4)
+    nested = queries.find_nested_groups(gateway, group.id, min(MAX_NESTED, max_nodes // 2) + 1)
+    counts = queries.count_group_members(gateway, {group.id, *nested}, max_nodes)
+    dead = _find_dead(gateway, [each for each in nested if each != group.id and counts[each].failed], max_nodes // 4)
     # The group is a node too, if it has dependents or nested groups.
-    room = most - len({group.id, *nested}) - len(dead)
-    members = group_reads.find_first_members(gateway, group.id, room)
-    walk = _Walk(gateway, most, counts)
+    room = max_nodes - len({group.id, *nested}) - len(dead)
+    members = queries.find_first_members(gateway, group.id, room)
+    walk = _Traversal(gateway, max_nodes, counts)
     walk.visit(jobs=[*members, *dead], groups=[group.id, *nested])
     graph = walk.finish(optional={group_key(group.id)}, dead=dead)
     hidden = counts[group.id].members - len(members) if len(members) == room else 0
@@ -57,12 +62,12 @@ def read_job_graph(job_id: int, *, max_nodes: int = MAX_NODES, using: str | None
     """Return a job's transitive dependencies and dependents, or raise ``JobNotFound``."""
     database = using or current_database()
     gateway = open_caller_gateway(database)
-    if job_id not in group_reads.describe_jobs(gateway, [job_id]):
+    if job_id not in queries.describe_jobs(gateway, [job_id]):
         raise JobNotFound(
             f"Job {job_id} does not exist in database {database!r}. It was never committed or has been deleted by "
             "retention."
         )
-    walk = _Walk(gateway, max_nodes)
+    walk = _Traversal(gateway, max_nodes)
     walk.visit(jobs=[job_id], groups=[])
     return walk.finish()
 
@@ -71,10 +76,10 @@ def _find_dead(gateway: CallerGateway, group_ids: Iterable[int], limit: int) -> 
     """Return the dead letters among the first finished members of the groups, as a map from job ID to group ID."""
     found: dict[int, int] = {}
     for group_id in group_ids:
-        ids = group_reads.find_failed_members(gateway, group_id, after=0, rows=LOOKED_AT).ids[:LOOKED_AT]
-        labels = group_reads.describe_jobs(gateway, ids)
+        ids = queries.find_failed_members(gateway, group_id, after=0, rows=SCANNED_MEMBERS).ids[:SCANNED_MEMBERS]
+        labels = queries.describe_jobs(gateway, ids)
         dead = [job_id for job_id, label in labels.items() if label.state is JobState.DEAD]
-        found |= dict.fromkeys(dead[: min(DEAD_OF_GROUP, limit - len(found))], group_id)
+        found |= dict.fromkeys(dead[: min(MAX_DEAD_PER_GROUP, limit - len(found))], group_id)
     return found
 
 
@@ -82,22 +87,20 @@ _NO_COUNTS: Mapping[int, GroupCounts] = {}
 _NO_MEMBERS: Mapping[int, int] = {}
 
 
-class _Walk:
+class _Traversal:
     """A breadth-first traversal of the dependency edges, up to ``max_nodes`` nodes."""
 
     def __init__(self, gateway: CallerGateway, max_nodes: int, counts: Mapping[int, GroupCounts] = _NO_COUNTS) -> None:
         self._gateway, self._max_nodes, self._counts = gateway, max_nodes, counts
         self._keys: set[str] = set()
-        self._edges: dict[int, Edge] = {}
+        self._edges: dict[int, EdgeDetail] = {}
         self._omitted: set[str] = set()
 
     def visit(self, *, jobs: Iterable[int], groups: Iterable[int]) -> None:
         """Add the jobs and groups, and all nodes that are connected to them."""
         frontier = [key for key in [*map(group_key, groups), *map(job_key, jobs)] if self._admit(key)]
         while frontier:
-            edges = group_reads.read_edges(
-                self._gateway, _ids(frontier, "job"), _ids(frontier, "group"), self._max_nodes
-            )
+            edges = queries.read_edges(self._gateway, _ids(frontier, "job"), _ids(frontier, "group"), self._max_nodes)
             frontier = []
             for edge in edges:
                 self._edges[edge.id] = edge
@@ -105,10 +108,10 @@ class _Walk:
 
     def finish(self, optional: Iterable[str] = (), dead: Mapping[int, int] = _NO_MEMBERS) -> Graph:
         """Return the graph. ``optional`` nodes are left out if they have no children. Dead members link to groups."""
-        jobs = group_reads.describe_jobs(self._gateway, _ids(self._keys, "job"))
-        edges = [edge.beside(jobs) for edge in sorted(self._edges.values(), key=lambda edge: edge.job_id)]
+        jobs = queries.describe_jobs(self._gateway, _ids(self._keys, "job"))
+        edges = [edge.with_job_state(jobs) for edge in sorted(self._edges.values(), key=lambda edge: edge.job_id)]
         links = [Link.of(edge) for edge in edges if edge.parent in self._keys and job_key(edge.job_id) in self._keys]
-        groups = group_reads.name_groups(self._gateway, _ids(self._keys, "group"))
+        groups = queries.describe_groups(self._gateway, _ids(self._keys, "group"))
         members = [(group.parent_id, group_key(group.id)) for group in groups.values() if group.parent_id is not None]
         members += [(group_id, job_key(job_id)) for job_id, group_id in dead.items()]
         links += [
@@ -118,7 +121,7 @@ class _Walk:
         ]
         parents = {link.parent for link in links}
         keys = [key for key in self._keys if key in parents or key not in set(optional)]
-        dependents: dict[str, list[Edge]] = defaultdict(list)
+        dependents: dict[str, list[EdgeDetail]] = defaultdict(list)
         for edge in edges:
             dependents[edge.parent].append(edge)
         nodes = tuple(make_node(key, dependents[key], jobs, groups, self._counts) for key in sorted(keys, key=_order))
@@ -147,7 +150,7 @@ def _order(key: str) -> tuple[int, int, str]:
 
 def make_node(
     key: str,
-    dependents: Sequence[Edge],
+    dependents: Sequence[EdgeDetail],
     jobs: Mapping[int, JobLabel],
     groups: Mapping[int, GroupLabel],
     counts: Mapping[int, GroupCounts],
@@ -176,9 +179,52 @@ def _count(counts: Mapping[int, GroupCounts], group_id: int) -> str:
     return counts[group_id].sentence if group_id in counts and counts[group_id].members else ""
 
 
-def _describe_signal(dependents: Sequence[Edge]) -> str:
+def _describe_signal(dependents: Sequence[EdgeDetail]) -> str:
     """Return a signal's state. An unsent signal is only ``awaited`` if an edge is still waiting or held."""
     if any(edge.sent_at is not None for edge in dependents):
         return "sent"
-    is_awaited = any(edge.standing in {Standing.WAITING, Standing.HELD} for edge in dependents)
+    is_awaited = any(edge.status in {EdgeStatus.WAITING, EdgeStatus.HELD} for edge in dependents)
     return "awaited" if is_awaited else "not sent"
+
+
+#: The maximum number of a job's edges that are read in each direction.
+SHOWN_EDGES = 50
+
+
+@dataclass(frozen=True, slots=True)
+class JobDependencies:
+    """The edges of one job, up to ``SHOWN_EDGES`` in each direction.
+
+    Attributes:
+        waits_for: The edges to its dependencies.
+        waited_for_by: The edges from its dependents.
+        labels: The jobs at the other ends, by ID, unless retention has deleted them.
+        groups: The run groups at the other ends, by ID.
+        retries: For each failed dependency, the job to retry in order to restore it, if there is one.
+    """
+
+    waits_for: tuple[EdgeDetail, ...]
+    waited_for_by: tuple[EdgeDetail, ...]
+    labels: Mapping[int, JobLabel]
+    groups: Mapping[int, GroupLabel]
+    retries: Mapping[int, int]
+
+
+def read_dependencies(job_id: int, using: str | None = None) -> JobDependencies:
+    """Return a job's direct dependencies and dependents."""
+    gateway = open_caller_gateway(using or current_database())
+    edges = queries.read_edges(gateway, [job_id], (), SHOWN_EDGES)
+    upward = tuple(edge for edge in edges if edge.job_id == job_id)
+    downward = tuple(edge for edge in edges if edge.job_id != job_id)
+    parents = {edge.depends_on_job_id for edge in upward if edge.depends_on_job_id is not None}
+    ids = parents | {edge.job_id for edge in edges}
+    group_ids = {edge.depends_on_group_id for edge in upward if edge.depends_on_group_id is not None}
+    labels = queries.describe_jobs(gateway, ids) if ids else {}
+    failed = [each for each in parents & labels.keys() if labels[each].state > JobState.COMPLETED]
+    return JobDependencies(
+        tuple(edge.with_job_state(labels) for edge in upward),
+        tuple(edge.with_job_state(labels) for edge in downward),
+        labels,
+        queries.describe_groups(gateway, group_ids) if group_ids else {},
+        find_retries(gateway, failed) if failed else {},
+    )

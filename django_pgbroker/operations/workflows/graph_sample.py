@@ -5,13 +5,12 @@ from collections.abc import Collection
 from dataclasses import replace
 
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.workflows.edges import Edge, JobLabel, group_key, job_key
-from django_pgbroker.domain.workflows.graph import Graph, Link
-from django_pgbroker.models.job import PREFETCHED, Job
+from django_pgbroker.domain.workflows.graph import EdgeDetail, Graph, JobLabel, Link, group_key, job_key
+from django_pgbroker.models.jobs import PREFETCHED, Job
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.workflows.dependency_graph import make_node
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.workflows import group_reads
+from django_pgbroker.store.workflows import queries
 
 #: Up to this many members are read completely. Beyond it, the first, last and dead members of large groups are read.
 MAX_MEMBERS = 12_000
@@ -47,15 +46,15 @@ class _Sample:
         self.group_ids: set[int] = set()
         self.job_ids: set[int] = set()
         self.jobs: dict[int, JobLabel] = {}
-        self.edges: dict[int, Edge] = {}
+        self.edges: dict[int, EdgeDetail] = {}
         self.is_partial = False
 
     def read_members(self, group_id: int) -> None:
-        self.group_ids = set(group_reads.find_nested_groups(self.gateway, group_id, MAX_GROUPS))
-        counts = group_reads.count_group_members(self.gateway, self.group_ids, MAX_MEMBERS // len(self.group_ids))
+        self.group_ids = set(queries.find_nested_groups(self.gateway, group_id, MAX_GROUPS))
+        counts = queries.count_group_members(self.gateway, self.group_ids, MAX_MEMBERS // len(self.group_ids))
         per_end = _fair_share([each.members for each in counts.values()]) // 2 + 1
         smallest_first = sorted(counts, key=lambda pk: (counts[pk].members, pk))
-        self.jobs = group_reads.sample_members(self.gateway, smallest_first, per_end, total := 3 * MAX_MEMBERS)
+        self.jobs = queries.sample_members(self.gateway, smallest_first, per_end, total := 3 * MAX_MEMBERS)
         self.job_ids = set(self.jobs)
         per_table = Counter((job.run_group_id, job.state.is_finished) for job in self.jobs.values())
         self.is_partial = (
@@ -68,7 +67,7 @@ class _Sample:
         """Follow dependencies upwards and dependents downwards, which leaves out the other dependents of a parent."""
         upstream, downstream, groups, limit = set(self.jobs), set(self.jobs), self.group_ids, MAX_EDGES
         for _ in range(MAX_STEPS):
-            edges = group_reads.read_edges(self.gateway, sorted(upstream | downstream), groups, limit, MAX_EDGES)
+            edges = queries.read_edges(self.gateway, sorted(upstream | downstream), groups, limit, MAX_EDGES)
             self.is_partial |= len(edges) >= MAX_EDGES
             above = [edge for edge in edges if edge.job_id in upstream]
             below = [
@@ -81,7 +80,7 @@ class _Sample:
                 break
             groups, limit = set(), MAX_NEIGHBOURS + 1
         if neighbours := self.job_ids - self.jobs.keys():
-            labels = group_reads.describe_jobs(self.gateway, neighbours)
+            labels = queries.describe_jobs(self.gateway, neighbours)
             # A member that was not sampled lacks some of its edges, so it would be drawn in the wrong place.
             self.job_ids -= {job.id for job in labels.values() if job.run_group_id in self.group_ids}
             self.jobs |= {pk: job for pk, job in labels.items() if pk in self.job_ids}
@@ -98,9 +97,9 @@ class _Sample:
         leaving = defaultdict(list)
         for edge in self.edges.values():
             if {edge.job_id, edge.depends_on_job_id or edge.job_id} <= self.job_ids:
-                leaving[edge.parent].append(edge.beside(self.jobs))
+                leaving[edge.parent].append(edge.with_job_state(self.jobs))
         awaited = {edge.depends_on_group_id for edge in self.edges.values() if edge.depends_on_group_id}
-        groups = group_reads.name_groups(self.gateway, self.group_ids | awaited)
+        groups = queries.describe_groups(self.gateway, self.group_ids | awaited)
         keys = [*map(job_key, sorted(self.job_ids)), *map(group_key, sorted(self.group_ids)), *leaving]
         nodes = {key: make_node(key, leaving.get(key, ()), self.jobs, groups, {}) for key in dict.fromkeys(keys)}
         for pk in self.group_ids & groups.keys():

@@ -3,10 +3,10 @@
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import GroupNotFound, InvalidOption, show_value
 from django_pgbroker.domain.names import check_tenant_name
-from django_pgbroker.domain.options import read_number, read_text
+from django_pgbroker.domain.validation import parse_id, read_text
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.workflows.group_reads import FoundGroup, find_run_groups
+from django_pgbroker.store.workflows.queries import FoundGroup, find_run_groups
 
 
 def resolve_group(gateway: CallerGateway, reference: int | str, tenant: str | None = None) -> FoundGroup:
@@ -24,7 +24,7 @@ def resolve_group(gateway: CallerGateway, reference: int | str, tenant: str | No
         raise InvalidOption(f"Expected a run group ID or name, got {show_value(reference)}.")
     if tenant and not issubclass(type(tenant), str):  # Any string is looked up, and may raise GroupNotFound.
         tenant = check_tenant_name(tenant)
-    number = read_number(reference)
+    number = parse_id(reference)
     found: list[FoundGroup] = []
     if isinstance(reference, str) and not (reference.startswith("#") and number):
         found = find_run_groups(gateway, name=read_text("The run group name", reference), tenant=tenant)
@@ -45,7 +45,7 @@ def resolve_group(gateway: CallerGateway, reference: int | str, tenant: str | No
     return found[0]
 
 
-def find_called(term: str, using: str | None = None) -> list[int]:
+def find_groups_by_number(term: str, using: str | None = None) -> list[int]:
     """Return the IDs of the groups that have ``term`` as their ID or name. ``term`` is digits, or ``#`` and digits."""
     gateway = open_caller_gateway(using or current_database())
     return [found.id for found in find_run_groups(gateway, group_id=int(term.removeprefix("#")), name=term)]

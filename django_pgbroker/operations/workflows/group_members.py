@@ -1,25 +1,37 @@
-"""Cancel or redrive the members of a run group and its nested groups, in batches."""
+"""Cancel or redrive the members of a run group and its nested groups in batches, directly or in a built-in job."""
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 from itertools import batched
+from typing import Any
 
-from django_pgbroker.domain.actions import CANCEL_GROUP, CANCEL_JOB, REDRIVE_GROUP, REDRIVE_JOB
-from django_pgbroker.domain.verb_report import RefusalKind, VerbReport
-from django_pgbroker.operations.job_batch import BATCH, JobChange
+from django_pgbroker.domain.action_report import RefusalKind, VerbReport
+from django_pgbroker.domain.actions import CANCEL_GROUP, CANCEL_JOB, REDRIVE_GROUP, REDRIVE_JOB, get_action
+from django_pgbroker.domain.directives import Cancel
+from django_pgbroker.domain.names import GROUP_JOB_TYPE
+from django_pgbroker.operations.actions.background import read_stored_actor, run_in_background, write_actor
+from django_pgbroker.operations.actions.job_batch import BATCH, JobChange
+from django_pgbroker.operations.actions.permissions import is_allowed
+from django_pgbroker.operations.databases import committing, open_caller_gateway
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.workflows.group_fold import fold_groups
-from django_pgbroker.store.workflows.group_reads import count_group_members, find_failed_members, find_live_members
+from django_pgbroker.store.job_locks import find_cutoff
+from django_pgbroker.store.workflows.queries import (
+    count_group_members,
+    find_failed_members,
+    find_live_members,
+    find_nested_groups,
+)
+from django_pgbroker.store.workflows.run_groups import aggregate_groups
 
 #: The action to record for each batch of members. The group has its own audit entry.
-MEMBER_VERBS = {CANCEL_GROUP.name: CANCEL_JOB, REDRIVE_GROUP.name: REDRIVE_JOB}
+MEMBER_ACTIONS = {CANCEL_GROUP.name: CANCEL_JOB, REDRIVE_GROUP.name: REDRIVE_JOB}
 
 #: The number of finished members that one step scans for jobs to redrive.
-LOOKED_AT = 5_000
+SCANNED_MEMBERS = 5_000
 
 #: The maximum number of unaggregated deltas that are added to each group's counts.
-_MAX_UNFOLDED = 10_000
+_MAX_DELTAS = 10_000
 
 
 def change_members(
@@ -44,7 +56,7 @@ def change_members(
     for group_id in group_ids:
         for ids in _walk_live(change.gateway, group_id):
             on_step(report)
-            report += _leave_out_ended(change.change_by_id(ids))
+            report += _drop_stale_refusals(change.change_by_id(ids))
     return report
 
 
@@ -61,21 +73,21 @@ def _redrive_members(
         refused: list[int] = []
         for ids in batches:
             on_step(report)
-            batch_report = _leave_out_ended(change.change_by_id(ids))
+            batch_report = _drop_stale_refusals(change.change_by_id(ids))
             refused += [refusal.job_id for refusal in batch_report.refusals]
             report += batch_report
         if not refused or report.changed == changed_before:
             return report
         for group_batch in batched(group_ids, BATCH):
             with change.gateway.all_or_nothing():
-                fold_groups(change.gateway, group_batch)
+                aggregate_groups(change.gateway, group_batch)
         report = replace(report, refused=0, refusals=())
         batches = batched(sorted(refused), BATCH)
 
 
 def estimate_members(change: JobChange, group_ids: Sequence[int]) -> tuple[int, bool]:
     """Return the number of members to change according to the groups' counters, and whether it is exact."""
-    counts = count_group_members(change.gateway, group_ids, _MAX_UNFOLDED).values()
+    counts = count_group_members(change.gateway, group_ids, _MAX_DELTAS).values()
     found = sum(each.open if change.action is CANCEL_GROUP else each.ended - each.completed for each in counts)
     return found, all(each.is_exact for each in counts)
 
@@ -90,16 +102,75 @@ def _walk_live(gateway: CallerGateway, group_id: int) -> Iterator[list[int]]:
 def _walk_failed(gateway: CallerGateway, group_id: int, finished_before: datetime | None) -> Iterator[list[int]]:
     last_id: int | None = 0
     while last_id is not None:
-        found = find_failed_members(gateway, group_id, after=last_id, rows=LOOKED_AT, finished_before=finished_before)
+        found = find_failed_members(
+            gateway, group_id, after=last_id, rows=SCANNED_MEMBERS, finished_before=finished_before
+        )
         for ids in batched(found.ids, BATCH):
             yield list(ids)
         last_id = found.reached
 
 
-def _leave_out_ended(report: VerbReport) -> VerbReport:
+def _drop_stale_refusals(report: VerbReport) -> VerbReport:
     """Drop the refusals of members whose state changed between the query and the lock."""
     stale_kinds = {RefusalKind.FINISHED, RefusalKind.WRONG_STATE, RefusalKind.NOT_FOUND}
     refusals = tuple(refusal for refusal in report.refusals if refusal.kind not in stale_kinds)
     return VerbReport(
         report.verb, report.changed, report.requested, report.ids, refused=len(refusals), refusals=refusals
     )
+
+
+#: The maximum number of groups nested in one group, at any depth.
+MAX_NESTED = 10_000
+
+
+def change_group_in_background(
+    *,
+    verb: str,
+    run_group: int,
+    options: dict[str, Any],
+    origin: dict[str, Any],
+    actor: dict[str, Any],
+    asked_at: str,
+    using: str,
+    ctx: Any,
+) -> dict[str, int]:
+    """Handle a job from ``enqueue_group_job()``. A later attempt finds only the remaining members."""
+    with committing(using):
+        change = JobChange(
+            get_action(verb),
+            options,
+            read_stored_actor(actor),
+            open_caller_gateway(using),
+            audit_target={**origin, "bulk": ctx.id},
+            audit_action=MEMBER_ACTIONS[verb],
+        )
+        if not is_allowed(change.actor, change.action):
+            raise Cancel(f"{change.actor.name} no longer has permission for this action")
+        group_ids = find_nested_groups(change.gateway, run_group, MAX_NESTED)
+        total, _ = estimate_members(change, group_ids)
+
+        def report_progress(report: VerbReport) -> None:
+            ctx.raise_if_stopped()
+            ctx.progress(report.changed, max(total, report.changed) or None, change.action.done)
+
+        report = change_members(
+            change, group_ids, finished_before=datetime.fromisoformat(asked_at), on_step=report_progress
+        )
+    report_progress(report)
+    return {"changed": report.changed, "refused": report.refused}
+
+
+def enqueue_group_job(change: JobChange, run_group: int, origin: Mapping[str, Any]) -> VerbReport:
+    """Enqueue the built-in job that changes a run group's members, in the caller's transaction.
+
+    ``origin`` has additional keys for the target of the audit entries.
+    """
+    arguments = {
+        "verb": change.action.name,
+        "run_group": run_group,
+        "options": dict(change.options),
+        "origin": dict(origin),
+        "actor": write_actor(change.actor),
+        "asked_at": find_cutoff(change.gateway).at.isoformat(),
+    }
+    return run_in_background(GROUP_JOB_TYPE, arguments, change.action, change.actor, change.gateway)

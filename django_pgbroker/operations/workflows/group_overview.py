@@ -11,18 +11,18 @@ from django.db.models import Q, QuerySet
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, GroupState, OnFailure
-from django_pgbroker.domain.workflows.edges import Edge, JobLabel
-from django_pgbroker.domain.workflows.group_counts import GroupCounts, describe_need
+from django_pgbroker.domain.workflows.graph import EdgeDetail, JobLabel
+from django_pgbroker.domain.workflows.group_counts import GroupCounts, describe_completion
 from django_pgbroker.domain.workflows.group_filter import EVERY_GROUP, GroupFilter
 from django_pgbroker.models import ArchivedJob, Job, RunGroup
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.models.querysets import in_group
+from django_pgbroker.models.managers import in_group
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import Page, read_page
-from django_pgbroker.operations.tenants import find_tenant
+from django_pgbroker.operations.queries.lookups import find_tenant
 from django_pgbroker.operations.workflows.group_lookup import resolve_group
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.workflows import group_reads
+from django_pgbroker.store.workflows import queries
 
 #: The maximum numbers of members of each kind, nested groups and dependents that are read for one group.
 SHOWN_ROWS = 20
@@ -31,7 +31,7 @@ SHOWN_ROWS = 20
 MAX_COUNTED = 10_000
 
 #: The maximum number of unaggregated deltas that are added to each group's counts.
-MAX_UNFOLDED = 10_000
+MAX_DELTAS = 10_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,16 +56,16 @@ class GroupOverview:
         return GroupState(self.group.state)
 
     @property
-    def need(self) -> str:
+    def requirement(self) -> str:
         """A description of the completion policy."""
         policy = CompletionPolicy(self.group.completion_policy)
-        return describe_need(policy, self.group.threshold, self.counts.members)
+        return describe_completion(policy, self.group.threshold, self.counts.members)
 
     @property
     def sentence(self) -> str:
         """A summary such as ``3 of 5 completed, needs all``."""
         at_least = "" if self.counts.is_exact else "at least "
-        return f"{at_least}{self.counts.sentence}, {self.need}"
+        return f"{at_least}{self.counts.sentence}, {self.requirement}"
 
     @property
     def is_unsealed(self) -> bool:
@@ -79,7 +79,7 @@ class GroupOverview:
         return self.is_unsealed and seal_by is not None and seal_by < self.group.read_at
 
     @property
-    def marks(self) -> tuple[str, ...]:
+    def flags(self) -> tuple[str, ...]:
         """The flags to show next to the state."""
         if self.is_overdue:
             return ("overdue",)
@@ -105,8 +105,8 @@ class GroupDetail:
     open_members: tuple[Any, ...]
     dead_members: tuple[Any, ...]
     nested: tuple[GroupOverview, ...]
-    callbacks: tuple[Edge, ...]
-    waiting: tuple[Edge, ...]
+    callbacks: tuple[EdgeDetail, ...]
+    waiting: tuple[EdgeDetail, ...]
     labels: Mapping[int, JobLabel]
 
     @property
@@ -127,27 +127,29 @@ def list_groups(
     """
     database = using or current_database()
     all_groups = RunGroup.objects.using(database)
-    matching = _narrow(_describe(all_groups), group_filter, database)
+    matching = _apply_filter(_with_overview_fields(all_groups), group_filter, database)
     page = read_page(all_groups, matching, before=before, limit=limit, is_indexed=group_filter == EVERY_GROUP)
-    return Page(tuple(overview_groups(page.rows, database)), page.next_before)
+    return Page(tuple(describe_groups(page.rows, database)), page.next_before)
 
 
 def find_group(reference: int | str, *, tenant: str | None = None, using: str | None = None) -> GroupDetail:
     """Return the details of a run group. See ``resolve_group()`` for the arguments and exceptions."""
     database = using or current_database()
     found = resolve_group(open_caller_gateway(database), reference, tenant)
-    return read_group(_describe(RunGroup.objects.using(database)).get(pk=found.id), database)
+    return read_group(_with_overview_fields(RunGroup.objects.using(database)).get(pk=found.id), database)
 
 
 def read_group(group: Any, using: str | None = None) -> GroupDetail:
     """Return the details of a ``RunGroup`` row that is annotated with ``read_at``."""
     database = using or current_database()
     gateway = open_caller_gateway(database)
-    nested = _describe(RunGroup.objects.using(database)).filter(parent_id=group.pk).order_by("-pk")[:SHOWN_ROWS]
-    overview, *nested_overviews = overview_groups([group, *nested], database)
-    edges = group_reads.read_edges(gateway, (), [group.pk], SHOWN_ROWS)
-    labels = group_reads.describe_jobs(gateway, [edge.job_id for edge in edges]) if edges else {}
-    edges = [edge.beside(labels) for edge in edges]
+    nested = (
+        _with_overview_fields(RunGroup.objects.using(database)).filter(parent_id=group.pk).order_by("-pk")[:SHOWN_ROWS]
+    )
+    overview, *nested_overviews = describe_groups([group, *nested], database)
+    edges = queries.read_edges(gateway, (), [group.pk], SHOWN_ROWS)
+    labels = queries.describe_jobs(gateway, [edge.job_id for edge in edges]) if edges else {}
+    edges = [edge.with_job_state(labels) for edge in edges]
     open_members = _read_members(Job.objects.using(database), group.pk)
     return GroupDetail(
         overview=overview,
@@ -166,23 +168,23 @@ def read_group(group: Any, using: str | None = None) -> GroupDetail:
     )
 
 
-def _is_callback(edge: Edge) -> bool:
+def _is_callback(edge: EdgeDetail) -> bool:
     """Exclude a schedule's next occurrence, which also waits for an outcome but is never cancelled by it."""
     return edge.callback is not None and edge.on_failure is OnFailure.CANCEL
 
 
-def overview_groups(groups: Iterable[Any], using: str | None = None) -> list[GroupOverview]:
+def describe_groups(groups: Iterable[Any], using: str | None = None) -> list[GroupOverview]:
     """Add the member counts to ``RunGroup`` rows that are annotated with ``read_at``."""
     rows = list(groups)
     if not rows:
         return []
     gateway = open_caller_gateway(using or current_database())
-    counts = group_reads.count_group_members(gateway, [row.pk for row in rows], MAX_UNFOLDED)
+    counts = queries.count_group_members(gateway, [row.pk for row in rows], MAX_DELTAS)
     # A group that was deleted in the meantime has no counts.
     return [GroupOverview(row, counts.get(row.pk, GroupCounts())) for row in rows]
 
 
-def _describe(groups: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
+def _with_overview_fields(groups: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
     # Prefetch, because with statistics taken while a table was empty, a join scans that table for each row.
     rows: QuerySet[Any, Any] = groups.prefetch_related("tenant", "parent").annotate(read_at=Clock())
     return rows
@@ -196,13 +198,13 @@ def _read_members(jobs: QuerySet[Any, Any], group_id: int) -> tuple[Any, ...]:
 def _count_open(gateway: CallerGateway, group_id: int, shown: tuple[Any, ...]) -> dict[JobState, int]:
     """Count the live members by state. No query is needed if ``shown`` has all of them."""
     if len(shown) == SHOWN_ROWS:
-        return group_reads.count_open_members(gateway, group_id, MAX_COUNTED)
+        return queries.count_open_members(gateway, group_id, MAX_COUNTED)
     return dict(sorted(Counter(JobState(job.state) for job in shown).items()))
 
 
-def _narrow(groups: QuerySet[Any, Any], group_filter: GroupFilter, database: str) -> QuerySet[Any, Any]:
-    if group_filter.chosen_state is not None:
-        groups = groups.filter(state=group_filter.chosen_state)
+def _apply_filter(groups: QuerySet[Any, Any], group_filter: GroupFilter, database: str) -> QuerySet[Any, Any]:
+    if group_filter.group_state is not None:
+        groups = groups.filter(state=group_filter.group_state)
     if group_filter.unsealed is not None:
         groups = groups.filter(sealed_at__isnull=group_filter.unsealed)
     if group_filter.overdue is not None:

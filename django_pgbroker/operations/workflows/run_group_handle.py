@@ -14,25 +14,24 @@ from django_pgbroker.domain.errors import (
     InvalidOption,
 )
 from django_pgbroker.domain.names import DEFAULT_TENANT
-from django_pgbroker.domain.options import read_handle_id
+from django_pgbroker.domain.validation import read_handle_id
 from django_pgbroker.domain.workflows.dependencies import TargetKind
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.domain.workflows.group_counts import GroupProgress
 from django_pgbroker.domain.workflows.parent_results import MAX_RESULTS, ParentResults, collect_results
 from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.operations.enqueue import enqueue
+from django_pgbroker.operations.enqueue.api import enqueue
+from django_pgbroker.operations.enqueue.prepare import NO_ARGUMENTS
 from django_pgbroker.operations.handles import JobHandle
-from django_pgbroker.operations.pipeline.prepare import NO_ARGUMENTS
 from django_pgbroker.operations.signatures import Signature, show_step
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.store.errors import wrap_database_error
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.workflows.group_reads import count_group_members, find_run_groups
-from django_pgbroker.store.workflows.parent_results import find_parent_results
-from django_pgbroker.store.workflows.run_groups import announce_seal, find_run_group, seal_run_groups
+from django_pgbroker.store.workflows.queries import count_group_members, find_parent_results, find_run_groups
+from django_pgbroker.store.workflows.run_groups import begin_seal, find_run_group, seal_run_groups
 
 #: The maximum number of unaggregated deltas that are added to a group's counts.
-MAX_UNFOLDED = 10_000
+MAX_DELTAS = 10_000
 
 #: How long sealing waits for transactions that are adding members, unless the caller has a transaction.
 SEAL_TIMEOUT_MILLISECONDS = 3_000
@@ -131,7 +130,7 @@ class RunGroupHandle:
         with self._reading() as gateway:
             # Read the seal first, or the counts could miss a member that was added just before it.
             is_sealed = any(found.is_sealed for found in find_run_groups(gateway, group_id=self._row_id))
-            counts = count_group_members(gateway, [self._row_id], MAX_UNFOLDED).get(self._row_id)
+            counts = count_group_members(gateway, [self._row_id], MAX_DELTAS).get(self._row_id)
         if counts is None:
             raise self._describe_missing()
         progress = GroupProgress(*counts)
@@ -181,7 +180,7 @@ class RunGroupHandle:
         gateway = open_caller_gateway(self.using)
         try:
             if not gateway.is_in_transaction:
-                announce_seal(gateway, [self._row_id])
+                begin_seal(gateway, [self._row_id])
             with gateway.all_or_nothing(SEAL_TIMEOUT_MILLISECONDS):
                 is_sealed = bool(seal_run_groups(gateway, [self._row_id]))
                 if not is_sealed and find_run_group(gateway, group_id=self._row_id) is None:

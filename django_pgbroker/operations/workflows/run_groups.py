@@ -15,21 +15,27 @@ from django_pgbroker.domain.errors import (
     NameTaken,
     show_value,
 )
-from django_pgbroker.domain.options import Moment, read_handle_id, read_moment, read_required_text, read_text
+from django_pgbroker.domain.validation import (
+    TimeOrDuration,
+    read_handle_id,
+    read_required_text,
+    read_text,
+    read_time_spec,
+)
 from django_pgbroker.domain.workflows.completion import Completion, read_completion
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Target, TargetKind, read_links
 from django_pgbroker.domain.workflows.dependency_states import AtDeadline, Callback
 from django_pgbroker.operations.databases import alias_for_tenant, is_same_database, open_caller_gateway
-from django_pgbroker.operations.enqueue import enqueue_jobs
-from django_pgbroker.operations.pipeline.prepare import NO_ARGUMENTS, prepare_job
-from django_pgbroker.operations.pipeline.route import choose_workflow_connection
+from django_pgbroker.operations.enqueue.api import enqueue_jobs
+from django_pgbroker.operations.enqueue.prepare import NO_ARGUMENTS, prepare_job
+from django_pgbroker.operations.enqueue.routing import choose_workflow_connection
 from django_pgbroker.operations.signatures import Signature, refuse_keys, show_step
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
-from django_pgbroker.runtime.new_names import create_missing_tenant
-from django_pgbroker.runtime.running_claim import name_creator
+from django_pgbroker.runtime.names import create_missing_tenant
+from django_pgbroker.runtime.running_job import name_creator
 from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict, find_constraint, wrap_database_error
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.workflows.linked_jobs import lock_parents
+from django_pgbroker.store.workflows.dependencies import lock_parents
 from django_pgbroker.store.workflows.run_groups import GroupSpec, create_run_group, find_run_group
 from django_pgbroker.tenancy import choose_tenant, require_tenant
 
@@ -111,7 +117,7 @@ def open_group(
     name: str,
     *,
     completion: str | Completion = "all",
-    seal_by: Moment = SEAL_WITHIN,
+    seal_by: TimeOrDuration = SEAL_WITHIN,
     at_deadline: str | AtDeadline = "cancel",
     on_completed: Signature | None = None,
     on_failed: Signature | None = None,
@@ -135,7 +141,7 @@ def open_group(
             seals the group.
     """
     spec = read_group(name, completion, parent, fails_when_empty, tenant, created_by)._replace(
-        seal_by=read_moment("seal_by", seal_by), at_deadline=_read_at_deadline(at_deadline)
+        seal_by=read_time_spec("seal_by", seal_by), at_deadline=_read_at_deadline(at_deadline)
     )
     callbacks = read_callbacks(on_completed, on_failed, on_ended)
     gateway = _open(using, parent, spec.tenant)
@@ -238,7 +244,7 @@ def _create(gateway: CallerGateway, spec: GroupSpec, callbacks: Mapping[Callback
     require_tenant(spec.tenant)
     try:
         if spec.parent_id is not None:
-            _hold_parent(gateway, spec, spec.parent_id)
+            _lock_parent(gateway, spec, spec.parent_id)
         group_id = create_run_group(gateway, spec)
         if group_id is None:
             create_missing_tenant(gateway, spec.tenant)
@@ -263,7 +269,7 @@ def _create(gateway: CallerGateway, spec: GroupSpec, callbacks: Mapping[Callback
     return group
 
 
-def _hold_parent(gateway: CallerGateway, spec: GroupSpec, parent_id: int) -> None:
+def _lock_parent(gateway: CallerGateway, spec: GroupSpec, parent_id: int) -> None:
     locked = lock_parents(gateway, (), (), parent_id)
     if locked is None:
         found = find_run_group(gateway, group_id=parent_id)

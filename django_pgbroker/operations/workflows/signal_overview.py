@@ -7,11 +7,11 @@ from typing import Any
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import InvalidOption, VerbRefused
 from django_pgbroker.domain.names import DEFAULT_TENANT, suggest
-from django_pgbroker.domain.options import read_required_text
+from django_pgbroker.domain.validation import read_required_text
 from django_pgbroker.models import JobDependency, Signal, Tenant
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import Page, read_page
-from django_pgbroker.operations.workflows.send_signal import send_signal
+from django_pgbroker.operations.workflows.signals import send_signal
 from django_pgbroker.store.workflows.signals import find_awaited_signals
 
 #: The limit for counting the jobs that wait for one signal.

@@ -6,9 +6,7 @@ from datetime import datetime
 from enum import StrEnum
 from typing import NamedTuple
 
-from django_pgbroker.domain.failures.breaker_states import BreakerState
-from django_pgbroker.domain.failures.breakers import DeclaredBreaker, StoredBreaker
-from django_pgbroker.domain.failures.rejections import list_ignored_errors
+from django_pgbroker.domain.failures.breakers import BreakerState, DeclaredBreaker, StoredBreaker, list_ignored_errors
 from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
@@ -21,7 +19,7 @@ class Counts(NamedTuple):
     successes: int
 
 
-class Noted(NamedTuple):
+class CountedBreaker(NamedTuple):
     """A breaker whose counts were updated, and whether and why that opened it."""
 
     id: int
@@ -43,10 +41,10 @@ class TrippedBreaker(NamedTuple):
     changed_at: datetime
     is_due: bool
     is_overdue: bool
-    is_forgotten: bool
+    is_stale: bool
 
 
-class ProbeStanding(StrEnum):
+class ProbeResult(StrEnum):
     """The result of a probe so far. A ``GONE`` probe won't give a result soon and must be replaced."""
 
     PASSED = "passed"
@@ -62,7 +60,7 @@ class Probe(NamedTuple):
     queue: str
 
 
-class HeldBreaker(NamedTuple):
+class LockedBreaker(NamedTuple):
     """A breaker whose row the caller's transaction has locked."""
 
     id: int
@@ -74,7 +72,7 @@ class HeldBreaker(NamedTuple):
 
 def declare_breakers(gateway: Gateway, declared: Collection[DeclaredBreaker]) -> list[StoredBreaker]:
     """Create the breakers or update their rules, and return them in no particular order."""
-    described = [
+    definitions = [
         {
             "name": each.name,
             "queue": each.queue,
@@ -87,16 +85,18 @@ def declare_breakers(gateway: Gateway, declared: Collection[DeclaredBreaker]) ->
         }
         for each in declared
     ]
-    rows = gateway.fetch("declare_breakers", {"breakers": json.dumps(described)})
+    rows = gateway.fetch("declare_breakers", {"breakers": json.dumps(definitions)})
     for each in declared:
         if each.former_names:
             gateway.execute(
                 "move_breaker_state", {"name": each.name, "former_names": array_of_texts(each.former_names)}
             )
-    return [StoredBreaker(number, name, window, queue, tuple(types)) for number, name, window, queue, types in rows]
+    return [
+        StoredBreaker(breaker_id, name, window, queue, tuple(types)) for breaker_id, name, window, queue, types in rows
+    ]
 
 
-def note_results(gateway: Gateway, counts: Mapping[int, Counts]) -> list[Noted]:
+def record_breaker_counts(gateway: Gateway, counts: Mapping[int, Counts]) -> list[CountedBreaker]:
     """Add counts, keyed by breaker ID, and open the breakers that reach their threshold.
 
     Return the breakers that accepted their counts. Those that are locked or deleted are left out.
@@ -107,16 +107,16 @@ def note_results(gateway: Gateway, counts: Mapping[int, Counts]) -> list[Noted]:
         "failures": array_of_integers(counts[each].failures for each in ids),
         "successes": array_of_integers(counts[each].successes for each in ids),
     }
-    return [Noted._make(row) for row in gateway.fetch("note_results", params)]
+    return [CountedBreaker._make(row) for row in gateway.fetch("record_breaker_counts", params)]
 
 
 def find_tripped_breakers(gateway: Gateway, batch: int) -> list[TrippedBreaker]:
     """Lock and return up to ``batch`` breakers that need to be evaluated, skipping locked rows."""
     rows = gateway.fetch("find_tripped_breakers", {"batch": batch})
-    return [TrippedBreaker(number, name, BreakerState(state), *rest) for number, name, state, *rest in rows]
+    return [TrippedBreaker(breaker_id, name, BreakerState(state), *rest) for breaker_id, name, state, *rest in rows]
 
 
-def judge_probes(gateway: Gateway, breaker: TrippedBreaker) -> dict[int, ProbeStanding]:
+def find_probe_results(gateway: Gateway, breaker: TrippedBreaker) -> dict[int, ProbeResult]:
     """Return the results of a half-open breaker's probes, by job ID."""
     params = {
         "ids": array_of_integers(breaker.probe_ids),
@@ -124,10 +124,10 @@ def judge_probes(gateway: Gateway, breaker: TrippedBreaker) -> dict[int, ProbeSt
         "queue_id": breaker.queue_id,
         "is_overdue": breaker.is_overdue,
     }
-    results = {job_id: ProbeStanding(word) for job_id, word in gateway.fetch("judge_probes", params)}
-    if ProbeStanding.FAILED in results.values() and (ignored := list_ignored_errors(breaker.name)):
+    results = {job_id: ProbeResult(result) for job_id, result in gateway.fetch("find_probe_results", params)}
+    if ProbeResult.FAILED in results.values() and (ignored := list_ignored_errors(breaker.name)):
         errors = gateway.fetch("find_probe_errors", {"ids": params["ids"], "since": breaker.changed_at})
-        results |= {job_id: ProbeStanding.PASSED for job_id, classes in errors if ignored.issuperset(classes)}
+        results |= {job_id: ProbeResult.PASSED for job_id, classes in errors if ignored.issuperset(classes)}
     return results
 
 
@@ -183,13 +183,13 @@ def remove_stale_breakers(gateway: Gateway) -> list[str]:
     return [str(name) for (name,) in gateway.fetch("remove_stale_breakers")]
 
 
-def hold_breaker(gateway: CallerGateway, name: str) -> HeldBreaker | None:
+def lock_breaker(gateway: CallerGateway, name: str) -> LockedBreaker | None:
     """Lock a breaker's row until the transaction ends. Return ``None`` if it doesn't exist."""
-    rows = gateway.fetch_guarded("hold_breaker", {"name": name})
+    rows = gateway.fetch_guarded("lock_breaker", {"name": name})
     if not rows:
         return None
-    number, state, is_held_open, job_type_ids, queue_id = rows[0]
-    return HeldBreaker(number, BreakerState(state), is_held_open, job_type_ids, queue_id)
+    breaker_id, state, is_held_open, job_type_ids, queue_id = rows[0]
+    return LockedBreaker(breaker_id, BreakerState(state), is_held_open, job_type_ids, queue_id)
 
 
 def find_breaker_names(gateway: CallerGateway) -> list[str]:

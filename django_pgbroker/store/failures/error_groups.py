@@ -4,7 +4,7 @@ import json
 from collections.abc import Collection
 from typing import NamedTuple
 
-from django_pgbroker.domain.options import write_fingerprint
+from django_pgbroker.domain.validation import write_fingerprint
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import CallerGateway, Gateway, Params
 
@@ -12,7 +12,7 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway, Params
 SAMPLE_SECONDS = 3_600.0
 
 #: How many times to search for deltas again after finding that some of their groups are locked.
-_LOOKS = 5
+_MAX_SCANS = 5
 
 
 class MemberCounts(NamedTuple):
@@ -22,7 +22,7 @@ class MemberCounts(NamedTuple):
     job_types: int
 
 
-def fold_error_deltas(gateway: Gateway | CallerGateway, batch: int) -> int:
+def aggregate_error_deltas(gateway: Gateway | CallerGateway, batch: int) -> int:
     """Add up to ``batch`` deltas to their groups, oldest first, and return their number. Call this in a transaction.
 
     Each statement takes a new snapshot, so it sees the work of a concurrent aggregation that it waited for. If a group
@@ -33,20 +33,20 @@ def fold_error_deltas(gateway: Gateway | CallerGateway, batch: int) -> int:
     if not ids:
         return 0
     params = {"ids": array_of_integers(ids), "sample_seconds": SAMPLE_SECONDS}
-    [(folded,)] = gateway.fetch("fold_error_deltas", params)
-    return int(folded)
+    [(count,)] = gateway.fetch("aggregate_error_deltas", params)
+    return int(count)
 
 
 def _lock_deltas(gateway: Gateway | CallerGateway, batch: int) -> list[int]:
     """Lock up to ``batch`` of the oldest deltas and their groups, skipping the groups that are already locked."""
-    held: set[int] = set()
+    busy: set[int] = set()
     free: list[int] = []
-    for _ in range(_LOOKS):
-        deltas = gateway.fetch("lock_error_deltas", {"batch": batch, "held": array_of_integers(held)})
+    for _ in range(_MAX_SCANS):
+        deltas = gateway.fetch("lock_error_deltas", {"batch": batch, "held": array_of_integers(busy)})
         fingerprints = array_of_integers(sorted({fingerprint for _, fingerprint in deltas}))
         found = {fingerprint for (fingerprint,) in gateway.fetch("lock_error_groups", {"fingerprints": fingerprints})}
-        held |= found
-        free = [delta_id for delta_id, fingerprint in deltas if fingerprint not in held]
+        busy |= found
+        free = [delta_id for delta_id, fingerprint in deltas if fingerprint not in busy]
         if not found:
             break
     return free
@@ -61,33 +61,33 @@ def prune_error_groups(gateway: Gateway, days: int, batch: int) -> int:
     return int(pruned)
 
 
-def count_members(gateway: CallerGateway, fingerprints: Collection[int], most: int) -> dict[int, MemberCounts]:
+def count_members(gateway: CallerGateway, fingerprints: Collection[int], limit: int) -> dict[int, MemberCounts]:
     """Count the tenants and job types of each group, among up to ``limit`` of its members."""
     if not fingerprints:
         return {}
-    params = {"fingerprints": array_of_integers(fingerprints), "most": most}
+    params = {"fingerprints": array_of_integers(fingerprints), "most": limit}
     rows = gateway.fetch("count_error_members", params)
     return {int(fingerprint): MemberCounts(int(tenants), int(types)) for fingerprint, tenants, types in rows}
 
 
 def mute_error(gateway: CallerGateway, fingerprint: int, actor: str, source: str, reason: str | None) -> bool:
     """Mute a group. Return ``False`` if it is already muted with this reason or doesn't exist."""
-    return bool(gateway.fetch_guarded("mute_error", _change(fingerprint, actor, source, reason)))
+    return bool(gateway.fetch_guarded("mute_error", _audit_params(fingerprint, actor, source, reason)))
 
 
 def unmute_error(gateway: CallerGateway, fingerprint: int, actor: str, source: str, reason: str | None) -> bool:
     """Unmute a group. Return ``False`` if it isn't muted or doesn't exist."""
-    return bool(gateway.fetch_guarded("unmute_error", _change(fingerprint, actor, source, reason)))
+    return bool(gateway.fetch_guarded("unmute_error", _audit_params(fingerprint, actor, source, reason)))
 
 
 def note_error(  # noqa: PLR0917
     gateway: CallerGateway, fingerprint: int, note: str | None, actor: str, source: str, reason: str | None
 ) -> bool:
     """Replace a group's note. Return ``False`` if the note is unchanged or the group doesn't exist."""
-    params = {**_change(fingerprint, actor, source, reason), "note": note}
+    params = {**_audit_params(fingerprint, actor, source, reason), "note": note}
     return bool(gateway.fetch_guarded("note_error", params))
 
 
-def _change(fingerprint: int, actor: str, source: str, reason: str | None) -> Params:
+def _audit_params(fingerprint: int, actor: str, source: str, reason: str | None) -> Params:
     target = json.dumps({"error": write_fingerprint(fingerprint)})
     return {"fingerprint": fingerprint, "target": target, "actor": actor, "source": source, "reason": reason}

@@ -3,13 +3,13 @@
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from django_pgbroker.domain.failures.quarantined import park_quarantined
+from django_pgbroker.domain.attempt_results import park_quarantined
 from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 
-class HeldType(NamedTuple):
+class LockedJobType(NamedTuple):
     """A job type whose row the caller's transaction has locked."""
 
     id: int
@@ -17,7 +17,7 @@ class HeldType(NamedTuple):
     reason: str | None
 
 
-class HeldGroup(NamedTuple):
+class LockedErrorGroup(NamedTuple):
     """An error group whose row the caller's transaction has locked."""
 
     error_class: str
@@ -25,24 +25,24 @@ class HeldGroup(NamedTuple):
     reason: str | None
 
 
-class DeadlyType(NamedTuple):
+class QuarantinedType(NamedTuple):
     """A job type that has just been quarantined for crashing too many workers."""
 
     name: str
     deaths: int
 
 
-class CountedDeaths(NamedTuple):
+class CrashCount(NamedTuple):
     """The job types that were quarantined, and the names of those that were skipped because they were locked."""
 
-    deadly: tuple[DeadlyType, ...]
+    quarantined: tuple[QuarantinedType, ...]
     skipped: frozenset[str]
 
 
-def hold_job_type(gateway: CallerGateway, name: str) -> HeldType | None:
+def lock_job_type(gateway: CallerGateway, name: str) -> LockedJobType | None:
     """Lock a job type's row until the transaction ends. Return ``None`` if it doesn't exist."""
-    rows = gateway.fetch_guarded("hold_job_type", {"name": name})
-    return HeldType._make(rows[0]) if rows else None
+    rows = gateway.fetch_guarded("lock_job_type", {"name": name})
+    return LockedJobType._make(rows[0]) if rows else None
 
 
 def set_type_quarantine(
@@ -53,10 +53,10 @@ def set_type_quarantine(
     gateway.execute("set_type_quarantine", params)
 
 
-def hold_error_group(gateway: CallerGateway, fingerprint: int) -> HeldGroup | None:
+def lock_error_group(gateway: CallerGateway, fingerprint: int) -> LockedErrorGroup | None:
     """Lock an error group's row until the transaction ends. Return ``None`` if it doesn't exist."""
-    rows = gateway.fetch_guarded("hold_error_group", {"fingerprint": fingerprint})
-    return HeldGroup._make(rows[0]) if rows else None
+    rows = gateway.fetch_guarded("lock_error_group", {"fingerprint": fingerprint})
+    return LockedErrorGroup._make(rows[0]) if rows else None
 
 
 def set_error_quarantine(
@@ -83,15 +83,15 @@ def find_type_names(gateway: CallerGateway) -> list[str]:
     return [str(name) for (name,) in gateway.fetch("find_type_names")]
 
 
-def count_deaths(gateway: Gateway, job_types: Iterable[str], most: int, window_seconds: float) -> CountedDeaths:
+def count_crashes(gateway: Gateway, job_types: Iterable[str], max_crashes: int, window_seconds: float) -> CrashCount:
     """Count one worker crash for each job type, and quarantine those that reach ``max_crashes`` within the window.
 
     The window starts at the first counted crash. This never waits: a job type whose row is locked isn't counted.
     """
-    params = {"job_types": array_of_texts(sorted(job_types)), "most": most, "window_seconds": window_seconds}
-    rows = gateway.fetch("count_deaths", params)
-    return CountedDeaths(
-        tuple(DeadlyType(name, deaths) for name, deaths in rows if deaths is not None),
+    params = {"job_types": array_of_texts(sorted(job_types)), "most": max_crashes, "window_seconds": window_seconds}
+    rows = gateway.fetch("count_crashes", params)
+    return CrashCount(
+        tuple(QuarantinedType(name, deaths) for name, deaths in rows if deaths is not None),
         frozenset(name for name, deaths in rows if deaths is None),
     )
 

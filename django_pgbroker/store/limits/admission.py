@@ -1,4 +1,4 @@
-"""Admit claimed jobs against their limits and sequences, and wake parked jobs.
+"""Admit claimed jobs against their limits and sequences, wake parked jobs and delete unused keys.
 
 The statements of one transaction pass their results on in transaction-local settings, so that all of them travel in one
 round trip. See docs/decisions/0032-limits-in-the-claim.md.
@@ -65,3 +65,30 @@ def read_poll_status(cursor: psycopg.Cursor[Any], admission: Admission | None) -
     return PollStatus(
         bool(is_fair), limited, token_seconds, parked, without_slot, busy_keys, frozenset(parked_types), claim_seconds
     )
+
+
+class AwaitedKeys(NamedTuple):
+    """Keys that have parked jobs, those of them that have room, and those whose room no claim is using."""
+
+    ids: list[int]
+    with_room: list[int]
+    unused: list[int]
+
+
+def find_awaited_keys(gateway: Gateway, after: int, batch: int) -> AwaitedKeys:
+    """Return the next keys that have parked jobs."""
+    return AwaitedKeys._make(gateway.fetch_one("find_awaited_keys", {"after": after, "batch": batch}))
+
+
+def wake_misplaced_jobs(gateway: Gateway, keys: AwaitedKeys, batch: int) -> dict[str, int]:
+    """Wake jobs that are parked on a key that is unused or no longer applies, and return their number by queue."""
+    params = {"key_ids": array_of_integers(keys.ids), "unused_ids": array_of_integers(keys.unused), "batch": batch}
+    return dict(gateway.fetch("wake_misplaced_jobs", params))
+
+
+def prune_limit_keys(gateway: Gateway, after: int, batch: int, idle_seconds: float) -> tuple[int, int]:
+    """Delete unused keys. Return their number, and the ID to continue after, which is 0 at the end."""
+    deleted, last = gateway.fetch_one(
+        "prune_limit_keys", {"after": after, "batch": batch, "idle_seconds": idle_seconds}
+    )
+    return deleted, last or 0

@@ -4,10 +4,10 @@ from datetime import datetime
 from typing import NamedTuple
 
 from django_pgbroker.domain.schema_locks import PARTITION_LOCK
-from django_pgbroker.store.duty_lock import duty_key
 from django_pgbroker.store.gateway import CallerGateway, Gateway
+from django_pgbroker.store.maintenance import advisory_lock_key
 
-_HOLD_LOCK = duty_key("legal holds")
+_HOLD_LOCK = advisory_lock_key("legal holds")
 
 
 class Hold(NamedTuple):

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 from psycopg import sql
 
-from django_pgbroker.domain.names import OWN_JOB_TYPES
+from django_pgbroker.domain.names import INTERNAL_JOB_TYPES
 from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Row
 from django_pgbroker.store.personal_data import rows
@@ -47,7 +47,7 @@ def scan_jobs(gateway: CallerGateway, tenant_id: int | None, keys: Iterable[str]
         "rows": rows.WINDOW,
         "tenant_id": tenant_id,
         "keys": None if keys is None else array_of_texts(keys),
-        "internal": array_of_texts(OWN_JOB_TYPES),
+        "internal": array_of_texts(INTERNAL_JOB_TYPES),
     }
     while params["after"] is not None:
         with rows.using_indexes(gateway):

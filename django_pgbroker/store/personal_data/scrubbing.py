@@ -5,23 +5,23 @@ from collections.abc import Iterable, Sequence
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.arrays import array_of_integers
-from django_pgbroker.store.duty_lock import duty_key
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.held_jobs import HeldJob
+from django_pgbroker.store.job_locks import LockedJob
+from django_pgbroker.store.maintenance import advisory_lock_key
 from django_pgbroker.store.personal_data.rows import Record
 
 _SCRUBS = {"error_group": "scrub_error_groups", "limit_key": "scrub_limit_keys", "run_group": "scrub_run_groups"}
 
 
-def lock_free_jobs(gateway: CallerGateway, ids: Iterable[int], *, are_finished: bool) -> list[HeldJob]:
+def try_lock_jobs(gateway: CallerGateway, ids: Iterable[int], *, are_finished: bool) -> list[LockedJob]:
     name = "lock_jobs_to_erase" if are_finished else "lock_jobs_to_cancel"
     found = gateway.fetch(name, {"ids": array_of_integers(ids)})
-    return [HeldJob(job_id, JobState(state), *rest) for job_id, state, *rest in found]
+    return [LockedJob(job_id, JobState(state), *rest) for job_id, state, *rest in found]
 
 
 def pause_error_grouping(gateway: CallerGateway) -> None:
     """Wait for the maintenance task that copies errors into their groups, and keep it from running."""
-    gateway.execute("wait_for_lock", {"key": duty_key("error_grouper"), "is_shared": False})
+    gateway.execute("wait_for_lock", {"key": advisory_lock_key("error_grouper"), "is_shared": False})
 
 
 def scrub(gateway: CallerGateway, table: str, keys: Iterable[int]) -> int:

@@ -1,15 +1,15 @@
-"""Lock due schedules, store their occurrences and advance them."""
+"""Lock due schedules, store and read their occurrences, and record their failures."""
 
 from collections.abc import Collection, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
 from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
-from django_pgbroker.domain.schedules.schedule_plan import DueSchedule
-from django_pgbroker.store.arrays import array_of_integers, array_of_moments, array_of_numbers, array_of_texts
-from django_pgbroker.store.duty_lock import duty_key
+from django_pgbroker.domain.schedules.planning import DueSchedule
+from django_pgbroker.store.arrays import array_of_datetimes, array_of_integers, array_of_numbers, array_of_texts
 from django_pgbroker.store.encoding import storable_text
 from django_pgbroker.store.gateway import CallerGateway, Gateway
+from django_pgbroker.store.maintenance import advisory_lock_key
 
 
 class DueSchedules(NamedTuple):
@@ -21,10 +21,10 @@ class DueSchedules(NamedTuple):
     """
 
     plain: list[DueSchedule]
-    tied: list[int]
+    linked: list[int]
 
 
-class NotedOccurrence(NamedTuple):
+class OccurrenceRow(NamedTuple):
     """A row for a schedule's history. ``details`` is JSON text."""
 
     schedule_id: int
@@ -62,58 +62,62 @@ def has_due_schedules(gateway: Gateway, since: datetime | None) -> tuple[bool, d
 
 def try_scheduler_lock(gateway: CallerGateway) -> bool:
     """Try to take the scheduler's lock until the transaction ends. Return whether it was free."""
-    return bool(gateway.fetch("try_duty_lock", {"key": duty_key("scheduler")})[0][0])
+    return bool(gateway.fetch("try_task_lock", {"key": advisory_lock_key("scheduler")})[0][0])
 
 
 def find_due_schedules(gateway: CallerGateway, batch: int) -> DueSchedules:
     """Lock up to ``batch`` due schedules of each kind, skipping locked rows."""
     rows = gateway.fetch("find_due_schedules", {"batch": batch})
-    plain = _mark_live(gateway, [row for is_tied, *row in rows if not is_tied])
-    return DueSchedules(plain, [schedule_id for is_tied, schedule_id, *_ in rows if is_tied])
+    plain = _mark_live(gateway, [row for is_linked, *row in rows if not is_linked])
+    return DueSchedules(plain, [schedule_id for is_linked, schedule_id, *_ in rows if is_linked])
 
 
-def hold_due_schedules(gateway: CallerGateway, ids: Collection[int]) -> list[DueSchedule]:
+def lock_schedules_if_due(gateway: CallerGateway, ids: Collection[int]) -> list[DueSchedule]:
     """Lock and return the schedules in ``ids`` that are due, skipping locked rows."""
-    return _mark_live(gateway, gateway.fetch("hold_due_schedules", {"ids": array_of_integers(ids)}))
+    return _mark_live(gateway, gateway.fetch("lock_schedules_if_due", {"ids": array_of_integers(ids)}))
 
 
 def _mark_live(gateway: CallerGateway, rows: Sequence[Sequence[Any]]) -> list[DueSchedule]:
     """Set ``has_live_run`` on locked schedules. It needs a separate statement, with a snapshot from after the lock."""
-    asking = array_of_integers(schedule_id for schedule_id, *_, asks in rows if asks)
-    live = {row[0] for row in gateway.fetch("find_live_schedules", {"ids": asking})} if asking != "{}" else set()
+    ids_to_check = array_of_integers(schedule_id for schedule_id, *_, needs_check in rows if needs_check)
+    live = (
+        {row[0] for row in gateway.fetch("find_live_schedules", {"ids": ids_to_check})}
+        if ids_to_check != "{}"
+        else set()
+    )
     return [DueSchedule(*row[:-1])._replace(has_live_run=row[0] in live) for row in rows]
 
 
-def keep_live_runs(gateway: CallerGateway, schedule_id: int) -> list[tuple[int | None, int | None]]:
+def track_live_runs(gateway: CallerGateway, schedule_id: int) -> list[tuple[int | None, int | None]]:
     """Return the job ID and run group ID of unfinished occurrences, newest first: at most 20 from each end."""
-    return [(job_id, group_id) for job_id, group_id in gateway.fetch("keep_live_runs", {"schedule_id": schedule_id})]
+    return [(job_id, group_id) for job_id, group_id in gateway.fetch("track_live_runs", {"schedule_id": schedule_id})]
 
 
-def note_occurrences(gateway: CallerGateway, noted: Sequence[NotedOccurrence]) -> frozenset[tuple[int, datetime]]:
+def record_occurrences(gateway: CallerGateway, occurrences: Sequence[OccurrenceRow]) -> frozenset[tuple[int, datetime]]:
     """Store occurrences without their jobs. Return the schedule ID and time of those that are new."""
     rows = gateway.fetch(
-        "note_occurrences",
+        "record_occurrences",
         {
-            "schedule_ids": array_of_integers(each.schedule_id for each in noted),
-            "scheduled_for": array_of_moments(each.scheduled_for for each in noted),
-            "states": array_of_integers(each.state for each in noted),
-            "causes": array_of_integers(each.cause for each in noted),
-            "details": array_of_texts(each.details for each in noted),
+            "schedule_ids": array_of_integers(each.schedule_id for each in occurrences),
+            "scheduled_for": array_of_datetimes(each.scheduled_for for each in occurrences),
+            "states": array_of_integers(each.state for each in occurrences),
+            "causes": array_of_integers(each.cause for each in occurrences),
+            "details": array_of_texts(each.details for each in occurrences),
         },
     )
     return frozenset((schedule_id, scheduled_for) for schedule_id, scheduled_for in rows)
 
 
-def tie_occurrences(gateway: CallerGateway, ties: Sequence[tuple[int, datetime, int | None, int | None]]) -> None:
+def link_occurrences(gateway: CallerGateway, links: Sequence[tuple[int, datetime, int | None, int | None]]) -> None:
     """Record the job or run group of occurrences, given as (schedule ID, time, job ID, run group ID)."""
-    schedule_ids, times, job_ids, group_ids = zip(*ties, strict=True)
+    schedule_ids, times, job_ids, group_ids = zip(*links, strict=True)
     params = {
         "schedule_ids": array_of_integers(schedule_ids),
-        "scheduled_for": array_of_moments(times),
+        "scheduled_for": array_of_datetimes(times),
         "job_ids": array_of_numbers(job_ids),
         "group_ids": array_of_numbers(group_ids),
     }
-    gateway.execute("tie_occurrences", params)
+    gateway.execute("link_occurrences", params)
 
 
 def advance_schedules(gateway: CallerGateway, advances: Collection[Advance]) -> None:
@@ -122,9 +126,9 @@ def advance_schedules(gateway: CallerGateway, advances: Collection[Advance]) -> 
         "advance_schedules",
         {
             "ids": array_of_integers(each.id for each in advances),
-            "counts_from": array_of_moments(each.counts_from for each in advances),
-            "next_run_at": array_of_moments(each.next_run_at for each in advances),
-            "last_run_at": array_of_moments(each.last_run_at for each in advances),
+            "counts_from": array_of_datetimes(each.counts_from for each in advances),
+            "next_run_at": array_of_datetimes(each.next_run_at for each in advances),
+            "last_run_at": array_of_datetimes(each.last_run_at for each in advances),
             "made": array_of_integers(each.made for each in advances),
             "missed": array_of_integers(each.missed for each in advances),
             "skipped": array_of_integers(each.skipped for each in advances),
@@ -133,9 +137,9 @@ def advance_schedules(gateway: CallerGateway, advances: Collection[Advance]) -> 
     )
 
 
-def count_made(gateway: CallerGateway, schedule_id: int, made: int) -> None:
+def count_extra_occurrences(gateway: CallerGateway, schedule_id: int, made: int) -> None:
     """Count occurrences that were created manually or by a backfill."""
-    gateway.execute("count_made", {"id": schedule_id, "made": made})
+    gateway.execute("count_extra_occurrences", {"id": schedule_id, "made": made})
 
 
 def fail_schedules(gateway: CallerGateway, reasons: Sequence[tuple[int, str]]) -> dict[int, int]:
@@ -151,3 +155,18 @@ def fail_schedules(gateway: CallerGateway, reasons: Sequence[tuple[int, str]]) -
         },
     )
     return dict(rows)
+
+
+def find_failed_schedules(gateway: Gateway) -> set[tuple[int, datetime]]:
+    """Return each failing schedule's ID, with a time that identifies the run that failed."""
+    return set(gateway.fetch("find_failed_schedules"))
+
+
+def wake_failed_schedules(gateway: CallerGateway, ids: Collection[int]) -> None:
+    """Make these schedules due. If the transaction rolls back, they keep their retry delay."""
+    gateway.execute("wake_failed_schedules", {"ids": array_of_integers(ids)})
+
+
+def find_last_runs(gateway: CallerGateway, schedule_ids: Collection[int]) -> list[int]:
+    """Return the ID of each schedule's latest occurrence. The ORM would need one query per schedule."""
+    return [run_id for (run_id,) in gateway.fetch("find_last_runs", {"ids": array_of_integers(schedule_ids)})]

@@ -1,4 +1,4 @@
--- purpose: name the scheduler's transaction for end_frozen_sessions, and have the server end it if its client is idle
+-- purpose: name the scheduler's transaction for terminate_frozen_sessions, and set its idle timeout
 -- params:  milliseconds bigint
 -- returns: the two new values
 -- moves:

@@ -1,6 +1,6 @@
 -- purpose: read the metrics that don't belong to one queue
 -- params:  bound bigint (rows read per count), heartbeats int (after which a worker is lost)
--- returns: the fields of ClusterFigures
+-- returns: the fields of ClusterMetrics
 -- moves:
 -- locks:   none
 -- index:   worker_live, job_running, schedule_due, schedule_failing

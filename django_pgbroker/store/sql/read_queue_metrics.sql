@@ -1,6 +1,6 @@
 -- purpose: measure queues now, because the stored samples stop when the workers do
 -- params:  names text[] (null: all queues), bound bigint (rows counted per state), head bigint (rows read for the age)
--- returns: the fields of QueueFigures
+-- returns: the fields of QueueMetrics
 -- moves:
 -- locks:   none
 -- index:   job_claim, job_due, job_running, job_blocked, job_parked, job_pkey, limit_key_pkey

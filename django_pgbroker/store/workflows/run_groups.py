@@ -1,13 +1,20 @@
-"""Create, find and seal run groups."""
+"""Create and seal run groups, aggregate their deltas and update their states."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
-from django_pgbroker.domain.options import NOT_GIVEN, Instant
-from django_pgbroker.domain.workflows.completion import Completion
-from django_pgbroker.domain.workflows.dependency_states import AtDeadline
-from django_pgbroker.store.arrays import array_of_integers
+from django_pgbroker.domain.validation import NOT_GIVEN, TimeSpec
+from django_pgbroker.domain.workflows.completion import (
+    Completion,
+    GroupCounters,
+    GroupDecision,
+    decide_group,
+    describe_failure,
+)
+from django_pgbroker.domain.workflows.dependency_states import AtDeadline, CompletionPolicy, GroupState
+from django_pgbroker.domain.workflows.edge_rules import describe_job
+from django_pgbroker.store.arrays import array_of_booleans, array_of_integers, array_of_numbers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway, Params
 
 
@@ -29,7 +36,7 @@ class GroupSpec(NamedTuple):
     fails_when_empty: bool = False
     parent_id: int | None = None
     created_by: str | None = None
-    seal_by: Instant = NOT_GIVEN
+    seal_by: TimeSpec = NOT_GIVEN
     at_deadline: AtDeadline = AtDeadline.CANCEL
     is_chain: bool = False
 
@@ -78,7 +85,7 @@ def create_run_group(gateway: CallerGateway, spec: GroupSpec) -> int | None:
     return int(rows[0][0]) if rows else None
 
 
-def announce_seal(
+def begin_seal(
     gateway: CallerGateway, ids: Iterable[int], *, reason: str | None = None, is_cancel: bool = False
 ) -> list[int]:
     """Make groups reject new members once this commits. Return the IDs to pass to ``seal_run_groups()`` next.
@@ -86,7 +93,7 @@ def announce_seal(
     If the caller never does that, maintenance seals or cancels the groups. The arguments are the same.
     """
     params: Params = {"ids": array_of_integers(ids), "reason": reason, "is_cancel": is_cancel}
-    return [int(each) for (each,) in gateway.fetch("announce_seal", params)]
+    return [int(each) for (each,) in gateway.fetch("begin_seal", params)]
 
 
 def seal_run_groups(
@@ -121,9 +128,9 @@ def find_run_group(
     return FoundGroup(*rows[0]) if rows else None
 
 
-def hold_overdue_groups(gateway: Gateway, batch: int) -> list[OverdueGroup]:
+def lock_overdue_groups(gateway: Gateway, batch: int) -> list[OverdueGroup]:
     """Lock up to ``batch`` groups that weren't sealed in time, skipping those that are gaining a member."""
-    rows = gateway.fetch("hold_overdue_groups", {"batch": batch})
+    rows = gateway.fetch("lock_overdue_groups", {"batch": batch})
     return [OverdueGroup(found, name, seal_by, AtDeadline(policy)) for found, name, seal_by, policy in rows]
 
 
@@ -132,7 +139,131 @@ def cancel_waiting_members(gateway: Gateway, group_id: int, reason: str, batch: 
 
     Return the number cancelled, and whether waiting members remain, including locked ones.
     """
-    held = [job_id for (job_id,) in gateway.fetch("hold_waiting_members", {"group_id": group_id, "batch": batch})]
-    if held:
-        gateway.fetch("cancel_jobs", {"ids": array_of_integers(held), "actor": "pgbroker", "reason": reason})
-    return len(held), bool(gateway.fetch_one("has_waiting_members", {"group_id": group_id})[0])
+    locked = [job_id for (job_id,) in gateway.fetch("lock_waiting_members", {"group_id": group_id, "batch": batch})]
+    if locked:
+        gateway.fetch("cancel_jobs", {"ids": array_of_integers(locked), "actor": "pgbroker", "reason": reason})
+    return len(locked), bool(gateway.fetch_one("has_waiting_members", {"group_id": group_id})[0])
+
+
+#: The number of deltas that one statement aggregates.
+DELTA_BATCH = 5_000
+
+#: The number of members to search for a root cause if the recorded one is no longer valid.
+_ROOT_CAUSE_SCAN = 1_000
+
+_NO_CAUSE: tuple[int | None, str | None] = (None, None)
+
+
+class AggregationResult(NamedTuple):
+    """The result of aggregating deltas. Each set contains run group IDs.
+
+    Args:
+        busy: Groups that were skipped because they are locked.
+        unfinished: Groups that have more deltas than one batch.
+        decided: Groups whose status changed, so that their dependents must be updated.
+        parents: The parent groups of those, which must be aggregated next.
+    """
+
+    deltas: int = 0
+    busy: frozenset[int] = frozenset()
+    unfinished: frozenset[int] = frozenset()
+    decided: frozenset[int] = frozenset()
+    parents: frozenset[int] = frozenset()
+
+
+def find_uncounted_groups(gateway: Gateway, batch: int, after: int = 0) -> list[int]:
+    """Return the IDs of up to ``batch`` groups after the ID ``after`` that have deltas."""
+    return [int(row[0]) for row in gateway.fetch("find_uncounted_groups", {"after": after, "batch": batch})]
+
+
+def aggregate_groups(
+    gateway: Gateway | CallerGateway, ids: Iterable[int], batch: int = DELTA_BATCH
+) -> AggregationResult:
+    """Aggregate the deltas of groups and their ancestors, and update their states. Call this in a transaction.
+
+    Locked and deleted groups are skipped. ``batch`` limits the deltas per statement, and a group's state only changes
+    once it has no deltas left.
+    """
+    total = AggregationResult()
+    remaining = frozenset(ids)
+    while remaining:
+        level = _aggregate_level(gateway, sorted(remaining), batch)
+        total = AggregationResult(
+            total.deltas + level.deltas,
+            total.busy | level.busy,
+            total.unfinished | level.unfinished,
+            total.decided | level.decided,
+        )
+        # A parent has a new delta now, even if it was just aggregated. Nesting has no cycles, so the loop ends.
+        remaining = level.parents
+    return total
+
+
+def _aggregate_level(gateway: Gateway | CallerGateway, ids: Sequence[int], batch: int) -> AggregationResult:
+    locked = [int(row[0]) for row in gateway.fetch("lock_groups", {"ids": array_of_integers(ids)})]
+    busy = _find_busy(gateway, sorted(set(ids) - set(locked)))
+    if not locked:
+        return AggregationResult(busy=busy)
+    rows = gateway.fetch("aggregate_groups", {"ids": array_of_integers(locked), "batch": batch})
+    deltas = sum(row[-1] for row in rows)
+    groups = [_read_counts(row[:-1]) for row in rows]
+    if deltas >= batch:
+        return AggregationResult(deltas, busy, unfinished=frozenset(locked))
+    results = {group: decide_group(group) for group in groups}
+    decided = {group: result for group, result in results.items() if result.is_changed}
+    if decided:
+        _set_states(gateway, decided)
+    return AggregationResult(
+        deltas,
+        busy,
+        decided=frozenset(group.id for group in decided),
+        parents=frozenset(
+            group.parent_id
+            for group, result in decided.items()
+            if group.parent_id is not None and result.state is not group.state
+        ),
+    )
+
+
+def _find_busy(gateway: Gateway | CallerGateway, ids: Sequence[int]) -> frozenset[int]:
+    if not ids:
+        return frozenset()
+    return frozenset(int(row[0]) for row in gateway.fetch("find_existing_groups", {"ids": array_of_integers(ids)}))
+
+
+def _read_counts(row: Sequence[object]) -> GroupCounters:
+    group = GroupCounters._make(row)
+    return group._replace(state=GroupState(group.state), policy=CompletionPolicy(group.policy))
+
+
+def _set_states(gateway: Gateway | CallerGateway, decided: dict[GroupCounters, GroupDecision]) -> None:
+    ordered = sorted(decided)
+    results = [decided[group] for group in ordered]
+    failed = [group for group in ordered if decided[group].state is GroupState.FAILED]
+    causes = _find_root_causes(gateway, failed)
+    params = {
+        "ids": array_of_integers(group.id for group in ordered),
+        "states": array_of_integers(result.state for result in results),
+        "ended": array_of_booleans(result.has_ended for result in results),
+        "culprits": array_of_numbers(causes.get(group.id, _NO_CAUSE)[0] for group in ordered),
+        "reasons": array_of_texts(causes.get(group.id, _NO_CAUSE)[1] for group in ordered),
+    }
+    gateway.execute("set_group_states", params)
+
+
+def _find_root_causes(
+    gateway: Gateway | CallerGateway, failed: Sequence[GroupCounters]
+) -> dict[int, tuple[int | None, str | None]]:
+    """Return the root cause job and the failure reason of each group."""
+    causes: dict[int, tuple[int | None, str | None]] = {group.id: (None, describe_failure(group)) for group in failed}
+    lost = [group for group in failed if group.lost]
+    if lost:
+        params: Params = {
+            "group_ids": array_of_integers(group.id for group in lost),
+            "job_ids": array_of_numbers(group.culprit_id for group in lost),
+            "most": _ROOT_CAUSE_SCAN,
+        }
+        for group_id, job_id, state, job_type, culprit_id in gateway.fetch("find_root_causes", params):
+            parent = describe_job(job_id, state, job_type, culprit_id)
+            causes[group_id] = parent.culprit_id, parent.explanation
+    return causes

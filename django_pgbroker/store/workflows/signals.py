@@ -44,10 +44,10 @@ class AwaitedSignal(NamedTuple):
 
 
 def take_signal_locks(
-    gateway: CallerGateway, tenant: str, names: Collection[str], *, is_sending: bool, most: int
+    gateway: CallerGateway, tenant: str, names: Collection[str], *, is_sending: bool, limit: int
 ) -> int:
     """Lock signals until the transaction holds ``limit`` such locks. Return how many of ``names`` are locked."""
-    params = {"tenant": tenant, "names": array_of_texts(names), "is_sending": is_sending, "most": most}
+    params = {"tenant": tenant, "names": array_of_texts(names), "is_sending": is_sending, "most": limit}
     return len(gateway.fetch("lock_signals", params))
 
 
@@ -90,7 +90,7 @@ def find_missed_signals(gateway: Gateway, after: tuple[int, str], names: int, ba
 
 
 def find_awaited_signals(
-    gateway: CallerGateway, names: int, most: int, after: tuple[int, str] = (0, "")
+    gateway: CallerGateway, names: int, limit: int, after: tuple[int, str] = (0, "")
 ) -> list[AwaitedSignal]:
     """Return the signals that jobs are waiting for, ordered by tenant and name.
 
@@ -99,7 +99,7 @@ def find_awaited_signals(
         limit: The maximum number of jobs to count per signal.
         after: The tenant ID and name where the previous page ended.
     """
-    params = {"after_tenant_id": after[0], "after_name": after[1], "names": names, "most": most}
+    params = {"after_tenant_id": after[0], "after_name": after[1], "names": names, "most": limit}
     return [AwaitedSignal(*row) for row in gateway.fetch("find_awaited_signals", params)]
 
 

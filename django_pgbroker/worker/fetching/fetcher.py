@@ -20,12 +20,12 @@ _PREFETCH_SECONDS = 0.1
 #: A batch up to this size is not split, because the commit is most of its cost.
 _SMALL_BATCH = 200
 
-#: Under a limit or in a fair queue, the prefetch, patience and stall times shrink by this factor. A job is then
+#: Under a limit or in a fair queue, the prefetch, backlog and stall times shrink by this factor. A job is then
 #: prefetched only if it can start about as soon as a new poll could return it.
 _SHORT_FACTOR = 0.1
 
 #: Jobs that would wait longer than this are released, because another worker may have a free slot.
-_PATIENCE_SECONDS = 1.0
+_MAX_BACKLOG_SECONDS = 1.0
 
 #: Weight of the newest measurement in the mean. It rises with the number of calls, and this many replace the mean.
 _SMOOTHING = 0.3
@@ -95,7 +95,7 @@ class Fetcher:
 
     def is_too_long(self, backlog_size: int) -> bool:
         """Return whether the last job of the backlog would start too late."""
-        return backlog_size > max(self._concurrency, self._jobs_per_second * _PATIENCE_SECONDS * self._time_factor)
+        return backlog_size > max(self._concurrency, self._jobs_per_second * _MAX_BACKLOG_SECONDS * self._time_factor)
 
     def lasts(self, backlog_size: int, seconds: float) -> bool:
         """Return whether a backlog is known to keep every slot busy for this long."""

@@ -8,10 +8,10 @@ from typing import NamedTuple
 
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import ClaimedJob, PollStatus, Promotion
-from django_pgbroker.runtime.backoff_timer import BackoffTimer
+from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.claim import ANY_SUSPICION, NO_FLOOR, FairTurn
-from django_pgbroker.store.promote import NO_BUDGET
+from django_pgbroker.store.waiting_jobs import NO_BUDGET
 from django_pgbroker.worker.fetching.limit_mode import LimitMode
 
 #: Scheduled jobs are promoted at least this often.
@@ -143,7 +143,7 @@ class QueuePoller:
         self._claim_floor = ClaimFloor()
         self._is_idle = True
         self._is_woken = False
-        self._has_news = False
+        self._may_have_older_jobs = False
         self._spread = 0.0
         self._refusals = BackoffTimer(_FIRST_REFUSED_SECONDS, _MAX_REFUSED_SECONDS)
         self._ignores_wakes = False
@@ -161,7 +161,7 @@ class QueuePoller:
             self.next_poll_at = min(self.next_poll_at, now + self._spread * random.random())  # noqa: S311 - no secret
         self._next_due_at = 0.0
         self._pause = self._poll_min
-        self._is_woken = self._has_news = True
+        self._is_woken = self._may_have_older_jobs = True
 
     def resume(self, now: float) -> None:
         self.is_paused = False
@@ -178,10 +178,10 @@ class QueuePoller:
     def poll(self, room: int, now: float, begin: int | None = None) -> Poll:
         """Return a poll for ``room`` handler calls, of which ``begin`` (by default all) have a free slot."""
         batch = room * self.chunk
-        is_woken, has_news = self._is_woken, self._has_news
-        self._is_woken = self._has_news = False
+        is_woken, may_have_older_jobs = self._is_woken, self._may_have_older_jobs
+        self._is_woken = self._may_have_older_jobs = False
         self._expected_at = math.inf
-        floor = self._claim_floor.choose(now, is_idle=self._is_idle, has_news=has_news)
+        floor = self._claim_floor.choose(now, is_idle=self._is_idle, may_have_older_jobs=may_have_older_jobs)
         is_promotion_due = now >= min(self._next_due_at, self._promoted_at + _PROMOTE_SECONDS)
         promote_floor = self._choose_promote_floor(now) if is_promotion_due else None
         admits, fair_turn, skipped = self.limits.admits(now), self.limits.next_turn(), self.limits.take_skipped_types()
@@ -276,10 +276,10 @@ class QueuePoller:
         self._promoted_at = now
         due_in = promotion.next_due_seconds
         self._next_due_at = (
-            now if promotion.moved + promotion.put_off >= poll.batch else math.inf if due_in is None else now + due_in
+            now if promotion.moved + promotion.postponed >= poll.batch else math.inf if due_in is None else now + due_in
         )
         if promotion.moved:
-            self._has_news = True
+            self._may_have_older_jobs = True
             self._promoted_to = max(self._promoted_to, promotion.promoted_to or NO_FLOOR)
 
     def _next_spread(self, *, found_nothing: bool) -> float:
@@ -317,23 +317,23 @@ class ClaimFloor:
     def _is_slow(self) -> bool:
         return len(self._costs) == _SAMPLES and min(self._costs) > _SLOW_SECONDS
 
-    def choose(self, now: float, *, is_idle: bool, has_news: bool) -> float:
+    def choose(self, now: float, *, is_idle: bool, may_have_older_jobs: bool) -> float:
         """Return the lowest ``claim_order`` for the next poll, in epoch seconds.
 
-        ``is_idle`` means that the last poll found nothing, and ``has_news`` that there may be jobs below the floor.
+        ``is_idle`` means that the last poll found nothing, and ``may_have_older_jobs`` refers to jobs below the floor.
         """
-        if self._is_slow and not self._is_head_due(now, is_idle=is_idle, has_news=has_news):
+        if self._is_slow and not self._is_head_due(now, is_idle=is_idle, may_have_older_jobs=may_have_older_jobs):
             self._polls_since_head += 1
             return self._claimed_to - _MARGIN_SECONDS
         self._polls_since_head = 0
         self._head_at = now
         return NO_FLOOR
 
-    def _is_head_due(self, now: float, *, is_idle: bool, has_news: bool) -> bool:
+    def _is_head_due(self, now: float, *, is_idle: bool, may_have_older_jobs: bool) -> bool:
         passed = now - self._head_at
         fair_seconds = self._costs[-1] / _HEAD_SHARE
         if is_idle:
-            return passed >= (min(fair_seconds, _HEAD_SECONDS) if has_news else _HEAD_SECONDS)
+            return passed >= (min(fair_seconds, _HEAD_SECONDS) if may_have_older_jobs else _HEAD_SECONDS)
         if passed < max(_HEAD_SECONDS, fair_seconds):
             return passed >= _MAX_HEAD_SECONDS
         is_rarely_claimed = self._polls_since_head < _MANY_A_SECOND * passed

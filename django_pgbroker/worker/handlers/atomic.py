@@ -14,12 +14,12 @@ from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.runtime.django_connections import simulated
-from django_pgbroker.runtime.running_claim import enter_job
-from django_pgbroker.store.complete import CANCELLED, STALE, complete_job
+from django_pgbroker.runtime.running_job import enter_job
+from django_pgbroker.store.atomic_jobs import CANCELLED, STALE, JobSavepoint, JobTransaction, complete_job
 from django_pgbroker.store.errors import find_sqlstate
-from django_pgbroker.store.extended_leases import archive_progress, extend_lease
 from django_pgbroker.store.gateway import CallerGateway, autocommit
-from django_pgbroker.store.job_transaction import JobSavepoint, JobTransaction
+from django_pgbroker.store.leases import extend_lease
+from django_pgbroker.store.progress import archive_progress
 from django_pgbroker.worker.handlers.link import Directory, JobLink
 
 _STOPS = {
@@ -37,9 +37,9 @@ _current: ContextVar["_AtomicRun | None"] = ContextVar("pgbroker_atomic_run", de
 
 
 def run_atomic(
-    claim: ClaimedJob, directory: Directory, call: Callable[[], Any], judge: Callable[[Any], AttemptResult]
+    claim: ClaimedJob, directory: Directory, call: Callable[[], Any], make_result: Callable[[Any], AttemptResult]
 ) -> AttemptResult:
-    """Run ``call`` in a transaction, and record the outcome that ``judge`` makes of its result before the commit.
+    """Run ``call`` in a transaction, and record the outcome that ``make_result`` returns before the commit.
 
     Exceptions from the handler or the commit propagate. If the connection was lost during a commit that succeeded, the
     fencing token rejects the failure that the caller then reports. Raises ``TransactionEnded`` if the handler
@@ -51,7 +51,7 @@ def run_atomic(
         run = _AtomicRun(claim, gateway, directory)
         _current.set(run)
         try:
-            result = run.perform(call, judge)
+            result = run.perform(call, make_result)
         finally:
             _current.set(None)
     return result._replace(is_recorded=True)
@@ -87,7 +87,7 @@ class _AtomicRun:
         self._is_extended = False
         self._has_progress = False
 
-    def perform(self, call: Callable[[], Any], judge: Callable[[Any], AttemptResult]) -> AttemptResult:
+    def perform(self, call: Callable[[], Any], make_result: Callable[[Any], AttemptResult]) -> AttemptResult:
         alias, claim = self._gateway.alias, self._claim
         committed: list[bool] = []
         try:
@@ -98,7 +98,7 @@ class _AtomicRun:
                     self._extend_lease()
                 with self._transaction.guard():
                     value = call()
-                result = judge(value)
+                result = make_result(value)
                 self._complete(result)
         except BaseException as error:
             if not committed:

@@ -11,17 +11,18 @@ from typing import Any
 from asgiref.sync import sync_to_async
 
 from django_pgbroker import telemetry
+from django_pgbroker.domain.attempt_results import REASON_LIMIT, release
 from django_pgbroker.domain.errors import InvalidPayload
 from django_pgbroker.domain.forwarding import forwarding_target
-from django_pgbroker.domain.own_headers import UPCAST_HEADER
+from django_pgbroker.domain.internal_headers import UPCAST_HEADER
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, sanitise_text
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import WAITING_FOR_DEPLOY, JobState, Outcome
-from django_pgbroker.domain.typed.encoding import encode
-from django_pgbroker.domain.verdicts import REASON_LIMIT, release
+from django_pgbroker.domain.typed.serialization import encode
 from django_pgbroker.registry import JobType
-from django_pgbroker.store.changed_code import find_job_age, set_upcast_header
 from django_pgbroker.store.gateway import CallerGateway, autocommit
+from django_pgbroker.store.job_queries import find_job_age
+from django_pgbroker.store.payloads import set_upcast_header
 from django_pgbroker.tenancy import Scoped, scope_of_job
 from django_pgbroker.worker.handlers.link import Directory
 
@@ -55,7 +56,7 @@ class ArgumentLoader:
             if error._is_class_mismatch:
                 self._wait_for_deploy(job_type, claim, str(error))
             raise
-        if (misfit := job_type.signature.find_misfit(arguments)) and not forwarding_target(job_type.name):
+        if (misfit := job_type.signature.find_mismatch(arguments)) and not forwarding_target(job_type.name):
             self._wait_for_deploy(job_type, claim, misfit)
         if may_have_old_limit_keys(job_type, claim):
             self._update_limit_keys(job_type, claim, arguments)
@@ -68,7 +69,7 @@ class ArgumentLoader:
             FILE_KEY in text or ENCRYPTED_KEY in text or (job_type.upcasters and claim.version != job_type.version)
         ):
             with suppress(InvalidPayload):
-                if job_type.signature.find_misfit(arguments := self._decode(job_type, claim)) is None:
+                if job_type.signature.find_mismatch(arguments := self._decode(job_type, claim)) is None:
                     return arguments
         return await sync_to_async(self.load)(job_type, claim)
 

@@ -6,10 +6,10 @@ from functools import cached_property
 from typing import Any
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.attempt_results import interrupt
 from django_pgbroker.domain.errors import show_value
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import Stop
-from django_pgbroker.domain.verdicts import interrupt
 from django_pgbroker.worker.handlers.context import JobContext
 from django_pgbroker.worker.handlers.hygiene import OpenTransaction
 
@@ -92,37 +92,37 @@ def split_by_tenant(claims: Iterable[ClaimedJob]) -> list[list[ClaimedJob]]:
 
 
 @dataclass(frozen=True)
-class ChunkJudge:
+class ChunkResults:
     """Decide the outcome of each job of one call."""
 
-    judge_value: Callable[[ClaimedJob, object], AttemptResult]
-    judge_error: Callable[[ClaimedJob, BaseException], AttemptResult]
+    from_value: Callable[[ClaimedJob, object], AttemptResult]
+    from_error: Callable[[ClaimedJob, BaseException], AttemptResult]
     find_stop: Callable[[int], Stop | None]
-    most_interruptions: int | None
+    max_interruptions: int | None
 
-    def judge(self, jobs: Iterable[ChunkJob], raised: BaseException | None) -> list[AttemptResult]:
+    def build(self, jobs: Iterable[ChunkJob], raised: BaseException | None) -> list[AttemptResult]:
         """Use the outcome that the handler set for a job, and otherwise the exception that it ``raised``, if any."""
         jobs = list(jobs)
         stops = [stop for job in jobs if (stop := self.find_stop(job.claim.lease_token))]
-        return [self._judge_safely(job, raised, stops) for job in jobs]
+        return [self._build_safely(job, raised, stops) for job in jobs]
 
-    def _judge_safely(self, job: ChunkJob, raised: BaseException | None, stops: Sequence[Stop]) -> AttemptResult:
+    def _build_safely(self, job: ChunkJob, raised: BaseException | None, stops: Sequence[Stop]) -> AttemptResult:
         """Inspecting one job's result or error can raise, which must not affect the other jobs."""
         try:
-            return self._judge_one(job, raised, stops)
+            return self._build_one(job, raised, stops)
         except BaseException as error:
-            return self.judge_error(job.claim, error)
+            return self.from_error(job.claim, error)
 
-    def _judge_one(self, job: ChunkJob, raised: BaseException | None, stops: Sequence[Stop]) -> AttemptResult:
+    def _build_one(self, job: ChunkJob, raised: BaseException | None, stops: Sequence[Stop]) -> AttemptResult:
         if isinstance(raised, OpenTransaction):
             # The writes for all jobs of the chunk were rolled back.
-            return self.judge_error(job.claim, raised)
+            return self.from_error(job.claim, raised)
         if job.error is not None:
-            return self.judge_error(job.claim, job.error)
+            return self.from_error(job.claim, job.error)
         if job.is_decided or raised is None:
-            return self.judge_value(job.claim, job.result)
+            return self.from_value(job.claim, job.result)
         if stops and self.find_stop(job.claim.lease_token) is None:
             # A stop applies to one job. The others are requeued as if their worker had shut down.
             reason = f"another job in the chunk was stopped: {stops[0].reason}"
-            return interrupt(job.claim, reason, self.most_interruptions)
-        return self.judge_error(job.claim, raised)
+            return interrupt(job.claim, reason, self.max_interruptions)
+        return self.from_error(job.claim, raised)

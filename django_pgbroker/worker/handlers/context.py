@@ -14,12 +14,12 @@ from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
 
 from django_pgbroker import telemetry
+from django_pgbroker.domain.internal_headers import without_internal_headers
 from django_pgbroker.domain.job_identity import JobIdentity
-from django_pgbroker.domain.own_headers import hide_own
 from django_pgbroker.domain.progress import make_progress
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.redaction import Secrets, active_secrets
-from django_pgbroker.domain.schedules.occurrence_note import JobOccurrence, read_occurrence
+from django_pgbroker.domain.schedules.occurrence_header import JobOccurrence, read_occurrence
 from django_pgbroker.domain.stops import JobStopped, StopKind
 from django_pgbroker.domain.workflows.parent_results import ParentResults
 from django_pgbroker.runtime.redaction import redact_fields, redacting
@@ -94,7 +94,7 @@ class JobContext:
     @cached_property
     def headers(self) -> dict[str, Any]:
         """The headers that the job was enqueued with."""
-        return hide_own(json.loads(self._claim.headers)) if self._claim.headers else {}
+        return without_internal_headers(json.loads(self._claim.headers)) if self._claim.headers else {}
 
     @cached_property
     def occurrence(self) -> JobOccurrence | None:

@@ -9,19 +9,18 @@ from typing import Any
 from django.dispatch import Signal
 
 from django_pgbroker import telemetry
+from django_pgbroker.domain.attempt_results import is_readable
 from django_pgbroker.domain.directives import Directive, Discard, Retry
-from django_pgbroker.domain.failures.error_classes import name_class
-from django_pgbroker.domain.failures.job_failure import JobFailure
+from django_pgbroker.domain.failures.classification import name_class
 from django_pgbroker.domain.job_identity import JobIdentity
-from django_pgbroker.domain.records import AttemptResult, ClaimedJob
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob, JobFailure
 from django_pgbroker.domain.sensitive import redact_stored
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
-from django_pgbroker.domain.verdicts import is_readable
 from django_pgbroker.registry import Hook, JobType
+from django_pgbroker.runtime.hold_logging import log_quarantined
 from django_pgbroker.runtime.payloads import has_secrets, load_arguments
-from django_pgbroker.runtime.signal_sender import HookCall, Sending, send_later
-from django_pgbroker.runtime.waiting_log import tell_quarantined
+from django_pgbroker.runtime.signal_sender import HookCall, SignalCall, send_later
 from django_pgbroker.signals import (
     job_cancelled,
     job_dead,
@@ -93,7 +92,7 @@ def send_outcome_signals(
     cancelled, whatever its outcome.
     """
     has_receivers = any(signal.receivers for signal in _OF_CYCLES)
-    calls: list[Sending | HookCall] = []
+    calls: list[SignalCall | HookCall] = []
     for result, claim in ended:
         if result.job_id in refused:
             calls += _choose_lost_hook(result, claim, directory)
@@ -165,7 +164,7 @@ def _is_cancelled(stop: Stop | None) -> bool:
     return stop is not None and stop.kind is StopKind.CANCELLED
 
 
-def _choose(result: AttemptResult, claim: ClaimedJob, directory: Directory, *, is_cancelled: bool) -> list[Sending]:
+def _choose(result: AttemptResult, claim: ClaimedJob, directory: Directory, *, is_cancelled: bool) -> list[SignalCall]:
     signals: list[Signal] = []
     if result.outcome in _FAILED and not is_cancelled:
         signals.append(job_failed)
@@ -179,7 +178,7 @@ def _choose(result: AttemptResult, claim: ClaimedJob, directory: Directory, *, i
     if not signals:
         return []
     job_type = directory.job_types[claim.job_type_id]
-    told = {
+    arguments = {
         "job_id": claim.id,
         "job_type": job_type.name,
         "queue": directory.queues[claim.queue_id],
@@ -194,7 +193,7 @@ def _choose(result: AttemptResult, claim: ClaimedJob, directory: Directory, *, i
         job_retried: {"delay_seconds": result.delay_seconds},
         job_lost: {"next_state": result.next_state, "worker_id": None},
     }
-    return [Sending(signal, job_type, told | more.get(signal, {})) for signal in signals]
+    return [SignalCall(signal, job_type, arguments | more.get(signal, {})) for signal in signals]
 
 
 def log_outcome(
@@ -227,20 +226,20 @@ def _log(
     # Not isinstance(): an exception can override __class__.
     kind = type(error)
     fields = _list_fields(result)
-    is_asked = issubclass(kind, Directive | JobStopped)
-    has_failed = error is not None and (not is_asked or issubclass(kind, Retry | Discard))
-    name = None if is_asked or error is None else name_class(kind).rpartition(".")[2]
-    words = ": ".join(each for each in (name, result.reason) if each)
-    message = _format_message(about.job_type, claim, result, words)
+    is_deliberate = issubclass(kind, Directive | JobStopped)
+    has_failed = error is not None and (not is_deliberate or issubclass(kind, Retry | Discard))
+    name = None if is_deliberate or error is None else name_class(kind).rpartition(".")[2]
+    detail = ": ".join(each for each in (name, result.reason) if each)
+    message = _format_message(about.job_type, claim, result, detail)
     if result.next_state is JobState.DEAD:
         log = telemetry.info if is_muted else telemetry.error
         is_shown = has_failed and shows_traceback and is_readable(result.error)
         log("job.dead", message, exc_info=error if is_shown else None, about=about, **fields)
     elif result.next_state is JobState.PARKED:
-        tell_quarantined(words, about=about, **fields)
+        log_quarantined(detail, about=about, **fields)
     elif result.outcome is Outcome.TIMED_OUT:
         telemetry.warning("job.timed_out", message, about=about, **fields)
-    elif is_asked or error is None or result.outcome is Outcome.CANCELLED:
+    elif is_deliberate or error is None or result.outcome is Outcome.CANCELLED:
         telemetry.info(f"job.{result.outcome.label}", message, about=about, **fields)
     else:
         # The traceback is in the job's history. It is only logged for a dead letter.

@@ -15,33 +15,38 @@ from asgiref.sync import async_to_sync
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.attempt_results import (
+    decide_after_error,
+    decide_after_return,
+    decide_after_stop,
+    record_error,
+)
 from django_pgbroker.domain.directives import Directive, TransactionEnded
 from django_pgbroker.domain.errors import EncryptionKeyUnavailable
-from django_pgbroker.domain.failures.exception_groups import walk_leaves
+from django_pgbroker.domain.failures.tracebacks import walk_leaves
 from django_pgbroker.domain.names import is_delivery
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.redaction import active_secrets
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
-from django_pgbroker.domain.verdicts import judge_error, judge_result, judge_stop, record_error
 from django_pgbroker.registry import JobType, choose_retry_policy, registry
 from django_pgbroker.runtime.payloads import has_secrets, load_arguments
 from django_pgbroker.runtime.redaction import redacting
-from django_pgbroker.runtime.running_claim import enter_job
+from django_pgbroker.runtime.running_job import enter_job
 from django_pgbroker.runtime.session_limits import find_exceeded, limit_sessions
 from django_pgbroker.runtime.tracing import find_tracer
 from django_pgbroker.tenancy import Scoped, scope_of_chunk
 from django_pgbroker.worker.handlers.atomic import AtomicLink, run_atomic
 from django_pgbroker.worker.handlers.changed_code import ArgumentLoader, NotStarted, may_have_old_limit_keys
-from django_pgbroker.worker.handlers.chunk import ChunkJob, ChunkJudge
+from django_pgbroker.worker.handlers.chunk import ChunkJob, ChunkResults
 from django_pgbroker.worker.handlers.context import JobContext, running_job
 from django_pgbroker.worker.handlers.events import asend_started, log_outcome, send_started
 from django_pgbroker.worker.handlers.hygiene import (
     OpenTransaction,
+    clean_up_after_asyncio_run,
+    clean_up_connections,
     drop_dead_connections,
     end_fork,
-    settle_asyncio,
-    settle_connections,
 )
 from django_pgbroker.worker.handlers.interruption import Region
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, JobLink
@@ -143,16 +148,16 @@ class Executor:
             try:
                 jobs.append(self._prepare_chunked(job_type, claim))
             except BaseException as error:
-                results.append(self._judge(job_type, claim, error, microseconds_since(started)))
+                results.append(self._result_of_error(job_type, claim, error, microseconds_since(started)))
         raised = self._run_chunk(job_type, jobs, region) if jobs else None
         ran = microseconds_since(started)
-        judge = ChunkJudge(
-            judge_value=lambda claim, value: self._judge_value(job_type, claim, started, value),
-            judge_error=lambda claim, error: self._judge(job_type, claim, error, ran),
+        builder = ChunkResults(
+            from_value=lambda claim, value: self._result_of_value(job_type, claim, started, value),
+            from_error=lambda claim, error: self._result_of_error(job_type, claim, error, ran),
             find_stop=self._link.find_stop,
-            most_interruptions=job_type.max_interruptions,
+            max_interruptions=job_type.max_interruptions,
         )
-        return results + judge.judge(jobs, raised)
+        return results + builder.build(jobs, raised)
 
     def _prepare_chunked(self, job_type: JobType, claim: ClaimedJob) -> ChunkJob:
         assert job_type.arguments is not None, "checked where it was declared"
@@ -168,14 +173,14 @@ class Executor:
                 copy_context().run(self._call_chunked, job_type, jobs)
             finally:
                 region.leave()
-            if aliases := settle_connections(closes_all=any(self._is_forced(job.claim) for job in jobs)):
+            if aliases := clean_up_connections(closes_all=any(self._is_forced(job.claim) for job in jobs)):
                 return OpenTransaction(_describe_open(aliases))
         except BaseException as error:
             return error
         return None
 
     def _call_chunked(self, job_type: JobType, jobs: Sequence[ChunkJob]) -> None:
-        settle_asyncio()
+        clean_up_after_asyncio_run()
         for job in jobs:
             send_started(job_type, partial(getattr, job, "ctx"))
         with _limit(job_type):
@@ -202,25 +207,25 @@ class Executor:
                 value = copy_context().run(self._call, job_type, claim)
             finally:
                 region.leave()
-            if aliases := settle_connections(closes_all=self._is_forced(claim)):
+            if aliases := clean_up_connections(closes_all=self._is_forced(claim)):
                 raise OpenTransaction(_describe_open(aliases))
-            return self._judge_value(job_type, claim, started, value)
+            return self._result_of_value(job_type, claim, started, value)
         except BaseException as error:
-            return self._judge(job_type, claim, error, microseconds_since(started))
+            return self._result_of_error(job_type, claim, error, microseconds_since(started))
 
     def _run_atomic(self, job_type: JobType, claim: ClaimedJob, region: Region, started: float) -> AttemptResult:
         call = partial(self._call, job_type, claim)
-        judge = partial(self._judge_value, job_type, claim, started)
+        make_result = partial(self._result_of_value, job_type, claim, started)
         try:
             region.enter()
             if may_have_old_limit_keys(job_type, claim):
                 copy_context().run(self._load_before_transaction, job_type, claim)
             # Outside the transaction, whose commit would keep the limits for the next job.
             with _limit(job_type):
-                result = copy_context().run(run_atomic, claim, self._directory, call, judge)
+                result = copy_context().run(run_atomic, claim, self._directory, call, make_result)
         finally:
             region.leave()
-        if aliases := settle_connections(closes_all=self._is_forced(claim)):
+        if aliases := clean_up_connections(closes_all=self._is_forced(claim)):
             message = (
                 f"The job completed but left a transaction open on {', '.join(aliases)}. The transaction was "
                 "rolled back."
@@ -235,10 +240,10 @@ class Executor:
         enter_job(claim)
         self._arguments.load(job_type, claim)
 
-    def _judge_value(self, job_type: JobType, claim: ClaimedJob, started: float, value: Any) -> AttemptResult:
+    def _result_of_value(self, job_type: JobType, claim: ClaimedJob, started: float, value: Any) -> AttemptResult:
         if not job_type.store_result:
             value = None
-        result = judge_result(claim, value, microseconds_since(started), self._result_limit, registry.classes)
+        result = decide_after_return(claim, value, microseconds_since(started), self._result_limit, registry.classes)
         if result.reason:
             telemetry.warning(
                 "result.not_stored", f"Job completed, {result.reason}", about=self._directory.identify(claim)
@@ -250,7 +255,7 @@ class Executor:
         enter_job(claim)
         arguments = self._arguments.load(job_type, claim)
         get_context = self._prepare(job_type, claim, arguments)
-        settle_asyncio()
+        clean_up_after_asyncio_run()
         send_started(job_type, get_context)
         with nullcontext() if job_type.is_atomic else _limit(job_type):
             process_id = os.getpid()
@@ -282,16 +287,16 @@ class Executor:
         alias, is_atomic = self._directory.database, self._directory.job_types[claim.job_type_id].is_atomic
         return JobMemory(claim.id, claim.lease_token, self._link, alias, self._result_limit, is_atomic=is_atomic)
 
-    def _judge(
+    def _result_of_error(
         self, job_type: JobType, claim: ClaimedJob, error: BaseException, run_microseconds: int
     ) -> AttemptResult:
         try:
-            settle_connections(error, closes_all=self._is_forced(claim))
+            clean_up_connections(error, closes_all=self._is_forced(claim))
             if type(error) is NotStarted:
                 return error.result
             if type(error) is KeyMissing:
                 return self._key_waits.postpone(self._directory.identify(claim), claim, str(error))
-            result = self._judge_raised(job_type, claim, error, run_microseconds)
+            result = self._classify_error(job_type, claim, error, run_microseconds)
         except BaseException as broken:
             error = broken
             result = AttemptResult(
@@ -312,34 +317,36 @@ class Executor:
         is_muted = result.error is not None and self._is_muted(result.error.fingerprint)
         log_outcome(self._directory.identify(claim), claim, result, error, is_muted=is_muted)
 
-    def _judge_raised(self, job_type: JobType, claim: ClaimedJob, error: BaseException, ran: int) -> AttemptResult:
+    def _classify_error(self, job_type: JobType, claim: ClaimedJob, error: BaseException, ran: int) -> AttemptResult:
         policy = choose_retry_policy(job_type, claim.headers)
         if isinstance(error, JobStopped):
-            most = job_type.max_interruptions
-            return judge_stop(claim, error.stop, ran, policy, job_type=job_type.name, most_interruptions=most)
+            max_interruptions = job_type.max_interruptions
+            return decide_after_stop(
+                claim, error.stop, ran, policy, job_type=job_type.name, max_interruptions=max_interruptions
+            )
         stop = self._link.find_stop(claim.lease_token)
         if stop is not None and stop.is_forced and not isinstance(error, TransactionEnded):
-            return judge_stop(claim, stop, ran, policy, error=error)
+            return decide_after_stop(claim, stop, ran, policy, error=error)
         if limit := find_exceeded(job_type.session_limits, error):
             exceeded = Stop(StopKind.TIMED_OUT, f"{limit} of {job_type.session_limits[limit]:g}s exceeded")
-            return judge_stop(claim, exceeded, ran, policy, error=error)
+            return decide_after_stop(claim, exceeded, ran, policy, error=error)
         settings = get_settings()
-        return judge_error(
+        return decide_after_error(
             claim,
             error,
             ran,
             policy,
             # The project's rules must not turn an outage into undelivered messages.
             rules=(job_type.error_rules, *(() if is_delivery(job_type.name) else [settings.error_rules])),
-            most_snoozes=settings.max_snoozes if job_type.max_snoozes is None else job_type.max_snoozes,
+            max_snoozes=settings.max_snoozes if job_type.max_snoozes is None else job_type.max_snoozes,
         )
 
-    def judge_abandoned(self, claim: ClaimedJob, stop: Stop, run_microseconds: int) -> AttemptResult:
+    def result_of_abandoned(self, claim: ClaimedJob, stop: Stop, run_microseconds: int) -> AttemptResult:
         """Return the outcome of a handler that did not stop when it was asked to."""
         job_type = self._directory.job_types[claim.job_type_id]
         given_up = stop._replace(reason=f"{stop.reason}; handler did not stop and was abandoned")
         policy = choose_retry_policy(job_type, claim.headers)
-        result = judge_stop(claim, given_up, run_microseconds, policy, job_type=job_type.name)
+        result = decide_after_stop(claim, given_up, run_microseconds, policy, job_type=job_type.name)
         self._log(claim, result)
         if self._tracer:
             self._tracer.end_unfinished(claim, self._directory.identify, result)
@@ -431,9 +438,9 @@ class AsyncExecutor(Executor):
                     value = await job_type.handler(**arguments)
             finally:
                 end_fork(process_id)
-            return self._judge_value(job_type, claim, started, take_value(value))
+            return self._result_of_value(job_type, claim, started, take_value(value))
         except BaseException as error:
-            return self._judge(job_type, claim, self._explain(claim, error), microseconds_since(started))
+            return self._result_of_error(job_type, claim, self._explain(claim, error), microseconds_since(started))
 
     def _explain(self, claim: ClaimedJob, error: BaseException) -> BaseException:
         """Treat a cancelled task as a stopped job if a stop was requested, and otherwise as a failure."""

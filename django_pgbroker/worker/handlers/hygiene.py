@@ -47,7 +47,7 @@ def drop_dead_connections() -> None:
             wrapper.close()
 
 
-def settle_connections(error: BaseException | None = None, *, closes_all: bool = False) -> list[str]:
+def clean_up_connections(error: BaseException | None = None, *, closes_all: bool = False) -> list[str]:
     """Discard this thread's connections with an open transaction and return their aliases.
 
     Pooled connections go back to their pool. ``closes_all`` discards every connection. If the handler's ``error`` came
@@ -119,21 +119,21 @@ def _throw_away(wrapper: BaseDatabaseWrapper) -> None:
     del connections[wrapper.alias]
 
 
-class _SettledThread(ThreadPoolExecutor):
+class _CleanupThread(ThreadPoolExecutor):
     """A thread that checks its connections before and after every call."""
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
-        return super().submit(_call_settled, fn, *args, **kwargs)
+        return super().submit(_call_and_clean_up, fn, *args, **kwargs)
 
 
-def _call_settled(function: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+def _call_and_clean_up(function: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
     drop_dead_connections()
     try:
         value = function(*args, **kwargs)
     except BaseException as error:
-        settle_connections(error)
+        clean_up_connections(error)
         raise
-    if aliases := settle_connections():
+    if aliases := clean_up_connections():
         raise OpenTransaction(
             f"Synchronous code called from asyncio.run() left a transaction open on {', '.join(aliases)}, so "
             "it was rolled back. Other jobs share this connection. Finish each transaction in the function "
@@ -142,27 +142,27 @@ def _call_settled(function: Callable[..., Any], *args: Any, **kwargs: Any) -> An
     return value
 
 
-_settled_context = ThreadSensitiveContext()
-SyncToAsync.context_to_thread_executor[_settled_context] = _SettledThread(1, "pgbroker-asyncio")
+_cleanup_context = ThreadSensitiveContext()
+SyncToAsync.context_to_thread_executor[_cleanup_context] = _CleanupThread(1, "pgbroker-asyncio")
 
 
-def settle_asyncio() -> None:
+def clean_up_after_asyncio_run() -> None:
     """Check the connections of Django's async methods when a handler calls ``asyncio.run()``.
 
     By default, asgiref runs them in one global thread whose connection nothing would check.
     """
-    SyncToAsync.thread_sensitive_context.set(_settled_context)
+    SyncToAsync.thread_sensitive_context.set(_cleanup_context)
 
 
 @contextmanager
 def replace_asyncio_thread(thread: ThreadPoolExecutor) -> Iterator[None]:
     """Run the synchronous calls of handlers that use ``asyncio.run()`` in another thread."""
     threads = SyncToAsync.context_to_thread_executor
-    previous, threads[_settled_context] = threads[_settled_context], thread
+    previous, threads[_cleanup_context] = threads[_cleanup_context], thread
     try:
         yield
     finally:
-        threads[_settled_context] = previous
+        threads[_cleanup_context] = previous
 
 
 @cache

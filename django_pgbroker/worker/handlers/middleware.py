@@ -55,7 +55,7 @@ class Chain:
         for path in reversed(self._paths):
             factory = import_middleware(path)
             try:
-                made = factory(call)
+                wrapped = factory(call)
             except MiddlewareNotUsed:
                 continue
             except Exception as error:
@@ -63,8 +63,8 @@ class Chain:
                     f"Could not initialize {path!r} in PGBROKER['MIDDLEWARE']: {type(error).__name__}: {error}"
                 ) from error
             _check_ability(path, factory, job_type)
-            _check_made(path, made, is_async=job_type.is_async)
-            call = made
+            _check_wrapped(path, wrapped, is_async=job_type.is_async)
+            call = wrapped
         return call
 
 
@@ -83,17 +83,17 @@ def _check_ability(path: str, factory: object, job_type: JobType) -> None:
         )
 
 
-def _check_made(path: str, made: object, *, is_async: bool) -> None:
-    if not callable(made):
-        raise ConfigurationError(f"{path!r} in PGBROKER['MIDDLEWARE'] must return a callable, got {made!r}.")
-    answers_async = iscoroutinefunction(made) or iscoroutinefunction(getattr(made, "__call__", None))  # noqa: B004
-    if answers_async != is_async:
-        was, asked = ("an async", "sync") if answers_async else ("a sync", "async")
+def _check_wrapped(path: str, wrapped: object, *, is_async: bool) -> None:
+    if not callable(wrapped):
+        raise ConfigurationError(f"{path!r} in PGBROKER['MIDDLEWARE'] must return a callable, got {wrapped!r}.")
+    returns_async = iscoroutinefunction(wrapped) or iscoroutinefunction(getattr(wrapped, "__call__", None))  # noqa: B004
+    if returns_async != is_async:
+        was, needed = ("an async", "sync") if returns_async else ("a sync", "async")
         hint = (
             "Mark it with asgiref's markcoroutinefunction()." if is_async else "Check iscoroutinefunction(call_next)."
         )
         raise ConfigurationError(
-            f"{path!r} in PGBROKER['MIDDLEWARE'] returned {was} callable for {asked} handlers. {hint}"
+            f"{path!r} in PGBROKER['MIDDLEWARE'] returned {was} callable for {needed} handlers. {hint}"
         )
 
 

@@ -5,12 +5,12 @@ import time
 from contextlib import suppress
 
 from django_pgbroker import telemetry
+from django_pgbroker.domain.attempt_results import REASON_LIMIT
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.sensitive import WAITING_FOR_KEY
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.domain.verdicts import REASON_LIMIT
 
 _DELAY_SECONDS = (30, 60)
 _LOG_INTERVAL_SECONDS = 60

@@ -8,7 +8,7 @@ from typing import Any
 from django_pgbroker.domain.workflows.parent_results import MAX_RESULTS, ParentResults, collect_results
 from django_pgbroker.registry import registry
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.workflows.parent_results import find_parent_results
+from django_pgbroker.store.workflows.queries import find_parent_results
 from django_pgbroker.store.workflows.signals import find_signals_of_job
 
 

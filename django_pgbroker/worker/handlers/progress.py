@@ -51,14 +51,14 @@ class ProgressBuffer:
         self._taken = list({report.job_id: report for report in sorted(self._taken)}.values())
         return self._taken
 
-    def settle(self, answer: AckReport, identify: Callable[[int, int], JobIdentity]) -> None:
+    def end_cycle(self, acknowledged: AckReport, identify: Callable[[int, int], JobIdentity]) -> None:
         """Finish a poll cycle. Keep the reports of locked rows, and refuse further reports of stale claims."""
         taken, self._taken = self._taken, ()
-        if not any(answer):
+        if not any(acknowledged):
             return
-        self._keep([report for report in taken if report.job_id in answer.busy])
+        self._keep([report for report in taken if report.job_id in acknowledged.busy])
         for report in taken:
-            if report.job_id in answer.stale:
+            if report.job_id in acknowledged.stale:
                 self._refuse(report, identify(report.job_id, report.lease_token))
 
     def _refuse(self, report: ProgressReport, about: JobIdentity) -> None:

@@ -7,10 +7,10 @@ from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
 
 from django_pgbroker.domain.errors import InvalidName, InvalidOption, show_value
-from django_pgbroker.domain.payload import encode_memory
+from django_pgbroker.domain.payload import encode_saved_value
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.store.gateway import CallerGateway, autocommit
-from django_pgbroker.store.steps import CURSOR, find_steps, record_step
+from django_pgbroker.store.progress import CURSOR, find_steps, record_step
 from django_pgbroker.worker.handlers.link import JobLink
 
 NAME_LIMIT = 200
@@ -96,7 +96,7 @@ class JobMemory:
             raise
 
     def _store(self, name: str, value: object, path: str) -> None:
-        text = encode_memory(value, path, self._limit)
+        text = encode_saved_value(value, path, self._limit)
         if not self._is_atomic:
             gateway = CallerGateway(self._database)
             with autocommit(gateway.connection):

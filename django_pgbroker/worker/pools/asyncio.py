@@ -139,7 +139,7 @@ class AsyncioPool:
         self._loops: list[LoopThread] = []
         self._home = self._make_loop()
         self._is_beginning = False
-        self._is_told = False
+        self._has_logged_block = False
 
     def _make_loop(self) -> LoopThread:
         home = LoopThread(len(self._loops), self._prepare_context, self._threads.loose)
@@ -156,15 +156,15 @@ class AsyncioPool:
 
     def resize(self, capacity: int) -> None:
         self.capacity = capacity
-        self._ask()
+        self._schedule_start()
 
     # -------------------------------------------------------------------------------------------- claims
 
     def give(self, claims: Sequence[ClaimedJob]) -> None:
         self._backlog.extend(claims)
-        self._ask()
+        self._schedule_start()
 
-    def _ask(self) -> None:
+    def _schedule_start(self) -> None:
         self._home.call(self._begin, self._home)
 
     def take_back(self) -> list[ClaimedJob]:
@@ -206,7 +206,7 @@ class AsyncioPool:
             return False
         self._hung[lease_token] = entry
         self._check_loop()
-        self._ask()
+        self._schedule_start()
         return True
 
     def _check_loop(self) -> None:
@@ -214,14 +214,14 @@ class AsyncioPool:
         home = self._home
         seconds = home.silent_seconds
         if seconds < _BLOCKED_SECONDS:
-            self._is_told = False
+            self._has_logged_block = False
             return
         task = home.current_task
         entries = [*self._running.copy().values(), *self._hung.copy().values()]
         if (entry := next((each for each in entries if each.task is task), None)) is None:
             return
-        if not self._is_told:
-            self._is_told = True
+        if not self._has_logged_block:
+            self._has_logged_block = True
             message = (
                 f"A handler has blocked the event loop for {seconds:.1f}s. Run it with executor='thread' or "
                 "executor='process'."
@@ -231,9 +231,9 @@ class AsyncioPool:
             )
         if entry.claim.lease_token in self._hung:
             self._home = self._make_loop()
-            self._is_beginning = self._is_told = False
+            self._is_beginning = self._has_logged_block = False
             self._home.start()
-            self._ask()
+            self._schedule_start()
 
     def close(self, timeout_seconds: float) -> None:
         until = time.monotonic() + timeout_seconds
@@ -268,12 +268,12 @@ class AsyncioPool:
         token = entry.claim.lease_token
         job_token.set(token)
         result = await self._execute(entry.claim)
-        is_heard = self._running.pop(token, None) is not None
+        is_tracked = self._running.pop(token, None) is not None
         self._threads.leave(token)
-        if not is_heard:
+        if not is_tracked:
             self._hung.pop(token, None)
         else:
             self._deliver(result)
         if not self._is_beginning:
             self._is_beginning = True
-            self._ask()
+            self._schedule_start()

@@ -2,9 +2,9 @@
 
 from collections.abc import Callable, Sequence
 
+from django_pgbroker.domain.attempt_results import release
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
-from django_pgbroker.domain.verdicts import release
 from django_pgbroker.worker.handlers.executor import AsyncExecutor
 from django_pgbroker.worker.handlers.interruption import Region
 from django_pgbroker.worker.handlers.link import JobLink

@@ -16,7 +16,12 @@ from typing import Any, NamedTuple
 from django.db import connections
 
 from django_pgbroker.domain.stops import Stop, StopKind
-from django_pgbroker.worker.handlers.hygiene import OpenTransaction, drop_dead_connections, end_fork, settle_connections
+from django_pgbroker.worker.handlers.hygiene import (
+    OpenTransaction,
+    clean_up_connections,
+    drop_dead_connections,
+    end_fork,
+)
 from django_pgbroker.worker.handlers.interruption import Interruptible, StatementCanceller
 
 #: The fencing token of the current job, or 0.
@@ -113,9 +118,9 @@ class _SyncThread:
                 end_fork(process_id)
                 seat.region.leave()
         except BaseException as error:
-            self._settle(seat, error)
+            self._clean_up(seat, error)
             raise
-        if aliases := self._settle(seat):
+        if aliases := self._clean_up(seat):
             raise OpenTransaction(
                 "Synchronous code called from an async handler left a transaction open on "
                 f"{', '.join(aliases)}, so it was rolled back. Other jobs share this connection. Finish each "
@@ -123,8 +128,8 @@ class _SyncThread:
             )
         return value
 
-    def _settle(self, seat: _Seat, error: BaseException | None = None) -> list[str]:
-        return settle_connections(error, closes_all=seat.is_touched or not self._keeps_connections)
+    def _clean_up(self, seat: _Seat, error: BaseException | None = None) -> list[str]:
+        return clean_up_connections(error, closes_all=seat.is_touched or not self._keeps_connections)
 
 
 class SyncThreads:

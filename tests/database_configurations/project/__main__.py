@@ -12,7 +12,7 @@ django.setup()
 
 from django_pgbroker import BrokerDatabaseError, enqueue  # noqa: E402
 from django_pgbroker.models import ArchivedJob, Execution, Queue  # noqa: E402
-from django_pgbroker.runtime.announcer import close_announcer  # noqa: E402
+from django_pgbroker.runtime.notifier import close_notifier  # noqa: E402
 from tests.database_configurations.project import jobs  # noqa: E402
 
 ALIAS = jobs.ALIAS
@@ -83,5 +83,5 @@ for connection in jobs.writable():
     with connection.cursor() as cursor:
         cursor.execute("select job_id from effect order by 1")
         report["effects"].append([job_id for (job_id,) in cursor.fetchall()])
-close_announcer(60)
+close_notifier(60)
 print(json.dumps(report))  # noqa: T201

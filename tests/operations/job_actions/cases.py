@@ -5,12 +5,12 @@ from datetime import timedelta
 from typing import Any, NamedTuple
 
 from django_pgbroker.domain import verbs
+from django_pgbroker.domain.action_report import VerbReport
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.domain.verbs import Verb
 from django_pgbroker.models import ArchivedJob, Job
-from django_pgbroker.operations import job_verbs
-from django_pgbroker.operations.job_changes import change_jobs
+from django_pgbroker.operations.actions import jobs
+from django_pgbroker.operations.actions.job_selection import change_jobs
 from tests.factories import ArchivedJobFactory, JobFactory, QueueFactory
 
 OTHER_QUEUE = "elsewhere"
@@ -41,29 +41,27 @@ def _clone(job_id: int, **requester: Any) -> VerbReport:
 
 
 ACTION_CASES = [
-    ActionCase(verbs.CANCEL_JOB, job_verbs.cancel_jobs, _cancelled),
-    ActionCase(verbs.RUN_JOB_NOW, job_verbs.run_jobs_now, _to(JobState.PENDING)),
-    ActionCase(verbs.RETRY_JOB, job_verbs.retry_jobs, _to(JobState.PENDING)),
+    ActionCase(verbs.CANCEL_JOB, jobs.cancel_jobs, _cancelled),
+    ActionCase(verbs.RUN_JOB_NOW, jobs.run_jobs_now, _to(JobState.PENDING)),
+    ActionCase(verbs.RETRY_JOB, jobs.retry_jobs, _to(JobState.PENDING)),
     ActionCase(
         verbs.POSTPONE_JOB,
-        lambda job_id, **requester: job_verbs.postpone_jobs(job_id, delay=timedelta(hours=3), **requester),
+        lambda job_id, **requester: jobs.postpone_jobs(job_id, delay=timedelta(hours=3), **requester),
         _to(JobState.SCHEDULED),
     ),
     ActionCase(
-        verbs.SET_JOB_PRIORITY, lambda job_id, **requester: job_verbs.set_job_priorities(job_id, 77, **requester), _stay
+        verbs.SET_JOB_PRIORITY, lambda job_id, **requester: jobs.set_job_priorities(job_id, 77, **requester), _stay
     ),
-    ActionCase(
-        verbs.MOVE_JOB, lambda job_id, **requester: job_verbs.move_jobs(job_id, OTHER_QUEUE, **requester), _stay
-    ),
-    ActionCase(verbs.RELEASE_JOB, job_verbs.release_jobs, _to(JobState.PENDING)),
+    ActionCase(verbs.MOVE_JOB, lambda job_id, **requester: jobs.move_jobs(job_id, OTHER_QUEUE, **requester), _stay),
+    ActionCase(verbs.RELEASE_JOB, jobs.release_jobs, _to(JobState.PENDING)),
     ActionCase(
         verbs.EDIT_JOB,
-        lambda job_id, **requester: job_verbs.edit_job(job_id, {"left": 5, "right": 6}, **requester),
+        lambda job_id, **requester: jobs.edit_job(job_id, {"left": 5, "right": 6}, **requester),
         _stay,
     ),
     ActionCase(verbs.CLONE_JOB, _clone, _stay),
-    ActionCase(verbs.REDRIVE_JOB, job_verbs.redrive_jobs, _to(JobState.PENDING)),
-    ActionCase(verbs.DISCARD_JOB, job_verbs.discard_jobs, _to(JobState.CANCELLED)),
+    ActionCase(verbs.REDRIVE_JOB, jobs.redrive_jobs, _to(JobState.PENDING)),
+    ActionCase(verbs.DISCARD_JOB, jobs.discard_jobs, _to(JobState.CANCELLED)),
 ]
 
 

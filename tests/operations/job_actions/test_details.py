@@ -7,10 +7,10 @@ from django.db import connection
 from django.utils import timezone
 
 from django_pgbroker import InvalidArguments, JobHandle, JobNotFound, PayloadTooLarge, UnknownJobType, UnknownQueue
+from django_pgbroker.domain.action_report import RefusalKind
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.verb_report import RefusalKind
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobPayload, JobStep
-from django_pgbroker.operations.job_verbs import (
+from django_pgbroker.operations.actions.jobs import (
     cancel_jobs,
     clone_job,
     discard_jobs,

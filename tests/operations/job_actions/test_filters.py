@@ -11,8 +11,8 @@ from django_pgbroker.domain import verbs
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job
-from django_pgbroker.operations.job_changes import MAX_AT_ONCE, count_matching
-from django_pgbroker.operations.job_verbs import (
+from django_pgbroker.operations.actions.job_selection import MAX_FOREGROUND_JOBS, count_matching
+from django_pgbroker.operations.actions.jobs import (
     cancel_jobs,
     discard_jobs,
     edit_job,
@@ -209,14 +209,14 @@ def test_count_stops_at_the_limit(broker_database, rows):
 
 
 def test_large_action_runs_in_background_unless_disabled(broker_database, rows):
-    add_waiting_jobs(rows, MAX_AT_ONCE + 1)
+    add_waiting_jobs(rows, MAX_FOREGROUND_JOBS + 1)
     report = set_job_priorities(JobFilter(queue="default"), 50, actor="ada")
     assert (report.changed, AuditEntry.objects.count()) == (0, 0)
     [bulk] = Job.objects.filter(job_type__name="pgbroker.change_jobs")
     assert (bulk.pk, bulk.priority) == (report.background_job_id, 100)
 
     report = set_job_priorities(JobFilter(queue="default"), 50, actor="ada", in_background=False)
-    assert (report.changed, report.background_job_id) == (MAX_AT_ONCE + 2, None)
+    assert (report.changed, report.background_job_id) == (MAX_FOREGROUND_JOBS + 2, None)
 
 
 def test_action_ignores_jobs_that_arrive_after_it_starts(broker_database, rows, observer):

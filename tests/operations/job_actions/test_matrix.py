@@ -2,8 +2,8 @@
 
 import pytest
 
+from django_pgbroker.domain.action_report import RefusalKind
 from django_pgbroker.domain.states import JobState, is_legal
-from django_pgbroker.domain.verb_report import RefusalKind
 from django_pgbroker.domain.verbs import VERBS
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobPayload
 from tests.messages import mentions

@@ -5,13 +5,20 @@ from django.contrib.auth import get_user_model
 from django.contrib.auth.models import AnonymousUser, Permission
 
 from django_pgbroker import ConfigurationError, NotPermitted, cancel_job
+from django_pgbroker.domain.action_report import RefusalKind
+from django_pgbroker.domain.action_types import Role
 from django_pgbroker.domain.job_filter import JobFilter
-from django_pgbroker.domain.roles import Role
-from django_pgbroker.domain.verb_report import RefusalKind
 from django_pgbroker.domain.verbs import CANCEL_JOB, VERBS
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job
-from django_pgbroker.operations.job_verbs import cancel_jobs, clone_job, edit_job, move_jobs, redrive_jobs, retry_jobs
-from django_pgbroker.operations.permissions import may
+from django_pgbroker.operations.actions.jobs import (
+    cancel_jobs,
+    clone_job,
+    edit_job,
+    move_jobs,
+    redrive_jobs,
+    retry_jobs,
+)
+from django_pgbroker.operations.actions.permissions import user_can
 from tests.factories import ArchivedJobFactory, JobFactory, QueueFactory
 from tests.messages import mentioning
 from tests.operations.job_actions.cases import ACTION_CASES, make_job
@@ -135,7 +142,7 @@ def test_dead_internal_job_cannot_be_retried_or_redriven(user_with):
 
 def test_hook_cannot_grant_missing_permission(settings, user_with):
     settings.PGBROKER = {"PERMISSION_HOOK": f"{__name__}.allow_all"}
-    assert not may(user_with("view_job"), CANCEL_JOB)
+    assert not user_can(user_with("view_job"), CANCEL_JOB)
 
 
 def allow_all(user, verb, **place):

@@ -8,15 +8,15 @@ from django.db import connection, transaction
 from django.utils import timezone
 
 from django_pgbroker import BrokerDatabaseError
+from django_pgbroker.domain.action_report import RefusalKind
 from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.domain.verb_report import RefusalKind
 from django_pgbroker.models import AuditEntry, Job
-from django_pgbroker.operations.job_verbs import cancel_jobs, redrive_jobs
+from django_pgbroker.operations.actions.jobs import cancel_jobs, redrive_jobs
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.arrays import array_of_integers
-from django_pgbroker.store.one_job import claim_one_job
-from django_pgbroker.store.renew import renew_leases
+from django_pgbroker.store.claim import claim_one_job
+from django_pgbroker.store.leases import renew_leases
 from tests.maintenance.connections import other_gateway, rows
 from tests.maintenance.waiting import wait_until
 from tests.operations.job_actions.cases import ACTION_CASES, make_job, state_of
@@ -171,7 +171,7 @@ def test_worker_skips_job_locked_by_action_and_succeeds_after_commit(case, state
 
 
 def test_action_times_out_on_locked_job(broker_database, other_gateway, monkeypatch):
-    monkeypatch.setattr("django_pgbroker.operations.job_batch._LOCK_TIMEOUT_MILLISECONDS", 50)
+    monkeypatch.setattr("django_pgbroker.operations.actions.job_batch._LOCK_TIMEOUT_MILLISECONDS", 50)
     job_id = make_job(JobState.PENDING)
     with other_gateway.transaction():
         other_gateway.connection.execute("select from pgbroker.job for update")

@@ -23,12 +23,12 @@ from django.conf import ENVIRONMENT_VARIABLE
 from django.db import connections
 
 from django_pgbroker import telemetry
+from django_pgbroker.domain.attempt_results import decide_after_error
 from django_pgbroker.domain.errors import ConfigurationError, UnknownJobType
 from django_pgbroker.domain.failures.backoff import Exponential
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import JobStopped, Stop
-from django_pgbroker.domain.verdicts import judge_error
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.discovery import discover
 from django_pgbroker.runtime.stopping import exit_after
@@ -61,7 +61,7 @@ except ImportError:  # Windows
 _READ_BYTES = 262_144
 
 #: The least memory that the limit must leave for jobs.
-_LEAST_ROOM_BYTES = 16 * 1_048_576
+_MIN_FREE_BYTES = 16 * 1_048_576
 
 #: The time that a child has to close its connections and exit.
 _EXIT_SECONDS = 1.0
@@ -116,7 +116,7 @@ class MainRegion:
         self._statements = statements
         self._token = 0
         self._is_inside = False
-        self._answered = 0
+        self._handled_calls = 0
         self._was_interrupted = False
 
     def prepare(self, token: int) -> None:
@@ -135,14 +135,14 @@ class MainRegion:
             self._was_interrupted = False
             release_logging_locks()
 
-    def answer(self, _number: int, _frame: FrameType | None) -> None:
+    def on_signal(self, _number: int, _frame: FrameType | None) -> None:
         """Handle the signal: raise ``JobStopped`` in the intended handler, once per request."""
         calls = self._page.calls
-        if not self._is_inside or calls == self._answered:
+        if not self._is_inside or calls == self._handled_calls:
             return
         if (stop := self._page.find_stop(self._token)) is None:
             return
-        self._answered = calls
+        self._handled_calls = calls
         self._was_interrupted = True
         self._statements.cancel(threading.get_ident())
         if self._is_inside:
@@ -165,7 +165,7 @@ class Child:
 
     def run(self) -> None:
         """Run jobs until the worker is gone or this process reaches a limit."""
-        signal.signal(signal.SIGUSR1, self._region.answer)
+        signal.signal(signal.SIGUSR1, self._region.on_signal)
         os.register_at_fork(after_in_child=self._detach_fork)
         protect_forks()
         threading.Thread(target=self._read, name="pgbroker-child-reader", daemon=True).start()
@@ -244,11 +244,11 @@ class Child:
             error = UnknownJobType(
                 f"Job type {name!r} is not registered in child processes. Define it in the jobs.py of an installed app."
             )
-            return judge_error(claim, error, 0, Exponential())
+            return decide_after_error(claim, error, 0, Exponential())
         try:
             return self._executor.execute(claim, self._region)
         except JobStopped as stopped:  # The signal arrived just after the handler returned.
-            return self._executor.judge_abandoned(claim, stopped.stop, 0)
+            return self._executor.result_of_abandoned(claim, stopped.stop, 0)
         finally:
             self._region.leave()
 
@@ -315,7 +315,7 @@ def _limit_memory(limit_mb: int) -> None:
 def _require_room(limit_mb: int) -> None:
     """Raise ``ConfigurationError`` if the memory limit leaves no room for a job."""
     try:
-        bytearray(_LEAST_ROOM_BYTES)
+        bytearray(_MIN_FREE_BYTES)
     except MemoryError:
         raise ConfigurationError(
             f"PGBROKER['CHILD_MEMORY_LIMIT_MB'] is {limit_mb}, which is too low for a child process to start. "

@@ -9,13 +9,13 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from django_pgbroker import telemetry
+from django_pgbroker.domain.attempt_results import decide_after_child_death, interrupt, release
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.stops import Stop
-from django_pgbroker.domain.verdicts import interrupt, judge_child_death, release
 from django_pgbroker.registry import choose_retry_policy
-from django_pgbroker.runtime.quarantine_rule import deaths_before_quarantine
+from django_pgbroker.runtime.declarations import deaths_before_quarantine
 from django_pgbroker.runtime.tracing import exit_delay, find_tracer
 from django_pgbroker.worker.handlers.events import log_outcome
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, JobLink
@@ -85,7 +85,7 @@ class ProcessPool:
         self._is_wanted_back = False
         self._until: float | None = None
         self._handler_seconds = _WORK_SECONDS
-        self._heard_at: dict[int, float] = {}
+        self._heartbeat_at: dict[int, float] = {}
         self._thread = threading.Thread(target=self._run, name="pgbroker-children", daemon=True)
 
     # -------------------------------------------------------------------------------------------- the Pool interface
@@ -182,15 +182,15 @@ class ProcessPool:
             end.close()
         self._selector.close()
 
-    def _listen(self, patience_seconds: float) -> None:
-        for key, _ in self._selector.select(max(patience_seconds, 0.0)):
+    def _listen(self, timeout: float) -> None:
+        for key, _ in self._selector.select(max(timeout, 0.0)):
             if (child := key.data) is None:
                 self._is_rung = False
                 with suppress(OSError):
                     self._bell_end.recv(64)
                 continue
             child.flush()
-            self._hear(child)
+            self._read_frames(child)
         if self._is_wanted_back:
             self._is_wanted_back = False
             for child in self._children:
@@ -201,7 +201,7 @@ class ProcessPool:
             if self._selector.get_key(child.connection).events != events:
                 self._selector.modify(child.connection, events, child)
 
-    def _hear(self, child: ChildProcess) -> None:
+    def _read_frames(self, child: ChildProcess) -> None:
         try:
             for frame, content in child.read():
                 self._take_in(child, frame, content)
@@ -217,7 +217,7 @@ class ProcessPool:
             case Frame.RECALL:
                 self._take_recalled(child, *unpack_object(content))
             case Frame.READY:
-                self._spawner.note_ready(child)
+                self._spawner.mark_ready(child)
             case Frame.RETIRED:
                 child.is_retired = True
             case Frame.PROGRESS:
@@ -246,7 +246,7 @@ class ProcessPool:
             self._backlog.extendleft(claims)  # They arrive newest first.
 
     def _forget_heartbeat(self, token: int) -> None:
-        if self._heard_at.pop(token, None) is not None:
+        if self._heartbeat_at.pop(token, None) is not None:
             self._heartbeats.end(token)
 
     # -------------------------------------------------------------------------------------------- claims to children
@@ -285,7 +285,7 @@ class ProcessPool:
             child.page.set_clock(clock)
             self._check_child(child, now)
             if child.process.poll() is not None:
-                self._hear(child)
+                self._read_frames(child)
                 self._reap(child)  # One of its subprocesses may be keeping the socket open.
         self._dismiss_surplus()
         self._spawner.replenish()
@@ -310,7 +310,7 @@ class ProcessPool:
         claim, (token, begun_at) = running
         stop = self._find_stop(token)
         if stop and child.page.find_stop(token) != stop:
-            child.tell(token, stop)
+            child.request_stop(token, stop)
         if len(child.held) > 1 and now - begun_at > _CHECK_SECONDS and not child.is_recalled:
             child.recall(_TO_OTHERS)
         job_type = self._directory.job_types.get(claim.job_type_id)
@@ -319,11 +319,11 @@ class ProcessPool:
 
     def _pass_heartbeat(self, claim: ClaimedJob, timeout_seconds: float, heard_at: float) -> None:
         token = claim.lease_token
-        if token not in self._heard_at:
+        if token not in self._heartbeat_at:
             self._heartbeats.begin(claim, timeout_seconds)
-        elif self._heard_at[token] != heard_at:
+        elif self._heartbeat_at[token] != heard_at:
             self._heartbeats.beat(token)
-        self._heard_at[token] = heard_at
+        self._heartbeat_at[token] = heard_at
 
     def _reap(self, child: ChildProcess) -> None:
         """Record the outcome of a dead child's running job, and return its other claims to the backlog."""
@@ -334,13 +334,13 @@ class ProcessPool:
         job = self._directory.identify(child.running[0]) if child.running else None
         if child.killed_for is not None:
             self._forget_heartbeat(child.killed_for)
-        self._judge_death(child)
+        self._handle_death(child)
         self._backlog.extendleft(reversed(child.held.values()))
         child.held.clear()
         self._spawner.explain(child, job)
         self._spawner.replenish()
 
-    def _judge_death(self, child: ChildProcess) -> None:
+    def _handle_death(self, child: ChildProcess) -> None:
         if (running := child.running) is None or child.held.pop(running[1].token, None) is None:
             return
         claim, (token, begun_at) = running
@@ -351,7 +351,7 @@ class ProcessPool:
             return
         ran = int((time.monotonic() - begun_at) * 1_000_000)
         job_type = self._directory.job_types[claim.job_type_id]
-        result = judge_child_death(
+        result = decide_after_child_death(
             claim,
             child.describe_end(),
             ran,

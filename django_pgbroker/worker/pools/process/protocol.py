@@ -191,7 +191,7 @@ class SharedPage:
     def heard_at(self) -> float:
         return self._times[_HEARD_AT]
 
-    def tell(self, token: int, stop: Stop) -> None:
+    def request_stop(self, token: int, stop: Stop) -> None:
         """Store a stop request for the handler to read."""
         reason = stop.reason.encode()[: _REASON.stop - _REASON.start]
         self._bytes[_REASON.start : _REASON.start + len(reason)] = reason

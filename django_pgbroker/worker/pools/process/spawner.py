@@ -19,7 +19,7 @@ from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.stops import Stop
-from django_pgbroker.runtime.backoff_timer import BackoffTimer
+from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.worker.handlers.job_log import job_log
 from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.pools.process.protocol import (
@@ -130,15 +130,15 @@ class ChildProcess:
 
     # -------------------------------------------------------------------------------------------- stops
 
-    def tell(self, token: int, stop: Stop) -> None:
+    def request_stop(self, token: int, stop: Stop) -> None:
         """Ask a handler to stop without interrupting it."""
         with self._telling:
-            self.page.tell(token, stop)
+            self.page.request_stop(token, stop)
 
     def interrupt(self, token: int, stop: Stop) -> None:
         """Interrupt a handler with a signal. If another handler is running by then, it is not affected."""
         with self._telling:
-            self.page.tell(token, stop)
+            self.page.request_stop(token, stop)
             self.page.call()
         with suppress(OSError):
             self.process.send_signal(signal.SIGUSR1)
@@ -186,13 +186,13 @@ class ProcessSpawner:
             try:
                 child = ChildProcess(self._config)
             except OSError as error:
-                self._note_failure(str(error))
+                self._record_failure(str(error))
                 return
             self.children.append(child)
             telemetry.debug("child.started", "Starting a child process.", pid=child.process.pid)
             self._on_start(child)
 
-    def note_ready(self, child: ChildProcess) -> None:
+    def mark_ready(self, child: ChildProcess) -> None:
         child.is_ready = True
         self.is_first_over.set()
 
@@ -215,14 +215,14 @@ class ProcessSpawner:
     def explain(self, child: ChildProcess, job: JobIdentity | None) -> None:
         """Log why a child died while running ``job``, and delay the next start if no job caused it."""
         if not child.is_ready:
-            self._note_failure(child.failure or f"It exited {child.describe_end()} during startup.")
+            self._record_failure(child.failure or f"It exited {child.describe_end()} during startup.")
         elif not child.is_retired and child.killed_for is None:
             if job is None and not child.has_run:
                 self._start_at = time.monotonic() + self._pause.next_seconds()
             message = f"A child process exited {child.describe_end()}. Starting a replacement."
             telemetry.warning("child.died", message, about=job, pid=child.process.pid)
 
-    def _note_failure(self, reason: str) -> None:
+    def _record_failure(self, reason: str) -> None:
         seconds = self._pause.next_seconds()
         self._start_at = time.monotonic() + seconds
         message = (

@@ -1,0 +1,1 @@
+"""Operator actions in the admin: their buttons, targets, forms and confirmation pages."""

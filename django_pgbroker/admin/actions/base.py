@@ -1,0 +1,316 @@
+"""``ActionAdmin``, which adds actions for one object, for selected rows and for all rows that match the filters."""
+
+from collections.abc import Callable
+from typing import Any, ClassVar, override
+
+from admin_extra_buttons.mixins import ExtraButtonsMixin
+from django.contrib import messages
+from django.contrib.admin import ModelAdmin
+from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
+from django.contrib.admin.views.main import ERROR_FLAG
+from django.core.checks import CheckMessage
+from django.core.exceptions import PermissionDenied
+from django.forms import Media
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect, QueryDict
+from django.urls import reverse
+from django.utils.http import url_has_allowed_host_and_scheme
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
+
+from django_pgbroker.admin.actions.buttons import make_button, submit_once
+from django_pgbroker.admin.actions.confirmation import CONFIRMED, confirm_or_perform
+from django_pgbroker.admin.actions.selection import (
+    Selection,
+    describe_filter,
+    describe_gone,
+    describe_inexact_count,
+    read_filter,
+    select_jobs,
+)
+from django_pgbroker.admin.base import ReadOnlyAdmin
+from django_pgbroker.admin.display import is_id
+from django_pgbroker.admin.filters import RunGroupFilter
+from django_pgbroker.admin.pagination import AFTER, BEFORE
+from django_pgbroker.domain.action_types import Action
+from django_pgbroker.domain.actions import actions_on
+from django_pgbroker.domain.errors import PgbrokerError
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.operations.actions.job_selection import Matches, count_matching
+from django_pgbroker.operations.actions.permissions import user_can
+from django_pgbroker.presenters.text import format_counted
+
+
+class ActionAdmin(ExtraButtonsMixin, ReadOnlyAdmin):
+    """A ``ModelAdmin`` whose rows change only through actions. Decorate subclasses with ``with_actions``."""
+
+    #: The actions for selected rows and for all rows that match the filters.
+    bulk_actions: ClassVar[tuple[Action, ...]] = ()
+
+    #: The job states that the list contains. Empty if it has no actions on all matching rows.
+    states: ClassVar[frozenset[JobState]] = frozenset()
+    #: The untranslated noun that selected rows are counted by; see ``format_counted``.
+    kind = "job"
+    #: Whether an action on all matching rows is allowed without a filter.
+    allows_unfiltered_actions = False
+    change_list_template = ReadOnlyAdmin.change_list_template
+    change_form_template = ReadOnlyAdmin.change_form_template
+
+    @property
+    @override
+    def media(self) -> Media:
+        """Leave out the scripts and styles of django-admin-extra-buttons, which our buttons don't need."""
+        return ReadOnlyAdmin.media.fget(self)  # type: ignore[attr-defined,no-any-return]
+
+    @override
+    def check(self, **kwargs: Any) -> list[CheckMessage]:
+        """Run only Django's checks. Those of django-admin-extra-buttons query the database for permissions."""
+        return ModelAdmin.check(self, **kwargs)
+
+    @override
+    def get_changeform_buttons(self, context: Any) -> list[Any]:
+        """Put destructive actions last."""
+        return sorted(super().get_changeform_buttons(context), key=_is_destructive)
+
+    @override
+    def get_changelist_buttons(self, context: Any) -> list[Any]:
+        """Put destructive actions last."""
+        return sorted(super().get_changelist_buttons(context), key=_is_destructive)
+
+    def get_target(self, row: Any) -> Any:
+        """Return the value that identifies this row to an action's function."""
+        return row.pk
+
+    def describe_row(self, row: Any) -> str:
+        """Return the row's description for headings and messages."""
+        return _("%(type)s %(name)s") % {"type": self.opts.verbose_name, "name": row}
+
+    def describe_row_briefly(self, row: Any) -> str:
+        """Return the row's description for a button."""
+        return self.describe_row(row)
+
+    def get_confirmation_note(self, action: Action, row: Any) -> str:
+        """Return an extra note for the confirmation page."""
+        return ""
+
+    def get_permission_scope(self, row: Any) -> dict[str, str]:
+        """Return the row's queue and tenant, for the permission check."""
+        return {}
+
+    def is_permitted(self, request: HttpRequest, action: Action, row: Any = None) -> bool:
+        """Return whether the user may view this page and perform the action, in general or on one row."""
+        scope = {} if row is None else self.get_permission_scope(row)
+        return self.has_view_permission(request, row) and user_can(request.user, action, **scope)
+
+    def require(self, request: HttpRequest, action: Action, row: Any = None) -> None:
+        """Raise ``PermissionDenied`` unless the user may perform the action."""
+        if not self.is_permitted(request, action, row):
+            raise PermissionDenied
+
+    def listed_states(self, request: HttpRequest) -> frozenset[JobState]:
+        """Return the job states that the list's filters select."""
+        selected = request.GET.get("state", "")
+        return frozenset(state for state in self.states if selected in {"", str(state.value)})
+
+    def is_filtered(self, request: HttpRequest) -> bool:
+        """Return whether a filter is active or none is required, so that actions on all matching rows are allowed."""
+        return self.allows_unfiltered_actions or any(request.GET.get(name) for name in self.filter_names())
+
+    def get_matching_error(self, request: HttpRequest) -> str:
+        """Return why this request can't act on all matching rows, or an empty string if it can."""
+        if request.GET.get("q"):
+            return _("Actions on all matching jobs use filters, not a search. Nothing was changed.")
+        known = {*self.filter_names(), "q", BEFORE, AFTER, ERROR_FLAG}
+        if unknown := sorted(set(request.GET) - known):
+            return _("Unknown filter “%(name)s”. Nothing was changed. Choose a filter on the list.") % {
+                "name": unknown[0][:40]
+            }
+        if request.GET.get(RunGroupFilter.parameter_name):
+            return _("To act on all jobs in a run group, use the buttons on the run group's page. Nothing was changed.")
+        if not self.is_filtered(request):
+            return _("This action would apply to all %(items)s. Nothing was changed. Choose a filter first.") % {
+                "items": self.opts.verbose_name_plural
+            }
+        return ""
+
+    def is_offered_for_one(self, request: HttpRequest, action: Action, row: Any) -> bool:
+        """Return whether the row's detail page shows the action's button."""
+        return row is not None and _applies_to(action, row) and self.is_permitted(request, action, row)
+
+    def is_offered_for_all(self, request: HttpRequest, action: Action) -> bool:
+        """Return whether the list shows the action's button for all matching rows."""
+        return (
+            not self.get_matching_error(request)
+            and bool(self.listed_states(request) & action.filter_states)
+            and self.is_permitted(request, action)
+        )
+
+    def filter_names(self) -> list[str]:
+        """Return the query parameters of the list's filters."""
+        return [str(getattr(each, "parameter_name", "")) for each in self.list_filter]
+
+    @override
+    def get_actions(self, request: HttpRequest, action_location: Any = None) -> dict[str, Any]:
+        """Return the permitted actions. Site-wide actions such as ``delete_selected`` are unsafe for these tables."""
+        location = () if action_location is None else (action_location,)
+        permitted = {action.slug for action in self.bulk_actions if self.is_permitted(request, action)}
+        found = super().get_actions(request, *location)
+        return {name: each for name, each in found.items() if name in permitted}
+
+    @override
+    def changelist_view(self, request: HttpRequest, extra_context: dict[str, Any] | None = None) -> HttpResponse:
+        offered = any(self.is_offered_for_all(request, action) for action in self.bulk_actions)
+        return super().changelist_view(request, {"offers_for_all": offered, **(extra_context or {})})
+
+    @override
+    def response_action(self, request: HttpRequest, *args: Any, **options: Any) -> HttpResponse | None:
+        """Reject invalid primary keys before Django queries for them."""
+        if not all(is_id(each) for each in request.POST.getlist(ACTION_CHECKBOX_NAME)):
+            return None
+        return super().response_action(request, *args, **options)
+
+    def list_url(self, filters: QueryDict | None = None) -> str:
+        name = f"admin:{self.opts.app_label}_{self.opts.model_name}_changelist"
+        url = reverse(name, current_app=self.admin_site.name)
+        return f"{url}?{filters.urlencode()}" if filters else url
+
+    def page_url(self, pk: object) -> str:
+        name = f"admin:{self.opts.app_label}_{self.opts.model_name}_change"
+        return reverse(name, args=(pk,), current_app=self.admin_site.name)
+
+    def find_page_url(self, request: HttpRequest, pk: int) -> str | None:
+        """Return the URL of the page that shows the object now, or ``None`` if there is none."""
+        return None if self.get_object(request, str(pk)) is None else self.page_url(pk)
+
+    def object_action_view(self, request: HttpRequest, action: Action, pk: int) -> HttpResponse:
+        """Handle a button on a detail page. If the row is gone, redirect to that page, which reports it."""
+        self.require(request, action)
+        row = self.get_object(request, str(pk))
+        if row is None:
+            return HttpResponseRedirect(self.page_url(pk))
+        self.require(request, action, row)
+        next_url = request.GET.get("next")
+        if not url_has_allowed_host_and_scheme(next_url, allowed_hosts=None):
+            next_url = None
+        selection = Selection(
+            action.select(self.get_target(row)),
+            self.describe_row(row),
+            next_url or self.page_url(pk),
+            subject=row,
+            short=self.describe_row_briefly(row),
+            remark=self.get_confirmation_note(action, row),
+        )
+        response = confirm_or_perform(self, request, action, selection)
+        if response.status_code == 302:
+            return HttpResponseRedirect(next_url or self.find_page_url(request, pk) or self.list_url())
+        return response
+
+    def selection_action_view(self, request: HttpRequest, action: Action) -> HttpResponse | None:
+        """Handle an action on the selected rows. At most one page of rows is affected, whatever is posted."""
+        ids = sorted({int(each) for each in request.POST.getlist(ACTION_CHECKBOX_NAME) if is_id(each)})
+        ids = ids[: self.list_per_page]
+        # Keep only this list's rows, because its view permission doesn't cover IDs from other tables.
+        rows = list(self.get_queryset(request).filter(pk__in=ids).defer(*self.list_defer).order_by("pk"))
+        gone = len(ids) - len(rows)
+        if gone and (CONFIRMED in request.POST or not rows):
+            self.message_user(request, describe_gone(gone), messages.WARNING)
+        if not rows:
+            return None
+        selection = self.select_rows(rows, gone, request.get_full_path(), action.slug)
+        return confirm_or_perform(self, request, action, selection)
+
+    def select_rows(self, rows: list[Any], gone: int, back_url: str, slug: str) -> Selection:
+        """Describe the selected rows for the confirmation page."""
+        return select_jobs(rows, gone, self.kind, back_url, slug)
+
+    def matching_action_view(self, request: HttpRequest, action: Action) -> HttpResponse:
+        """Handle a button above the list, which acts on all rows that match the filters."""
+        self.require(request, action)
+        if problem := self.get_matching_error(request):
+            self.message_user(request, problem, messages.ERROR)
+            return HttpResponseRedirect(self.list_url())
+        filters = {name: request.GET[name] for name in self.filter_names() if name in request.GET}
+        states = self.listed_states(request) & action.filter_states
+        if not states:
+            message = _("The “%(action)s” action does not apply to jobs in this state. Nothing was changed.") % {
+                "action": _(action.label)
+            }
+            self.message_user(request, message, messages.WARNING)
+            return HttpResponseRedirect(self.list_url())
+        try:
+            job_filter = read_filter(states, filters)
+            matches = count_matching(action, job_filter)
+        except PgbrokerError as error:
+            self.message_user(request, str(error), messages.ERROR)
+            return HttpResponseRedirect(self.list_url())
+        back = request.GET.copy()
+        for position in (BEFORE, AFTER):
+            back.pop(position, None)
+        if matches == Matches(0, is_exact=True):
+            self.message_user(request, _("No jobs match the filters. Nothing was changed."), messages.WARNING)
+            return HttpResponseRedirect(self.list_url(back))
+        selection = Selection(
+            job_filter,
+            describe_filter(job_filter, matches, self.kind),
+            self.list_url(back),
+            short=format_counted(matches.count, self.kind) if matches.is_exact else "",
+            remark=describe_inexact_count(matches),
+            is_many=True,
+        )
+        return confirm_or_perform(self, request, action, selection)
+
+
+def with_actions[S: type[ActionAdmin]](subject: str) -> Callable[[S], S]:
+    """Add the buttons, URLs and list actions for every action that is declared on a subject."""
+
+    def add(admin_class: S) -> S:
+        actions = [action for action in actions_on(subject) if action.title]
+        if admin_class.states:
+            actions = [action for action in actions if action.states & admin_class.states]
+        admin_class.bulk_actions = tuple(action for action in actions if action.is_bulk or admin_class.states)
+        admin_class.actions = [_make_list_action(action) for action in admin_class.bulk_actions]  # type: ignore[assignment]
+        matching = [action for action in admin_class.bulk_actions if action.filter_states & admin_class.states]
+        for name, handler in [*map(_make_button_for_one, actions), *map(_make_button_for_all, matching)]:
+            setattr(admin_class, name, handler)
+        return admin_class
+
+    return add
+
+
+def _make_button_for_one(action: Action) -> tuple[str, Any]:
+    return make_button(
+        action,
+        lambda model_admin, request, pk: model_admin.object_action_view(request, action, pk),
+        is_offered=lambda model_admin, request, row: model_admin.is_offered_for_one(request, action, row),
+        is_for_one=True,
+    )
+
+
+def _make_button_for_all(action: Action) -> tuple[str, Any]:
+    return make_button(
+        action,
+        lambda model_admin, request: model_admin.matching_action_view(request, action),
+        is_offered=lambda model_admin, request, _: model_admin.is_offered_for_all(request, action),
+        is_for_one=False,
+        is_for_all=True,
+    )
+
+
+def _make_list_action(action: Action) -> Callable[..., HttpResponse | None]:
+    def run(model_admin: ActionAdmin, request: HttpRequest, _: Any) -> HttpResponse | None:
+        return submit_once(
+            model_admin, request, lambda: model_admin.selection_action_view(request, action), request.get_full_path()
+        )
+
+    run.__name__ = action.slug
+    run.short_description = gettext_lazy(action.label)  # type: ignore[attr-defined]
+    return run
+
+
+def _applies_to(action: Action, row: Any) -> bool:
+    if action.condition:
+        return action.condition(row)
+    return action.subject != "job" or action.applies_to(JobState(row.state))
+
+
+def _is_destructive(handler: Any) -> bool:
+    return bool(handler.config["tone"])

@@ -1,0 +1,280 @@
+"""The views that enqueue, clone and edit a job and reveal its sensitive arguments, and their buttons."""
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+from django import forms
+from django.contrib import messages
+from django.core.exceptions import ObjectDoesNotExist, PermissionDenied
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.template.response import TemplateResponse
+from django.utils.crypto import salted_hmac
+from django.utils.html import format_html
+from django.utils.text import capfirst
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
+from django.views.decorators.debug import sensitive_variables
+
+from django_pgbroker.admin.actions.base import ActionAdmin
+from django_pgbroker.admin.actions.buttons import make_button, record_result, token_input
+from django_pgbroker.admin.actions.confirmation import CONFIRMED, show_result
+from django_pgbroker.admin.actions.forms import ReasonForm
+from django_pgbroker.admin.display import link
+from django_pgbroker.admin.job_forms import ArgumentsForm, CloneForm, EnqueueForm
+from django_pgbroker.domain.action_types import Action
+from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, ENQUEUE_JOB, REVEAL_JOB
+from django_pgbroker.domain.errors import NotPermitted, PgbrokerError, UnknownJobType
+from django_pgbroker.domain.payload import FILE_KEY
+from django_pgbroker.domain.sensitive import list_sensitive, redact_stored
+from django_pgbroker.models import Job, JobStep
+from django_pgbroker.operations.actions.jobs import clone_job, edit_job
+from django_pgbroker.operations.actions.reveal import reveal_job
+from django_pgbroker.operations.enqueue.argument_fields import list_fields
+from django_pgbroker.operations.enqueue.manual import can_enqueue_manually, enqueue_manually
+from django_pgbroker.operations.handles import JobHandle
+from django_pgbroker.operations.queries.job_detail import find_payload
+from django_pgbroker.presenters.text import job_label, pretty_json
+from django_pgbroker.registry import JobType, registry
+from django_pgbroker.runtime.encryption import find_sensitive
+from django_pgbroker.runtime.payloads import has_secrets, load_arguments, load_for_editing
+
+TEMPLATE = "django_pgbroker/admin/arguments.html"
+
+#: The hidden field with a hash of the stored value, which detects concurrent edits.
+STORED = "stored"
+
+
+class JobTypeForm(forms.Form):
+    """The first step of enqueueing a job."""
+
+    job_type = forms.ChoiceField(label=gettext_lazy("Job type"))
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        field = self.fields["job_type"]
+        assert isinstance(field, forms.ChoiceField)
+        field.choices = [(each.name, each.name) for each in registry.all() if can_enqueue_manually(each)]
+
+
+def with_edit_and_clone[S: type[ActionAdmin]](model_admin: S) -> S:
+    """Add the "Edit arguments" and "Clone" buttons to a job admin."""
+    for action, view in ((EDIT_JOB, _edit), (CLONE_JOB, _clone)):
+        name, handler = make_button(action, view, is_offered=_is_offered(action), is_for_one=True)
+        setattr(model_admin, name, handler)
+    return model_admin
+
+
+def with_enqueue[S: type[ActionAdmin]](model_admin: S) -> S:
+    """Add the "Enqueue a job" button to an admin."""
+    name, handler = make_button(
+        ENQUEUE_JOB,
+        _enqueue,
+        is_offered=lambda model_admin, request, _: model_admin.is_permitted(request, ENQUEUE_JOB),
+        is_for_one=False,
+        label=gettext_lazy("Enqueue a job"),
+    )
+    setattr(model_admin, name, handler)
+    return model_admin
+
+
+def _is_offered(action: Action) -> Callable[..., bool]:
+    return lambda model_admin, request, job: model_admin.is_offered_for_one(request, action, job)
+
+
+def _enqueue(model_admin: ActionAdmin, request: HttpRequest) -> HttpResponse:
+    model_admin.require(request, ENQUEUE_JOB)
+    type_form = JobTypeForm(request.POST or None)
+    if "job_type" not in request.POST or not type_form.is_valid():
+        form = type_form if "job_type" in request.POST else JobTypeForm()
+        # This button only leads to the form for the arguments, so it must not count as a confirmation.
+        context = {"form": form, "submit": _("Continue"), "back_url": model_admin.list_url(), "confirmed": ""}
+        return render_page(model_admin, request, _("Enqueue a job"), context)
+    return _enqueue_type(model_admin, request, registry.get(type_form.cleaned_data["job_type"]))
+
+
+def _enqueue_type(model_admin: ActionAdmin, request: HttpRequest, job_type: JobType) -> HttpResponse:
+    fields = list_fields(job_type)
+    context = {"submit": _("Enqueue"), "hidden": [("job_type", job_type.name)], "back_url": model_admin.list_url()}
+    title = _("Enqueue %(job_type)s") % {"job_type": job_type.name}
+    if CONFIRMED not in request.POST:
+        form = EnqueueForm(argument_fields=fields, action=ENQUEUE_JOB)
+        return render_page(model_admin, request, title, {**context, "form": form})
+    form = EnqueueForm(request.POST, argument_fields=fields, action=ENQUEUE_JOB)
+    handle = _try_submit(
+        form,
+        lambda arguments: enqueue_manually(
+            job_type.name, arguments, actor=request.user, source="ui", reason=_reason(form), **form.values()
+        ),
+    )
+    if handle is None:
+        return render_page(model_admin, request, title, {**context, "form": form})
+    duplicate = _("{job} already exists, so no new job was created.")
+    _report_new_job(model_admin, request, handle, duplicate if handle.is_duplicate else _("{job} was enqueued."))
+    return HttpResponseRedirect(model_admin.list_url())
+
+
+def _clone(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpResponse:
+    def perform(form: ArgumentsForm, arguments: dict[str, Any]) -> HttpResponse:
+        handle = clone_job(
+            pk, arguments=arguments, actor=request.user, source="ui", reason=_reason(form), **form.values()
+        )
+        _report_new_job(
+            model_admin, request, handle, _("{job} was enqueued as a clone of job {original}."), original=pk
+        )
+        return HttpResponseRedirect(model_admin.page_url(pk))
+
+    return _arguments_view(model_admin, request, pk, CLONE_JOB, CloneForm, perform)
+
+
+def _edit(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpResponse:
+    def perform(form: ArgumentsForm, arguments: dict[str, Any]) -> HttpResponse:
+        report = edit_job(pk, arguments, actor=request.user, source="ui", reason=_reason(form))
+        show_result(model_admin, request, EDIT_JOB, job_label(pk), report)
+        return HttpResponseRedirect(model_admin.page_url(pk))
+
+    return _arguments_view(model_admin, request, pk, EDIT_JOB, ArgumentsForm, perform)
+
+
+def _arguments_view(  # noqa: PLR0917
+    model_admin: ActionAdmin,
+    request: HttpRequest,
+    pk: int,
+    action: Action,
+    form_class: type[ArgumentsForm],
+    perform: Callable[[ArgumentsForm, dict[str, Any]], HttpResponse],
+) -> HttpResponse:
+    model_admin.require(request, action)
+    job = model_admin.get_object(request, str(pk))
+    if job is None:
+        return HttpResponseRedirect(model_admin.page_url(pk))
+    model_admin.require(request, action, job)
+    try:
+        job_type: JobType = registry.get(job.job_type.name)
+    except UnknownJobType as error:
+        model_admin.message_user(request, str(error), messages.ERROR)
+        return HttpResponseRedirect(model_admin.page_url(pk))
+    if not can_enqueue_manually(job_type):
+        notice = _("Jobs of the internal job type %(job_type)s cannot be edited or cloned.") % {
+            "job_type": job_type.name
+        }
+        model_admin.message_user(request, notice, messages.ERROR)
+        return HttpResponseRedirect(model_admin.page_url(pk))
+    stored, version = _stored_arguments(job)
+    try:
+        text = json.dumps(stored)
+        if has_secrets(job_type, text):
+            text, version = json.dumps(load_for_editing(job_type, text, version, job.tenant.name)), None
+        arguments = load_arguments(job_type, text, version, None, lenient=True)
+    except Exception as error:  # An upcaster or a storage failed. An edit can still repair the job.
+        arguments = job_type.types.restore(redact_stored(stored, job_type.sensitive), lenient=True)
+        if CONFIRMED not in request.POST:
+            notice = _("The arguments could not be loaded, so the form shows them as they are stored. %(error)s")
+            model_admin.message_user(request, notice % {"error": f"{type(error).__name__}: {error}"}, messages.WARNING)
+    fields = list_fields(job_type, arguments)
+    heading = _("Edit the arguments of %(target)s") if action is EDIT_JOB else _("Clone %(target)s")
+    title = heading % {"target": model_admin.describe_row(job)}
+    context: dict[str, Any] = {
+        "submit": _("Save") if action is EDIT_JOB else _(action.label),
+        "back_url": model_admin.page_url(pk),
+    }
+    stored_hash = hash_stored_value(stored)
+    if action is EDIT_JOB:
+        context["hidden"] = [(STORED, stored_hash)]
+    is_outdated = action is EDIT_JOB and request.POST.get(STORED, stored_hash) != stored_hash
+    if is_outdated:
+        notice = _(
+            "The arguments were changed while you were editing them. Your changes were not saved. The form "
+            "now shows the current arguments."
+        )
+        model_admin.message_user(request, notice, messages.ERROR)
+    if CONFIRMED not in request.POST or is_outdated:
+        if action is EDIT_JOB and JobStep.objects.filter(job_id=pk).exists():
+            notice = _("This job has saved steps. If you change its arguments, all of its steps will run again.")
+            model_admin.message_user(request, notice, messages.WARNING)
+        form = form_class(argument_fields=fields, action=action)
+        return render_page(model_admin, request, title, {**context, "form": form})
+    form = form_class(request.POST, argument_fields=fields, action=action)
+    response = _try_submit(form, lambda arguments: perform(form, arguments))
+    return response or render_page(model_admin, request, title, {**context, "form": form})
+
+
+def _try_submit[T](form: ArgumentsForm, perform: Callable[[dict[str, Any]], T]) -> T | None:
+    """Call ``perform`` with the form's arguments. Return ``None`` if the form must be shown again with errors."""
+    try:
+        if form.is_valid():
+            return perform(form.arguments())
+    except NotPermitted as error:
+        raise PermissionDenied(str(error)) from error
+    except PgbrokerError as error:
+        form.add_operation_error(error)
+    form.ask_for_secrets_again()
+    return None
+
+
+def render_page(
+    model_admin: ActionAdmin, request: HttpRequest, title: str, context: dict[str, Any], template: str = TEMPLATE
+) -> HttpResponse:
+    request.current_app = model_admin.admin_site.name
+    shared = {**model_admin.admin_site.each_context(request), "opts": model_admin.opts, "media": model_admin.media}
+    shared |= {"title": title, "confirmed": CONFIRMED, "token_input": token_input(request)}
+    return TemplateResponse(request, template, {**shared, **context})
+
+
+def _report_new_job(
+    model_admin: ActionAdmin, request: HttpRequest, job: JobHandle, message: str, **values: object
+) -> None:
+    record_result(request, job)
+    notice = format_html(message, job=link(model_admin.admin_site, Job, job.id, capfirst(job_label(job.id))), **values)
+    model_admin.message_user(request, notice, messages.SUCCESS)
+
+
+def _reason(form: ArgumentsForm) -> str | None:
+    return form.cleaned_data["reason"] or None
+
+
+def hash_stored_value(arguments: dict[str, Any]) -> str:
+    """Return a hash of the arguments. It is keyed, so that a redacted value cannot be guessed from it."""
+    return salted_hmac("django_pgbroker.mark_of", json.dumps(arguments, sort_keys=True), algorithm="sha256").hexdigest()
+
+
+def _stored_arguments(job: Any) -> tuple[dict[str, Any], int | None]:
+    try:
+        payload = job if hasattr(job, "arguments") else job.payload
+    except ObjectDoesNotExist:
+        return {}, None
+    return dict(payload.arguments), payload.version
+
+
+def with_reveal[S: type[ActionAdmin]](model_admin: S) -> S:
+    setattr(model_admin, *make_button(REVEAL_JOB, _reveal, is_offered=_is_reveal_offered, is_for_one=True))
+    return model_admin
+
+
+def _is_reveal_offered(model_admin: ActionAdmin, request: HttpRequest, job: Any) -> bool:
+    if job is None or not isinstance(stored := getattr(find_payload(job), "arguments", None), dict):
+        return False
+    declared = find_sensitive(job.job_type.name)
+    has_secrets = list_sensitive(stored, declared) or (declared and FILE_KEY in stored)
+    return bool(has_secrets) and model_admin.is_permitted(request, REVEAL_JOB, job)
+
+
+@sensitive_variables()
+def _reveal(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpResponse:
+    model_admin.require(request, REVEAL_JOB)
+    if (job := model_admin.get_object(request, str(pk))) is None:
+        return HttpResponseRedirect(model_admin.page_url(pk))
+    model_admin.require(request, REVEAL_JOB, job)
+    form = ReasonForm(request.POST if CONFIRMED in request.POST else None, action=REVEAL_JOB)
+    context = {"form": form, "submit": _("Reveal"), "back_url": model_admin.page_url(pk)}
+    if form.is_valid():
+        try:
+            values = reveal_job(pk, actor=request.user, source="ui", reason=form.cleaned_data["reason"])
+        except NotPermitted as error:
+            raise PermissionDenied(str(error)) from error
+        except PgbrokerError as error:
+            form.add_error(None, str(error))
+        else:
+            context |= {"form": None, "revealed": pretty_json(values)}
+    title = _("Sensitive arguments of %(target)s") % {"target": model_admin.describe_row(job)}
+    return render_page(model_admin, request, title, context, "django_pgbroker/admin/reveal.html")

@@ -1,0 +1,54 @@
+"""Read the memory and CPU time of a process from /proc (Linux only), and the sizes of the job tables."""
+
+import os
+from pathlib import Path
+
+from django_pgbroker.store.gateway import Gateway
+
+
+def resident_mb(process_id: int) -> float | None:
+    """Return a process's resident memory (VmRSS) in units of 1,000,000 bytes, or ``None`` without /proc."""
+    try:
+        lines = Path(f"/proc/{process_id}/status").read_text(encoding="ascii", errors="replace").splitlines()
+    except OSError:
+        return None
+    kilobytes = next((line.split()[1] for line in lines if line.startswith("VmRSS:")), None)
+    return None if kilobytes is None else round(int(kilobytes) * 1024 / 1_000_000, 1)
+
+
+def cpu_seconds(process_id: int) -> float | None:
+    """Return a process's user and system CPU time, or ``None`` without /proc."""
+    try:
+        text = Path(f"/proc/{process_id}/stat").read_text(encoding="ascii", errors="replace")
+    except OSError:
+        return None
+    # The second field, a name in parentheses, may contain spaces.
+    after_name = text.rpartition(")")[2].split()
+    return (int(after_name[11]) + int(after_name[12])) / os.sysconf("SC_CLK_TCK")
+
+
+_SIZES = """
+select relname, pg_table_size(oid) from pg_class
+where oid in ('pgbroker.job'::regclass, 'pgbroker.job_payload'::regclass)
+    or oid in (select indexrelid from pg_index
+        where indrelid in ('pgbroker.job'::regclass, 'pgbroker.job_payload'::regclass))
+order by relname
+"""
+
+_DEAD = "select coalesce(sum(n_dead_tup), 0)::bigint from pg_stat_all_tables where relid = 'pgbroker.job'::regclass"
+
+
+def read_sizes(gateway: Gateway) -> dict[str, int]:
+    """Return the sizes in bytes of ``job``, ``job_payload`` and each of their indexes, by name."""
+    return {name: int(size) for name, size in gateway.connection.execute(_SIZES, prepare=False).fetchall()}
+
+
+def read_dead_rows(gateway: Gateway) -> int:
+    """Return the number of dead rows in ``job``, according to the server's statistics."""
+    [(dead,)] = gateway.connection.execute(_DEAD, prepare=False).fetchall()
+    return int(dead)
+
+
+def size_of_job(sizes: dict[str, int]) -> int:
+    """Return the size in bytes of ``job`` and its indexes."""
+    return sum(size for name, size in sizes.items() if not name.startswith("job_payload"))

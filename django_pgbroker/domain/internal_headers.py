@@ -1,0 +1,33 @@
+"""Internal job headers. They are stored with the job, but middleware can't set them and handlers don't see them."""
+
+from typing import Any
+
+#: The retry policy that the job was enqueued with.
+RETRY_HEADER = "pgbroker.retry"
+
+#: The schedule occurrence that created the job.
+SCHEDULE_HEADER = "pgbroker.schedule"
+
+#: The job's sequence key. The SQL fragment ``insert_jobs`` reads it.
+SEQUENCE_HEADER = "pgbroker.sequence"
+
+#: How a task of Django's Tasks framework was enqueued.
+TASK_HEADER = "pgbroker.task"
+
+#: The options of the job that a forwarding job creates.
+FORWARD_HEADER = "pgbroker.forward"
+
+#: The upcast arguments for limits, keyed by the job's version. The SQL fragment ``limit_arguments`` reads it.
+UPCAST_HEADER = "pgbroker.upcast"
+
+#: The tenants that were active when a background action was requested. Without it, the job sees only its own tenant.
+SCOPE_HEADER = "pgbroker.tenants"
+
+INTERNAL_HEADERS = frozenset(
+    {FORWARD_HEADER, RETRY_HEADER, SCHEDULE_HEADER, SEQUENCE_HEADER, TASK_HEADER, UPCAST_HEADER}
+)
+
+
+def without_internal_headers(headers: dict[str, Any]) -> dict[str, Any]:
+    """Return the headers without the internal ones."""
+    return {name: value for name, value in headers.items() if name not in INTERNAL_HEADERS}

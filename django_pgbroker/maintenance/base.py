@@ -1,0 +1,120 @@
+"""Base classes for maintenance tasks."""
+
+import math
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import cached_property
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.maintenance import Work
+
+
+class GracePeriod:
+    """Time for workers to reconnect and report after an outage, before maintenance reclaims their jobs.
+
+    It lasts two heartbeat intervals and restarts whenever the maintenance loop reconnects or stalls.
+    """
+
+    def __init__(self) -> None:
+        self._heartbeat_seconds = get_settings().heartbeat_seconds
+        self.seconds = 2 * self._heartbeat_seconds
+        self._ends_at = -math.inf
+        self._outage_grace_ends_at = -math.inf
+        self._stalls_at = math.inf
+
+    def restart(self, *, is_after_outage: bool = False) -> None:
+        self._ends_at = time.monotonic() + self.seconds
+        if is_after_outage:
+            self._outage_grace_ends_at = self._ends_at
+
+    def was_outage(self, seconds_ago: float) -> bool:
+        """Return whether that time was before the end of the grace period of the last outage that this process saw."""
+        return time.monotonic() - seconds_ago < self._outage_grace_ends_at
+
+    def expect(self, wait_seconds: float) -> None:
+        """Declare a wait that is followed by a task. Overrunning the wait by a heartbeat interval is a stall."""
+        now = time.monotonic()  # Read first, so that a stall just after the check is noticed by the next one.
+        self._restart_after_stall()
+        self._stalls_at = now + wait_seconds + self._heartbeat_seconds
+
+    @property
+    def seconds_left(self) -> float:
+        """Read this after the query that finds the jobs, because that query can be the one that stalls."""
+        self._restart_after_stall()
+        return max(self._ends_at - time.monotonic(), 0.0)
+
+    def _restart_after_stall(self) -> None:
+        if time.monotonic() > self._stalls_at:
+            self._stalls_at = math.inf
+            self.restart()
+
+
+@dataclass(frozen=True)
+class TickResult:
+    """The result of one run of a maintenance task.
+
+    Args:
+        moved: The number of rows changed.
+        has_more: Whether the batch was full, so that another tick may find more work at once.
+        woken_queues: The names of the queues that have new pending jobs.
+        breakers_changed: Whether a circuit breaker or a quarantine changed.
+        reports: Callbacks to run in order after the commit, so that rolled-back work is never logged.
+        waits_for_grace: Whether work was postponed until the end of the grace period.
+    """
+
+    moved: int
+    has_more: bool = False
+    woken_queues: frozenset[str] = frozenset()
+    breakers_changed: bool = False
+    reports: tuple[Callable[[], None], ...] = ()
+    waits_for_grace: bool = False
+
+
+class MaintenanceTask(ABC):
+    """Database work that repeats at an interval. One run is called a tick.
+
+    A tick runs in a transaction that holds the task's advisory lock, so no other process runs the same task at that
+    time and a failed tick changes nothing. A task must stay correct if a tick is skipped or repeated, or if another
+    process runs the next one.
+    """
+
+    #: Used in the advisory lock key and in log events.
+    name: str
+    #: The pause between ticks, with 10% jitter.
+    interval_seconds: float
+    #: The maximum number of rows per tick. It is reduced for a while after a timeout.
+    batch_size: int = 1000
+    #: Whether a tick that changes rows is logged at debug level instead of info.
+    is_routine: bool = False
+    #: Set to ``False`` to run without the transaction and the lock. The task must then handle concurrency itself.
+    in_transaction: bool = True
+    #: How long after a run the task can be skipped for lack of work. See ``OnDemandTask``.
+    max_skip_seconds: float = 0
+    #: Whether the task waits for a service other than the database. It then gets its own thread and connection.
+    calls_service: bool = False
+
+    @cached_property
+    def grace(self) -> GracePeriod:
+        """The period in which jobs aren't taken from workers that may be alive. The runner sets its own."""
+        return GracePeriod()
+
+    def can_skip(self, work: Work) -> bool:
+        """Return whether the result of the shared check leaves this task nothing to do."""
+        return self.name not in work.tasks
+
+    @abstractmethod
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
+        """Process up to ``batch`` rows. On an exception, the runner rolls back, logs the error and retries later."""
+
+
+class OnDemandTask(MaintenanceTask):
+    """A frequent task that is skipped while the system is idle.
+
+    If it can have work when no job is active, it needs a condition in the ``find_maintenance_work`` statement. Cleanup
+    that can wait for ``max_skip_seconds`` needs none.
+    """
+
+    max_skip_seconds: float = 600

@@ -1,0 +1,258 @@
+"""Tasks that reclaim jobs from dead, stalled or overdue workers."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
+
+from django.dispatch import Signal
+
+from django_pgbroker import telemetry
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.formatting import counted
+from django_pgbroker.domain.job_identity import JobIdentity
+from django_pgbroker.domain.records import AttemptResult, ExpiredLease, JobFailure, OverdueJob, ReclaimedJob
+from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.maintenance.base import OnDemandTask, TickResult
+from django_pgbroker.registry import JobType, registry
+from django_pgbroker.runtime.declarations import deaths_before_quarantine
+from django_pgbroker.runtime.hold_logging import log_quarantined
+from django_pgbroker.runtime.signal_sender import HookCall, SignalCall, send_later
+from django_pgbroker.signals import job_dead, job_failed, job_lost, job_retried
+from django_pgbroker.store.failures.quarantine import QuarantinedType, count_crashes
+from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.leases import expire_extended_leases, find_overdue_jobs, reclaim_jobs, reclaim_overdue_jobs
+
+
+class EndedClaim(NamedTuple):
+    """A job that was taken from its worker because of an expired lease or a timeout, and its new state."""
+
+    id: int
+    job_type: str
+    queue: str
+    tenant: str
+    attempt: int
+    worker_id: int | None
+    correlation_id: str | None
+    outcome: Outcome
+    next_state: JobState
+    reason: str
+    delay_seconds: float = 0.0
+
+
+def identify(job: EndedClaim | ReclaimedJob | OverdueJob) -> JobIdentity:
+    return JobIdentity(job.id, job.job_type, job.queue, job.tenant, job.attempt, job.worker_id, job.correlation_id)
+
+
+def report_ended_claim(job: EndedClaim) -> list[Callable[[], None]]:
+    """Return the callbacks to run after the commit. They send signals, call hooks and log a dead or parked job."""
+    reports: list[Callable[[], None]] = [partial(_send_signals_and_hooks, job)]
+    if job.next_state is JobState.DEAD:
+        message = f"{job.job_type} is now a dead letter: {job.reason}."
+        reports.append(partial(telemetry.error, "job.dead", message, about=identify(job)))
+    elif job.next_state is JobState.PARKED:
+        reports.append(partial(log_quarantined, job.reason, about=identify(job)))
+    return reports
+
+
+def _send_signals_and_hooks(job: EndedClaim) -> None:
+    job_type = registry.find(job.job_type)
+    send_later([*_choose_signals(job, job_type), *_choose_hooks(job, job_type)])
+
+
+def _choose_signals(job: EndedClaim, job_type: JobType | None) -> list[SignalCall]:
+    common = {
+        "job_id": job.id,
+        "job_type": job.job_type,
+        "queue": job.queue,
+        "tenant": job.tenant,
+        "attempt": job.attempt,
+    }
+    finished = {**common, "outcome": job.outcome, "reason": job.reason, "error": None, "run_seconds": None}
+    signals: list[tuple[Signal, dict[str, object]]] = []
+    if job.outcome is Outcome.LOST:
+        signals.append((job_lost, {**common, "next_state": job.next_state, "worker_id": job.worker_id}))
+    else:
+        signals.append((job_failed, finished))
+    if job.next_state is JobState.DEAD:
+        signals.append((job_dead, finished))
+    elif job.next_state is not JobState.PARKED and job.outcome is not Outcome.LOST:
+        signals.append((job_retried, {**finished, "delay_seconds": job.delay_seconds}))
+    return [SignalCall(signal, job_type, kwargs) for signal, kwargs in signals if signal.receivers]
+
+
+def _choose_hooks(job: EndedClaim, job_type: JobType | None) -> list[HookCall]:
+    if job_type is None:
+        return []
+    on_failure = None if job.outcome is Outcome.LOST else job_type.on_failure
+    on_dead = job_type.on_dead if job.next_state is JobState.DEAD else None
+    hooks = (("on_failure", on_failure), ("on_dead", on_dead))
+    return [HookCall(option, hook, _describe_failure(job), identify(job)) for option, hook in hooks if hook is not None]
+
+
+def _describe_failure(job: EndedClaim) -> JobFailure:
+    return JobFailure(
+        job_id=job.id,
+        job_type=job.job_type,
+        queue=job.queue,
+        tenant=job.tenant,
+        attempt=job.attempt,
+        outcome=job.outcome,
+        next_state=job.next_state,
+        reason=job.reason,
+        error=None,
+        delay_seconds=job.delay_seconds,
+        run_seconds=None,
+        arguments=None,
+    )
+
+
+class Reclaimer(OnDemandTask):
+    """Requeue running jobs whose lease has expired, or make them dead letters if their attempts are exhausted."""
+
+    name = "reclaimer"
+
+    def __init__(self) -> None:
+        self.interval_seconds = get_settings().reclaim_interval_seconds
+
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
+        """Reclaim up to ``batch`` jobs, and quarantine the jobs and job types that repeatedly crash workers."""
+        if not self.grace.seconds_left:
+            expire_extended_leases(gateway, get_settings().lease_seconds)
+        self._has_skipped_jobs = False
+        reclaimed = reclaim_jobs(
+            gateway, batch, deaths_before_quarantine, grace_seconds=self.grace.seconds, review=self._review
+        )
+        quarantined = self._count_crashes(gateway, reclaimed)
+        return TickResult(
+            len(reclaimed),
+            has_more=len(reclaimed) >= batch,
+            woken_queues=frozenset(job.queue for job in reclaimed if job.next_state is JobState.PENDING),
+            breakers_changed=bool(quarantined),
+            waits_for_grace=self._has_skipped_jobs,
+            reports=(
+                *(report for job in reclaimed for report in _report_expired(job)),
+                *(_report_quarantine(each) for each in quarantined),
+            ),
+        )
+
+    def _review(self, job: ExpiredLease) -> ExpiredLease | None:
+        if self.grace.seconds_left and not job.is_worker_gone:
+            self._has_skipped_jobs = True
+            return None
+        return job._replace(is_lost_in_outage=self.grace.was_outage(job.expired_seconds_ago))
+
+    def _count_crashes(self, gateway: Gateway, reclaimed: list[ReclaimedJob]) -> tuple[QuarantinedType, ...]:
+        """Count one crash per job type and tick, so that losing a host with many workers doesn't cause a quarantine.
+
+        A job type whose row is locked isn't counted, so that an operator's open transaction can't block reclaiming.
+        """
+        settings = get_settings()
+        crashed = {job.job_type for job in reclaimed if job.is_charged}
+        if not crashed or settings.quarantine_type_after_deaths is None:
+            return ()
+        max_crashes, window = settings.quarantine_type_after_deaths, settings.quarantine_window_seconds
+        return count_crashes(gateway, crashed, max_crashes, window).quarantined
+
+
+def _report_expired(job: ReclaimedJob) -> list[Callable[[], None]]:
+    log_expiry = partial(
+        telemetry.warning,
+        "lease.expired",
+        "Reclaimed a job whose lease expired.",
+        about=identify(job),
+        next_state=job.next_state.label,
+    )
+    return [log_expiry, *report_ended_claim(_describe_expired(job))]
+
+
+def _describe_expired(job: ReclaimedJob) -> EndedClaim:
+    return EndedClaim(
+        job.id,
+        job.job_type,
+        job.queue,
+        job.tenant,
+        job.attempt,
+        job.worker_id,
+        job.correlation_id,
+        Outcome.LOST,
+        job.next_state,
+        "worker lost",
+    )
+
+
+def _report_quarantine(quarantined: QuarantinedType) -> partial[None]:
+    return partial(
+        telemetry.error,
+        "job_type.quarantined",
+        (
+            f"Quarantined the job type after {counted(quarantined.deaths, 'worker crash', 'worker crashes')}. Run "
+            f"`manage.py pgbroker_types release {quarantined.name}` to resume it."
+        ),
+        job_type=quarantined.name,
+    )
+
+
+#: The time, beyond the stop grace period, that a worker needs to notice a timeout and record the result.
+_OVERDUE_MARGIN_SECONDS = 30.0
+
+
+class OverdueJobMonitor(OnDemandTask):
+    """Handle jobs whose worker keeps renewing the lease long after the timeout.
+
+    They are reclaimed if ``TAKE_BACK_OVERDUE`` is set. Otherwise, each claim is logged once.
+    """
+
+    name = "overdue"
+    interval_seconds = 15.0
+
+    def __init__(self) -> None:
+        settings = get_settings()
+        self._should_reclaim = settings.take_back_overdue
+        self._margin = settings.stop_grace_seconds + max(_OVERDUE_MARGIN_SECONDS, 2 * settings.heartbeat_seconds)
+        self._logged_tokens: set[int] = set()
+
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
+        overdue = find_overdue_jobs(gateway, batch, self._margin)
+        if not overdue:
+            self._logged_tokens.clear()
+            return TickResult(0)
+        if self.grace.seconds_left:
+            return TickResult(0, waits_for_grace=True)
+        if self._should_reclaim:
+            results = reclaim_overdue_jobs(gateway, overdue)
+            reclaimed = [job for job in overdue if job.id in results]
+            reports = [_report_overdue(job, "Its worker did not stop it, so it was reclaimed.") for job in reclaimed]
+            callbacks = [
+                callback
+                for job in reclaimed
+                for callback in report_ended_claim(_describe_overdue(job, results[job.id]))
+            ]
+            return TickResult(len(results), has_more=len(results) >= batch, reports=(*reports, *callbacks))
+        new = [job for job in overdue if job.lease_token not in self._logged_tokens]
+        self._logged_tokens = {job.lease_token for job in overdue}
+        return TickResult(0, reports=tuple(_report_overdue(job, "Its worker has not stopped it.") for job in new))
+
+
+def _report_overdue(job: OverdueJob, message: str) -> partial[None]:
+    return partial(
+        telemetry.error,
+        "job.overdue",
+        f"The job is {job.seconds_over:.0f}s past its timeout. {message}",
+        about=identify(job),
+    )
+
+
+def _describe_overdue(job: OverdueJob, result: AttemptResult) -> EndedClaim:
+    return EndedClaim(
+        job.id,
+        job.job_type,
+        job.queue,
+        job.tenant,
+        job.attempt,
+        job.worker_id,
+        job.correlation_id,
+        result.outcome,
+        result.next_state,
+        result.reason or "",
+        result.delay_seconds,
+    )

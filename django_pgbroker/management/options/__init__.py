@@ -1,0 +1,1 @@
+"""Declare and parse the command-line options that several commands share."""

@@ -1,0 +1,1 @@
+"""The text and JSON output of the commands: tables, detail pages, and one module per subject."""

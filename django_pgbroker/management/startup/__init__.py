@@ -1,0 +1,1 @@
+"""Start the long-running commands: the worker, the scheduler and the reaper."""

@@ -1,0 +1,118 @@
+"""The base manager, and the querysets and expressions that the admin and the commands share."""
+
+from contextvars import ContextVar
+from typing import Any, Self
+
+from django.apps import apps
+from django.db import models
+from django.db.models import functions
+from django.db.models.functions import Coalesce
+
+from django_pgbroker.conf import current_database
+
+#: The replica that the current request reads from, if any.
+replica_alias: ContextVar[str | None] = ContextVar("pgbroker_replica_alias", default=None)
+
+
+class BrokerManager(models.Manager[Any]):
+    """Queries the database in ``PGBROKER["DATABASE"]``, so that a project needs no router for these tables.
+
+    Call ``using(alias)`` to query another database.
+    """
+
+    def contribute_to_class(self, model: type[models.Model], name: str) -> None:
+        """Also load related objects and deferred fields, which a router could send to a replica or another database."""
+        super().contribute_to_class(model, name)
+        model._meta.base_manager_name = name
+
+    def get_queryset(self) -> models.QuerySet[Any, Any]:
+        """Use the configured database, unless the manager is bound to another or belongs to an instance.
+
+        Raises:
+            ConfigurationError: ``settings.PGBROKER`` is invalid.
+        """
+        rows = super().get_queryset()
+        if self._db:
+            return rows
+        instance = self._hints.get("instance")  # type: ignore[attr-defined]
+        return rows.using((instance and instance._state.db) or replica_alias.get() or current_database())
+
+
+class JobQuerySet(models.QuerySet[Any, Any]):
+    def with_names(self) -> Self:
+        """Fetch queue, job type and tenant in the same query."""
+        return self.select_related("queue", "job_type", "tenant")
+
+
+def with_titles(jobs: models.QuerySet[Any, Any]) -> models.QuerySet[Any, Any]:
+    """Annotate jobs with ``title``, their name within their run group, and ``key``."""
+    names = apps.get_model("django_pgbroker", "JobName")._default_manager.filter(job_id=models.OuterRef("pk"))
+    # A plain condition on run_group_id could make the planner scan the index of all names or all keys for each job.
+    names = names.alias(group=Coalesce("run_group_id", 0, output_field=models.BigIntegerField()))
+    titled: models.QuerySet[Any, Any] = jobs.annotate(
+        title=models.Subquery(names.filter(group__gt=0).values("name")[:1]),
+        key=models.Subquery(names.filter(group=0).values("name")[:1]),
+    )
+    return titled
+
+
+class IndexPrefix(models.Func):
+    """``column = value``, for a query that is ordered by the column and the primary key to match an index.
+
+    A plain equality would remove the column from the sort order. If the planner expects the value to be common, it then
+    scans the primary key, including the rows with other values. It doesn't simplify ``= any`` with one element to an
+    equality.
+    """
+
+    template = "%(expressions)s]::bigint[])"
+    arg_joiner = " = any (array["
+    arity = 2
+    output_field = models.BooleanField()
+
+
+def in_group(jobs: models.QuerySet[Any, Any], group_id: int) -> models.QuerySet[Any, Any]:
+    """Filter on a run group. Order the result by ``-run_group_id`` and ``-pk`` to match the index."""
+    members: models.QuerySet[Any, Any] = jobs.filter(IndexPrefix("run_group_id", group_id), run_group_id__isnull=False)
+    return members
+
+
+class ArchivedJobQuerySet(models.QuerySet[Any, Any]):
+    def with_names(self) -> Self:
+        """Fetch queue, job type and tenant in the same query."""
+        return self.select_related("queue", "job_type", "tenant")
+
+    def with_fingerprint(self, fingerprint: int) -> Self:
+        """Filter dead letters on an error. Order the result by ``-fingerprint`` and ``-pk`` to match the index."""
+        return self.filter(IndexPrefix("fingerprint", fingerprint), fingerprint__isnull=False)
+
+
+class ExecutionQuerySet(models.QuerySet[Any, Any]):
+    def with_names(self) -> Self:
+        """Fetch queue, job type and worker in the same query."""
+        return self.select_related("queue", "job_type", "worker")
+
+    def for_job(self, job_id: int) -> Self:
+        """Return a job's executions, oldest first. This is the only indexed lookup."""
+        return self.filter(job_id=job_id).order_by("lease_token")
+
+
+class WorkerQuerySet(models.QuerySet[Any, Any]):
+    def running(self) -> Self:
+        """Return the workers that haven't stopped or been marked as lost."""
+        return self.filter(stopped_at__isnull=True)
+
+
+class ScheduleQuerySet(models.QuerySet[Any, Any]):
+    def active(self) -> Self:
+        """Return the schedules that are enabled and haven't been removed from the code."""
+        return self.filter(is_enabled=True, removed_at__isnull=True)
+
+
+class Left(functions.Left):
+    """Django's ``Left``. A SQL_ASCII database would cut a character in two, so it returns the whole text there."""
+
+    def as_postgresql(self, compiler: Any, connection: Any, **extra: Any) -> Any:
+        connection.ensure_connection()
+        if connection.connection.info.parameter_status("server_encoding") == "SQL_ASCII":
+            return compiler.compile(self.get_source_expressions()[0])
+        return self.as_sql(compiler, connection, **extra)

@@ -1,0 +1,51 @@
+"""Workers."""
+
+from django.db import models
+from django.utils.translation import gettext_lazy as _
+
+from django_pgbroker.domain.actions import permissions_of
+from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.fields import UTCDateTimeField
+from django_pgbroker.models.identifiers import IdentifierList
+from django_pgbroker.models.managers import BrokerManager, WorkerQuerySet
+
+
+class Worker(models.Model):
+    """A worker process, with its heartbeat and the control commands that were sent to it."""
+
+    id = models.BigAutoField(primary_key=True)
+    name = models.TextField(_("name"))
+    registration = models.UUIDField(null=True, blank=True)
+    hostname = models.TextField()
+    process_id = models.IntegerField()
+    version = models.TextField()
+    queues = models.JSONField()
+    job_type_ids = IdentifierList(default=list)
+    concurrency = models.IntegerField()
+    running_count = models.IntegerField(default=0)
+    started_at = UTCDateTimeField(db_default=Clock())
+    heartbeat_at = UTCDateTimeField(db_default=Clock())
+    heartbeat_seconds = models.FloatField()
+    clock_skew_seconds = models.FloatField(null=True, blank=True)
+    ordered_concurrency = models.IntegerField(null=True, blank=True)
+    paused_queues = models.JSONField(default=list)
+    drain_requested_at = UTCDateTimeField(null=True, blank=True)
+    stop_requested_at = UTCDateTimeField(null=True, blank=True)
+    draining_at = UTCDateTimeField(null=True, blank=True)
+    stopped_at = UTCDateTimeField(null=True, blank=True)
+    stop_reason = models.TextField(null=True, blank=True)
+    reclaimed_at = UTCDateTimeField(null=True, blank=True)
+    claim_p99_seconds = models.FloatField(null=True, blank=True)
+
+    objects = BrokerManager.from_queryset(WorkerQuerySet)()
+
+    class Meta:
+        managed = False
+        required_db_vendor = "postgresql"
+        db_table = '"pgbroker"."worker"'
+        permissions = permissions_of("worker")
+        verbose_name = _("worker")
+        verbose_name_plural = _("workers")
+
+    def __str__(self) -> str:
+        return self.name

@@ -1,0 +1,128 @@
+"""The list of the doctor's checks, and the function that runs them."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import psycopg
+from django.db import DatabaseError
+
+from django_pgbroker.conf import current_database
+from django_pgbroker.operations.doctor import (
+    capacity,
+    partitions,
+    replication,
+    schedule_targets,
+    schedules,
+    schema,
+    server,
+    sessions,
+    stuck_jobs,
+    tables,
+    workers,
+)
+from django_pgbroker.operations.doctor.finding import SEVERITY, CheckContext, Finding, Level
+from django_pgbroker.operations.setup.installation import require_installed
+from django_pgbroker.runtime.connections import open_gateway
+
+#: The doctor must not block other sessions.
+_TIMEOUTS = {"statement_timeout": "10s", "lock_timeout": "1s"}
+
+#: The checks by topic, in the order of the report.
+CHECKS: dict[str, Callable[[CheckContext], Finding]] = {
+    "migrations": schema.check_migrations,
+    "indexes": schema.check_indexes,
+    "claim_plan": schema.check_claim_plan,
+    "claim_latency": capacity.check_claim_latency,
+    "workers": workers.check_workers,
+    "duties": workers.check_maintenance,
+    "unknown_types": workers.check_unknown_types,
+    "untaken_types": workers.check_unserved_types,
+    "versions": workers.check_versions,
+    "held_jobs": stuck_jobs.check_held_jobs,
+    "deadlocks": stuck_jobs.check_deadlocks,
+    "quarantine": stuck_jobs.check_quarantine,
+    "limits": stuck_jobs.check_limits,
+    "schedules": schedules.check_late_schedules,
+    "failing_schedules": schedules.check_failing_schedules,
+    "silent_schedules": schedules.check_stalled_schedules,
+    "schedule_targets": schedule_targets.check_schedule_targets,
+    "declared_schedules": schedules.check_declared_schedules,
+    "clocks": workers.check_clocks,
+    "horizon": sessions.check_old_snapshots,
+    "dead_rows": tables.check_dead_rows,
+    "vacuums": tables.check_vacuums,
+    "lock_waits": sessions.check_lock_waits,
+    "connections": sessions.check_connections,
+    "sizes": tables.check_sizes,
+    "index_bloat": tables.check_index_bloat,
+    "payload_size": capacity.check_payload_size,
+    "partitions": partitions.check_partitions,
+    "default_partitions": partitions.check_default_partitions,
+    "retention": partitions.check_retention,
+    "wraparound": tables.check_wraparound,
+    "notify_queue": server.check_notify_queue,
+    "wal_rate": capacity.check_wal_rate,
+    "replication_lag": capacity.check_replication_lag,
+    "replication_slots": server.check_replication_slots,
+    "publications": replication.check_publications,
+    "restore": replication.check_restore,
+    "server_settings": server.check_server_settings,
+    "exit_signs": capacity.check_scaling,
+    "isolation": server.check_isolation,
+    "rights": server.check_privileges,
+}
+
+
+#: The names to show for topics whose key is not self-explanatory. The keys are part of the JSON output.
+DISPLAY_NAMES = {
+    "duties": "maintenance",
+    "untaken_types": "unserved_types",
+    "silent_schedules": "stalled_schedules",
+    "horizon": "old_snapshots",
+    "exit_signs": "scaling",
+    "rights": "privileges",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Diagnosis:
+    """All findings by topic, in the order of the report."""
+
+    findings: dict[str, Finding]
+
+    @property
+    def level(self) -> Level:
+        """The most severe level among the findings. ``UNSEEN`` counts as ``OK``."""
+        worst = max((finding.level for finding in self.findings.values()), key=SEVERITY.index)
+        return Level.OK if worst is Level.UNSEEN else worst
+
+
+def run_checks(using: str | None = None) -> Diagnosis:
+    """Run all checks, which are read-only. A check that fails with a database error doesn't stop the others.
+
+    Raises:
+        ConfigurationError: The alias does not exist, is not PostgreSQL or has not been migrated.
+        django.db.DatabaseError, psycopg.Error: The database is unreachable.
+    """
+    database = using or current_database()
+    require_installed(database)
+    gateway = open_gateway(database, "doctor", **_TIMEOUTS)
+    try:
+        context = CheckContext(database, gateway)
+        return Diagnosis({topic: _run_check(check, context) for topic, check in CHECKS.items()})
+    finally:
+        gateway.connection.close()
+
+
+def _run_check(check: Callable[[CheckContext], Finding], context: CheckContext) -> Finding:
+    try:
+        return check(context)
+    except (psycopg.Error, DatabaseError) as error:
+        if context.gateway.connection.closed:
+            raise
+        text = str(error).strip() or type(error).__name__
+        return Finding(
+            Level.UNSEEN,
+            f"The check failed: {text.splitlines()[0]}.",
+            "Run pgbroker_doctor as the workers' database role or as the owner of the tables.",
+        )

@@ -1,0 +1,102 @@
+"""Check for jobs that will not run until an operator intervenes."""
+
+from graphlib import CycleError, TopologicalSorter
+from shlex import quote
+
+from django_pgbroker.domain.formatting import counted
+from django_pgbroker.domain.limits.rules import LimitScope
+from django_pgbroker.models import JobType, Limit, Queue
+from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level
+from django_pgbroker.operations.limits.overview import read_usage
+from django_pgbroker.store.doctor import MAX_SESSIONS, find_held_dependents, find_quarantined_jobs, find_sequence_waits
+
+#: The maximum number of jobs to count.
+_MAX_JOBS = 10_000
+
+
+def check_held_jobs(context: CheckContext, limit: int = _MAX_JOBS) -> Finding:
+    """Check for jobs that are held by a failed dependency."""
+    held, has_more = find_held_dependents(context.gateway, limit)
+    figures = {"held": len(held), "jobs": list(held)[:MAX_SESSIONS], "has_more": has_more}
+    if held:
+        first = min(held)
+        return Finding(
+            Level.WARNING,
+            f"{'At least ' if has_more else ''}{counted(len(held), 'job is', 'jobs are')} held by a failed "
+            f"dependency. The first is job {first}: {held[first]}.",
+            f"To find the dependency to retry, run `manage.py pgbroker_jobs show {first}`. You can also cancel the "
+            f"job, or run it anyway with `manage.py pgbroker_jobs release {first}`.",
+            figures,
+        )
+    if has_more:
+        return Finding(
+            Level.UNSEEN,
+            f"Checked only the first {counted(limit, 'held job')} and found none still held.",
+            "Search the log for job.held, and run `manage.py pgbroker_jobs list --state blocked`.",
+            figures,
+        )
+    return Finding(Level.OK, "No jobs are held by a failed dependency.", figures=figures)
+
+
+def check_deadlocks(context: CheckContext) -> Finding:
+    """Check whether a job depends on a job that is behind it in a sequence, directly or through others."""
+    try:
+        TopologicalSorter(find_sequence_waits(context.gateway, _MAX_JOBS)).prepare()
+    except CycleError as error:
+        cycle = error.args[1][:0:-1]  # Each waits for the next, and the last for the first.
+        first = min(each for each in cycle if each > 0)
+        cycle = cycle[cycle.index(first) :] + cycle[: cycle.index(first)]
+        names = [f"job {each}" if each > 0 else f"run group {-each}" for each in cycle[1:MAX_SESSIONS]]
+        return Finding(
+            Level.ALARM,
+            f"A sequence key and a dependency have deadlocked job {first}. It waits for itself through "
+            f"{', '.join(names)}{' and others' if len(cycle) > MAX_SESSIONS else ''}.",
+            f"Cancel one of these jobs, or run job {first} now with `manage.py pgbroker_jobs release {first}`. Don't "
+            "make a job depend on a later job of its own sequence, or on a run group that has one.",
+            {"jobs": [each for each in cycle if each > 0][:MAX_SESSIONS]},
+        )
+    return Finding(Level.OK, "No jobs are deadlocked by a sequence key.", figures={"jobs": []})
+
+
+def check_quarantine(context: CheckContext) -> Finding:
+    """Check for quarantined job types and jobs."""
+    quarantined = JobType.objects.using(context.database).filter(quarantined_at__isnull=False)
+    types = sorted(quarantined.values_list("name", flat=True))
+    jobs = find_quarantined_jobs(context.gateway, _MAX_JOBS)
+    has_more = len(jobs) >= _MAX_JOBS
+    figures = {"job_types": types, "quarantined": len(jobs), "jobs": jobs[:MAX_SESSIONS], "has_more": has_more}
+    if not (types or jobs):
+        return Finding(Level.OK, "No jobs or job types are quarantined.", figures=figures)
+    sentences, remedies = [], []
+    if types:
+        sentences.append(f"{counted(len(types), 'job type is', 'job types are')} quarantined (first: {types[0]}).")
+        remedies.append(f"After you fix the job type, run `manage.py pgbroker_types release {quote(types[0])}`.")
+    if jobs:
+        sentences.append(
+            f"{'At least ' if has_more else ''}{counted(len(jobs), 'job is', 'jobs are')} quarantined for crashing "
+            f"workers or for a quarantined error (first: job {jobs[0]})."
+        )
+        remedies.append(
+            f"To see the cause, run `manage.py pgbroker_jobs show {jobs[0]}`. Then cancel the job, or fix the cause "
+            f"and run `manage.py pgbroker_jobs release {jobs[0]}`."
+        )
+    return Finding(Level.WARNING, " ".join(sentences), " ".join(remedies), figures)
+
+
+def check_limits(context: CheckContext) -> Finding:
+    """Check whether jobs are waiting for a concurrency limit of 0."""
+    busy_queues = set(Queue.objects.using(context.database).filter(pending_count__gt=0).values_list("pk", flat=True))
+    names = [
+        each.limit.name
+        for each in read_usage(Limit.objects.using(context.database).filter(maximum=0), using=context.database)
+        if each.parked.number or (each.scope is LimitScope.QUEUE and each.limit.target_id in busy_queues)
+    ]
+    figures = {"limits": names}
+    if not names:
+        return Finding(Level.OK, "No jobs are waiting for a concurrency limit of 0.", figures=figures)
+    return Finding(
+        Level.WARNING,
+        f"Jobs are waiting for {counted(len(names), 'concurrency limit')} of 0 (first: {names[0]}).",
+        f"To let them start, run `manage.py pgbroker_limits reset {quote(names[0])} --kind concurrency`.",
+        figures,
+    )

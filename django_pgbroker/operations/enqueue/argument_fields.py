@@ -1,0 +1,295 @@
+"""Describe a job type's arguments as form fields, and convert the entered text back to arguments."""
+
+import json
+import types
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum, EnumType
+from typing import Any, Literal, Union
+from uuid import UUID
+
+from django.conf import settings
+from django.utils import timezone
+
+from django_pgbroker.domain.arguments import MISSING, Parameter
+from django_pgbroker.domain.errors import InvalidArguments, InvalidPayload
+from django_pgbroker.domain.redaction import REDACTED
+from django_pgbroker.domain.typed.annotations import KnownClasses, split
+from django_pgbroker.domain.typed.conversion import Entered, convert
+from django_pgbroker.domain.typed.serialization import decode, encode, without_types
+from django_pgbroker.domain.typed.supported_types import is_pydantic, is_record
+from django_pgbroker.registry import JobType
+
+#: The name of the field for a handler's ``**kwargs``. No parameter can have this name.
+OTHER_ARGUMENTS = "other arguments"
+
+_NO_CLASSES = KnownClasses(tuple)
+
+
+class FieldKind(Enum):
+    """The kind of input for an argument."""
+
+    TEXT = "text"
+    INTEGER = "whole number"
+    NUMBER = "number"
+    FLAG = "yes or no"
+    CHOICE = "choice"
+    JSON = "JSON"
+
+
+@dataclass(frozen=True)
+class ArgumentField:
+    """The form field for one argument.
+
+    Attributes:
+        job_type: The job type's name, for error messages.
+        name: The argument's name, or ``OTHER_ARGUMENTS``.
+        is_required: Whether the handler has no default for the argument.
+        hint: The help text.
+        choices: The values of a ``CHOICE`` field.
+        initial: The initial text, or ``None`` for an empty field.
+        annotation: The type that the input is converted to.
+        classes: The classes that JSON input in the stored form may name.
+        keeps_initial: Whether the initial value stays unconverted unless it is edited.
+        is_sensitive: Whether the value must never be displayed.
+        keeps_secret: Whether an empty field keeps the stored sensitive value.
+    """
+
+    job_type: str
+    name: str
+    kind: FieldKind
+    is_required: bool
+    hint: str = ""
+    choices: tuple[Any, ...] = ()
+    initial: str | None = None
+    annotation: Any = Any
+    classes: KnownClasses = _NO_CLASSES
+    keeps_initial: bool = False
+    is_sensitive: bool = False
+    keeps_secret: bool = False
+
+
+def list_fields(job_type: JobType, stored: Mapping[str, Any] | None = None) -> tuple[ArgumentField, ...]:
+    """Return the fields for a job type's arguments, filled with ``stored`` or else with the handler's defaults.
+
+    No stored value is lost. A value that would not round-trip through its field is shown as JSON, and an argument that
+    the handler doesn't accept goes into ``OTHER_ARGUMENTS``.
+    """
+    unnamed = sorted({*job_type.sensitive} - {*job_type.signature.names})
+    parameters = [*job_type.signature.parameters, *(Parameter(name, False, Any) for name in unnamed)]
+    if stored is None:
+        fields = [_with_default(_build_field(job_type, each), each.default) for each in parameters]
+        stored = {}
+    else:
+        fields = [_build_field(job_type, each) for each in parameters]
+    filled = [_with_stored_value(field, stored[field.name]) if field.name in stored else field for field in fields]
+    others = {name: value for name, value in stored.items() if name not in (*job_type.signature.names, *unnamed)}
+    if others or job_type.signature.accepts_kwargs:
+        hint = "Additional arguments as a JSON object."
+        field = ArgumentField(
+            job_type.name, OTHER_ARGUMENTS, FieldKind.JSON, is_required=False, hint=hint, classes=job_type.types.classes
+        )
+        filled.append(replace(field, initial=_write_stored(others)) if others else field)
+    return tuple(filled)
+
+
+def read_arguments(fields: tuple[ArgumentField, ...], texts: Mapping[str, str]) -> dict[str, Any]:
+    """Convert the text of each field, given by name, to arguments. Empty fields are left out.
+
+    Raises:
+        InvalidArguments: A text is invalid. The exception's ``argument`` is the name of the field.
+    """
+    return dict(_read_each(fields, texts))
+
+
+def read_argument(field: ArgumentField, text: str) -> Any:
+    """Convert the non-empty text of one field to a value, or raise ``InvalidArguments``."""
+    try:
+        value = _READERS[field.kind](field, text)
+    except InvalidPayload as error:
+        raise InvalidArguments(
+            field.job_type, field.name, "Enter a valid value." if field.is_sensitive else error.hint
+        ) from None
+    except (LookupError, ValueError, RecursionError):
+        raise InvalidArguments(field.job_type, field.name, _INVALID[field.kind]) from None
+    if field.keeps_initial and _write_stored(value) == field.initial:
+        return value
+    try:
+        value = convert(value, field.annotation, Entered(timezone.get_current_timezone() if settings.USE_TZ else None))
+    except ValueError as error:
+        reason = (
+            "Enter a valid value."
+            if field.kind is FieldKind.TEXT or field.is_sensitive
+            else f"Enter a valid value. {error}"
+        )
+        raise InvalidArguments(field.job_type, field.name, reason) from None
+    is_local_time = isinstance(value, datetime) and settings.USE_TZ and timezone.is_naive(value)
+    return timezone.make_aware(value) if is_local_time else value
+
+
+def choice_text(choice: Any) -> str:
+    """Return the text that a form submits for a choice."""
+    return choice if isinstance(choice, str) else _write_json(choice)
+
+
+def _read_each(fields: tuple[ArgumentField, ...], texts: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
+    for field in fields:
+        text = texts.get(field.name, "")
+        if not text:
+            if field.keeps_secret:
+                yield field.name, REDACTED
+            elif field.is_required:
+                raise InvalidArguments(field.job_type, field.name, MISSING)
+            continue
+        value = read_argument(field, text)
+        if field.name != OTHER_ARGUMENTS:
+            yield field.name, value
+        elif isinstance(value, dict):
+            yield from value.items()
+        else:
+            raise InvalidArguments(field.job_type, field.name, "Enter a JSON object.")
+
+
+def _build_field(job_type: JobType, parameter: Parameter) -> ArgumentField:
+    typed = job_type.types.typed_parameters.get(parameter.name)
+    kind, hint, choices = _choose_kind(typed or parameter.annotation)
+    return ArgumentField(
+        job_type.name,
+        parameter.name,
+        kind,
+        parameter.is_required,
+        hint,
+        choices,
+        None,
+        typed or Any,
+        job_type.types.classes,
+        is_sensitive=parameter.name in job_type.sensitive,
+    )
+
+
+def _choose_kind(annotation: Any) -> tuple[FieldKind, str, tuple[Any, ...]]:
+    origin, parts = split(annotation)
+    choices = tuple(origin) if isinstance(origin, EnumType) else parts
+    if origin in (Union, types.UnionType):
+        members = [part for part in parts if part is not type(None)]
+        return _choose_kind(members[0]) if len(members) == 1 else (FieldKind.JSON, "JSON.", ())
+    if origin is Literal or isinstance(origin, EnumType):
+        with suppress(InvalidPayload):
+            return FieldKind.CHOICE, "", tuple(map(without_types, choices))
+    if origin in _BY_ANNOTATION:
+        return *_BY_ANNOTATION[origin], ()
+    if isinstance(origin, type) and (is_record(origin) or is_pydantic(origin)):
+        return FieldKind.JSON, f"A JSON object with the fields of {origin.__name__}.", ()
+    return (
+        FieldKind.JSON,
+        _JSON_HINTS.get(origin, 'JSON. Put strings in double quotes, such as "text".'),
+        (),
+    )
+
+
+def _with_default(field: ArgumentField, default: Any) -> ArgumentField:
+    """Use the handler's default as the initial value, if it round-trips through the field."""
+    text = None if default is None or field.is_sensitive else _write(field, default)
+    return replace(field, initial=text) if text is not None and _round_trips(field, text, default) else field
+
+
+def _with_stored_value(field: ArgumentField, value: Any) -> ArgumentField:
+    if field.is_sensitive:
+        return replace(field, keeps_secret=True)
+    text = _write(field, value)
+    if text is not None and _round_trips(field, text, value):
+        return replace(field, initial=text)
+    return replace(field, kind=FieldKind.JSON, hint="JSON.", initial=_write_stored(value), keeps_initial=True)
+
+
+def _write(field: ArgumentField, value: Any) -> str | None:
+    try:
+        value = without_types(value)
+    except InvalidPayload:
+        return None
+    if field.kind is FieldKind.TEXT:
+        # A single-line input would drop line breaks, and a textarea would change them.
+        return value if isinstance(value, str) and value.isprintable() else None
+    return choice_text(value) if field.kind is FieldKind.CHOICE else _write_json(value)
+
+
+def _round_trips(field: ArgumentField, text: str, value: Any) -> bool:
+    try:
+        read = read_argument(field, text) if text else None
+    except InvalidArguments:
+        return False
+    return _write_stored(read) == _write_stored(value)
+
+
+def _write_stored(value: Any) -> str:
+    with suppress(InvalidPayload):  # SQL can store JSON that enqueue() rejects.
+        value = json.loads(encode(value, "value"))
+    return _write_json(value)
+
+
+def _write_json(value: Any) -> str:
+    return json.dumps(value, ensure_ascii=False, indent=2 if isinstance(value, dict | list) and value else None)
+
+
+def _read_text(_: ArgumentField, text: str) -> str:
+    return text
+
+
+def _read_integer(_: ArgumentField, text: str) -> int:
+    return int(text)
+
+
+def _read_number(_: ArgumentField, text: str) -> float:
+    return float(text)
+
+
+def _read_flag(_: ArgumentField, text: str) -> bool:
+    return {"true": True, "false": False}[text]
+
+
+def _read_choice(field: ArgumentField, text: str) -> Any:
+    return {choice_text(choice): choice for choice in field.choices}[text]
+
+
+def _read_json(field: ArgumentField, text: str) -> Any:
+    return decode(json.loads(text), "value", field.classes)
+
+
+_INVALID = {
+    FieldKind.TEXT: "Enter a string.",
+    FieldKind.INTEGER: "Enter an integer.",
+    FieldKind.NUMBER: "Enter a number.",
+    FieldKind.FLAG: "Select yes or no.",
+    FieldKind.CHOICE: "Select a valid choice.",
+    FieldKind.JSON: "Enter valid JSON.",
+}
+_READERS = {
+    FieldKind.TEXT: _read_text,
+    FieldKind.INTEGER: _read_integer,
+    FieldKind.NUMBER: _read_number,
+    FieldKind.FLAG: _read_flag,
+    FieldKind.CHOICE: _read_choice,
+    FieldKind.JSON: _read_json,
+}
+
+_BY_ANNOTATION: dict[Any, tuple[FieldKind, str]] = {
+    str: (FieldKind.TEXT, ""),
+    int: (FieldKind.INTEGER, "An integer."),
+    float: (FieldKind.NUMBER, "A number."),
+    bool: (FieldKind.FLAG, ""),
+    timedelta: (FieldKind.TEXT, "A duration in seconds, such as 90 or PT90S."),
+    datetime: (FieldKind.TEXT, "A date and time, such as 2027-01-31T08:30:00+00:00."),
+    date: (FieldKind.TEXT, "A date, such as 2027-01-31."),
+    time: (FieldKind.TEXT, "A time, such as 08:30."),
+    Decimal: (FieldKind.TEXT, "A decimal, such as 19.90."),
+    UUID: (FieldKind.TEXT, "A UUID."),
+}
+
+_JSON_HINTS: dict[Any, str] = {
+    list: "A JSON list, such as [1, 2].",
+    tuple: "A JSON list, such as [1, 2].",
+    dict: 'A JSON object, such as {"key": 1}.',
+}

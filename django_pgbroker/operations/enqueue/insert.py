@@ -1,0 +1,101 @@
+"""Insert new jobs in batches, with their dependencies and run group membership."""
+
+from collections.abc import Iterator, Sequence
+
+from django.db import IntegrityError
+
+from django_pgbroker.domain.job_spec import NewJob
+from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Target, TargetKind
+from django_pgbroker.operations.enqueue.dependencies import check_links, explain_taken_name, scope_of
+from django_pgbroker.runtime.names import create_missing_names
+from django_pgbroker.store.enqueue import insert_jobs
+from django_pgbroker.store.errors import (
+    EnqueueConflict,
+    find_constraint,
+)
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.workflows.dependencies import StoredEdge, link_jobs
+
+#: The limits of one insert statement. Parsing JSON can take PostgreSQL 80 times the size of the text in memory.
+BATCH_JOBS = 5_000
+BATCH_CHARACTERS = 4 * 1024 * 1024
+
+
+def insert_new_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> list[int]:
+    """Check and insert all jobs or none, and return their IDs."""
+    batches = [[*jobs]] if len(jobs) == 1 else list(_split(jobs))
+    if len(batches) == 1 and all(job.links is None for job in jobs):
+        return _insert(gateway, jobs, guarded=True)
+    ids: list[int] = []
+    try:
+        with gateway.all_or_nothing():
+            for batch in batches:
+                if batch[0].follows is not None:
+                    batch[0] = _depend_on(batch[0], ids[-1])
+                ids += _store_batch(gateway, batch)
+    except IntegrityError as error:
+        refusal = explain_taken_name(gateway, find_constraint(error), jobs)
+        if refusal is None:
+            raise
+        raise refusal from error
+    return ids
+
+
+def _split(jobs: Sequence[NewJob]) -> Iterator[list[NewJob]]:
+    """Split jobs into batches that have the same effect as enqueueing their jobs one at a time.
+
+    A job starts a new batch if it refers to a name given in the current one, or has a different scope. Either way, its
+    checks must see the earlier jobs in the database.
+    """
+    batch: list[NewJob] = []
+    names: set[str | None] = set()
+    scope, size = None, 0
+    for job in jobs:
+        starts_batch = len(batch) == BATCH_JOBS or size > BATCH_CHARACTERS
+        own_scope = scope_of(job)
+        if own_scope is not None:
+            starts_batch |= scope not in (None, own_scope)
+            starts_batch |= any(
+                edge.target.name and edge.target.name in names for edge in (job.links or NO_LINKS).edges
+            )
+            if job.follows is not None:
+                starts_batch |= (scope_of(batch[-1]) or (batch[-1].spec.tenant, None)) != own_scope
+        if starts_batch:
+            yield batch
+            batch, names, scope, size = [], set(), None, 0
+        batch.append(job)
+        scope = own_scope or scope
+        size += len(job.arguments) + len(job.headers or "")
+        if job.links is not None:
+            names |= {job.links.name, job.links.key}
+    if batch:
+        yield batch
+
+
+def _depend_on(job: NewJob, previous_id: int) -> NewJob:
+    assert job.follows is not None
+    links = job.links or NO_LINKS
+    edge = Edge(Target(TargetKind.JOB, previous_id), job.follows)
+    return job._replace(links=links._replace(edges=(*links.edges, edge)), follows=None)
+
+
+def _store_batch(gateway: CallerGateway, batch: Sequence[NewJob]) -> list[int]:
+    jobs, edges, failed = check_links(gateway, batch)
+    ids = _insert(gateway, jobs, guarded=False)
+    for position, job in enumerate(jobs):
+        if job.follows is not None:
+            edges[position].append(StoredEdge(job_id=ids[position - 1], on_failure=job.follows))
+    if any(job.links is not None for job in jobs):
+        link_jobs(gateway, zip(ids, jobs, edges, strict=True), failed)
+    return ids
+
+
+def _insert(gateway: CallerGateway, jobs: Sequence[NewJob], *, guarded: bool) -> list[int]:
+    if ids := insert_jobs(gateway, jobs, guarded=guarded):
+        return ids
+    names = create_missing_names(gateway, {job.spec for job in jobs})
+    if ids := insert_jobs(gateway, jobs, guarded=guarded):
+        return ids
+    raise EnqueueConflict(
+        f"This transaction took its snapshot before {names} existed. Roll back and retry the transaction."
+    )

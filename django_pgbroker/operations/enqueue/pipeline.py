@@ -1,0 +1,175 @@
+"""Store prepared jobs in the caller's transaction, then notify workers. ``store_jobs()`` lists the steps."""
+
+from collections.abc import Iterable, Sequence
+from contextlib import nullcontext
+
+from django.core.exceptions import SynchronousOnlyOperation
+from django.db import DatabaseError, InterfaceError, OperationalError
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.job_spec import NewJob
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.enqueue.backpressure import check_moved_jobs, check_quotas, list_demands, record_usage
+from django_pgbroker.operations.enqueue.deduplicate import Deduplicator, Stored, accept_duplicate
+from django_pgbroker.operations.enqueue.insert import insert_new_jobs
+from django_pgbroker.operations.enqueue.offload import replace_oversize, write_files
+from django_pgbroker.operations.enqueue.routing import route
+from django_pgbroker.registry import registry
+from django_pgbroker.runtime.names import create_missing_names
+from django_pgbroker.runtime.notifier import notify_on_commit
+from django_pgbroker.runtime.tracing import find_tracer
+from django_pgbroker.signals import job_enqueued
+from django_pgbroker.store.errors import (
+    BrokerDatabaseError,
+    is_transient,
+    wrap_database_error,
+)
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.limits.deduplication import insert_keyed_job, may_be_held
+from django_pgbroker.store.tags import insert_tags, tag_existing_jobs
+from django_pgbroker.tenancy import Scope, require_tenant, unless_active
+
+_NO_CONTEXT = nullcontext()
+
+
+def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
+    """Store all jobs that are not duplicates, or none. An error leaves the caller's transaction usable.
+
+    A plain enqueue only needs step 5, which is one statement. Every other step is skipped unless a job or a setting
+    asks for it.
+    """
+    settings = get_settings()
+    has_keys, has_tags = any(job.keys for job in jobs), any(job.tags for job in jobs)
+
+    # 1. Replace arguments that are too large for the database with placeholders.
+    jobs, files = replace_oversize(jobs) if settings.payload_storage else (jobs, [])
+    demands = list(list_demands(jobs, settings)) if settings.has_quotas else []
+
+    # 2. Shortcut: for one job with one key, a single statement does the work of steps 3 to 6.
+    if has_keys and len(jobs) == 1 and not (files or demands) and (stored := _try_shortcut(gateway, jobs[0])):
+        return stored
+
+    writes_other_rows = has_keys or has_tags or bool(files) or any(demand.period for demand in demands)
+    with gateway.all_or_nothing(read_committed=True) if writes_other_rows else _NO_CONTEXT:
+        # 3. Lock the idempotency, unique and debounce keys, and find the duplicates.
+        deduplicator = Deduplicator(gateway, jobs) if has_keys else None
+        new = deduplicator.new if deduplicator else jobs
+
+        # 4. Check the queue depth limits and the tenant quotas.
+        if demands and deduplicator:
+            demands = list(list_demands(new, settings))
+            check_moved_jobs(gateway, new, deduplicator.list_moved())
+        if demands:
+            check_quotas(gateway, demands)
+
+        # 5. Insert the new jobs.
+        ids = insert_new_jobs(gateway, new) if new else []
+
+        # 6. Record their quota usage and keys, and merge the duplicates into their existing jobs.
+        if demands:
+            record_usage(gateway, demands)
+        stored = deduplicator.finish(ids) if deduplicator else Stored(ids)
+
+        # 7. Write the files of step 1, and the tags.
+        if files:
+            write_files(gateway, files, stored)
+        if has_tags:
+            _store_tags(gateway, jobs, stored)
+    return stored
+
+
+def run_pipeline(jobs: Sequence[NewJob]) -> Stored:
+    """Store all jobs or none in the database of the first, inside a trace span if tracing is on."""
+    if not jobs:
+        return Stored([])
+    tracer = find_tracer()
+    return tracer.send(jobs, store_as_tenants) if tracer else store_as_tenants(jobs)
+
+
+def store_as_tenants(jobs: Sequence[NewJob]) -> Stored:
+    """Call ``store_jobs()`` with the jobs' tenants active, then ``notify()``. The jobs keep their trace context."""
+    settings = get_settings()
+    tenants = tuple(sorted({job.spec.tenant for job in jobs})) if settings.tenancy else ()
+    # Code that is unaware of tenants, such as a third-party app, must still be able to enqueue.
+    with unless_active(Scope(tenants)) if tenants else _NO_CONTEXT:
+        for name in tenants:
+            require_tenant(name)
+        gateway = open_caller_gateway(jobs[0].using)
+        try:
+            if settings.has_several_databases:
+                jobs = [route(job, gateway.alias) for job in jobs]
+            stored = store_jobs(gateway, jobs)
+        except SynchronousOnlyOperation as error:
+            name = "aenqueue" if jobs[0].item is None else "aenqueue_many"
+            raise SynchronousOnlyOperation(f"{error} In async code, use 'await {name}(...)'.") from error
+        except BrokerDatabaseError:
+            raise
+        except (DatabaseError, InterfaceError) as error:
+            subject = f"a job of type {jobs[0].spec.job_type!r}" if len(jobs) == 1 else f"{len(jobs):,} jobs"
+            where = f" in database {gateway.alias!r}" if settings.has_several_databases else ""
+            raise wrap_database_error(error, f"enqueue {subject}{where}") from error
+        ids = stored.ids
+        if stored.duplicates:
+            new = [position for position in range(len(jobs)) if position not in stored.duplicates]
+            jobs, ids = [jobs[position] for position in new], [ids[position] for position in new]
+        notify(gateway, jobs, ids, stored.changed_queues)
+    return stored
+
+
+def notify(gateway: CallerGateway, jobs: Sequence[NewJob], ids: Sequence[int], queues: Iterable[str] = ()) -> None:
+    """Send ``job_enqueued`` now, and wake the workers of the jobs and of ``queues`` when the caller commits."""
+    if get_settings().listen:
+        for queue in {job.spec.queue for job in jobs}.union(queues):
+            notify_on_commit(gateway.alias, queue, gateway.connection)
+    send_job_enqueued(gateway.alias, jobs, ids)
+
+
+def send_job_enqueued(alias: str, jobs: Sequence[NewJob], ids: Sequence[int]) -> None:
+    """Send the ``job_enqueued`` signal for each stored job."""
+    if not job_enqueued.receivers:
+        return
+    for (spec, *_), job_id in zip(jobs, ids, strict=True):
+        job_enqueued.send_robust(
+            registry.find(spec.job_type), job_id=job_id, job_type=spec.job_type, queue=spec.queue, tenant=spec.tenant,
+            attempt=0, using=alias,
+        )  # fmt: skip
+
+
+def _store_tags(gateway: CallerGateway, jobs: Sequence[NewJob], stored: Stored) -> None:
+    new = (position for position in range(len(jobs)) if position not in stored.duplicates)
+    insert_tags(gateway, {stored.ids[position]: jobs[position] for position in new})
+    repeats = (position for position in stored.duplicates if jobs[position].keys[-1].rule.on_conflict != "skip")
+    tag_existing_jobs(gateway, [(stored.ids[position], jobs[position]) for position in repeats])
+
+
+def _try_shortcut(gateway: CallerGateway, job: NewJob) -> Stored | None:
+    if not job.tags:
+        return _try_one_statement(gateway, job)
+    with gateway.all_or_nothing(read_committed=True):
+        if stored := _try_one_statement(gateway, job):
+            _store_tags(gateway, [job], stored)
+    return stored
+
+
+def _try_one_statement(gateway: CallerGateway, job: NewJob) -> Stored | None:
+    """Store a job that has a single key in one round trip. Return ``None`` if it needs the general path."""
+    if len(job.keys) != 1 or job.links is not None:
+        return None
+    [key] = job.keys
+    if key.request is None and may_be_held(gateway, key.former):
+        return None
+    try:
+        result = insert_keyed_job(gateway, job)
+    except OperationalError as error:
+        # In autocommit mode, the database's default isolation level applied. The general path overrides it.
+        if is_transient(error) and not gateway.is_in_transaction:
+            return None
+        raise
+    if result is None:
+        # Inside the general path's transaction, this would need a second connection.
+        create_missing_names(gateway, {job.spec})
+        return None
+    holder, is_duplicate = result
+    if not is_duplicate:
+        return Stored([holder.job_id])
+    return Stored([holder.job_id], frozenset({0})) if accept_duplicate(gateway, job, holder) else None

@@ -1,0 +1,215 @@
+"""Validate a job and apply the defaults of its job type and the settings."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from functools import lru_cache
+from types import MappingProxyType
+from typing import Any
+
+from django.core.signals import setting_changed
+
+from django_pgbroker.conf import MAX_ATOMIC_SECONDS, MAX_ATTEMPTS, MAX_TIMEOUT_SECONDS, Settings, get_settings
+from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, UnknownQueue
+from django_pgbroker.domain.failures.backoff import RetryPolicy
+from django_pgbroker.domain.failures.stored_policy import write_retry
+from django_pgbroker.domain.internal_headers import INTERNAL_HEADERS, RETRY_HEADER, SCHEDULE_HEADER, SEQUENCE_HEADER
+from django_pgbroker.domain.job_spec import JobSpec, NewJob
+from django_pgbroker.domain.limits.deduplication import JobKey, hash_request, make_idempotency_key
+from django_pgbroker.domain.names import INTERNAL_JOB_TYPES, check_queue_name, find_route, suggest
+from django_pgbroker.domain.options import NO_OPTIONS, JobOptions, read_tags, resolve_priority
+from django_pgbroker.domain.payload import encode_arguments
+from django_pgbroker.domain.validation import (
+    NOT_GIVEN,
+    Duration,
+    TimeSpec,
+    read_duration,
+    read_integer,
+    read_seconds,
+    read_text,
+    read_time,
+    read_time_spec,
+)
+from django_pgbroker.domain.workflows.dependencies import Links, read_links
+from django_pgbroker.operations.enqueue.routing import choose_connection
+from django_pgbroker.plugins import capture_headers
+from django_pgbroker.registry import JobType
+from django_pgbroker.runtime.key_holders import describe_request
+from django_pgbroker.runtime.payloads import dump_arguments
+from django_pgbroker.runtime.running_job import inherit
+from django_pgbroker.tenancy import choose_tenant
+
+NO_ARGUMENTS: Mapping[str, object] = MappingProxyType({})
+
+
+def prepare_job(
+    job_type: JobType,
+    arguments: Mapping[str, object],
+    options: JobOptions,
+    using: str | None,
+    links: Links | None = None,
+    *,
+    own_headers: Mapping[str, Any] = NO_ARGUMENTS,
+    item: int | None = None,
+) -> NewJob:
+    """Return a job that is ready to be stored.
+
+    Args:
+        arguments: Already bound to the handler's signature.
+        links: Replaces the dependencies, run group and names in ``options``.
+        own_headers: Headers that django_pgbroker adds itself.
+        item: The job's position in ``enqueue_many()``.
+    """
+    settings = get_settings()
+    if links is None and options is not NO_OPTIONS:
+        links = read_links(options)
+    if links is not None:
+        using = using or links.using
+        options = options if options.tenant or not links.tenant else replace(options, tenant=links.tenant)
+    spec = inherit(
+        _resolve_defaults(job_type, choose_tenant(None))
+        if options is NO_OPTIONS
+        else resolve_options(job_type, options, settings)
+    )
+    text = dump_arguments(job_type, arguments, settings, spec.tenant)
+    if job_type.sequence is not None:
+        own_headers = {**own_headers, SEQUENCE_HEADER: job_type.sequence.render(arguments, job_type.signature)}
+    headers = None
+    if settings.middleware or options.retry is not None or own_headers:
+        headers = _collect_headers(settings, options.retry, own_headers)
+    is_occurrence = SCHEDULE_HEADER in own_headers
+    keys: tuple[JobKey, ...] = ()
+    if options.idempotency_key is not None:
+        keys = (_make_request_key(job_type, arguments, options, spec.tenant, links and links.group_id),)
+    elif options.idempotency_conflict is not None:
+        raise InvalidOption("idempotency_conflict has no effect without idempotency_key. Add a key, or remove it.")
+    if job_type.deduplication is not None:
+        if links is not None and (links.group_id or not is_occurrence):
+            raise InvalidOption(
+                f"Job type {job_type.name!r} uses unique or debounce, so its jobs cannot have depends_on, group or "
+                "key. Set these options on another job that enqueues this one."
+            )
+        key = job_type.deduplication.key_of(spec.tenant, arguments)
+        if key.rule.wait and (options.delay or options.run_at):
+            # max_wait must not cut the caller's own delay short. The start time includes the wait already.
+            key = key._replace(rule=key.rule._replace(wait=0))
+        keys += (key,)
+    ignores_quotas = is_occurrence or job_type.name in INTERNAL_JOB_TYPES
+    tags = job_type.tags if options.tags is None else job_type.tags + read_tags(options.tags)
+    job = NewJob(spec, text, headers, using or settings.database, links, None, item, keys, ignores_quotas, tags)
+    return job._replace(using=choose_connection(job)) if settings.has_several_databases and not using else job
+
+
+def _make_request_key(
+    job_type: JobType, arguments: Mapping[str, object], options: JobOptions, tenant: str, group_id: int | None
+) -> JobKey:
+    compared = None if options.idempotency_conflict == "ignore" else arguments
+    request, *former = describe_request(job_type, compared, group_id)
+    key = make_idempotency_key(options.idempotency_key, tenant, get_settings().idempotency_seconds, request)
+    return key._replace(former=tuple(map(hash_request, former)))
+
+
+def _collect_headers(settings: Settings, retry: RetryPolicy | None, own: Mapping[str, Any]) -> str | None:
+    """Return the headers of the middleware and of django_pgbroker itself as JSON text."""
+    headers = capture_headers(settings.middleware) or {}
+    place = "headers of PGBROKER['MIDDLEWARE']"
+    for name in INTERNAL_HEADERS:
+        if name in headers:
+            raise InvalidPayload(
+                f"{place}[{name!r}]", "This header name is reserved by django_pgbroker. Use a different name."
+            )
+    if retry is not None:
+        headers[RETRY_HEADER] = write_retry(retry)
+    headers |= own
+    try:
+        return encode_arguments(headers, settings.payload_limit_bytes) if headers else None
+    except InvalidPayload as error:
+        raise InvalidPayload(error.path.replace("arguments", place, 1), error.hint) from None
+
+
+@lru_cache(maxsize=1024)
+def _resolve_defaults(job_type: JobType, tenant: str) -> JobSpec:
+    return resolve_options(job_type, JobOptions(tenant=tenant), get_settings())
+
+
+def _clear_defaults(**_: object) -> None:
+    _resolve_defaults.cache_clear()
+
+
+setting_changed.connect(_clear_defaults)
+
+
+def resolve_options(job_type: JobType, options: JobOptions, settings: Settings) -> JobSpec:
+    """Return a job's stored options: the caller's, then the job type's, then those in the settings."""
+    tenant = choose_tenant(options.tenant)
+    return JobSpec(
+        queue=_resolve_queue(
+            job_type, settings.tenant(tenant).queue if options.queue is None else options.queue, settings
+        ),
+        job_type=job_type.name,
+        tenant=tenant,
+        version=job_type.version,
+        priority=_resolve_priority(job_type, options.priority, settings),
+        max_attempts=read_integer(
+            "max_attempts",
+            _first(options.max_attempts, job_type.max_attempts, settings.default_max_attempts),
+            1,
+            MAX_ATTEMPTS,
+        ),
+        timeout_seconds=_resolve_timeout(job_type, options.timeout, settings),
+        available=_debounce(job_type, options, _resolve_start(options)),
+        expires=read_time_spec("expires", options.expires),
+        deadline=read_time_spec("deadline", options.deadline),
+        correlation_id=read_text("correlation_id", options.correlation_id),
+        created_by=read_text("created_by", options.created_by),
+    )
+
+
+def _resolve_timeout(job_type: JobType, requested: Duration | None, settings: Settings) -> int:
+    maximum, default = MAX_TIMEOUT_SECONDS, settings.default_timeout_seconds
+    if job_type.is_atomic:
+        maximum, default = MAX_ATOMIC_SECONDS, settings.atomic_timeout_seconds
+    return read_seconds("timeout", _first(requested, job_type.timeout_seconds, default), 1, maximum)
+
+
+def _resolve_queue(job_type: JobType, requested: str | None, settings: Settings) -> str:
+    routed = next((name for name in job_type.names if name in settings.routes), job_type.name)
+    queue = check_queue_name(
+        _first(requested, find_route(routed, settings.routes), job_type.queue, settings.default_queue)
+    )
+    if settings.queues is not None and queue not in settings.queues:
+        raise UnknownQueue(
+            f"The queue {queue!r} is not declared in PGBROKER['QUEUES']. {suggest(queue, settings.queues)}".rstrip()
+        )
+    return queue
+
+
+def _resolve_priority(job_type: JobType, requested: int | str | None, settings: Settings) -> int:
+    declared = settings.default_priority if job_type.priority is None else job_type.priority
+    return resolve_priority(declared if requested is None else requested, settings.priority_levels)
+
+
+def _resolve_start(options: JobOptions) -> TimeSpec:
+    if options.delay is not None:
+        return TimeSpec(seconds=read_duration("delay", options.delay))
+    return NOT_GIVEN if options.run_at is None else TimeSpec(at=read_time("run_at", options.run_at))
+
+
+def _debounce(job_type: JobType, options: JobOptions, start: TimeSpec) -> TimeSpec:
+    wait = job_type.deduplication.rule.wait if job_type.deduplication else None
+    if wait is None:
+        return start
+    for name in ("expires", "deadline"):
+        seconds = read_time_spec(name, getattr(options, name)).seconds
+        if wait and seconds is not None and seconds <= wait:
+            raise InvalidOption(
+                f"{name} ({getattr(options, name)!r}) must be longer than the debounce wait of {job_type.name!r} "
+                f"({wait:g}s), or the job could never run."
+            )
+    return start._replace(seconds=max(wait, start.seconds or 0))
+
+
+def _first[T](*candidates: T | None) -> T:
+    for candidate in candidates:
+        if candidate is not None:
+            return candidate
+    raise LookupError("The last candidate must not be None.")

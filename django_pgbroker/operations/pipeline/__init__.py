@@ -1,4 +1,0 @@
-"""The one way to create jobs. It takes a list, and a single enqueue is a list of one.
-
-``prepare`` validates a job and applies its defaults, without any SQL. ``run.store_jobs()`` then lists the steps.
-"""

@@ -1,0 +1,1 @@
+"""Read-only queries on jobs, queues, workers and the audit log, mainly for the admin and the commands."""

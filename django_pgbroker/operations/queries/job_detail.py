@@ -1,0 +1,186 @@
+"""Read everything about one job, live or archived, for its admin page and ``pgbroker_jobs show``."""
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, NamedTuple
+
+from django.db.models import Case, QuerySet, When
+
+from django_pgbroker.conf import current_database
+from django_pgbroker.domain.errors import JobNotFound
+from django_pgbroker.domain.failures.breakers import BreakerState
+from django_pgbroker.domain.schedules.occurrence_header import JobOccurrence, read_occurrence
+from django_pgbroker.domain.sensitive import WAITING_FOR_KEY
+from django_pgbroker.domain.states import WAITING_FOR_DEPLOY, JobState, ParkedReason
+from django_pgbroker.domain.validation import write_fingerprint
+from django_pgbroker.models import ArchivedJob, Breaker, Execution, Job, JobStep, JobTag, Schedule
+from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.jobs import PREFETCHED, PREFETCHED_HELP
+from django_pgbroker.models.managers import with_titles
+from django_pgbroker.operations.failures.retry_preview import RetryPreview, preview_retries
+from django_pgbroker.operations.limits.overview import LimitWait, read_limit_waits
+from django_pgbroker.operations.workflows.dependency_graph import JobDependencies, read_dependencies
+from django_pgbroker.runtime.encryption import redact_arguments
+
+#: The maximum number of executions and steps that are read with one job.
+SHOWN_ROWS = 50
+
+
+class Blocker(NamedTuple):
+    """A circuit breaker, job type or error group that keeps a job parked."""
+
+    model: str
+    pk: int
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class JobDetail:
+    """The details of one job.
+
+    Attributes:
+        job: A ``Job`` or an ``ArchivedJob``.
+        payload_row: A ``JobPayload``, the archived job itself, or ``None``.
+        progress: The last reported ``done``, ``total`` and ``stage``.
+        executions: Newest first.
+        last_failure: The newest execution with a traceback.
+        steps: The latest steps, oldest first, and the cursor, which is the step without a name.
+        schedule_id: The schedule of ``occurrence``, unless it has been deleted.
+    """
+
+    job: Any
+    payload_row: Any
+    progress: Mapping[str, Any] | None
+    progress_at: datetime | None
+    executions: tuple[Any, ...]
+    last_failure: Any
+    steps: tuple[Any, ...]
+    dependencies: JobDependencies
+    blockers: tuple[Blocker, ...]
+    limit_waits: tuple[LimitWait, ...]
+    retries: RetryPreview | None
+    occurrence: JobOccurrence | None
+    schedule_id: int | None
+    tags: tuple[str, ...]
+
+    @property
+    def state(self) -> JobState:
+        return JobState(self.job.state)
+
+    @property
+    def is_live(self) -> bool:
+        return isinstance(self.job, Job)
+
+    @property
+    def is_prefetched(self) -> bool:
+        return self.is_live and self.job.is_prefetched
+
+    @property
+    def arguments(self) -> Any:
+        """The stored arguments, with sensitive values redacted."""
+        return redact_arguments(getattr(self.payload_row, "arguments", None), self.job.job_type.name)
+
+    @property
+    def missing_key(self) -> str | None:
+        """Why the last worker could not decrypt a job that is still waiting."""
+        return self._find_wait(WAITING_FOR_KEY)
+
+    @property
+    def argument_mismatch(self) -> str | None:
+        """Why the arguments of a job that is still waiting did not fit the last worker's code."""
+        return self._find_wait(WAITING_FOR_DEPLOY)
+
+    def _find_wait(self, prefix: str) -> str | None:
+        reason = (self.executions[0].reason or "") if self.executions else ""
+        is_waiting = self.is_live and self.state is not JobState.RUNNING and reason.startswith(prefix)
+        return reason.removeprefix(prefix) if is_waiting else None
+
+    @property
+    def state_help(self) -> str:
+        return str(PREFETCHED_HELP) if self.is_prefetched else ""
+
+
+def with_job_names(jobs: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
+    """Add the related rows that lists and ``read_job_detail()`` need."""
+    # Prefetch tables that can be large: with statistics taken while one was empty, a join scans it for each job.
+    related = ("worker", "progress", "run_group") if jobs.model is Job else ("run_group",)
+    if jobs.model is Job:
+        jobs = jobs.annotate(is_prefetched=PREFETCHED)
+    return with_titles(jobs.select_related("queue", "job_type", "tenant").prefetch_related(*related))
+
+
+def read_job(job_id: int, *, using: str | None = None) -> JobDetail:
+    """Return the details of a live or archived job, or raise ``JobNotFound``."""
+    database = using or current_database()
+    return read_job_detail(find_job(job_id, database), database)
+
+
+def read_job_detail(job: Any, using: str | None = None) -> JobDetail:
+    """Return the details of a job that was read through ``with_job_names()``."""
+    database = using or current_database()
+    payload_row, progress, progress_at = find_payload(job), getattr(job, "progress", None), None
+    if isinstance(job, Job) and progress is not None:
+        progress, progress_at = progress.reported._asdict(), progress.updated_at
+    history = Execution.objects.using(database).for_job(job.pk).order_by("-lease_token")
+    executions = tuple(history.prefetch_related("worker")[:SHOWN_ROWS])
+    last_failure = next((each for each in executions if each.traceback), None)
+    if last_failure is None and len(executions) == SHOWN_ROWS:
+        last_failure = history.filter(traceback__isnull=False).first()
+    occurrence = read_occurrence(json.dumps(payload_row.headers)) if payload_row and payload_row.headers else None
+    schedules = Schedule.objects.using(database).filter(tenant_id=job.tenant_id).values_list("pk", flat=True)
+    return JobDetail(
+        job=job,
+        payload_row=payload_row,
+        progress=progress,
+        progress_at=progress_at,
+        executions=executions,
+        last_failure=last_failure,
+        steps=_read_steps(job.pk, database),
+        dependencies=read_dependencies(job.pk, database),
+        blockers=_read_blockers(job, database) if job.state == JobState.PARKED else (),
+        limit_waits=read_limit_waits(job, database),
+        retries=preview_retries(job, payload_row),
+        occurrence=occurrence,
+        schedule_id=schedules.filter(name=occurrence.schedule).first() if occurrence else None,
+        tags=tuple(sorted(JobTag.objects.using(database).filter(job_id=job.pk).values_list("tag", flat=True))),
+    )
+
+
+def find_payload(job: Any) -> Any:
+    """Return the row that has a job's arguments, or ``None`` if it is gone."""
+    return getattr(job, "payload", None) if isinstance(job, Job) else job
+
+
+def find_job(job_id: int, database: str) -> Any:
+    """Check the live table twice, because a job can be archived and then redriven between the queries."""
+    for model in (Job, ArchivedJob, Job):
+        rows = model._default_manager.using(database).filter(pk=job_id).annotate(read_at=Clock())
+        if (job := with_job_names(rows).first()) is not None:
+            return job
+    raise JobNotFound(
+        f"Job {job_id} does not exist in database {database!r}. It was never committed or has been deleted by "
+        "retention."
+    )
+
+
+def _read_steps(job_id: int, database: str) -> tuple[Any, ...]:
+    cursor_first = Case(When(name="", then=0), default=1)
+    rows = JobStep.objects.using(database).filter(job_id=job_id).order_by(cursor_first, "-finished_at", "name")
+    steps = list(rows[: SHOWN_ROWS + 1])
+    has_cursor = bool(steps) and not steps[0].name
+    return tuple(sorted(steps[: SHOWN_ROWS + has_cursor], key=lambda step: (step.finished_at, step.name)))
+
+
+def _read_blockers(job: Any, database: str) -> tuple[Blocker, ...]:
+    blockers = [
+        Blocker("breaker", each.pk, each.name)
+        for each in Breaker.objects.using(database).exclude(state=BreakerState.CLOSED).order_by("name")
+        if job.job_type_id in each.job_type_ids or each.queue_id == job.queue_id
+    ]
+    if job.job_type.quarantined_at is not None:
+        blockers.append(Blocker("jobtype", job.job_type_id, job.job_type.name))
+    if job.parked_reason == ParkedReason.QUARANTINE and job.parked_on not in (None, -job.job_type_id):
+        blockers.append(Blocker("errorgroup", -job.parked_on, write_fingerprint(-job.parked_on)))
+    return tuple(blockers)

@@ -1,0 +1,24 @@
+"""Look up the values that filters are built from: the database's current time, and a tenant's ID."""
+
+from datetime import datetime
+
+from django_pgbroker.domain.errors import InvalidOption
+from django_pgbroker.domain.names import suggest
+from django_pgbroker.models import Tenant
+from django_pgbroker.models.clock import Clock
+
+
+def read_clock(using: str) -> datetime:
+    """Return the database's current time."""
+    # The ORM needs a table to evaluate an expression, and the default tenant always exists.
+    now: datetime = Tenant.objects.using(using).values_list(Clock(), flat=True)[:1].get()
+    return now
+
+
+def find_tenant(name: str, database: str) -> int:
+    """Return a tenant's ID, or raise ``InvalidOption`` with a suggestion of similar names."""
+    names = Tenant.objects.using(database)
+    found = names.filter(name=name).values_list("pk", flat=True).first()
+    if found is None:
+        raise InvalidOption(f"Unknown tenant {name!r}. {suggest(name, names.values_list('name', flat=True))}".rstrip())
+    return int(found)

@@ -1,0 +1,74 @@
+"""Preview the history that retention would delete now."""
+
+from dataclasses import dataclass, field
+from datetime import datetime
+
+from django_pgbroker.conf import current_database, get_settings
+from django_pgbroker.domain.retention import RetentionPolicy
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.store.database_roles import require_worker_access
+from django_pgbroker.store.personal_data.holds import find_holds
+from django_pgbroker.store.retention import RecordCount, count_default_rows, count_history, find_old_partitions
+
+
+@dataclass(frozen=True, slots=True)
+class DuePartition:
+    """A partition that is entirely past retention. ``rows`` is an estimate, and ``bytes`` includes the indexes."""
+
+    parent: str
+    name: str
+    lower: datetime | None
+    upper: datetime | None
+    rows: int
+    bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class RetentionPlan:
+    """The partitions to drop, and the old rows in default partitions (counted up to 100,001)."""
+
+    days: int | None
+    partitions: tuple[DuePartition, ...] = ()
+    default_rows: int = 0
+    held_tenants: tuple[str, ...] = ()
+    policy: RetentionPolicy = field(default_factory=RetentionPolicy)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether there is nothing to delete."""
+        return not self.partitions and not self.default_rows
+
+
+def plan_retention(using: str | None = None, days: int | None = None) -> RetentionPlan:
+    """Return the history that is past retention, oldest first. ``days`` overrides ``RETENTION_DAYS``."""
+    settings = get_settings()
+    policy = settings.retention_policy if days is None else settings.retention_policy.with_days(days)
+    gateway = open_caller_gateway(using or current_database())
+    if holds := find_holds(gateway):
+        return RetentionPlan(policy.days, held_tenants=tuple(hold.tenant for hold in holds), policy=policy)
+    if policy.partition_days is None:
+        return RetentionPlan(policy.days, policy=policy)
+    return RetentionPlan(
+        policy.days,
+        tuple(DuePartition(*partition) for partition in find_old_partitions(gateway, policy.partition_days)),
+        sum(each.old for each in count_default_rows(gateway, policy.default_partition_days)),
+        policy=policy,
+    )
+
+
+type Records = dict[str, RecordCount]
+
+
+def preview_records(using: str, plan: RetentionPlan) -> tuple[Records, Records]:
+    """Count each kind of record now, and as the plan would leave it."""
+    policy = RetentionPolicy() if plan.held_tenants else plan.policy
+    return count_history(open_caller_gateway(using), policy, [each.name for each in plan.partitions])
+
+
+def count_records(using: str) -> Records:
+    return preview_records(using, RetentionPlan(None))[0]
+
+
+def require_retention_access(using: str) -> None:
+    """Raise ``ConfigurationError`` for a login that can't run maintenance, or from which legal holds are hidden."""
+    require_worker_access(open_caller_gateway(using))

@@ -1,0 +1,155 @@
+"""Check that a database is installed and has this release's migrations, and prepare it after ``migrate``."""
+
+from dataclasses import dataclass
+
+from django.db import DatabaseError, connections, transaction
+from django.db.migrations.loader import MigrationLoader
+from django.db.migrations.recorder import MigrationRecorder
+from psycopg.errors import LockNotAvailable, UndefinedFunction
+
+from django_pgbroker import telemetry
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
+from django_pgbroker.domain.queue_settings import IDS_PER_DATABASE, id_range_of
+from django_pgbroker.models import DeadLetter, Job, Schedule
+from django_pgbroker.operations.databases import is_same_database, open_caller_gateway
+from django_pgbroker.operations.schedules.sync import SyncReport, sync_schedules
+from django_pgbroker.runtime.declarations import sync_limits
+from django_pgbroker.runtime.names import declare_names
+from django_pgbroker.store.errors import is_not_migrated
+from django_pgbroker.store.gateway import CallerGateway, Gateway
+from django_pgbroker.store.partitions import ensure_partitions
+from django_pgbroker.tenancy import all_tenants
+
+
+def is_installed(alias: str) -> bool:
+    """Return whether the database has the tables of django_pgbroker."""
+    return bool(CallerGateway(alias).fetch("is_installed")[0][0])
+
+
+def read_schema_comment(alias: str) -> tuple[str | None, bool] | None:
+    """Return the comment that migrations leave and whether the schema is that of 0.1.0, or ``None`` without tables."""
+    rows = CallerGateway(alias).fetch("read_schema_comment")
+    return (rows[0][0], rows[0][1]) if rows else None
+
+
+def has_stored_work(alias: str) -> bool:
+    """Return whether the database has live jobs, dead letters or schedules that this role can read."""
+    if alias not in connections or connections[alias].vendor != "postgresql":
+        return False
+    try:
+        with all_tenants(), transaction.atomic(alias):
+            CallerGateway(alias).run_sql("set local pgbroker.tenants = '*'")  # In case TENANCY is off.
+            return any(model.objects.using(alias).exists() for model in (Job, DeadLetter, Schedule))
+    except DatabaseError:
+        return False
+
+
+def require_installed(alias: str) -> None:
+    """Raise ``ConfigurationError`` if the alias does not exist, is not PostgreSQL or has not been migrated."""
+    open_caller_gateway(alias)
+    if not is_installed(alias):
+        raise ConfigurationError(
+            f"The database {alias!r} has no django_pgbroker tables. Run 'manage.py migrate --database {alias}' first."
+        )
+
+
+def require_id_range(alias: str) -> None:
+    """Raise ``ConfigurationError`` if a database in ``QUEUE_DATABASES`` would issue the job IDs of another."""
+    if alias not in get_settings().databases[1:]:
+        return
+    [(last_id,)] = CallerGateway(alias).fetch("read_last_job_id")
+    if last_id is None or last_id in id_range_of(alias):
+        return
+    if last_id < IDS_PER_DATABASE:
+        raise ConfigurationError(
+            f"The database {alias!r} has no job IDs of its own yet. Run 'manage.py migrate django_pgbroker "
+            f"--database {alias}'."
+        )
+    raise ConfigurationError(
+        f"The database {alias!r} has the job IDs of another alias. Use the alias that it was first migrated with."
+    )
+
+
+def prepare_database(alias: str) -> SyncReport:
+    """Create missing names, limits and partitions, and sync the declared schedules. This runs after every migrate."""
+    with all_tenants():
+        _start_ids(alias)
+        declare_names(alias)
+        _sync_limits(alias)
+        _prepare_partitions(alias)
+        return _sync_schedules(alias) if alias in get_settings().databases else SyncReport()
+
+
+def _start_ids(alias: str) -> None:
+    """Move the ID sequences to the database's range. Migrations can use a separate alias with the owner's login."""
+    main, *others = get_settings().databases
+    for mapped in others:
+        if is_same_database(alias, mapped) and not is_same_database(alias, main):
+            CallerGateway(alias).execute("start_ids", {"start": id_range_of(mapped).start, "below": IDS_PER_DATABASE})
+
+
+def _sync_limits(alias: str) -> None:
+    try:
+        sync_limits(alias)
+    except DatabaseError as error:
+        # After migrating backwards, the tables do not exist.
+        if not is_not_migrated(error):
+            raise
+
+
+def _sync_schedules(alias: str) -> SyncReport:
+    """Log a failure instead of raising it, because an invalid schedule must not stop a deploy."""
+    try:
+        return sync_schedules(using=alias)
+    except (PgbrokerError, DatabaseError) as error:
+        telemetry.warning("schedule.not_synced", f"Schedules declared in code were not synced: {error}", database=alias)
+        return SyncReport()
+
+
+def _prepare_partitions(alias: str) -> None:
+    settings = get_settings()
+    connection = connections[alias]
+    connection.ensure_connection()
+    try:
+        ensure_partitions(Gateway(connection.connection), settings.partition_period, settings.partition_days_ahead)
+    except UndefinedFunction:
+        pass  # The schema is at an earlier migration. The workers of that release create their own partitions.
+    except LockNotAvailable:
+        telemetry.warning(
+            "partitions.delayed",
+            "Partitions were not created because a long transaction is using the history tables. Workers will "
+            "create them later.",
+            database=alias,
+        )
+
+
+_LABEL = "django_pgbroker"
+
+
+@dataclass(frozen=True, slots=True)
+class MigrationState:
+    """The difference between the migrations in the code and in the database.
+
+    Attributes:
+        missing: The sorted names of unapplied migrations.
+        unknown: The sorted names of applied migrations that belong to a newer release.
+        is_switched_off: Whether ``MIGRATION_MODULES`` disables the migrations. Both tuples are then empty.
+        is_recorded: Whether any migration is applied. A test database built without migrations has none.
+    """
+
+    missing: tuple[str, ...] = ()
+    unknown: tuple[str, ...] = ()
+    is_switched_off: bool = False
+    is_recorded: bool = True
+
+
+def read_migration_state(database: str) -> MigrationState:
+    """Compare this code's migrations with ``database``. The role must be able to read ``django_migrations``."""
+    loader = MigrationLoader(None, ignore_no_migrations=True)
+    if _LABEL in loader.unmigrated_apps:
+        return MigrationState(is_switched_off=True)
+    known = {name for label, name in loader.disk_migrations if label == _LABEL}
+    recorder = MigrationRecorder(connections[database])
+    applied = {name for label, name in recorder.applied_migrations() if label == _LABEL}
+    return MigrationState(tuple(sorted(known - applied)), tuple(sorted(applied - known)), is_recorded=bool(applied))

@@ -1,0 +1,187 @@
+"""Send workflow signals, and lock them so that a sender and a new waiter don't miss each other.
+
+PostgreSQL's lock table has room for only a few thousand locks. Signals beyond a limit are therefore not locked, and a
+concurrent sender and waiter can miss each other. A check after the commit sees every transaction that committed
+earlier, and ``SignalSweeper`` finds the rest.
+"""
+
+from collections import defaultdict
+from collections.abc import Collection
+from contextlib import suppress
+from itertools import batched
+
+from asgiref.sync import sync_to_async
+from django.db import DatabaseError, Error, InterfaceError, transaction
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain import actions
+from django_pgbroker.domain.payload import encode_saved_value
+from django_pgbroker.domain.validation import read_required_text
+from django_pgbroker.operations.actions.permissions import require
+from django_pgbroker.operations.actions.runner import ActionRun
+from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
+from django_pgbroker.operations.databases import alias_for_tenant, open_caller_gateway
+from django_pgbroker.operations.enqueue.routing import choose_workflow_connection
+from django_pgbroker.runtime.names import create_missing_tenant
+from django_pgbroker.runtime.notifier import notify_on_commit
+from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict, wrap_database_error
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.workflows.signals import (
+    add_signal,
+    find_edges_of_sent_signals,
+    find_signal_edges,
+    satisfy_edges,
+    take_signal_locks,
+)
+from django_pgbroker.tenancy import require_tenant
+
+#: Half of PostgreSQL's default ``max_locks_per_transaction``.
+MAX_SIGNAL_LOCKS = 32
+
+_RECHECK_BATCH = 1_000
+
+
+def lock_signals(gateway: CallerGateway, tenant: str, names: Collection[str], *, is_sending: bool) -> None:
+    """Lock distinct signals until the caller's transaction ends, to send them or to wait for them."""
+    locked = take_signal_locks(gateway, tenant, names, is_sending=is_sending, limit=MAX_SIGNAL_LOCKS)
+    if locked == len(names) or not gateway.connection.in_atomic_block:
+        return
+    hooks = (entry[1] for entry in gateway.connection.run_on_commit)
+    recheck = next((hook for hook in hooks if isinstance(hook, _Recheck)), None)
+    if recheck is None:
+        recheck = _Recheck(gateway)
+        transaction.on_commit(recheck, using=gateway.alias)
+    recheck.names[tenant].update(names)
+
+
+class _Recheck:
+    """A transaction's commit hook, which unblocks the jobs that wait for a signal that has been sent."""
+
+    def __init__(self, gateway: CallerGateway) -> None:
+        self._gateway = gateway
+        self.names: defaultdict[str, set[str]] = defaultdict(set)
+
+    def __call__(self) -> None:
+        # The caller's transaction has committed, so an error must not reach it. Maintenance does the same work later.
+        with suppress(Error):
+            for tenant, names in self.names.items():
+                for batch in batched(names, _RECHECK_BATCH):
+                    self._unblock(find_edges_of_sent_signals(self._gateway, tenant, batch, _RECHECK_BATCH))
+
+    def _unblock(self, edge_ids: list[int]) -> None:
+        queues = satisfy_edges(self._gateway, edge_ids).queues if edge_ids else ()
+        if get_settings().listen:
+            for queue in queues:
+                notify_on_commit(self._gateway.alias, queue, self._gateway.connection)
+
+
+#: The number of jobs that sending unblocks immediately. A maintenance task unblocks the rest.
+_BATCH = 1_000
+
+
+def send_signal(
+    name: str,
+    payload: object = None,
+    *,
+    tenant: str | None = None,
+    actor: ActorLike | None = None,
+    source: str = "code",
+    reason: str | None = None,
+    using: str | None = None,
+) -> bool:
+    """Send a signal to unblock the jobs that depend on it.
+
+    The signal is part of your current transaction, if there is one. It can be sent only once and is stored, so jobs
+    enqueued later do not wait for it. The first 1,000 jobs are unblocked on commit, and a maintenance task unblocks the
+    rest.
+
+    Args:
+        name: The signal's name, up to 200 characters.
+        payload: A JSON value that the waiting handlers can read, up to `PAYLOAD_LIMIT_BYTES`.
+        tenant: The tenant whose jobs receive the signal. Defaults to the active tenant, then `"default"`.
+        actor: A Django user, whose permissions are checked, or a trusted name. The signal is recorded in the audit log
+            only if you pass an actor.
+        source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
+        reason: The reason to record in the audit log, up to 200 characters.
+        using: The database alias. Defaults to that of the tenant's queue.
+
+    Returns:
+        `True` if the signal was sent, or `False` if it had already been sent. The original payload is then kept.
+
+    Raises:
+        InvalidOption: An argument is invalid.
+        InvalidName: The tenant name is invalid.
+        InvalidPayload: The payload cannot be stored as JSON, or is too large.
+        NotPermitted: The user does not have permission for this action.
+        EnqueueConflict: A concurrent transaction conflicts with this one. Retry your transaction.
+        BrokerDatabaseError: A database error occurred. Nothing was changed.
+
+    Examples:
+        ```python
+        paid = {"kind": "signal", "name": "order-42-paid", "deadline": timedelta(days=7)}
+        ship_order.using(depends_on=paid).enqueue(order_id=42)
+
+        send_signal("order-42-paid", {"amount": "19.90"})
+        ```
+    """
+    settings = get_settings()
+    checked_name = read_required_text("The signal name", name)
+    owner = require_tenant(tenant)
+    requester = None if actor is None else read_actor(actor, source, reason)
+    if requester is not None:
+        require(requester, actions.SEND_SIGNAL, tenant=owner)
+    text = None if payload is None else encode_saved_value(payload, "payload", settings.payload_limit_bytes)
+    gateway = open_caller_gateway(using or choose_workflow_connection(alias_for_tenant(owner), "A signal"))
+    try:
+        with gateway.all_or_nothing():
+            woken = _send(gateway, owner, checked_name, text, requester)
+    except BrokerDatabaseError:
+        raise
+    except (DatabaseError, InterfaceError) as error:
+        raise wrap_database_error(error, f"send signal {checked_name!r}") from error
+    if woken is None:
+        return False
+    if settings.listen:
+        for queue in woken:
+            notify_on_commit(gateway.alias, queue, gateway.connection)
+    return True
+
+
+async def asend_signal(
+    name: str,
+    payload: object = None,
+    *,
+    tenant: str | None = None,
+    actor: ActorLike | None = None,
+    source: str = "code",
+    reason: str | None = None,
+    using: str | None = None,
+) -> bool:
+    """Async version of `send_signal()`."""
+    return await sync_to_async(send_signal, thread_sensitive=True)(
+        name, payload, tenant=tenant, actor=actor, source=source, reason=reason, using=using
+    )
+
+
+def _send(
+    gateway: CallerGateway, tenant: str, name: str, payload: str | None, requester: Actor | None
+) -> frozenset[str] | None:
+    """Return the queues that have new pending jobs, or ``None`` if the signal was already sent."""
+    sent_by = requester.name if requester else None
+    lock_signals(gateway, tenant, [name], is_sending=True)
+    added = add_signal(gateway, tenant, name, payload, sent_by)
+    if added is None:
+        create_missing_tenant(gateway, tenant)
+        added = add_signal(gateway, tenant, name, payload, sent_by)
+    if added is None:
+        raise EnqueueConflict(
+            f"Tenant {tenant!r} was created after this transaction took its snapshot. Roll back and retry the "
+            "transaction."
+        )
+    tenant_id, is_new = added
+    if not is_new:
+        return None
+    satisfied = satisfy_edges(gateway, find_signal_edges(gateway, tenant_id, name, _BATCH))
+    if requester is not None:
+        ActionRun(actions.SEND_SIGNAL, requester, gateway).audit({"signal": name}, tenant_id=tenant_id)
+    return satisfied.queues

@@ -1,0 +1,61 @@
+"""The limits, circuit breakers and quarantine thresholds that the job types and the settings declare.
+
+Limits and fair queues are stored in the database after ``migrate`` and when a worker starts.
+"""
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.failures.breakers import DeclaredBreaker, collect_breakers
+from django_pgbroker.domain.limits.declared import list_setting_limits
+from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT
+from django_pgbroker.registry import registry
+from django_pgbroker.runtime.key_holders import update_older_keys
+from django_pgbroker.store.failures.quarantine import share_quarantine
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.limits.definitions import declare_limits, has_limits, lock_limits
+from django_pgbroker.store.limits.fair_queues import set_fair_queues
+from django_pgbroker.store.names import Names, add_names
+
+
+def list_declared_breakers() -> list[DeclaredBreaker]:
+    """Return the circuit breakers that the job types and the settings declare, sorted by name."""
+    queues = get_settings().queues or {}
+    return collect_breakers(
+        [((each.name, *each.aliases), each.breaker) for each in registry.all() if each.breaker is not None],
+        {name: queue.breaker for name, queue in queues.items() if queue.breaker is not None},
+    )
+
+
+def sync_limits(alias: str) -> None:
+    """Make the database match the code. Call ``declare_names`` first.
+
+    A renamed job type keeps its quarantine, and jobs of older versions get the keys of their upcast arguments.
+    """
+    gateway = CallerGateway(alias)
+    # First, because after migrating backwards its error is the one that the caller ignores.
+    _store_limits(gateway)
+    for job_type in registry.all():
+        if job_type.aliases:
+            with gateway.all_or_nothing(read_committed=True):
+                share_quarantine(gateway, job_type.names)
+        if job_type.upcasters and job_type.deduplication:
+            update_older_keys(gateway, job_type)
+
+
+def _store_limits(gateway: CallerGateway) -> None:
+    settings = get_settings()
+    queues = settings.queues or {}
+    limits = [*registry.limits(), *list_setting_limits(queues, settings.tenants)]
+    fair = [name for name, queue in queues.items() if queue.fair]
+    with gateway.all_or_nothing(read_committed=True):
+        if not (limits or fair or has_limits(gateway)):
+            return
+        lock_limits(gateway)
+        add_names(gateway, Names(tenants=settings.tenants.keys() - {EVERY_TENANT}))
+        declare_limits(gateway, limits, settings.schedule_owner)
+    set_fair_queues(gateway, queues, fair)
+
+
+def deaths_before_quarantine(job_type: str) -> int | None:
+    """Return the job type's ``quarantine_after`` if it is known and set, or else the setting. ``None`` means never."""
+    own = registry.get(job_type).quarantine_after if registry.knows(job_type) else None
+    return get_settings().quarantine_after_deaths if own is None else own

@@ -1,0 +1,138 @@
+"""Create the rows of queues, job types and tenants outside the caller's transaction.
+
+Declared names are created after ``migrate`` and when a worker starts. Others are created on first use.
+"""
+
+import threading
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+
+from django.db import DatabaseError, InterfaceError
+
+from django_pgbroker.conf import Settings, get_settings
+from django_pgbroker.domain.job_spec import JobSpec
+from django_pgbroker.domain.names import DEFAULT_TENANT
+from django_pgbroker.registry import registry
+from django_pgbroker.store.errors import BrokerUnavailable, EnqueueConflict, find_sqlstate
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.names import Names, add_names, add_names_separately, find_lock_timeout, find_missing_names
+from django_pgbroker.tenancy import Scoped, active_scope
+
+#: The longest wait for a second connection. A full pooler can keep clients waiting for minutes.
+LIMIT_SECONDS = 5.0
+
+#: The aliases whose current transaction is a dry run.
+_dry_run_aliases: ContextVar[tuple[str, ...]] = ContextVar("pgbroker_trial", default=())
+
+
+@contextmanager
+def rolling_back_new_names(*aliases: str) -> Iterator[None]:
+    """Create new names in the block's own transaction, so that a rollback removes them.
+
+    Use this only for short dry runs. Other transactions that use the same new name wait until it ends.
+    """
+    token = _dry_run_aliases.set(aliases)
+    try:
+        yield
+    finally:
+        _dry_run_aliases.reset(token)
+
+
+def missing_names(gateway: CallerGateway, specs: Collection[JobSpec]) -> Names:
+    """Return the queues, job types and tenants of these jobs that do not exist."""
+    settings = get_settings()
+    queues = {queue: ageing_of(queue, settings) for queue in {spec.queue for spec in specs}}
+    names = Names(queues, {spec.job_type for spec in specs}, {spec.tenant for spec in specs})
+    return find_missing_names(gateway, names)
+
+
+def create_missing_names(gateway: CallerGateway, specs: Collection[JobSpec]) -> Names:
+    """Create the missing queues, job types and tenants of these jobs, and return their names.
+
+    If the caller is in a transaction, a second connection is used. Otherwise, the uncommitted row would block all other
+    users of the name. Raises ``DatabaseError`` if there is no connection within five seconds, or the name stays locked.
+    """
+    if names := missing_names(gateway, specs):
+        _add(gateway, names)
+    return names
+
+
+def create_missing_tenant(gateway: CallerGateway, tenant: str) -> None:
+    """Like ``create_missing_names()``, for one tenant."""
+    _add(gateway, Names(tenants=(tenant,)))
+
+
+def declare_names(alias: str, queues: Iterable[str] = ()) -> None:
+    """Create the declared queues and job types, the default tenant, and any additional ``queues``.
+
+    An existing queue keeps its ageing, because changing it requires reordering the waiting jobs.
+    """
+    settings = get_settings()
+    served = set(queues)
+    queues = {settings.default_queue, *settings.routes.values(), *(settings.queues or {})}
+    queues |= {tenant.queue for tenant in settings.tenants.values() if tenant.queue}
+    queues |= {
+        each.queue
+        for each in registry.all()
+        if each.queue and (settings.queues is None or each.queue in settings.queues)
+    }
+    queues = served | {queue for queue in queues if _is_needed(queue, alias, settings)}
+    names = Names(
+        queues={queue: ageing_of(queue, settings) for queue in queues},
+        job_types=registry.names(),
+        tenants=(DEFAULT_TENANT,),
+    )
+    _add(CallerGateway(alias), names)
+
+
+def _is_needed(queue: str, alias: str, settings: Settings) -> bool:
+    """Another database's queue needs a row only for its limits and breaker, which are declared in every database."""
+    declared = (settings.queues or {}).get(queue)
+    has_rules = declared and (declared.concurrency or declared.rate_limit or declared.breaker)
+    return bool(has_rules) or settings.database_of(queue, alias) == alias
+
+
+def ageing_of(queue: str, settings: Settings) -> int:
+    """Return the ``ageing_seconds`` for a new queue."""
+    declared = (settings.queues or {}).get(queue)
+    return declared.ageing_seconds if declared else settings.ageing_seconds
+
+
+def _add(gateway: CallerGateway, names: Names) -> None:
+    if gateway.is_in_transaction and gateway.alias not in _dry_run_aliases.get():
+        _add_in_thread(gateway.alias, names, find_lock_timeout(gateway))
+    else:
+        with gateway.all_or_nothing(read_committed=True):
+            add_names(gateway, names)
+
+
+def _add_in_thread(alias: str, names: Names, lock_timeout_milliseconds: int) -> None:
+    failures: list[Exception] = []
+    scope = active_scope.get()
+
+    def add() -> None:
+        try:
+            with Scoped(scope):
+                add_names_separately(alias, names, lock_timeout_milliseconds)
+        except Exception as error:
+            failures.append(error)
+
+    thread = threading.Thread(target=add, name="pgbroker-new-names", daemon=True)
+    thread.start()
+    thread.join(LIMIT_SECONDS)
+    if thread.is_alive():
+        raise BrokerUnavailable(_explain(names, f"timed out after {LIMIT_SECONDS:.0f} seconds"))
+    if failures:
+        [failure] = failures
+        if not isinstance(failure, DatabaseError | InterfaceError):
+            raise failure
+        kind = EnqueueConflict if find_sqlstate(failure) == "55P03" else BrokerUnavailable
+        raise kind.of(failure, _explain(names, str(failure).strip())) from failure
+
+
+def _explain(names: Names, cause: str) -> str:
+    return (
+        f"Could not register {names} on a second database connection: {cause}. To register names in advance, "
+        "list the queue in PGBROKER['QUEUES'], define the handler in jobs.py, and run migrate."
+    )

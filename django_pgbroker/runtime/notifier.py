@@ -1,0 +1,244 @@
+"""Send ``NOTIFY`` to wake workers, outside the caller's transaction.
+
+A NOTIFY inside the transaction would serialize all commits in the database, and one after each commit would cost a
+round trip. So a background thread sends them, at most once per queue in a short window. If one is lost, workers find
+the job at their next poll.
+"""
+
+import atexit
+import os
+import threading
+import time
+from dataclasses import dataclass
+from typing import NamedTuple
+
+import psycopg
+from django.core import mail
+from django.db import connections, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+from psycopg.pq import TransactionStatus
+
+from django_pgbroker import telemetry
+from django_pgbroker.conf import get_settings
+from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.listener import BREAKERS_CHANGED, CHANNEL
+from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.queues import notify_queues
+
+#: A queue is notified immediately, and then at most this often. The last job of a burst is always notified.
+WINDOW_SECONDS = 0.02
+#: The thread exits and closes its connections after this idle time. Reconnecting delays a job by milliseconds.
+IDLE_SECONDS = 30.0
+#: Shorter in tests, where an idle connection would block the final DROP DATABASE.
+IDLE_SECONDS_IN_TESTS = 0.5
+_PAUSE_AFTER_ERROR_SECONDS = 1.0
+_FLUSH_SECONDS = 1.0
+
+
+class Database(NamedTuple):
+    """An alias and the database that it currently refers to, which the test runner changes."""
+
+    alias: str
+    name: str
+    host: str
+    port: str
+
+
+class Notification(NamedTuple):
+    database: Database
+    queue: str
+
+
+class Notifier:
+    """Collects notifications and sends them from a thread that runs only while there is work."""
+
+    def __init__(self) -> None:
+        self._changed = threading.Condition()
+        self._waiting: set[Notification] = set()
+        self._sent_at: dict[Notification, float] = {}
+        self._is_running = False
+        self._is_sending = False
+        self._is_closing = False
+
+    def add(self, notification: Notification) -> None:
+        # Skipping needs no lock, because a notification that is still waiting is sent after the caller's commit.
+        if notification in self._waiting and self._is_running:
+            return
+        with self._changed:
+            self._waiting.add(notification)
+            if not self._is_running:
+                threading.Thread(target=self._run, name="pgbroker-announcer", daemon=True).start()
+                self._is_running = True
+            self._changed.notify_all()
+
+    def flush(self, timeout: float) -> bool:
+        """Wait until all notifications are sent. Return ``False`` on timeout."""
+        with self._changed:
+            return self._changed.wait_for(lambda: not (self._waiting or self._is_sending), timeout)
+
+    def close(self, timeout: float) -> bool:
+        """Send the remaining notifications, close the connections and stop the thread. Return ``False`` on timeout."""
+        with self._changed:
+            self._is_closing = True
+            self._changed.notify_all()
+            is_closed = self._changed.wait_for(lambda: not self._is_running, timeout)
+            self._is_closing = False
+            return is_closed
+
+    def _run(self) -> None:
+        gateways: dict[Database, Gateway] = {}
+        should_exit = False
+        while not should_exit:
+            due = self._take_due()
+            try:
+                _send(due, gateways)
+            except Exception as error:
+                telemetry.debug(
+                    "notify.failed",
+                    f"Could not notify workers. They will find the jobs by polling. Error: {error}".strip(),
+                )
+                _close(gateways)
+                time.sleep(_PAUSE_AFTER_ERROR_SECONDS)
+            if not due:
+                _close(gateways)
+            should_exit = self._finish(due)
+
+    def _take_due(self) -> list[Notification]:
+        """Wait for notifications that are due and return them. Return an empty list after the idle time."""
+        with self._changed:
+            idle_at = time.monotonic() + _idle_seconds()
+            while True:
+                now = time.monotonic()
+                idle_at = now if self._is_closing else idle_at
+                due_at = {
+                    notification: self._sent_at.get(notification, -WINDOW_SECONDS) + WINDOW_SECONDS
+                    for notification in self._waiting
+                }
+                if due := [notification for notification, time_due in due_at.items() if time_due <= now]:
+                    self._waiting.difference_update(due)
+                    self._sent_at.update(dict.fromkeys(due, now))
+                    self._is_sending = True
+                    return due
+                if not due_at and idle_at <= now:
+                    return []
+                self._changed.wait(min(due_at.values(), default=idle_at) - now)
+
+    def _finish(self, sent: list[Notification]) -> bool:
+        """Mark ``sent`` as done. Return whether the thread should exit because it was idle and still is."""
+        with self._changed:
+            self._is_sending = False
+            should_exit = not sent and not self._waiting
+            if should_exit:
+                self._is_running = False
+                self._sent_at.clear()
+            self._changed.notify_all()
+            return should_exit
+
+
+def notify_workers(alias: str, queue: str, connection: BaseDatabaseWrapper | None = None) -> None:
+    """Notify a queue from the background thread. Never blocks or raises. Passing ``connection`` saves a lookup."""
+    try:
+        _notifier.add(Notification(_identify(alias, connection), queue))
+    except Exception as error:
+        telemetry.debug(
+            "notify.failed",
+            f"Could not notify workers. They will find the jobs by polling. Error: {error}".strip(),
+            queue=queue,
+        )
+
+
+def notify_on_commit(alias: str, queue: str, connection: BaseDatabaseWrapper | None = None) -> None:
+    """Notify a queue when the caller's transaction commits, or immediately if there is none.
+
+    Django can't detect the commit of a transaction that it doesn't manage, as after a raw BEGIN or with autocommit off.
+    Workers find those jobs by polling.
+    """
+    connection = connection or connections[alias]
+    if connection.in_atomic_block:
+        hook = _CommitCallback(alias, queue)
+        if not _is_registered(connection, hook):
+            transaction.on_commit(hook, using=alias, robust=True)
+    elif connection.autocommit and connection.connection.pgconn.transaction_status == TransactionStatus.IDLE:
+        notify_workers(alias, queue, connection)
+
+
+@dataclass(frozen=True)
+class _CommitCallback:
+    """An ``on_commit()`` callback that compares equal to others for the same queue."""
+
+    alias: str
+    queue: str
+
+    def __call__(self) -> None:
+        notify_workers(self.alias, self.queue)
+
+
+def _is_registered(connection: BaseDatabaseWrapper, hook: _CommitCallback) -> bool:
+    """Return whether the latest callback is the same and in the same savepoint, so that a loop adds only one."""
+    hooks = connection.run_on_commit
+    return bool(hooks) and hooks[-1][1] == hook and hooks[-1][0] == set(connection.savepoint_ids)
+
+
+def flush_notifications(timeout: float = _FLUSH_SECONDS) -> bool:
+    """Wait until all notifications are sent. Return ``False`` on timeout."""
+    return _notifier.flush(timeout)
+
+
+def close_notifier(timeout: float) -> bool:
+    """Send the remaining notifications and disconnect, so a database can be dropped. Return ``False`` on timeout."""
+    return _notifier.close(timeout)
+
+
+def _idle_seconds() -> float:
+    # Django's test runner creates mail.outbox. It has no hook that runs before it drops the databases.
+    return IDLE_SECONDS_IN_TESTS if hasattr(mail, "outbox") else IDLE_SECONDS
+
+
+def _identify(alias: str, connection: BaseDatabaseWrapper | None = None) -> Database:
+    database = (connection or connections[alias]).settings_dict
+    return Database(alias, str(database.get("NAME", "")), str(database.get("HOST", "")), str(database.get("PORT", "")))
+
+
+def _send(due: list[Notification], gateways: dict[Database, Gateway]) -> None:
+    for database in {notification.database for notification in due}:
+        queues = [notification.queue for notification in due if notification.database == database]
+        if database in gateways:
+            try:
+                notify_queues(gateways[database], CHANNEL, queues)
+                continue
+            except psycopg.Error:  # The connection may date from before a restart or a failover.
+                gateways.pop(database).connection.close()
+        if _identify(database.alias) != database:
+            continue  # The alias now refers to another database.
+        gateways[database] = open_gateway(database.alias, "announcer", statement_timeout="5s")
+        notify_queues(gateways[database], CHANNEL, queues)
+
+
+def _close(gateways: dict[Database, Gateway]) -> None:
+    for gateway in gateways.values():
+        gateway.connection.close()
+    gateways.clear()
+
+
+def _reset_after_fork() -> None:
+    """Start over in a forked child, which has no notifier thread and must not use its parent's sockets."""
+    global _notifier  # noqa: PLW0603
+    _notifier = Notifier()
+
+
+_notifier = Notifier()
+if hasattr(os, "register_at_fork"):  # Windows cannot fork.
+    os.register_at_fork(after_in_child=_reset_after_fork)
+atexit.register(flush_notifications)
+
+
+def notify_breakers(alias: str) -> None:
+    """Notify workers that a circuit breaker or a quarantine changed. They read the new state with a heartbeat."""
+    if get_settings().listen:
+        notify_workers(alias, BREAKERS_CHANGED)
+
+
+def notify_breakers_on_commit(alias: str, connection: BaseDatabaseWrapper | None = None) -> None:
+    """Like ``notify_breakers()``, but wait until the caller's transaction commits."""
+    if get_settings().listen:
+        notify_on_commit(alias, BREAKERS_CHANGED, connection)

@@ -1,0 +1,59 @@
+"""Sample queue depths, and summarize, read and delete execution statistics."""
+
+from django_pgbroker.domain.activity import RANGES, Resolution
+from django_pgbroker.store.gateway import CallerGateway, Gateway, Row
+
+#: A sampled count that equals this bound means "this many or more".
+COUNT_BOUND = 100_001
+
+#: The number of pending jobs, in claim order, that are scanned for the oldest one.
+AGE_ROWS = 1_000
+
+
+def sample_queues(gateway: Gateway, batch: int, max_age_seconds: float) -> int:
+    """Store the counts by state and the oldest pending time of up to ``batch`` queues, and return their number.
+
+    Queues sampled within ``max_age_seconds`` are skipped, so that several processes don't repeat the work.
+    """
+    return gateway.execute(
+        "sample_queues",
+        {"batch": batch, "max_age_seconds": max_age_seconds, "bound": COUNT_BOUND, "head": AGE_ROWS},
+    )
+
+
+def measure_queues(gateway: CallerGateway, bound: int) -> list[Row]:
+    """Sample every queue without storing the result, counting up to ``bound`` jobs per state."""
+    return gateway.fetch("measure_queues", {"bound": bound, "head": bound})
+
+
+def prune_stats(gateway: Gateway, batch: int) -> int:
+    """Delete up to ``batch`` per-minute statistics that are older than seven days, and return their number."""
+    return gateway.execute("prune_stats", {"batch": batch})
+
+
+#: The most rows that a chart reads from the minutes that aren't summarized yet.
+RECENT_ROWS = 20_000
+
+
+def summarize_stats(gateway: Gateway, batch: int) -> int:
+    """Summarize about ``batch`` rows of ``stat_minute``, and return how many. Only one caller may run at a time."""
+    steps = [each.step_seconds for each in RANGES.values()]
+    [(count,)] = gateway.fetch("summarize_stats", {"batch": batch, "steps": steps})
+    if count:
+        gateway.execute("prune_stat_summary", {"steps": steps, "kept": max(each.points for each in RANGES.values())})
+    return int(count)
+
+
+def aggregate_stat_deltas(gateway: Gateway, batch: int) -> int:
+    """Add up to ``batch`` rows of ``stat_delta`` to the totals, and return how many."""
+    return int(gateway.fetch_one("aggregate_stat_deltas", {"batch": batch})[0])
+
+
+def read_activity_rows(
+    gateway: Gateway | CallerGateway, resolution: Resolution, queue_id: int | None, tenants: tuple[str, ...] = ()
+) -> list[Row]:
+    step, points = resolution
+    params = {"step": step, "points": points, "queue_id": queue_id or 0, "bound": RECENT_ROWS}
+    if tenants:
+        return gateway.fetch("read_tenant_activity", {**params, "tenants": list(tenants)})
+    return gateway.fetch("read_activity", params)

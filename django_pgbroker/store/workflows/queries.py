@@ -1,0 +1,126 @@
+"""Read run groups, their members, the edges between jobs and the results of parents."""
+
+import json
+from collections.abc import Iterable
+from datetime import datetime
+from typing import NamedTuple
+
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState, OnFailure
+from django_pgbroker.domain.workflows.graph import EdgeDetail, GroupLabel, JobLabel
+from django_pgbroker.domain.workflows.group_counts import GroupCounts
+from django_pgbroker.domain.workflows.parent_results import ParentResult
+from django_pgbroker.store.arrays import array_of_integers
+from django_pgbroker.store.gateway import CallerGateway, Gateway
+
+
+class FoundGroup(NamedTuple):
+    """The fields of a run group that actions need."""
+
+    id: int
+    name: str
+    tenant: str
+    state: GroupState
+    is_sealed: bool
+
+
+class FailedMembers(NamedTuple):
+    """The members that can be redriven among those scanned, and the last ID scanned."""
+
+    reached: int | None
+    ids: list[int]
+
+
+def find_run_groups(
+    gateway: CallerGateway, *, group_id: int | None = None, name: str | None = None, tenant: str | None = None
+) -> list[FoundGroup]:
+    """Return the groups with this ID or name. There can be several if tenants use the same name."""
+    rows = gateway.fetch_guarded("find_run_groups", {"id": group_id, "name": name, "tenant": tenant})
+    return [
+        FoundGroup(pk, group_name, tenant_name, GroupState(state), sealed)
+        for pk, group_name, tenant_name, state, sealed in rows
+    ]
+
+
+def count_group_members(gateway: CallerGateway, ids: Iterable[int], limit: int) -> dict[int, GroupCounts]:
+    """Return the counters of these groups, including up to ``limit`` pending deltas of each."""
+    rows = gateway.fetch("count_group_members", {"ids": array_of_integers(ids), "most": limit})
+    return {int(pk): GroupCounts._make(counts) for pk, *counts in rows}
+
+
+def count_open_members(gateway: CallerGateway, group_id: int, limit: int) -> dict[JobState, int]:
+    """Count a group's unfinished jobs by state, among up to ``limit`` of them."""
+    rows = gateway.fetch("count_open_members", {"group_id": group_id, "most": limit})
+    return {JobState(state): int(count) for state, count in rows}
+
+
+def find_first_members(gateway: CallerGateway, group_id: int, limit: int) -> list[int]:
+    """Return the IDs of a group's first live and finished jobs."""
+    return [int(job_id) for (job_id,) in gateway.fetch("find_first_members", {"group_id": group_id, "most": limit})]
+
+
+def sample_members(gateway: CallerGateway, group_ids: Iterable[int], per_end: int, limit: int) -> dict[int, JobLabel]:
+    """Return the first and last ``per_end`` live and finished members of each group, and as many dead letters."""
+    rows = gateway.fetch(
+        "sample_members", {"group_ids": array_of_integers(group_ids), "per_end": per_end, "most": limit}
+    )
+    return {pk: JobLabel(pk, JobState(state), job_type, name, None, group) for pk, state, job_type, name, group in rows}
+
+
+def find_nested_groups(gateway: CallerGateway | Gateway, group_id: int, limit: int) -> list[int]:
+    """Return the IDs of a group and its nested groups at any depth, up to ``limit``, in ascending order."""
+    return [int(each) for (each,) in gateway.fetch("find_nested_groups", {"group_id": group_id, "most": limit})]
+
+
+def find_live_members(gateway: CallerGateway, group_id: int, *, after: int, batch: int) -> list[int]:
+    """Return the IDs of a group's next unfinished jobs."""
+    params = {"group_id": group_id, "after": after, "batch": batch}
+    return [int(job_id) for (job_id,) in gateway.fetch("find_live_members", params)]
+
+
+def find_failed_members(
+    gateway: CallerGateway, group_id: int, *, after: int, rows: int, finished_before: datetime | None = None
+) -> FailedMembers:
+    """Return the dead, cancelled and expired jobs among the next ``rows`` finished members of a group."""
+    params = {"group_id": group_id, "after": after, "rows": rows, "finished_before": finished_before}
+    [(reached, ids)] = gateway.fetch("find_failed_members", params)
+    return FailedMembers(reached, list(ids))
+
+
+def read_edges(
+    gateway: CallerGateway, ids: Iterable[int], group_ids: Iterable[int], limit: int, total: int | None = None
+) -> list[EdgeDetail]:
+    """Return the edges from and to these jobs, and to these groups. Each has up to ``limit`` per direction."""
+    params = {"ids": array_of_integers(ids), "group_ids": array_of_integers(group_ids), "most": limit, "total": total}
+    found = []
+    for row in gateway.fetch("read_edges", params):
+        edge = EdgeDetail(*row)
+        callback = None if edge.callback is None else Callback(edge.callback)
+        # Django's connections return jsonb as text.
+        wanted = json.loads(edge.wanted) if isinstance(edge.wanted, str) else edge.wanted
+        found.append(edge._replace(callback=callback, on_failure=OnFailure(edge.on_failure), wanted=wanted))
+    return found
+
+
+def describe_jobs(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, JobLabel]:
+    """Return the states and names of jobs by ID. Jobs that don't exist are left out."""
+    rows = gateway.fetch("describe_jobs", {"ids": array_of_integers(sorted(set(ids)))})
+    return {pk: JobLabel(pk, JobState(state), *rest) for pk, state, *rest in rows}
+
+
+def describe_groups(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, GroupLabel]:
+    """Return the names, states and parent groups of run groups by ID."""
+    rows = gateway.fetch("describe_groups", {"ids": array_of_integers(sorted(set(ids)))})
+    return {pk: GroupLabel(pk, name, GroupState(state), parent) for pk, name, state, parent in rows}
+
+
+def find_parent_results(
+    gateway: CallerGateway, limit: int, *, job_id: int | None = None, group_id: int | None = None
+) -> list[ParentResult]:
+    """Return the results of a job's completed parents in the order of its edges, or those of a run group's members.
+
+    A group contributes the results of its members and nested groups, up to 100 levels deep, in creation order. An error
+    leaves the caller's transaction usable.
+    """
+    params = {"id": job_id, "group_id": group_id, "most": limit}
+    return [ParentResult._make(row) for row in gateway.fetch_guarded("find_parent_results", params)]

@@ -1,0 +1,34 @@
+"""Refuse to run a worker on Windows, or in a process that gevent or eventlet has monkey-patched."""
+
+import os
+import sys
+
+from django_pgbroker.domain.errors import ConfigurationError
+
+
+def refuse_green_threads() -> None:
+    """Raise ``ConfigurationError`` if gevent or eventlet has patched the standard library.
+
+    A busy handler would block heartbeats and timeouts, and Django would take every handler for async code while an
+    async job runs. If threads are left unpatched, the worker hangs on the other patched modules.
+    """
+    gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
+    if gevent and gevent.is_anything_patched():
+        library, call = "gevent", "patch_all()"
+    elif eventlet and eventlet.already_patched:
+        library, call = "eventlet", "monkey_patch()"
+    else:
+        return
+    raise ConfigurationError(
+        f"Workers can't run after {library} has monkey-patched the standard library. Call {call} only in your web "
+        "server's entry point, such as wsgi.py, and not in manage.py or your settings."
+    )
+
+
+def refuse_windows() -> None:
+    """Raise ``ConfigurationError`` if the system lacks the signals and process functions that workers use."""
+    if not hasattr(os, "register_at_fork"):
+        raise ConfigurationError(
+            "Workers and benchmarks don't run on Windows. Use Linux, macOS, WSL or a container. On Windows, you can "
+            "enqueue and manage jobs, and run a single job with `manage.py pgbroker_run`."
+        )
