@@ -39,6 +39,9 @@ class PgbrokerConfig(AppConfig):
     def import_models(self) -> None:
         """Import the models, and connect a receiver that must run before those of ``auth`` and ``contenttypes``."""
         super().import_models()
+        # Permission and content type IDs follow this order, and fixtures can contain them. It is that of 0.2.0.
+        for name in sorted(self.models, key=lambda name: name.replace("statdelta", "stattotal2")):
+            self.models[name] = self.models.pop(name)
         post_migrate.connect(self._add_permissions, sender=self)
 
     def _add_permissions(self, *, using: str, **_: Any) -> None:

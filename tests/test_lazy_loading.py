@@ -9,6 +9,7 @@ from importlib import import_module
 from pathlib import Path
 
 import pytest
+from django.apps import apps
 from django.contrib.admin import AdminSite, ModelAdmin
 
 import django_pgbroker
@@ -121,3 +122,11 @@ def test_the_class_of_a_placeholder_can_be_subclassed_inspected_and_registered_a
     assert type(placeholder).list_display == QueueAdmin.list_display != JobAdmin.list_display
     assert isinstance(site.get_model_admin(Queue), QueueAdmin)
     assert site.get_model_admin(Queue).list_per_page == 9
+
+
+def test_models_are_registered_in_the_order_of_release_0_2():
+    """The IDs of permissions follow this order, and projects can have them in fixtures."""
+    names = [model.__name__ for model in apps.get_app_config("django_pgbroker").get_models()]
+
+    assert names[-4:] == ["StatTotal", "StatDelta", "Tenant", "Worker"]
+    assert names[:-3] == sorted(names[:-3])

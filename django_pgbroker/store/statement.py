@@ -1,7 +1,10 @@
-"""Load the SQL statements and expand their placeholders, once, at import.
+"""Load the named SQL statements from the ``.sql`` files in this package, and expand their placeholders on first use.
+
+A file has any number of blocks. ``-- name: claim_jobs`` starts a statement, and ``-- fragment: claim_order`` starts a
+piece of SQL that statements share. Names are unique across all files.
 
 - ``{{ job.pending }}`` becomes the stored number of an enum member. ``ENUMS`` lists the prefixes.
-- ``{{ name }}`` becomes the text of ``fragments/name.sql``, which may contain placeholders itself.
+- ``{{ name }}`` becomes the text of that fragment, which may contain placeholders itself.
 - ``{{ name(a, b) }}`` also replaces ``$1`` and ``$2`` in the fragment with the SQL expressions ``a`` and ``b``.
 """
 
@@ -9,6 +12,7 @@ import re
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import cached_property
+from itertools import batched
 from pathlib import Path
 
 from django_pgbroker.domain.failures.breakers import BreakerState
@@ -47,13 +51,14 @@ _NUMBERS = {f"{prefix}.{member.name.lower()}": str(member.value) for prefix, enu
 _PLACEHOLDER = re.compile(r"\{\{\s*(?P<name>[\w.]+)(?:\((?P<arguments>(?:(?!\{\{).)*?)\))?\s*\}\}", re.DOTALL)
 _ARGUMENT = re.compile(r"\$(\d+)")
 _PARAMETER = re.compile(r"%\((\w+)\)s")
+_BLOCK = re.compile(r"^-- (name|fragment): (\w+)\n", re.MULTILINE)
 _FIELD = re.compile(r"^-- (?P<name>purpose|params|returns|moves|locks|index):\s*(?P<text>.*)$")
 _CONTINUED = re.compile(r"^--\s{2,}(?P<text>\S.*)$")
 
 
 @dataclass(frozen=True)
 class Statement:
-    """One statement: its name, its text as PostgreSQL gets it, and the fields of its header."""
+    """A statement's name, the SQL that PostgreSQL receives, and the fields of its header comment."""
 
     name: str
     text: str
@@ -67,7 +72,7 @@ class Statement:
 
     @property
     def moves(self) -> list[tuple[str, str]]:
-        """The state moves that the header declares, as pairs of state names; ``-> pending`` starts from nothing."""
+        """The state transitions in the header, as pairs of names. The first is empty for a new job."""
         pairs = []
         for move in filter(None, (part.strip() for part in self.header.get("moves", "").split(","))):
             origins, _, targets = move.partition("->")
@@ -78,16 +83,12 @@ class Statement:
 
 
 def statement(name: str) -> Statement:
-    """The statement in ``<name>.sql``, in whichever folder of the store it is.
-
-    Raises:
-        KeyError: there is no such statement.
-    """
+    """Return the statement with this name, or raise ``KeyError``."""
     return _STATEMENTS.get(name) or _STATEMENTS.setdefault(name, _read(name))
 
 
 def statement_names() -> list[str]:
-    """The names of all statements, sorted."""
+    """Return the names of all statements, sorted."""
     return sorted(_SOURCES)
 
 
@@ -106,7 +107,7 @@ def _expand(text: str, including: tuple[str, ...]) -> str:
         if name in including:
             raise ValueError(f"Fragment {name!r} includes itself.")
         if name in _FRAGMENTS:
-            body = _expand(_FRAGMENTS[name], (*including, name))
+            body = _expand(_without_comments(_FRAGMENTS[name]), (*including, name))
         elif name in _NUMBERS:
             body = _NUMBERS[name]
         else:
@@ -120,7 +121,7 @@ def _expand(text: str, including: tuple[str, ...]) -> str:
 
 
 def _location(including: tuple[str, ...]) -> str:
-    return f" in fragments/{including[-1]}.sql" if including else ""
+    return f" in fragment {including[-1]!r}" if including else ""
 
 
 def _substitute(name: str, body: str, arguments: list[str]) -> str:
@@ -151,7 +152,7 @@ def _read(name: str) -> Statement:
     try:
         return Statement(name, expand(_without_comments(source)), _read_header(source.splitlines()))
     except ValueError as error:
-        raise ValueError(f"{name}.sql: {error}") from None
+        raise ValueError(f"Statement {name!r}: {error}") from None
 
 
 def _read_header(lines: list[str]) -> dict[str, str]:
@@ -168,9 +169,18 @@ def _read_header(lines: list[str]) -> dict[str, str]:
     return header
 
 
+def _read_files() -> tuple[dict[str, str], dict[str, str]]:
+    """Return the source of each statement and of each fragment."""
+    blocks: dict[str, dict[str, str]] = {"name": {}, "fragment": {}}
+    for path in _FOLDER.rglob("*.sql"):
+        _, *parts = _BLOCK.split(path.read_text(encoding="utf-8"))
+        for kind, name, source in batched(parts, 3):
+            if name in blocks[kind]:
+                raise ValueError(f"{path.name}: {name!r} is already defined.")
+            blocks[kind][name] = source
+    return blocks["name"], blocks["fragment"]
+
+
 # Read at import, so that a process keeps its own release's SQL when the files on disk are replaced.
-_FRAGMENTS = {
-    path.stem: _without_comments(path.read_text(encoding="utf-8")) for path in _FOLDER.glob("fragments/*.sql")
-}
+_SOURCES, _FRAGMENTS = _read_files()
 _STATEMENTS: dict[str, Statement] = {}
-_SOURCES = {path.stem: path.read_text(encoding="utf-8") for path in _FOLDER.rglob("sql/*.sql")}

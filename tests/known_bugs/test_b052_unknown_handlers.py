@@ -100,6 +100,12 @@ def find_unsafe_code(text):
 
 #: The allowed uses. They load names from the project's settings or from the program, never from the database.
 ALLOWED_USES = {
+    "lazy.py": {"import_string"},  # a path in the package's own source
+    "jobs.py": {"import_string"},  # the same
+    "admin/__init__.py": {"import_string"},  # the same
+    "admin/lazy.py": {"import_string"},  # the same
+    "operations/declared_job.py": {"import_string"},  # the same
+    "management/startup/checks.py": {"import_module"},  # the package itself
     "plugins.py": {"import_string"},  # middleware and functions in PGBROKER
     "runtime/encryption.py": {"import_module"},  # cryptography
     "runtime/discovery.py": {"import_module"},  # PGBROKER["JOB_MODULES"]

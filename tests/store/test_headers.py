@@ -1,14 +1,12 @@
 """Check each statement's header against its SQL, and the conventions that all statements follow."""
 
 import re
-from pathlib import Path
 
 import pytest
 from django.db import connection
 
-from django_pgbroker import store
 from django_pgbroker.domain.states import TRANSITIONS, JobState, is_legal
-from django_pgbroker.store.statement import expand, statement, statement_names
+from django_pgbroker.store.statement import _FRAGMENTS, _SOURCES, expand, statement, statement_names
 
 FIELDS = {"purpose", "params", "returns", "moves", "locks", "index"}
 
@@ -32,7 +30,11 @@ _BARE_NUMBER = re.compile(
 _CLAIM_ORDER_BY_HAND = re.compile(r"\*\s*(?:\(select )?[\w.]*ageing_seconds|ageing_seconds\s*\*")
 
 #: The statements and fragments as written, without comments.
-SOURCES = {path.name: re.sub(r"--.*", "", path.read_text()) for path in Path(store.__file__).parent.rglob("*.sql")}
+SOURCES = {
+    f"{kind} {name}": re.sub(r"--.*", "", text)
+    for kind, blocks in (("statement", _SOURCES), ("fragment", _FRAGMENTS))
+    for name, text in blocks.items()
+}
 ALL = [statement(name) for name in statement_names()]
 
 
@@ -130,7 +132,7 @@ def test_the_header_names_an_existing_index_or_explains_why_not(db):
         cursor.execute("select indexname from pg_indexes where schemaname = 'pgbroker'")
         existing = {name for (name,) in cursor.fetchall()}
     for each in ALL:
-        if not each.header["index"].startswith("the catalogue"):
+        if not each.header["index"].startswith("system catalog"):
             assert set(filter(None, each.header["index"].split(", "))) <= existing, each.name
 
 
@@ -158,7 +160,7 @@ def test_the_claim_order_is_computed_only_by_its_fragment():
 
 
 def test_jobs_are_archived_only_by_the_fragment():
-    assert [name for name, text in SOURCES.items() if "into pgbroker.archived_job" in text] == ["archive_rows.sql"]
+    assert [name for name, text in SOURCES.items() if "into pgbroker.archived_job" in text] == ["fragment archive_rows"]
 
 
 def test_the_fragment_and_complete_job_write_every_column_of_the_archive(db):

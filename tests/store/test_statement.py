@@ -37,9 +37,30 @@ def test_a_process_keeps_its_statements_when_the_files_are_replaced(tmp_path, mo
         assert before.statement(name).text == original.statement(name).text
 
 
-def test_statement_names_are_unique():
-    names = [path.stem for path in STORE.rglob("*.sql") if path.parent.name != "fragments"]
-    assert sorted(names) == original.statement_names()
+@pytest.mark.parametrize("kind", ["name", "fragment"])
+def test_a_name_that_is_used_twice_fails_at_import(tmp_path, monkeypatch, kind):
+    with pytest.raises(ValueError, match="'one' is already defined"):
+        load(tmp_path, monkeypatch, dict.fromkeys(["a.sql", "more/b.sql"], f"-- {kind}: one
+select 1"))
+
+
+def test_a_file_has_several_statements_with_their_own_headers(tmp_path, monkeypatch):
+    text = "-- About this file.
+
+-- name: one
+-- purpose: First.
+select 1;
+
+
+-- name: two
+select 2;
+"
+    loader = load(tmp_path, monkeypatch, {"a.sql": text})
+
+    assert [(each.text, each.header) for each in map(loader.statement, loader.statement_names())] == [
+        ("select 1", {"purpose": "First."}),
+        ("select 2", {}),
+    ]
 
 
 def test_state_names_become_numbers():
@@ -48,9 +69,9 @@ def test_state_names_become_numbers():
 
 def test_arguments_may_contain_commas_and_placeholders(tmp_path, monkeypatch):
     files = {
-        "fragments/pair.sql": "-- A comment.\n$2 / $1",
-        "fragments/outer.sql": "{{ pair($1, {{ job.running }}) }}",
-        "sql/one.sql": "select {{ pair(f(%(a)s, array[1, 2]), ':), ') }}, {{ outer({{ job.dead }}) }}",
+        "pair.sql": "-- fragment: pair\n-- A comment.\n$2 / $1",
+        "outer.sql": "-- fragment: outer\n{{ pair($1, {{ job.running }}) }}",
+        "one.sql": "-- name: one\nselect {{ pair(f(%(a)s, array[1, 2]), ':), ') }}, {{ outer({{ job.dead }}) }}",
     }
     loader = load(tmp_path, monkeypatch, files)
 
@@ -62,7 +83,7 @@ def test_arguments_may_contain_commas_and_placeholders(tmp_path, monkeypatch):
     ("placeholder", "message"),
     [
         ("{{ job.asleep }}", "Unknown .* 'job.asleep'"),
-        ("{{ broken }}", "'missing' in fragments/broken.sql"),
+        ("{{ broken }}", "'missing' in fragment 'broken'"),
         ("{{ loop }}", "includes itself"),
         ("{{ pair(1) }}", "takes 2 arguments, not 1"),
         ("{{ pair(1, 2 }}", "Malformed"),
@@ -70,10 +91,10 @@ def test_arguments_may_contain_commas_and_placeholders(tmp_path, monkeypatch):
 )
 def test_an_invalid_placeholder_raises_an_error_that_names_the_statement(tmp_path, monkeypatch, placeholder, message):
     files = {
-        "fragments/broken.sql": "{{ missing }}",
-        "fragments/loop.sql": "{{ loop }}",
-        "fragments/pair.sql": "$1, $2",
-        "sql/one.sql": f"select {placeholder}",
+        "broken.sql": "-- fragment: broken\n{{ missing }}",
+        "loop.sql": "-- fragment: loop\n{{ loop }}",
+        "pair.sql": "-- fragment: pair\n$1, $2",
+        "one.sql": f"-- name: one\nselect {placeholder}",
     }
-    with pytest.raises(ValueError, match=f"^one.sql: .*{message}"):
+    with pytest.raises(ValueError, match=f"^Statement 'one': .*{message}"):
         load(tmp_path, monkeypatch, files).statement("one")

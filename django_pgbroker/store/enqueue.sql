@@ -1,0 +1,11 @@
+-- The SQL for enqueue.py: insert jobs on the caller's Django connection.
+
+
+-- name: insert_job
+-- purpose: insert one job through the function whose body is the fragment insert_one_job
+-- params:  spec json (a pgbroker.job_spec), arguments jsonb, headers jsonb (or null)
+-- returns: id; null when the queue, job type or tenant does not exist
+-- moves:   -> pending | scheduled | blocked
+-- locks:   only the new rows
+-- index:
+select pgbroker.insert_job_v1(%(spec)s::json, %(arguments)s::jsonb, %(headers)s::jsonb);

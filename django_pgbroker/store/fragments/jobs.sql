@@ -1,0 +1,64 @@
+-- Shared fragments for finding jobs, and for their order and state.
+
+
+-- fragment: claim_order
+-- A job's position in its queue: each point of priority moves it ahead by the queue's ageing interval.
+-- $1: when the job becomes available, $2: its priority, $3: the queue's ageing_seconds
+($1) - make_interval(secs => ($2) * ($3))
+
+
+-- fragment: is_blocked
+-- Not "state = blocked": that would let the planner scan the partial index of all blocked jobs instead of the primary key.
+state not in ({{ job.pending }}, {{ job.running }}, {{ job.scheduled }}, {{ job.parked }})
+
+
+-- fragment: job_exists
+-- Whether a job is live or archived.
+-- $1: its ID
+(
+    exists (select from pgbroker.job where job.id = $1 offset 0)
+    or exists (select from pgbroker.archived_job where archived_job.id = $1 offset 0)
+)
+
+
+-- fragment: matched_columns
+-- The columns that an action reads of each job it has locked.
+id,
+state,
+(select name from pgbroker.queue where queue.id = queue_id) as queue,
+(select name from pgbroker.tenant where tenant.id = tenant_id) as tenant,
+(select name from pgbroker.job_type where job_type.id = job_type_id) as job_type,
+priority
+
+
+-- fragment: queue_ageing
+-- The ageing interval, in seconds, of the queue of the row named "job".
+(select ageing_seconds from pgbroker.queue where queue.id = job.queue_id)
+
+
+-- fragment: stored_jobs
+-- The live and archived jobs with the IDs in the bigint[] $1, and their payloads.
+select id, tenant_id, job_type_id, run_group_id, null::bigint as fingerprint, payload.*
+from pgbroker.job
+left join lateral (select arguments, headers, version from pgbroker.job_payload where job_id = job.id offset 0) as payload on true
+where id = any ($1)
+union all
+select id, tenant_id, job_type_id, run_group_id, fingerprint, arguments, headers, version
+from pgbroker.archived_job
+where id = any ($1)
+
+
+-- fragment: unblock_unless
+-- The assignments that release a blocked job. $1: whether it still has unmet dependencies
+-- It becomes due now, so that time spent blocked isn't reported as queue latency. Its claim_order stays.
+state = case
+    when $1 then {{ job.blocked }}
+    when available_at > pgbroker.clock() then {{ job.scheduled }}
+    else {{ job.pending }}
+end,
+available_at = case when $1 then available_at else greatest(available_at, pgbroker.clock()) end
+
+
+-- fragment: unpark
+-- The assignments that make a parked job pending.
+state = {{ job.pending }}, parked_reason = null, parked_on = null

@@ -1,0 +1,157 @@
+-- Shared fragments for the keys of limits and sequences.
+
+
+-- fragment: job_keys
+-- The keys that the jobs in the bigint[] $1 need, one row per job and key: job_id, position (in $1), key_id, limit_id (null
+-- for a sequence), tenant_id (null if tenants share the key), key and cost.
+-- A tenant's own limit replaces the limit of the same kind for every tenant. Each "exists" runs once and saves a
+-- probe per job.
+select
+    job.id as job_id, wanted.position,
+    coalesce({{ key_id(needed.limit_id, coalesce(needed.tenant_id, 0), needed.key) }}, job.sequence_id) as key_id,
+    needed.*
+from unnest($1) with ordinality as wanted (id, position)
+cross join lateral (
+    select id, tenant_id, queue_id, job_type_id, sequence_id from pgbroker.job where id = wanted.id offset 0
+) as job
+cross join lateral (
+    select
+        limit_id, case when is_per_tenant then job.tenant_id end as tenant_id,
+        {{ limit_key_text(given) }} as key,
+        case when jsonb_typeof(given -> cost_argument) = 'number' or (
+            given -> 'pgbroker.types' ->> cost_argument = 'decimal'
+            and given ->> cost_argument ~ '^-?[0-9]{1,99}([.][0-9]{1,99})?(E[+-][0-9]{1,2})?$'
+        ) then
+            round(least(greatest((given ->> cost_argument)::numeric, 0), 1e9), 6)
+        else cost end::float8 as cost
+    from pgbroker.limit_job_type
+    cross join lateral (
+        select defaults || (select {{ limit_arguments }} from pgbroker.job_payload where job_id = job.id) as given offset 0
+    ) as payload
+    where job_type_id = job.job_type_id
+    union all
+    select id, null, '', 1
+    from pgbroker.job_limit
+    where scope = {{ scope.queue }} and target_id = job.queue_id
+      and exists (select from pgbroker.job_limit where scope = {{ scope.queue }})
+    union all
+    select id, job.tenant_id, '', 1
+    from pgbroker.job_limit
+    where scope = {{ scope.tenant }} and target_id = any (array[0, job.tenant_id]) and kind <> {{ limit.weight }}
+      and exists (select from pgbroker.job_limit where scope = {{ scope.tenant }})
+      and (
+          target_id = job.tenant_id
+          or (
+              select own.id from pgbroker.job_limit as own
+              where own.scope = {{ scope.tenant }} and own.target_id = job.tenant_id and own.kind = job_limit.kind
+          ) is null
+      )
+    union all
+    select null, job.tenant_id, coalesce((select headers ->> 'pgbroker.sequence' from pgbroker.job_payload where job_id = job.id), ''), 1
+    where job.sequence_id is not null
+) as needed
+
+
+-- fragment: key_id
+-- The ID of a row of limit_key, which is a positive hash. It is null if the key is null.
+-- $1: the limit's ID, or 0 for a sequence, $2: the tenant's ID, or 0 if tenants share the key, $3: the key
+hashtextextended(($1)::text || ':' || ($2)::text || ':' || ($3), 0) & 9223372036854775807
+
+
+-- fragment: key_usage
+-- The usage of the rows of limit_key that match the condition $1. A key whose limit was removed has endless room.
+-- kind is 0 for a sequence. room is the number of free slots or tokens, and burst the most that one job has to wait for.
+-- A bucket holds 20 ms of tokens beyond its burst, so that a late poll loses none, and the period is 20 ms longer to pay
+-- for them. abs() keeps a clock that was set back from freezing the bucket.
+select
+    limit_key.id, coalesce(job_limit.kind, 0) as kind, job_limit.scope, job_limit.target_id, running.job_ids,
+    bucket.rate, coalesce(job_limit.burst, 1) as burst, next_cost, wake_at, wake_queue_id,
+    case
+        when limit_id is null then 1 - cardinality(running.job_ids)
+        when job_limit.kind = {{ limit.concurrency }} then job_limit.maximum - cardinality(running.job_ids)
+        when job_limit.kind = {{ limit.rate }} then least(
+            job_limit.burst + bucket.rate * 0.02,
+            tokens + bucket.rate * abs(date_part('epoch', pgbroker.clock() - used_at))
+        )
+        else 'infinity'
+    end::float8 as room,
+    limit_id is null as is_sequence,
+    case when limit_id is null then {{ sequence_head(limit_key.id) }} end as head_id,
+    used_at
+from pgbroker.limit_key
+left join lateral (select * from pgbroker.job_limit where job_limit.id = limit_id offset 0) as job_limit on true
+cross join lateral (select job_limit.maximum / (job_limit.per_seconds + 0.02) as rate) as bucket
+cross join lateral (
+    select array(
+        select job.id from pgbroker.job where job.id = any (limit_key.job_ids) and lease_token is not null
+    ) as job_ids
+    offset 0
+) as running
+where $1
+
+
+-- fragment: key_value
+-- The text of an argument in a limit's key. As in domain/typed/identity.py, numbers and decimals lose their trailing zeros,
+-- and times are in UTC, at any depth. The patterns only let through text that can be cast, so no payload can break a claim.
+-- $1: the value as jsonb, $2: its stored type, or null
+case
+    when jsonb_typeof($1) = 'string' and (($2)::text ~ '"(decimal|datetime)"') is not true then ($1) #>> '{}'
+    when translate(($1)::text, '.:E-', '') = ($1)::text then ($1) #>> '{}'
+    else (
+        select btrim(string_agg(
+            case
+                when token[1] ~ '^"?-?[0-9]{1,99}([.][0-9]{1,99})?(E[+-][0-9]{1,2})?"?$' and token[1] ~ '[-.E]' then
+                    replace(token[1], btrim(token[1], '"'), trim_scale(btrim(token[1], '"')::numeric)::text)
+                when token[1] ~ (
+                    '^"[1-8][0-9]{3}-(0[1-9]|1[0-2])-[0-3][0-9]T[0-2][0-9](:[0-5][0-9]){2}([.][0-9]{6})?'
+                    '(Z|[+-][0-2][0-9](:[0-5][0-9]){1,2})"$'
+                ) then
+                    '"' || to_char(
+                        (substr(token[1], 2, 7) || '-01')::timestamp + make_interval(days => substr(token[1], 10, 2)::int - 1)
+                            + substr(token[1], 13, 8)::interval
+                            - coalesce(substring(substr(token[1], 21) from '[+-][0-9:]+'), '00:00')::interval,
+                        'YYYY-MM-DD"T"HH24:MI:SS'
+                    ) || coalesce(substring(token[1] from '[.][0-9]+'), '') || '+00:00"'
+                else token[1]
+            end,
+            '' order by token_number
+        ), '"')
+        from regexp_matches(($1)::text, E'"(?:[^"\\\\]|\\\\.)*"|[-0-9.]+|[^-0-9."]+', 'g')
+            with ordinality as tokens (token, token_number)
+    )
+end
+
+
+-- fragment: limit_arguments
+-- The arguments that limits read from a payload row. For an older version, a worker stores the upcast values in a header.
+(arguments || coalesce(headers -> 'pgbroker.upcast' -> version::text, '{}'))
+
+
+-- fragment: limit_key_text
+-- The key that a row of limit_job_type gives a job. $1: the defaults merged with the job's arguments
+format(key_pattern, variadic array(
+    select {{ key_value($1 -> argument, $1 -> 'pgbroker.types' -> argument) }}
+    from (select jsonb_array_elements_text(key_arguments) as argument) as key_parts
+))
+
+
+-- fragment: parked_jobs
+-- The jobs that are parked on the key $1, in the order in which they are woken. Jobs of paused queues can't use a slot.
+select id, claim_order, queue_id
+from pgbroker.job
+where state = {{ job.parked }} and parked_on = $1
+  and queue_id <> all (array(select queue.id from pgbroker.queue where paused_at is not null))
+order by claim_order, id
+
+
+-- fragment: sequence_head
+-- The ID of the first unfinished job of the sequence $1. A blocked callback doesn't count: it is older than its group's members.
+-- With "=", the planner could walk the primary key instead.
+(
+    select member.id
+    from pgbroker.job as member
+    where member.sequence_id between $1 and $1
+      and (member.unmet = 0 or (select count(callback) from pgbroker.job_dependency where job_id = member.id) = 0)
+    order by member.sequence_id, member.id
+    limit 1
+)

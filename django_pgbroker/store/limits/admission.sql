@@ -1,0 +1,397 @@
+-- The SQL for admission.py: admit claimed jobs against their limits and sequences, wake parked jobs and delete unused
+-- keys.
+
+
+-- name: lock_job_keys
+-- purpose: lock the keys of the jobs that a claim has handed over, and create the missing ones
+-- params:
+-- returns: how many keys another transaction has locked
+-- moves:
+-- locks:   rows of limit_key, skipping locked rows; up to 16 advisory locks, never waited for
+-- index:   limit_key_pkey
+-- An insert would wait for a concurrent insert of the same key, so it needs one of the advisory locks. Usage is read by the
+-- next statement, because this one's snapshot is older than its locks.
+with needed as materialized (
+    {{ job_keys({{ passed('pgbroker.limited_jobs', bigint[]) }}) }}
+),
+wanted as materialized (
+    select distinct key_id, limit_id, tenant_id, key from needed
+),
+locked as materialized (
+    select id
+    from pgbroker.limit_key
+    where id = any (array(select key_id from wanted))
+    for no key update skip locked
+),
+created as (
+    insert into pgbroker.limit_key (id, limit_id, tenant_id, key)
+    select key_id, limit_id, tenant_id, left(key, 200)
+    from wanted
+    where case when key_id not in (select id from locked) and (select id from pgbroker.limit_key where id = key_id) is null then
+        pg_try_advisory_xact_lock(hashtext('pgbroker.limit_key'), (key_id & 15)::int)
+    end
+    on conflict (id) do nothing
+    returning id
+)
+select (select count(*) from wanted) - (select count(*) from locked) - (select count(*) from created)
+from (
+    select
+        set_config('pgbroker.needed_by', coalesce(array_agg(job_id), '{}')::text, true),
+        set_config('pgbroker.needed_keys', coalesce(array_agg(key_id), '{}')::text, true),
+        set_config('pgbroker.needed_costs', coalesce(array_agg(cost), '{}')::text, true),
+        set_config('pgbroker.held_keys', array(select id from locked union all select id from created)::text, true)
+    from (select job_id, key_id, cost from needed order by position offset 0) as ordered
+) as handed_over;
+
+
+-- name: admit_jobs
+-- purpose: lease the handed-over jobs that fit on all their keys, and park those that wait for a full key
+-- params:  lease_seconds float8, worker_id bigint
+-- returns: one ClaimedJob per row, unordered
+-- moves:   pending -> running | parked
+-- locks:   nothing new; the claim holds the jobs, and lock_job_keys the keys
+-- index:   job_pkey, limit_key_pkey
+-- A job is parked only on a key that this transaction has locked, so the next transaction to free the key will see it.
+-- Any other job stays pending. That includes a job behind its queue's own limit, which delays nothing that could run.
+-- The keys that are passed on to wake_parked_jobs need a timer, or have room that a job could not use.
+with held as materialized (
+    select usage.*, first.claim_order as first_parked_order, first.id as first_parked_id
+    from (
+        {{ key_usage(limit_key.id = any ({{ passed('pgbroker.held_keys', bigint[]) }})) }}
+    ) as usage
+    left join lateral (
+        select * from ({{ parked_jobs(usage.id) }} limit 1) as parked where usage.kind = {{ limit.rate }} offset 0
+    ) as first on true
+),
+demand as materialized (
+    select
+        needed.*, kind, scope, room, job_ids, next_cost, held.id is not null as is_held, least(cost, burst) as price,
+        sum(cost) over (partition by key_id order by position) - cost as cost_ahead,
+        case
+            when is_sequence then job_id <> head_id
+            -- Otherwise new, cheap jobs could take every token from an expensive one.
+            when first_parked_id is not null then
+                ((select claim_order from pgbroker.job where job.id = job_id), job_id) > (first_parked_order, first_parked_id)
+            else false
+        end as is_out_of_turn
+    from unnest(
+        {{ passed('pgbroker.needed_by', bigint[]) }},
+        {{ passed('pgbroker.needed_keys', bigint[]) }},
+        {{ passed('pgbroker.needed_costs', float8[]) }}
+    ) with ordinality as needed (job_id, key_id, cost, position)
+    -- A full join can't become a nested loop, whatever the estimates.
+    full join held on held.id = key_id
+),
+fitting as materialized (
+    select
+        job_id, row_number() over (order by min(position)) as rank,
+        array_agg(key_id) filter (where kind <> {{ limit.rate }}) as key_ids,
+        bool_or(kind = {{ limit.rate }}) as needs_free_slot
+    from demand
+    group by job_id
+    having bool_and(is_held and not is_out_of_turn and room - cost_ahead >= price)
+),
+slots as materialized (
+    select given[1] as total, given[2] as free, given[3] as left_behind
+    from (select {{ passed('pgbroker.slots', bigint[]) }} as given) as passed_on
+),
+admitted as materialized (
+    select job_id, key_ids, rank <= free as has_free_slot
+    from fitting, slots
+    where rank <= total and (rank <= free or not needs_free_slot)
+),
+decided as materialized (
+    select *, room - coalesce(sum(cost) filter (where is_admitted) over (partition by key_id), 0) as room_left
+    from (select *, job_id in (select job_id from admitted) as is_admitted from demand where is_held) as marked
+),
+parking as materialized (
+    select array_agg(job_id order by job_id) as ids, array_agg(key_id order by job_id) as keys, array_agg(kind order by job_id) as kinds
+    from (
+        select distinct on (job_id) job_id, key_id, kind
+        from decided
+        where not is_admitted and (is_out_of_turn or room_left < price) and scope is distinct from {{ scope.queue }}
+        order by job_id, kind, key_id
+    ) as blocked
+),
+parked as (
+    update pgbroker.job
+    set state = {{ job.parked }},
+        parked_on = (select keys from parking)[width_bucket(id, (select ids from parking))],
+        parked_reason = case (select kinds from parking)[width_bucket(id, (select ids from parking))]
+            when {{ limit.concurrency }} then {{ parked.limit }}
+            when {{ limit.rate }} then {{ parked.rate }}
+            else {{ parked.sequence }}
+        end
+    where id = any ((select ids from parking)::bigint[])
+    returning id, job_type_id
+),
+-- Every row exists. Unlike an update with a join, this always finds them by their primary key.
+saved as (
+    insert into pgbroker.limit_key (id, key, job_ids, tokens, next_cost)
+    select
+        key_id, '',
+        job_ids || array_agg(job_id) filter (where is_admitted and kind <> {{ limit.rate }}),
+        case when kind = {{ limit.rate }} then room_left end,
+        coalesce((min(array[position, price]) filter (where not is_admitted and not is_out_of_turn))[2], next_cost)
+    from decided
+    group by key_id, kind, job_ids, room_left, next_cost
+    on conflict (id) do update
+    set job_ids = excluded.job_ids, tokens = excluded.tokens, next_cost = excluded.next_cost, used_at = pgbroker.clock()
+),
+leased as (
+    {{ lease_jobs(
+        id = any (array(select job_id from admitted)),
+        case when suspicion = 0 and id in (select job_id from admitted where has_free_slot) then pgbroker.clock() end
+    ) }}
+),
+claimed as (
+    select leased.*, key_ids from leased full join admitted on job_id = leased.id
+)
+{{ claimed_jobs((select left_behind from slots), key_ids) }}
+where (
+    select set_config(
+        'pgbroker.held_keys',
+        array(
+            select distinct key_id
+            from decided
+            where kind = {{ limit.rate }} or (room_left >= 1 and job_id in (select id from parked))
+        )::text,
+        true
+    ) || set_config(
+        'pgbroker.not_admitted',
+        (
+            array[(select count(*) from parked), (select count(*) from fitting, slots where needs_free_slot and rank > free)]
+            || array(select distinct job_type_id from parked)
+        )::text,
+        true
+    )
+) is not null;
+
+
+-- name: lock_freed_keys
+-- purpose: lock the keys that may have room again, for wake_parked_jobs
+-- params:  key_ids bigint[], queue_ids bigint[] (also lock the keys whose next token is due for a job of these queues)
+-- returns: nothing
+-- moves:
+-- locks:   rows of limit_key by id, waited for, so this must come before any claim of the transaction
+-- index:   limit_key_pkey, limit_key_due
+select set_config(
+    'pgbroker.held_keys',
+    array(
+        select id
+        from pgbroker.limit_key
+        where id = any ((
+            select %(key_ids)s::bigint[] || array(
+                select due.id
+                from unnest(%(queue_ids)s::bigint[]) as polled (id)
+                cross join lateral (
+                    select id
+                    from pgbroker.limit_key
+                    where wake_queue_id = polled.id and wake_at <= pgbroker.clock()
+                    order by wake_at
+                    limit 1000
+                ) as due
+            )
+        )::bigint[])
+        order by id
+        for no key update
+    )::text,
+    true
+) is null;
+
+
+-- name: wake_parked_jobs
+-- purpose: make as many parked jobs pending as the held keys have room for, and set the time of each key's next token
+-- params:
+-- returns: the name of each queue whose workers should poll, how many of its jobs were woken, and their IDs if the only
+--          reason to poll is that they are next in their sequences
+-- moves:   parked -> pending
+-- locks:   job rows, skipping locked rows; the transaction holds the keys
+-- index:   limit_key_pkey, job_parked
+-- A woken job holds nothing. If another job takes the room first, it is parked again and keeps its place.
+-- Usage is read only for keys that have parked jobs or a timer, or that are empty, as the key of a queue's limit is.
+with held as materialized (
+    select *, least(floor(greatest(room, 0) / greatest(next_cost, 0.001)), 1000)::bigint as jobs
+    from (
+        {{ key_usage(
+            limit_key.id = any ({{ passed('pgbroker.held_keys', bigint[]) }})
+            and (
+                key = '' or wake_at is not null
+                or (select id from ({{ parked_jobs(limit_key.id) }} limit 1) as parked) is not null
+            )
+        ) }}
+    ) as usage
+),
+first_in_line as materialized (
+    select parked.id, is_sequence
+    from held
+    cross join lateral ({{ parked_jobs(held.id) }} limit held.jobs for no key update skip locked) as parked
+    where not is_sequence
+    union all
+    select head.id, is_sequence
+    from held
+    cross join lateral (select id from pgbroker.job where job.id = head_id and parked_on = held.id for no key update skip locked) as head
+    where is_sequence and jobs > 0
+),
+woken as (
+    update pgbroker.job
+    set {{ unpark }}
+    where id = any (array(select id from first_in_line))
+    returning queue_id, case when (select bool_and(is_sequence) from first_in_line) then id end as head_id
+),
+timers as materialized (
+    select
+        id, wake_at as old_wake_at, wake_queue_id as old_queue_id,
+        pgbroker.clock() + make_interval(secs => least(((jobs + 1) * next_cost - room) / rate + 0.0005, 3600)) as due_at,
+        case
+            when rate is null then null
+            when scope = {{ scope.queue }} then case when jobs = 0 then target_id end
+            else (select (array_agg(queue_id))[held.jobs + 1] from ({{ parked_jobs(held.id) }} limit held.jobs + 1) as parked)
+        end as queue_id
+    from held
+    where rate is not null or wake_at is not null
+),
+-- Every row exists. Unlike an update with a join, this always finds them by their primary key.
+saved as (
+    insert into pgbroker.limit_key (id, key, wake_at, wake_queue_id)
+    select id, '', case when queue_id is not null then greatest(due_at, pgbroker.clock()) end, queue_id
+    from timers
+    where queue_id is not null or old_wake_at is not null
+    on conflict (id) do update set wake_at = excluded.wake_at, wake_queue_id = excluded.wake_queue_id
+)
+select
+    (select name from pgbroker.queue where queue.id = queue_id), sum(jobs)::bigint,
+    case when count(head_id) = count(*) then array_agg(head_id) end
+from (
+    select queue_id, 1 as jobs, head_id from woken
+    union all
+    select queue_id, 0, null from timers where queue_id <> old_queue_id
+    union all
+    select target_id, 0, null from held where scope = {{ scope.queue }} and kind = {{ limit.concurrency }} and jobs > 0
+) as news
+group by queue_id;
+
+
+-- name: read_poll_status
+-- purpose: read the data that a worker needs to plan its next poll of a queue, after a claim in the same transaction
+-- params:  queue_id bigint
+-- returns: whether the queue is fair, how many jobs the claim handed over, the seconds until a token is due for one of the
+--          queue's jobs (or null), and an array from admit_jobs: how many jobs were parked, how many need a free slot,
+--          and the job types of the parked ones; the seconds that the claim took
+-- moves:
+-- locks:   none
+-- index:   limit_key_due
+select
+    (select is_fair from pgbroker.queue where id = %(queue_id)s::bigint),
+    cardinality({{ passed('pgbroker.limited_jobs', bigint[]) }}),
+    (
+        select date_part('epoch', wake_at - pgbroker.clock())
+        from pgbroker.limit_key
+        where wake_queue_id = %(queue_id)s::bigint and wake_at is not null
+        order by wake_at
+        limit 1
+    ),
+    {{ passed('pgbroker.not_admitted', bigint[]) }},
+    coalesce(({{ passed('pgbroker.claim_seconds', float8[]) }})[1], 0);
+
+
+-- name: find_awaited_keys
+-- purpose: list the next keys that have parked jobs
+-- params:  after bigint, batch bigint
+-- returns: their IDs in order, the IDs of those that have room for a parked job, and of the limits among these that no
+--          claim has used for two seconds
+-- moves:
+-- locks:   none
+-- index:   job_parked
+with recursive waited_for (id) as (
+    select %(after)s::bigint
+    union all
+    select (
+        select parked_on
+        from pgbroker.job
+        where state = {{ job.parked }} and parked_on > waited_for.id
+        order by parked_on
+        limit 1
+    )
+    from waited_for
+    where id is not null
+),
+seen as materialized (
+    select id from waited_for where id > %(after)s::bigint limit %(batch)s::bigint
+)
+select
+    array(select id from seen),
+    coalesce(array_agg(id), '{}'),
+    coalesce(array_agg(id) filter (where not is_sequence and used_at < pgbroker.clock() - interval '2 seconds'), '{}')
+from (
+    {{ key_usage(limit_key.id = any (array(select id from seen))) }}
+) as usage
+where room >= next_cost
+  and (not is_sequence or (select parked_on from pgbroker.job where job.id = head_id) = usage.id);
+
+
+-- name: wake_misplaced_jobs
+-- purpose: wake the parked jobs of unused keys, and of each key whose first parked job no longer needs it
+-- params:  key_ids bigint[], unused_ids bigint[], batch bigint
+-- returns: queue name, count
+-- moves:   parked -> pending
+-- locks:   job rows, skipping locked rows
+-- index:   job_parked
+-- A key's room stays unused when no worker is free for the jobs that were woken, for example because their queue has none.
+-- Waking more takes those jobs out of the way of the others. A claim parks the jobs that still have to wait again.
+with outdated as materialized (
+    select waited_for.id
+    from unnest(%(key_ids)s::bigint[]) as waited_for (id)
+    cross join lateral ({{ parked_jobs(waited_for.id) }} limit 1) as first
+    where waited_for.id = any (%(unused_ids)s::bigint[])
+       or waited_for.id <> all (array(select key_id from ({{ job_keys(array[first.id]) }}) as keys))
+),
+misplaced as materialized (
+    select parked.id
+    from outdated
+    cross join lateral ({{ parked_jobs(outdated.id) }} limit %(batch)s::bigint for no key update skip locked) as parked
+    limit %(batch)s::bigint
+),
+woken as (
+    update pgbroker.job
+    set {{ unpark }}
+    where id = any (array(select id from misplaced))
+    returning queue_id
+)
+select (select name from pgbroker.queue where queue.id = queue_id), count(*) from woken group by queue_id;
+
+
+-- name: prune_limit_keys
+-- purpose: delete the keys in one range of IDs that hold nothing and have not been used for a while
+-- params:  after bigint, batch bigint, idle_seconds float8
+-- returns: how many were deleted, and the last key scanned (null if there are no more)
+-- moves:
+-- locks:   rows of limit_key, skipping locked rows
+-- index:   limit_key_pkey
+-- A transaction that changes a key after this statement's snapshot also sets used_at, which is checked under the lock.
+with seen as materialized (
+    select id from pgbroker.limit_key where id > %(after)s::bigint order by id limit %(batch)s::bigint
+),
+idle as materialized (
+    select id
+    from (
+        {{ key_usage(limit_key.id = any (array(select id from seen))) }}
+    ) as usage
+    where cardinality(job_ids) = 0
+      and (rate is null or room >= burst)
+      and (select job.id from pgbroker.job where state = {{ job.parked }} and parked_on = usage.id order by claim_order, job.id limit 1) is null
+),
+deleted as (
+    delete from pgbroker.limit_key
+    where id = any (
+        array(
+            select id
+            from pgbroker.limit_key
+            where id = any (array(select id from idle))
+              and used_at <= pgbroker.clock() - make_interval(secs => %(idle_seconds)s::float8)
+            for update skip locked
+        )
+    )
+    returning id
+)
+select (select count(*) from deleted), (select max(id) from seen having count(*) = %(batch)s::bigint);

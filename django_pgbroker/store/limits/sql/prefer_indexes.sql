@@ -1,7 +1,0 @@
--- purpose: plan the rest of a transaction on Django's connection without table scans and without JIT compilation
--- params:
--- returns: nothing
--- moves:
--- locks:   none
--- index:
-select set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true)

@@ -1,0 +1,88 @@
+-- The SQL for names.py: find and create the rows of queues, job types and tenants.
+
+
+-- name: find_names
+-- purpose: find the names that the caller's transaction cannot see
+-- params:  queues, job_types, tenants text[]
+-- returns: the missing queues, job_types, tenants text[]; one row
+-- moves:
+-- locks:   none
+-- index:   queue_name_key
+select
+    array(select given from unnest(%(queues)s::text[]) as given
+          where not exists (select from pgbroker.queue where name = given offset 0)),
+    array(select given from unnest(%(job_types)s::text[]) as given
+          where not exists (select from pgbroker.job_type where name = given offset 0)),
+    array(select given from unnest(%(tenants)s::text[]) as given
+          where not exists (select from pgbroker.tenant where name = given offset 0));
+
+
+-- name: add_names
+-- purpose: create the queues, job types and tenants that do not exist yet; never inside a caller's transaction
+-- params:  queues text[], ageing int[] (by the same position), job_types text[], tenants text[] (each sorted by name)
+-- returns: nothing
+-- moves:
+-- locks:   the new rows, until commit
+-- index:   queue_name_key
+with new_queues as (
+    insert into pgbroker.queue (name, ageing_seconds)
+    select name, ageing_seconds
+    from unnest(%(queues)s::text[], %(ageing)s::int[]) as given (name, ageing_seconds)
+    where not exists (select from pgbroker.queue where queue.name = given.name)
+    on conflict (name) do nothing
+), new_job_types as (
+    insert into pgbroker.job_type (name)
+    select name
+    from unnest(%(job_types)s::text[]) as given (name)
+    where not exists (select from pgbroker.job_type where job_type.name = given.name)
+    on conflict (name) do nothing
+)
+insert into pgbroker.tenant (name)
+select name
+from unnest(%(tenants)s::text[]) as given (name)
+where not exists (select from pgbroker.tenant where tenant.name = given.name)
+on conflict (name) do nothing;
+
+
+-- name: read_lock_timeout
+-- purpose: read this transaction's lock timeout
+-- params:
+-- returns: milliseconds; 0 if there is no timeout
+-- moves:
+-- locks:   none
+-- index:
+select setting::int
+from pg_settings
+where name = 'lock_timeout';
+
+
+-- name: find_queue_names
+-- purpose: list the names of all queues
+-- params:
+-- returns: name
+-- moves:
+-- locks:   none
+-- index:
+select name
+from pgbroker.queue
+order by name;
+
+
+-- name: find_queue_ids
+-- purpose: look up queue IDs by name
+-- params:  names text[]
+-- returns: name, id
+-- moves:
+-- locks:   none
+-- index:   queue_name_key
+select name, id from pgbroker.queue where name = any (%(names)s::text[]);
+
+
+-- name: find_job_type_ids
+-- purpose: look up job type IDs by name
+-- params:  names text[]
+-- returns: name, id
+-- moves:
+-- locks:   none
+-- index:   job_type_name_key
+select name, id from pgbroker.job_type where name = any (%(names)s::text[]);

@@ -1,0 +1,117 @@
+-- The SQL for payloads.py: update stored payloads: external files, re-encrypted arguments and upcast headers.
+
+
+-- fragment: payload_folder
+-- This database's folder in PAYLOAD_STORAGE. A copy made from a template or a dump has other OIDs, so it doesn't delete the
+-- files of the original.
+concat(
+    'pgbroker/',
+    (select to_hex(key_salt) from pgbroker.installation where id = 1),
+    to_hex('pgbroker.installation'::regclass::oid::bigint),
+    (select to_hex(oid::bigint) from pg_database where datname = current_database())
+)
+
+
+-- name: name_payload_file
+-- purpose: choose a name for the file with a job's arguments, which records the job and the current transaction
+-- params:  id bigint
+-- returns: the name
+-- moves:
+-- locks:   none
+-- index:   installation_pkey
+select {{ payload_folder }} || '/' || %(id)s::bigint || '-' || pg_current_xact_id()::text || '-'
+    || replace(gen_random_uuid()::text, '-', '') || '.json';
+
+
+-- name: has_payload_placeholder
+-- purpose: check whether a job has the arguments that the current transaction enqueued, which a duplicate may not
+-- params:  id bigint, placeholder text
+-- returns: a row if it has
+-- moves:
+-- locks:   none
+-- index:   job_payload_pkey
+select true
+from pgbroker.job_payload
+where job_id = %(id)s::bigint and arguments ->> 'pgbroker.file' = %(placeholder)s::text;
+
+
+-- name: set_payload_file
+-- purpose: record the name of the file with a job's arguments
+-- params:  id bigint, name text
+-- returns: nothing
+-- moves:
+-- locks:   the payload, which the caller's transaction has just written
+-- index:   job_payload_pkey
+update pgbroker.job_payload
+set arguments = arguments || jsonb_build_object('pgbroker.file', %(name)s::text)
+where job_id = %(id)s::bigint;
+
+
+-- name: find_payload_folder
+-- purpose: find this database's folder in PAYLOAD_STORAGE, and the oldest transaction that may still commit
+-- params:
+-- returns: the folder, a transaction ID
+-- moves:
+-- locks:   none
+-- index:   installation_pkey
+select {{ payload_folder }}, pg_snapshot_xmin(pg_current_snapshot())::text::bigint;
+
+
+-- name: find_sensitive_jobs
+-- purpose: list the next live or finished jobs by ID, in one snapshot, and whether each can have sensitive arguments
+-- params:  after bigint, batch bigint, job_types text[] (those that declare sensitive arguments)
+-- returns: id, tenant_id, is_sensitive
+-- moves:
+-- locks:   none
+-- index:   job_pkey, archived_job_pkey
+select
+    id,
+    tenant_id,
+    arguments ? 'pgbroker.encrypted'
+        or job_type_id = any (array(select id from pgbroker.job_type where name = any (%(job_types)s::text[])))
+from (
+    (
+        select id, tenant_id, job_type_id, (select arguments from pgbroker.job_payload where job_id = job.id) as arguments
+        from pgbroker.job
+        where id > %(after)s::bigint
+        order by id
+        limit %(batch)s::bigint
+    )
+    union all
+    (
+        select id, tenant_id, job_type_id, arguments
+        from pgbroker.archived_job
+        where id > %(after)s::bigint
+        order by id
+        limit %(batch)s::bigint
+    )
+) as found
+order by id
+limit %(batch)s::bigint;
+
+
+-- name: reencrypt_archived_job
+-- purpose: replace the arguments of a finished job with the same ones under another key
+-- params:  id bigint, arguments jsonb
+-- returns: id
+-- moves:
+-- locks:   the archived row, which the caller has locked
+-- index:   archived_job_pkey
+update pgbroker.archived_job set arguments = %(arguments)s::jsonb where id = %(id)s::bigint returning id;
+
+
+-- name: set_upcast_header
+-- purpose: store the upcast arguments that the limits of a running job read
+-- params:  id bigint, token bigint, header jsonb
+-- returns: nothing
+-- moves:
+-- locks:   the payload's row, and KEY SHARE on the job's, so that the claim can't end during the write
+-- index:   job_running, job_payload_pkey
+update pgbroker.job_payload
+set headers = coalesce(headers, '{}') || %(header)s::jsonb
+where job_id = (
+    select id
+    from pgbroker.job
+    where id = %(id)s::bigint and state = {{ job.running }} and lease_token = %(token)s::bigint
+    for key share
+);

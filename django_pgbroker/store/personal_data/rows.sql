@@ -1,0 +1,12 @@
+-- The SQL for rows.py: read, count and delete the rows of any table by its key. No statement reads more than one window
+-- or batch.
+
+
+-- name: prefer_indexes
+-- purpose: plan the rest of a transaction on Django's connection without table scans and without JIT compilation
+-- params:
+-- returns: nothing
+-- moves:
+-- locks:   none
+-- index:
+select set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true);

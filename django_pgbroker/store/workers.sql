@@ -1,0 +1,231 @@
+-- The SQL for workers.py: the worker table: registration, heartbeats, control commands and lost workers.
+
+
+-- name: register_worker
+-- purpose: register a worker process; every start gets a new row, even if the name is the same
+-- params:  name, hostname, version text, process_id int, queues text (JSON: name to weight), job_type_ids bigint[],
+--          concurrency int, heartbeat_seconds float8, registration text
+-- returns: id, the time as epoch float8
+-- moves:
+-- locks:   none
+-- index:   worker_pkey
+insert into pgbroker.worker (
+    name, hostname, version, process_id, queues, job_type_ids, concurrency, heartbeat_seconds, registration
+)
+values (
+    %(name)s::text, %(hostname)s::text, %(version)s::text, %(process_id)s::int, %(queues)s::jsonb,
+    %(job_type_ids)s::bigint[], %(concurrency)s::int, %(heartbeat_seconds)s::float8, %(registration)s::text::uuid
+)
+returning id, extract(epoch from pgbroker.clock())::float8;
+
+
+-- name: record_heartbeat
+-- purpose: record a worker's heartbeat, and read its control commands and the current suspensions
+-- params:  worker_id bigint, registration text, running_count int, concurrency int, wall_clock float8 (the worker's own
+--          epoch time, to show its skew), is_draining bool (the time of the first true is kept), claim_p99_seconds
+--          float8
+-- returns: whether to drain, whether to stop, the epoch time, the requested concurrency (null: as at startup), the
+--          paused queues as a JSON array, and a JSON object of arrays: the IDs of suspended types and queues and of
+--          probes, and the latest thousand quarantined and muted fingerprints; no row if the worker's row is missing or
+--          locked
+-- moves:
+-- locks:   the worker's row, skipped if it is locked, so that an operator's open transaction can't cost it its leases
+-- index:   worker_pkey, job_pkey
+-- A job is only reported as a probe if it is a probe of every tripped breaker that guards it.
+update pgbroker.worker
+set heartbeat_at = pgbroker.clock(),
+    running_count = %(running_count)s::int,
+    concurrency = %(concurrency)s::int,
+    clock_skew_seconds = %(wall_clock)s::float8 - extract(epoch from pgbroker.clock())::float8,
+    draining_at = coalesce(draining_at, case when %(is_draining)s::bool then pgbroker.clock() end),
+    claim_p99_seconds = %(claim_p99_seconds)s::float8,
+    stopped_at = null,
+    stop_reason = null
+where id = (select id from pgbroker.worker where id = %(worker_id)s::bigint for no key update skip locked)
+  and {{ is_registered }}
+returning drain_requested_at is not null, stop_requested_at is not null, extract(epoch from pgbroker.clock())::float8,
+    ordered_concurrency, paused_queues,
+    jsonb_build_object(
+        'types', array(
+            select id from pgbroker.job_type where quarantined_at is not null
+            union
+            select unnest(job_type_ids) from pgbroker.breaker where state > {{ breaker.closed }}
+        ),
+        'queues', array(select queue_id from pgbroker.breaker where state > {{ breaker.closed }} and queue_id is not null),
+        'probes', array(
+            select job.id
+            from pgbroker.job as job
+            where job.id = any (array(select unnest(probe_ids) from pgbroker.breaker where state > {{ breaker.closed }}))
+              and job.job_type_id <> all (array(select id from pgbroker.job_type where quarantined_at is not null))
+              and (
+                  select count(*)
+                  from pgbroker.breaker
+                  where breaker.state > {{ breaker.closed }}
+                    and (breaker.queue_id = job.queue_id or job.job_type_id = any (job_type_ids))
+                    and job.id <> all (probe_ids)
+              ) = 0
+        ),
+        'quarantined', array(
+            select fingerprint from pgbroker.error_group where quarantined_at is not null
+            order by quarantined_at desc
+            limit 1000
+        ),
+        'muted', array(
+            select fingerprint from pgbroker.error_group where muted_at is not null
+            order by muted_at desc
+            limit 1000
+        )
+    );
+
+
+-- name: mark_worker_stopped
+-- purpose: mark a worker as stopped
+-- params:  worker_id bigint, registration text, reason text
+-- returns: nothing
+-- moves:
+-- locks:   the worker's own row
+-- index:   worker_pkey
+update pgbroker.worker
+set stopped_at = pgbroker.clock(), running_count = 0, stop_reason = %(reason)s::text
+where id = %(worker_id)s::bigint and {{ is_registered }};
+
+
+-- name: terminate_backend
+-- purpose: terminate the backend of a connection that this worker has lost, and wait for it to exit
+-- params:  process_id bigint
+-- returns: whether it has exited; no row if it already had
+-- moves:
+-- locks:   none
+-- index:
+-- Comparing application_name with this connection's guards against a reused process ID.
+select pg_terminate_backend(pid, 5000)
+from pg_stat_activity
+where pid = %(process_id)s::bigint
+  and pid <> pg_backend_pid()
+  and datname = current_database()
+  and usename = current_user
+  and application_name = current_setting('application_name');
+
+
+-- name: find_pending_types
+-- purpose: list the types of the pending jobs that a worker with --until-empty leaves in a queue
+-- params:  queue_id bigint
+-- returns: names of job types among the first 1,000 pending jobs
+-- moves:
+-- locks:   none
+-- index:   job_claim
+select distinct (select name from pgbroker.job_type where job_type.id = pending.job_type_id)
+from (
+    select job_type_id
+    from pgbroker.job
+    where queue_id = %(queue_id)s::bigint and state = {{ job.pending }}
+    order by claim_order, id
+    limit 1000
+) as pending;
+
+
+-- name: find_unfinished_work
+-- purpose: check whether a queue has jobs that this worker could run now or later, for --until-empty; the pending jobs
+--          of a paused queue don't count
+-- params:  queue_id bigint, job_type_ids bigint[], versions bigint[]
+-- returns: one boolean
+-- moves:
+-- locks:   none
+-- index:   job_claim
+select
+    exists (
+        select from pgbroker.job
+        where queue_id = %(queue_id)s::bigint and state = {{ job.pending }} and job_type_id = any (%(job_type_ids)s::bigint[])
+          and {{ is_known_version({{ payload_version }}) }}
+          and (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bigint)
+    )
+    or exists (
+        select from pgbroker.job
+        where queue_id = %(queue_id)s::bigint and state = {{ job.scheduled }} and job_type_id = any (%(job_type_ids)s::bigint[])
+          and {{ is_known_version({{ payload_version }}) }}
+    )
+    or exists (
+        select from pgbroker.job
+        where queue_id = %(queue_id)s::bigint and state = {{ job.parked }} and job_type_id = any (%(job_type_ids)s::bigint[])
+          and parked_on > 0
+          and (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bigint)
+    )
+    or exists (
+        select from pgbroker.job
+        where queue_id = %(queue_id)s::bigint and state = {{ job.running }} and job_type_id = any (%(job_type_ids)s::bigint[])
+          and {{ is_known_version({{ payload_version }}) }}
+    );
+
+
+-- name: lock_worker
+-- purpose: lock a worker to send it a control command; its heartbeats skip the row meanwhile
+-- params:  worker_id bigint
+-- returns: name, stop reason (null: running), queues (JSON object or array), whether to drain, whether to stop, the
+--          requested concurrency (null: as at startup), paused queues (JSON array); no row if it doesn't exist
+-- moves:
+-- locks:   the worker's row
+-- index:   worker_pkey
+select
+    name, case when stopped_at is not null then coalesce(stop_reason, 'stopped') end, queues,
+    drain_requested_at is not null, stop_requested_at is not null, ordered_concurrency, paused_queues
+from pgbroker.worker
+where id = %(worker_id)s::bigint
+for no key update;
+
+
+-- name: set_worker_controls
+-- purpose: store control commands in a locked worker's row, for its next heartbeat to read
+-- params:  worker_id bigint, drain, stop bool (the time of the first true is kept), concurrency int (or null),
+--          paused_queues jsonb
+-- returns: nothing
+-- moves:
+-- locks:   the worker's row
+-- index:   worker_pkey
+update pgbroker.worker
+set drain_requested_at = coalesce(drain_requested_at, case when %(drain)s::bool then pgbroker.clock() end),
+    stop_requested_at = coalesce(stop_requested_at, case when %(stop)s::bool then pgbroker.clock() end),
+    ordered_concurrency = %(concurrency)s::int,
+    paused_queues = %(paused_queues)s::jsonb
+where id = %(worker_id)s::bigint;
+
+
+-- name: mark_lost_workers
+-- purpose: mark the workers that have missed five heartbeats as stopped
+-- params:  batch bigint
+-- returns: id, name, seconds since the last heartbeat
+-- moves:
+-- locks:   worker rows, oldest heartbeat first, skipping locked rows
+-- index:   worker_live
+with silent as materialized (
+    select id
+    from pgbroker.worker
+    where stopped_at is null
+      and heartbeat_at < (select pgbroker.clock()) - 5 * heartbeat_seconds * interval '1 second'
+    order by heartbeat_at
+    limit %(batch)s::bigint
+    for no key update skip locked
+)
+update pgbroker.worker
+set stopped_at = pgbroker.clock(), stop_reason = 'lost'
+where id = any (array(select id from silent))
+returning id, name, extract(epoch from pgbroker.clock() - heartbeat_at)::float8;
+
+
+-- name: prune_workers
+-- purpose: delete the workers that stopped at least seven days ago
+-- params:  batch bigint
+-- returns: id
+-- moves:
+-- locks:   worker rows, by id, skipping locked rows
+-- index:   worker_pkey
+with old as materialized (
+    select id
+    from pgbroker.worker
+    where stopped_at < (select pgbroker.clock()) - interval '7 days'
+    order by id
+    limit %(batch)s::bigint
+    for update skip locked
+)
+delete from pgbroker.worker
+where id = any (array(select id from old))
+returning id;
