@@ -1,6 +1,6 @@
 """Find, count and lock the jobs that an action applies to, by ID or with a filter."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from datetime import datetime
 from typing import NamedTuple
 
@@ -29,7 +29,7 @@ class Cutoff(NamedTuple):
     at: datetime
 
 
-def lock_jobs(gateway: CallerGateway, ids: Iterable[int]) -> list[LockedJob]:
+def lock_jobs(gateway: CallerGateway, ids: Collection[int]) -> list[LockedJob]:
     """Lock live and archived jobs. IDs that are missing from the result don't exist.
 
     This takes two statements, so that the second finds a job that finishes while the first is waiting for it.

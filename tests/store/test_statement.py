@@ -40,21 +40,11 @@ def test_a_process_keeps_its_statements_when_the_files_are_replaced(tmp_path, mo
 @pytest.mark.parametrize("kind", ["name", "fragment"])
 def test_a_name_that_is_used_twice_fails_at_import(tmp_path, monkeypatch, kind):
     with pytest.raises(ValueError, match="'one' is already defined"):
-        load(tmp_path, monkeypatch, dict.fromkeys(["a.sql", "more/b.sql"], f"-- {kind}: one
-select 1"))
+        load(tmp_path, monkeypatch, dict.fromkeys(["a.sql", "more/b.sql"], f"-- {kind}: one\nselect 1"))
 
 
 def test_a_file_has_several_statements_with_their_own_headers(tmp_path, monkeypatch):
-    text = "-- About this file.
-
--- name: one
--- purpose: First.
-select 1;
-
-
--- name: two
-select 2;
-"
+    text = "-- About this file.\n\n-- name: one\n-- purpose: First.\nselect 1;\n\n\n-- name: two\nselect 2;\n"
     loader = load(tmp_path, monkeypatch, {"a.sql": text})
 
     assert [(each.text, each.header) for each in map(loader.statement, loader.statement_names())] == [
