@@ -119,6 +119,7 @@ nav:
       - explanation/performance.md
   - Contribute:
       - contributing.md
+      - design.md
       - decisions/README.md
 
 # Listed in decisions/README.md.
