@@ -31,6 +31,8 @@ settings.configure(
 )
 django.setup()
 from django_pgbroker import job
+import django_pgbroker
+django_pgbroker.signals.job_dead
 
 @job
 def charge(order_id: int): ...

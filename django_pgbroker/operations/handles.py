@@ -25,7 +25,6 @@ from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.validation import Duration, read_duration, read_handle_id
 from django_pgbroker.domain.workflows.dependencies import TargetKind
-from django_pgbroker.operations.actions.jobs_by_id import CancelResult, cancel_job
 from django_pgbroker.operations.actors import ActorLike
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.enqueue.forwarded_jobs import find_forwarding_job
@@ -36,6 +35,8 @@ from django_pgbroker.store.job_queries import FoundJob, find_job, find_progress,
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVar
+
+    from django_pgbroker.operations.actions.jobs_by_id import CancelResult
 
     # The default keeps a bare ``JobHandle`` valid in annotations. Python 3.12 doesn't support it at run time.
     Result_co = TypeVar("Result_co", covariant=True, default=Any)
@@ -198,11 +199,13 @@ class JobHandle(Generic[Result_co]):  # noqa: UP046
         """Async version of `progress()`."""
         return await sync_to_async(self.progress, thread_sensitive=True)()
 
-    def cancel(self, *, actor: ActorLike = "application", reason: str | None = None) -> CancelResult:
+    def cancel(self, *, actor: ActorLike = "application", reason: str | None = None) -> "CancelResult":
         """Cancel the job. Pass a user as `actor` to check their permissions. See `cancel_job()`."""
+        from django_pgbroker.operations.actions.jobs_by_id import cancel_job  # noqa: PLC0415
+
         return cancel_job(self.id, actor=actor, reason=reason, using=self.using)
 
-    async def acancel(self, *, actor: ActorLike = "application", reason: str | None = None) -> CancelResult:
+    async def acancel(self, *, actor: ActorLike = "application", reason: str | None = None) -> "CancelResult":
         """Async version of `cancel()`."""
         return await sync_to_async(self.cancel, thread_sensitive=True)(actor=actor, reason=reason)
 
