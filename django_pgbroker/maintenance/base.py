@@ -31,18 +31,18 @@ class GracePeriod:
             self._outage_grace_ends_at = self._ends_at
 
     def was_outage(self, seconds_ago: float) -> bool:
-        """Return whether that time was before the end of the grace period of the last outage that this process saw."""
+        """Return whether the time ``seconds_ago`` was before the end of the grace period after the last outage."""
         return time.monotonic() - seconds_ago < self._outage_grace_ends_at
 
     def expect(self, wait_seconds: float) -> None:
-        """Declare a wait that is followed by a task. Overrunning the wait by a heartbeat interval is a stall."""
+        """Record that the loop is about to sleep. Overrunning the sleep by a heartbeat interval counts as a stall."""
         now = time.monotonic()  # Read first, so that a stall just after the check is noticed by the next one.
         self._restart_after_stall()
         self._stalls_at = now + wait_seconds + self._heartbeat_seconds
 
     @property
     def seconds_left(self) -> float:
-        """Read this after the query that finds the jobs, because that query can be the one that stalls."""
+        """The remaining time. Read it after the query that finds the jobs, because that query can stall."""
         self._restart_after_stall()
         return max(self._ends_at - time.monotonic(), 0.0)
 
@@ -102,7 +102,7 @@ class MaintenanceTask(ABC):
         return GracePeriod()
 
     def can_skip(self, work: Work) -> bool:
-        """Return whether the result of the shared check leaves this task nothing to do."""
+        """Return whether the shared check for work (``WorkCheck``) found nothing for this task."""
         return self.name not in work.tasks
 
     @abstractmethod

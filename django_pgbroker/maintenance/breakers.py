@@ -29,7 +29,7 @@ _RENEWAL_SECONDS = 3600.0
 #: The number of breakers evaluated per tick. Their rows stay locked until the tick ends.
 _BREAKERS_PER_TICK = 10
 
-#: Parking this share of a batch means there may be more, because the head of a queue also has jobs that stay.
+#: Parking this share of a batch means there may be more, because not every job at the head of a queue is suspended.
 _HAS_MORE_SHARE = 0.1
 
 

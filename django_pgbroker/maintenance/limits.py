@@ -1,4 +1,4 @@
-"""Tasks that keep limits and fair queues moving when no worker's poll does, and delete unused keys."""
+"""Tasks for limits and fair queues: wake parked jobs, index the jobs of fair queues, and delete unused keys."""
 
 from collections import Counter
 
@@ -17,7 +17,7 @@ from django_pgbroker.store.limits.quotas import prune_enqueue_counts
 
 
 class LimitSweeper(OnDemandTask):
-    """Wake parked jobs whose key got room in another way than an acknowledgement.
+    """Wake parked jobs whose limit has capacity again for a reason other than an acknowledgement.
 
     For example, the job ahead of them was reclaimed, cancelled or expired, or an operator raised or replaced the limit.
     """
@@ -45,7 +45,7 @@ class LimitSweeper(OnDemandTask):
 
 
 class LimitKeyPruner(MaintenanceTask):
-    """Delete the rows of keys that are no longer in use."""
+    """Delete the limit and sequence keys that are no longer in use."""
 
     name = "limit_key_pruner"
     interval_seconds = 60

@@ -26,7 +26,7 @@ class QueueResumer(OnDemandTask):
 
 
 class QueueReorderer(OnDemandTask):
-    """Reorder a paused queue, whose reorder job can't run.
+    """Recalculate the claim order of a paused queue, because the built-in job that normally does so can't run.
 
     This makes one pass, so that the queue resumes in the new order. The job then catches any rows that were missed.
     """

@@ -22,6 +22,9 @@ from django_pgbroker.store.failures.quarantine import QuarantinedType, count_cra
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.leases import expire_extended_leases, find_overdue_jobs, reclaim_jobs, reclaim_overdue_jobs
 
+#: The time, beyond the stop grace period, that a worker needs to notice a timeout and record the result.
+_OVERDUE_MARGIN_SECONDS = 30.0
+
 
 class EndedClaim(NamedTuple):
     """A job that was taken from its worker because of an expired lease or a timeout, and its new state."""
@@ -192,10 +195,6 @@ def _report_quarantine(quarantined: QuarantinedType) -> partial[None]:
     )
 
 
-#: The time, beyond the stop grace period, that a worker needs to notice a timeout and record the result.
-_OVERDUE_MARGIN_SECONDS = 30.0
-
-
 class OverdueJobMonitor(OnDemandTask):
     """Handle jobs whose worker keeps renewing the lease long after the timeout.
 
@@ -208,11 +207,13 @@ class OverdueJobMonitor(OnDemandTask):
     def __init__(self) -> None:
         settings = get_settings()
         self._should_reclaim = settings.take_back_overdue
-        self._margin = settings.stop_grace_seconds + max(_OVERDUE_MARGIN_SECONDS, 2 * settings.heartbeat_seconds)
+        self._margin_seconds = settings.stop_grace_seconds + max(
+            _OVERDUE_MARGIN_SECONDS, 2 * settings.heartbeat_seconds
+        )
         self._logged_tokens: set[int] = set()
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        overdue = find_overdue_jobs(gateway, batch, self._margin)
+        overdue = find_overdue_jobs(gateway, batch, self._margin_seconds)
         if not overdue:
             self._logged_tokens.clear()
             return TickResult(0)

@@ -1,4 +1,4 @@
-"""Tasks that delete old history, audit entries and payload files."""
+"""Tasks that delete old history, audit entries and payload files, and the workflow rows of deleted jobs."""
 
 from collections.abc import Callable
 from contextlib import closing
@@ -43,6 +43,19 @@ from django_pgbroker.store.workflows.pruning import (
 )
 
 _BETWEEN_PASSES = timedelta(days=1)
+
+#: The maximum number of partitions to drop per tick, so that other tasks can run in between.
+_PARTITIONS_PER_TICK = 8
+
+#: The steps of ``WorkflowPruner``. Edges come first, because a group is kept while an edge refers to it.
+_WORKFLOW_PRUNERS: tuple[Callable[[Gateway, int, int, int], PruneResult], ...] = (
+    prune_edges,
+    prune_job_names,
+    prune_signals,
+    prune_run_groups,
+    prune_schedule_runs,
+    prune_tags,
+)
 
 
 class HistoryPruner(MaintenanceTask):
@@ -114,6 +127,7 @@ def _prune_audit_log(gateway: Gateway, batch: int) -> int:
 
 
 def _find_next_pass(policy: RetentionPolicy, partition: JobPartition, last: Pass | None, now: datetime) -> Pass | None:
+    """Return the pass to continue or start on a partition, or ``None`` if it doesn't need one now."""
     if last and last.after_id is not None:
         return last
     if last and now - last.started_at < _BETWEEN_PASSES:
@@ -127,8 +141,6 @@ def _find_next_pass(policy: RetentionPolicy, partition: JobPartition, last: Pass
     return None
 
 
-#: Lets other tasks run in between when there are many partitions to drop.
-_PARTITIONS_PER_TICK = 8
 
 
 class PartitionPruner(MaintenanceTask):
@@ -227,7 +239,7 @@ class PayloadFilePruner(MaintenanceTask):
             try:
                 delete_file(name)
             except Exception:
-                # Only this file waits for the next listing.
+                # Put the other files back, so that only the failed file waits for the next listing.
                 self._files += unused[index + 1 :]
                 raise
         return TickResult(len(unused), has_more=bool(self._files))
@@ -239,15 +251,6 @@ def _list_files(gateway: Gateway) -> list[tuple[int, str]]:
     return [(file.job_id, file.name) for file in list_files(folder) if file.transaction < horizon]
 
 
-#: Edges come first, because a group is kept while an edge refers to it.
-_WORKFLOW_PRUNERS: tuple[Callable[[Gateway, int, int, int], PruneResult], ...] = (
-    prune_edges,
-    prune_job_names,
-    prune_signals,
-    prune_run_groups,
-    prune_schedule_runs,
-    prune_tags,
-)
 
 
 class WorkflowPruner(MaintenanceTask):

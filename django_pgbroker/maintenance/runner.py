@@ -94,7 +94,10 @@ class MaintenanceRunner:
         self._thread = threading.Thread(target=self._run, name="pgbroker-maintenance", daemon=True)
 
     def start(self) -> None:
-        """Start the loop. A task that calls another service gets its own, which affects neither health nor shutdown."""
+        """Start the loop. A task that calls another service gets a separate loop.
+
+        That loop affects neither the health checks nor the shutdown.
+        """
         for timer in list(self._timers):
             if timer.task.calls_service and len(self._timers) > 1:
                 self._timers.remove(timer)
@@ -112,7 +115,7 @@ class MaintenanceRunner:
         return f"maintenance tasks keep failing: {', '.join(failing)}" if failing else None
 
     def liveness_failure(self) -> str | None:
-        """Return why the process should be restarted. A database outage is no reason."""
+        """Return why the process should be restarted, or ``None``. A database outage doesn't count."""
         seconds = time.monotonic() - self._busy_since
         return f"the maintenance loop has been stalled for {seconds:.0f}s" if seconds > STALLED_SECONDS else None
 
@@ -172,7 +175,7 @@ class MaintenanceRunner:
         self._has_logged_stall = is_stalled
 
     def _wait(self, seconds: float) -> bool:
-        """Return whether the runner was stopped meanwhile."""
+        """Sleep, and return whether the runner was stopped meanwhile."""
         self._grace.expect(seconds)
         self._busy_since = time.monotonic() + seconds
         return self._stopping.wait(seconds)

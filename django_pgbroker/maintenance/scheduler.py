@@ -27,6 +27,16 @@ from django_pgbroker.store.schedules.next_runs import (
 )
 from django_pgbroker.store.schedules.occurrences import find_failed_schedules, has_due_schedules
 
+#: The interval between full scans. It limits the delay in noticing a schedule that a long transaction committed.
+_FULL_SCAN_SECONDS = 10.0
+
+#: If the clock goes back by less than this, schedules wait for it to catch up.
+_CLOCK_TOLERANCE = timedelta(minutes=1)
+
+#: The timeout for the payload storage and the encryption key function, which delay all other schedules. A schedule that
+#: exceeds it fails and is retried.
+SERVICE_TIMEOUT_SECONDS = 5.0
+
 
 class Replanner:
     """One pass that recalculates the next run of every schedule, because time zone rules may have changed.
@@ -67,16 +77,6 @@ def _log_replanned(replanned: Replanned) -> None:
     )
 
 
-#: The interval of full scans, and so the longest delay in noticing a schedule that a long transaction stored.
-_FULL_SCAN_SECONDS = 10.0
-
-#: If the clock goes back by less than this, schedules wait for it to catch up.
-_CLOCK_TOLERANCE = timedelta(minutes=1)
-
-#: A schedule fails and is retried if its payload storage or key function takes longer. The other schedules wait.
-SERVICE_TIMEOUT_SECONDS = 5.0
-
-
 class Scheduler(OnDemandTask):
     """Create the occurrences of due schedules. If none is due, a tick is one query.
 
@@ -90,21 +90,21 @@ class Scheduler(OnDemandTask):
     in_transaction = False
 
     def __init__(self) -> None:
-        self._replanning = Replanner()
+        self._replanner = Replanner()
         self._idle_since: datetime | None = None
         self._full_scan_at = float("-inf")
         self._last_database_time: datetime | None = None
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        if not self._replanning.is_done:
+        if not self._replanner.is_done:
             return self._replan_page(gateway, batch)
         if self._is_due(gateway):
             return _run_tick(gateway.alias, partial(create_due_occurrences, gateway.alias, batch))
         return TickResult(0)
 
     def can_skip(self, work: Work) -> bool:
-        """Keep watching the database's clock while the task is skipped."""
-        if not self._replanning.is_done or self._has_clock_gone_back(work.now):
+        """Also check whether the database's clock has gone back, which must be noticed while the task is skipped."""
+        if not self._replanner.is_done or self._has_clock_gone_back(work.now):
             return False
         self._last_database_time = work.now
         return super().can_skip(work)
@@ -114,8 +114,8 @@ class Scheduler(OnDemandTask):
 
     def _replan_page(self, gateway: Gateway, batch: int) -> TickResult:
         """Recalculate a page of schedules. After the last page, rewind the schedules that count from a future time."""
-        result = self._replanning.process_page(gateway, batch)
-        if self._replanning.is_done:
+        result = self._replanner.process_page(gateway, batch)
+        if self._replanner.is_done:
             self._rewind(gateway)
         return result
 
@@ -150,7 +150,7 @@ class Scheduler(OnDemandTask):
 
 
 class ScheduleRetrier(OnDemandTask):
-    """Try each failed run once in this process. During a deploy, the process that failed may have had older code."""
+    """Retry each failing schedule once in this process. During a deploy, it may have failed in older code."""
 
     name = "schedule_retrier"
     interval_seconds = 2

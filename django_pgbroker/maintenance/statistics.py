@@ -70,6 +70,8 @@ class StatPruner(MaintenanceTask):
 
 
 class StatSummarizer(MaintenanceTask):
+    """Add per-minute statistics and state counts to the summaries for charts and the totals for metrics."""
+
     name = "stat_summarizer"
     interval_seconds = 30
     batch_size = 5000

@@ -15,6 +15,9 @@ from django_pgbroker.operations.reindex import IndexChange, ReindexBusy, Reindex
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.partitions import ensure_partitions
 
+#: A process that is unable to reindex tries again, and logs the reason again, after this long.
+_UNAVAILABLE_SECONDS = 12 * 3600
+
 
 class Partitioner(MaintenanceTask):
     """Create the history partitions for the coming days, so that no row lands in a default partition."""
@@ -32,8 +35,6 @@ class Partitioner(MaintenanceTask):
         return TickResult(len(created), reports=(report,) if created else ())
 
 
-#: A process that is unable to reindex tries again, and logs the reason again, after this long.
-_UNAVAILABLE_SECONDS = 12 * 3600
 
 
 class Reindexer(MaintenanceTask):

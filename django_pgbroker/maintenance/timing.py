@@ -29,6 +29,12 @@ _FAILING_AFTER = 3
 #: A reduced batch size grows back to its full size in this many successful ticks.
 _RESTORE_STEPS = 20
 
+#: The longest time for which ``WorkCheck`` caches its result.
+_CHECK_INTERVAL_SECONDS = 3.0
+
+#: After a failed check, no task is skipped for this long.
+_CHECK_RETRY_SECONDS = 60.0
+
 
 class TaskTimer:
     """The next run time and the batch size of one task.
@@ -50,7 +56,7 @@ class TaskTimer:
 
     @property
     def must_run(self) -> bool:
-        """Whether the task runs without a check for work: it is new, failed, unfinished, or was skipped for long."""
+        """Whether to run without checking for work: the task is new, failing, unfinished, or was skipped too long."""
         is_overdue = time.monotonic() - self._succeeded_at >= self.task.max_skip_seconds
         return is_overdue or self._has_more or self.failures > 0
 
@@ -96,10 +102,7 @@ def _jitter(low: float, high: float) -> float:
     return random.uniform(low, high)  # noqa: S311 - jitter, not a secret
 
 
-_CHECK_INTERVAL_SECONDS = 3.0
 
-#: After a failed check, no task is skipped for this long.
-_CHECK_RETRY_SECONDS = 60.0
 
 
 class WorkCheck:

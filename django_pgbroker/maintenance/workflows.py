@@ -39,6 +39,24 @@ from django_pgbroker.store.workflows.run_groups import (
 )
 from django_pgbroker.store.workflows.signals import find_missed_signals, satisfy_edges
 
+#: Batches of dependents to update after groups finish. ``DependencyUpdater`` does the rest.
+_DEPENDENT_ROUNDS = 3
+
+#: The number of run groups to seal per tick. Their rows stay locked until the tick ends.
+_GROUPS_PER_TICK = 20
+
+#: The number of nested groups, at any depth, to cancel with a group. Any others wait for their own deadline.
+_MAX_NESTED = 10_000
+
+#: The number of deferred dependencies to resolve per tick. Each costs a few statements, all in one transaction.
+_EDGES_PER_TICK = 100
+
+#: The tenant ID and name at which a scan of the awaited signals starts.
+_FIRST_SIGNAL = (0, "")
+
+#: The number of signal names checked per tick.
+_SIGNALS_PER_TICK = 1_000
+
 
 class DependencyUpdater(OnDemandTask):
     """Update the dependents of finished parents if no worker has, and fail dependencies that are past their deadline.
@@ -57,10 +75,10 @@ class DependencyUpdater(OnDemandTask):
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Process up to ``batch`` each of finished parents, job edges, group edges and overdue edges."""
         updates = process_dependency_updates(gateway, batch, self._after)
-        late = fail_overdue_edges(gateway, batch)
+        overdue = fail_overdue_edges(gateway, batch)
         # Skip a full batch that made no progress until the later rows have been processed.
         self._after = updates.reached if updates.is_stuck else 0
-        result = merge_results([updates, late])
+        result = merge_results([updates, overdue])
         return TickResult(
             result.edges or result.finished,
             has_more=result.has_more or result.is_stuck,
@@ -69,12 +87,8 @@ class DependencyUpdater(OnDemandTask):
         )
 
 
-#: Batches of dependents to update after groups finish. ``DependencyUpdater`` does the rest.
-_DEPENDENT_ROUNDS = 3
-
-
 class GroupAggregator(OnDemandTask):
-    """Aggregate the run group deltas that no worker does, such as those of expired, cancelled or lost members.
+    """Add run group deltas to their counters if no worker does, as for expired, cancelled or lost members.
 
     A group whose row is locked is left for the next tick.
     """
@@ -101,13 +115,6 @@ class GroupAggregator(OnDemandTask):
             woken_queues=updated.woken_queues,
             reports=(report_held(gateway, updated.holds),),
         )
-
-
-#: The number of groups per tick. Their rows stay locked until the tick ends.
-_GROUPS_PER_TICK = 20
-
-#: The number of nested groups, at any depth, to cancel with a group. Any others wait for their own deadline.
-_MAX_NESTED = 10_000
 
 
 class GroupSealer(OnDemandTask):
@@ -165,10 +172,6 @@ def _seal(gateway: Gateway, group: OverdueGroup) -> Callable[[], None]:
     return partial(telemetry.warning, "group.overdue", f"Run group {reason}.", run_group=group.name)
 
 
-#: Each edge costs a few statements, all in one transaction.
-_EDGES_PER_TICK = 100
-
-
 class DeferredDependencyResolver(OnDemandTask):
     """Link deferred dependencies to their parents once those are enqueued.
 
@@ -223,12 +226,6 @@ def _resolve(gateway: Gateway, edge: ResolvableEdge, parent: FoundParent) -> boo
         problem = "is this job or one of its run groups" if is_own else "depends on this job or its run group"
         return False if reject_edge(gateway, edge.id, f"cyclic: {parent.label} {problem}") else None
     return resolve_edge(gateway, edge.id, edge.target, has_ended=parent.has_ended)
-
-
-_FIRST_SIGNAL = (0, "")
-
-#: The number of signal names checked per tick.
-_SIGNALS_PER_TICK = 1_000
 
 
 class SignalSweeper(OnDemandTask):

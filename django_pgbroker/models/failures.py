@@ -21,7 +21,11 @@ from django_pgbroker.tenancy import is_limited
 
 
 class Breaker(models.Model):
-    """A circuit breaker for job types or a queue, shared by all workers: its declared rules, state and counters."""
+    """A circuit breaker for job types or a queue, shared by all workers: its declared rules, state and counters.
+
+    The ``window_`` counters cover the current half of the sliding window, and the ``before_`` counters the previous
+    half. ``probes_at`` is when an open breaker becomes half-open, or null if an operator holds it open.
+    """
 
     id = models.BigAutoField(primary_key=True)
     name = models.TextField(unique=True)
@@ -203,7 +207,10 @@ class ErrorGroupMember(models.Model):
 
 
 class ErrorDelta(models.Model):
-    """The errors from one acknowledgement or action, until maintenance adds them to their group."""
+    """The errors from one acknowledgement or action, until maintenance adds them to their group.
+
+    ``seen`` is the number of new errors. ``died`` is the change in the number of dead letters, and can be negative.
+    """
 
     id = models.BigAutoField(primary_key=True)
     fingerprint = models.BigIntegerField()

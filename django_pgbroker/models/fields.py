@@ -1,4 +1,4 @@
-"""Fields that all models use."""
+"""The datetime field and the foreign key helper that the models share."""
 
 from datetime import UTC, datetime
 from typing import Any

@@ -17,6 +17,8 @@ class ArchivedJob(PayloadFields):
 
     The partitioned table's key is ``(id, state, finished_at)``, but ``id`` alone is unique because a job is archived
     once. A lookup by ID probes every partition, so also filter on ``finished_at`` when you read many rows.
+
+    If a failed dependency cancelled the job, ``culprit_id`` is the ID of the job that was the root cause.
     """
 
     id = models.BigIntegerField(primary_key=True)
@@ -145,7 +147,7 @@ class AuditEntry(models.Model):
 
 
 class RetentionPass(models.Model):
-    """The latest pass over one partition. Deleting a row only makes maintenance read that partition again."""
+    """The progress of retention through one partition. Deleting the row only makes maintenance read it again."""
 
     name = models.TextField(primary_key=True)
     policy = models.TextField()

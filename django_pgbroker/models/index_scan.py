@@ -1,6 +1,6 @@
-"""Classify a bounded number of rows in index order, whatever the planner's statistics say.
+"""Search a large table by checking a bounded number of rows in index order, whatever the planner's statistics say.
 
-The conditions go in the select list. In ``WHERE``, a rare value would read the whole table.
+The search conditions go in the select list. In ``WHERE``, a rare value would make the query read the whole table.
 """
 
 from collections.abc import Mapping, Sequence

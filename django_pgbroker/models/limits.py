@@ -1,4 +1,4 @@
-"""Limits, quotas and deduplication keys."""
+"""Limits, quotas, deduplication keys, and the installation's salt for idempotency keys."""
 
 from django.db import models
 from django.utils.translation import gettext_lazy as _
@@ -13,7 +13,10 @@ from django_pgbroker.models.managers import BrokerManager
 
 
 class Limit(models.Model):
-    """One limit. ``maximum``, ``per_seconds`` and ``burst`` are an operator's values, or else the declared ones."""
+    """A concurrency limit, rate limit or tenant weight.
+
+    ``maximum``, ``per_seconds`` and ``burst`` are an operator's values, or else the declared ones.
+    """
 
     id = models.BigAutoField(primary_key=True)
     name = models.TextField(_("name"))
@@ -146,9 +149,9 @@ class JobKey(models.Model):
 
 
 class Installation(models.Model):
-    """The values that make idempotency keys unique to this installation.
+    """Installation-wide values: the salt of idempotency keys, and the minimum age for deleting audit entries.
 
-    There is one row. Changing or deleting it changes the idempotency keys of stored jobs.
+    There is one row. Changing the salt or deleting the row changes the idempotency keys of stored jobs.
     """
 
     id = models.BigIntegerField(primary_key=True)

@@ -21,7 +21,7 @@ class BrokerManager(models.Manager[Any]):
     """
 
     def contribute_to_class(self, model: type[models.Model], name: str) -> None:
-        """Also load related objects and deferred fields, which a router could send to a replica or another database."""
+        """Become the base manager too, so that routers don't redirect related objects and deferred fields."""
         super().contribute_to_class(model, name)
         model._meta.base_manager_name = name
 

@@ -1,4 +1,4 @@
-"""Workers."""
+"""The registered worker processes."""
 
 from django.db import models
 from django.utils.translation import gettext_lazy as _
@@ -11,7 +11,10 @@ from django_pgbroker.models.managers import BrokerManager, WorkerQuerySet
 
 
 class Worker(models.Model):
-    """A worker process, with its heartbeat and the control commands that were sent to it."""
+    """A worker process, with its heartbeat and the control commands that were sent to it.
+
+    ``ordered_concurrency`` is the concurrency that an operator has requested, if any.
+    """
 
     id = models.BigAutoField(primary_key=True)
     name = models.TextField(_("name"))

@@ -17,7 +17,10 @@ from django_pgbroker.models.managers import BrokerManager
 
 
 class RunGroup(models.Model):
-    """A group of jobs that is tracked as a unit. Pending changes to its counters are in ``RunGroupDelta``."""
+    """A group of jobs that is tracked as a unit. Pending changes to its counters are in ``RunGroupDelta``.
+
+    ``finished_at`` is when it completed or failed. ``ended_at`` is when its last member finished, which can be later.
+    """
 
     id = models.BigAutoField(primary_key=True)
     tenant = foreign_key("Tenant")
@@ -131,7 +134,10 @@ class JobDependency(models.Model):
 
 
 class ParentEnding(models.Model):
-    """A finished job or run group whose dependents haven't all been updated yet."""
+    """A dependency update: a finished job or run group whose dependents haven't all been updated yet.
+
+    Dependents are updated in ID order, and ``told_to`` is the ID of the last one so far.
+    """
 
     id = models.BigAutoField(primary_key=True)
     job_id = models.BigIntegerField(null=True, blank=True)

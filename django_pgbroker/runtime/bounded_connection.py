@@ -15,8 +15,7 @@ class BoundedConnection(psycopg.Connection[tuple[Any, ...]]):
     """Disconnects if the server doesn't respond in time.
 
     PostgreSQL's timeouts are enforced by the server, and TCP keepalives are answered by its kernel. Neither helps if
-    the
-    server process is stopped or a proxy drops the traffic: the socket stays open and no response arrives.
+    the server process is stopped or a proxy drops the traffic: the socket stays open and no response arrives.
     """
 
     #: The longest wait for data during a statement. ``None`` waits forever. A change also applies to a current wait.
@@ -28,7 +27,7 @@ class BoundedConnection(psycopg.Connection[tuple[Any, ...]]):
     def take_over(cls, original: psycopg.Connection[Any]) -> Self:
         """Continue the session of another connection, in autocommit mode and with psycopg's default adapters."""
         connection = cls(original.pgconn)
-        # Kept, because it complains if it is collected while the session is open.
+        # Keep a reference, because psycopg warns if an open connection is garbage collected.
         connection._original = original
         connection.commit()
         connection.autocommit = True

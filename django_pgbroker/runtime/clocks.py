@@ -6,7 +6,7 @@ import time
 
 
 class AwakeClock:
-    """Count monotonic seconds, but at most ``longest_step`` between two readings.
+    """A monotonic clock that advances by at most ``max_step`` seconds between two readings.
 
     One thread must read it more often than that. A longer gap then means that the process was suspended, or that a call
     into C held the GIL.

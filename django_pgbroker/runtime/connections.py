@@ -52,6 +52,9 @@ _SESSION_SETTINGS = {
     "pgbroker.tenants": "*",
 }
 
+#: The SQLSTATEs for a prepared statement that already exists or is missing, which indicate a shared session.
+_PREPARED_STATEMENT_ERRORS = ("42P05", "26000")
+
 
 def open_connection(alias: str, role: str, **session_settings: str) -> psycopg.Connection[tuple[Any, ...]]:
     """Open an internal connection with autocommit, prepared statements and timeouts.
@@ -84,7 +87,7 @@ def open_gateway(alias: str, role: str, **session_settings: str) -> Gateway:
 
 
 def require_primary(connection: psycopg.Connection[tuple[Any, ...]]) -> None:
-    """Raise the error that a write would raise on a read-only server, for a connection that may not write for long."""
+    """Raise ``ReadOnlySqlTransaction`` if the server is read-only, without waiting for a write to fail."""
     if connection.execute("show transaction_read_only", prepare=False).fetchone() == ("on",):
         raise psycopg.errors.ReadOnlySqlTransaction("The server is read-only.")
 
@@ -140,8 +143,6 @@ def _set_up(connection: BoundedConnection, settings: sql.Composed) -> None:
     connection.silence_seconds = seconds + min(seconds, _GRACE_SECONDS) if seconds else None
 
 
-#: The SQLSTATEs for a prepared statement that already exists or is missing, which indicate a shared session.
-_PREPARED_STATEMENT_ERRORS = ("42P05", "26000")
 
 
 def describe_error(error: Exception) -> str:

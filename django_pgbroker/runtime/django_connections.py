@@ -27,7 +27,7 @@ def transaction_status(wrapper: BaseDatabaseWrapper) -> int | None:
 
 
 def has_open_transaction(wrapper: BaseDatabaseWrapper) -> bool:
-    """Django's flags alone miss a raw BEGIN, and the driver's status alone misses autocommit switched off."""
+    """Check both Django's flags, which miss a raw BEGIN, and the driver's status, which misses disabled autocommit."""
     if wrapper.in_atomic_block or (wrapper.settings_dict["AUTOCOMMIT"] and not wrapper.autocommit):
         return True
     if wrapper.vendor == "sqlite":
@@ -41,11 +41,12 @@ def end_reads(wrapper: BaseDatabaseWrapper) -> None:
         return
     with suppress(Exception):
         if (status := transaction_status(wrapper)) is None:
-            is_over = not has_open_transaction(wrapper)
+            should_roll_back = not has_open_transaction(wrapper)
         else:
-            written = "select pg_current_xact_id_if_assigned()"
-            is_over = status == TransactionStatus.INTRANS and wrapper.connection.execute(written).fetchone() == (None,)
-        if is_over:
+            query = "select pg_current_xact_id_if_assigned()"
+            is_open = status == TransactionStatus.INTRANS
+            should_roll_back = is_open and wrapper.connection.execute(query).fetchone() == (None,)
+        if should_roll_back:
             wrapper.rollback()
 
 

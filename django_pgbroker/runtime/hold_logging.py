@@ -1,4 +1,4 @@
-"""Log that a job is held or quarantined, and needs an operator."""
+"""Log that a job needs an operator, because a failed dependency holds it or it is quarantined."""
 
 from collections.abc import Callable, Sequence
 from functools import partial

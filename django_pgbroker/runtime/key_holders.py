@@ -1,4 +1,7 @@
-"""Find the jobs that hold keys, including jobs that older code stored under another name, version or key."""
+"""Find the jobs that hold unique, debounce and idempotency keys, to detect duplicates.
+
+This includes jobs that older code stored under another job type name, version or key.
+"""
 
 from collections.abc import Iterable, Mapping
 from itertools import batched
@@ -24,7 +27,7 @@ from django_pgbroker.store.limits.deduplication import (
     take_keys,
 )
 
-_JOBS_AT_ONCE = 500
+_UPDATE_BATCH = 500
 #: An open transaction that is enqueueing a duplicate must not keep a worker from starting.
 _LOCK_TIMEOUT_MILLISECONDS = 2_000
 
@@ -32,15 +35,16 @@ _LOCK_TIMEOUT_MILLISECONDS = 2_000
 def describe_request(
     job_type: JobType, arguments: Mapping[str, object] | None, group_id: int | None
 ) -> list[tuple[str, ...]]:
-    """Return everything that must be the same when an idempotency key is repeated, then its forms in older code.
+    """Return the values that must match when an idempotency key is reused.
 
-    ``arguments=None`` allows any arguments.
+    The first item is their current form, and the others are the forms that older code stored. ``arguments=None`` allows
+    any arguments.
     """
     texts = [""]
     if arguments is not None:
         # The request is stored as a plain hash, from which a short secret could be guessed.
         public = {name: value for name, value in arguments.items() if name not in job_type.sensitive}
-        # Under one key, a value and its text are the same request.
+        # A value and its string form count as the same argument.
         text = write_canonical(public, job_type.signature, job_type.types, Distinguish.CLASSES)
         texts = list_key_texts(text, None, public, job_type.signature)
     return [(name, text, str(group_id)) for name in job_type.names for text in texts]
@@ -89,13 +93,13 @@ def _without_abandoned(gateway: CallerGateway, holders: dict[str, Holder]) -> di
 
 
 def compute_key(job_type: JobType, tenant: str, arguments: str, version: int) -> JobKey:
-    """Return the unique or debounce key that today's code gives a job with this JSON text."""
+    """Return the unique or debounce key that the current code gives a job with this JSON text."""
     assert job_type.deduplication is not None
     return job_type.deduplication.key_of(tenant, load_key_arguments(job_type, arguments, version, tenant))
 
 
 def has_key(call: StoredCall, key: JobKey, tenant: str) -> bool:
-    """Return whether today's code would give a stored job this unique or debounce key."""
+    """Return whether the current code would give a stored job this unique or debounce key."""
     known = registry.find(call.job_type)
     if known is None or known.deduplication is None:
         return False
@@ -104,7 +108,7 @@ def has_key(call: StoredCall, key: JobKey, tenant: str) -> bool:
 
 def update_older_keys(gateway: CallerGateway, job_type: JobType) -> None:
     """Give the unfinished jobs of older versions the keys of their upcast arguments, unless a duplicate has them."""
-    for jobs in batched(find_older_jobs(gateway, job_type.names, job_type.version), _JOBS_AT_ONCE):
+    for jobs in batched(find_older_jobs(gateway, job_type.names, job_type.version), _UPDATE_BATCH):
         calls = find_stored_calls(gateway, [job_id for job_id, _, _ in jobs])
         wanted: dict[str, tuple[JobKey, int, str]] = {}
         for job_id, tenant, age in jobs:

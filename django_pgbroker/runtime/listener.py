@@ -19,6 +19,12 @@ _CANCEL = "cancel:"
 #: The payload for a change to a circuit breaker or a quarantine. Workers of earlier releases expect this text.
 BREAKERS_CHANGED = "gates:"
 
+#: How often to check an idle connection. A half-open connection never raises an error by itself.
+_PROBE_SECONDS = 10.0
+
+#: With the client's grace period, a check can take twice this long. So a dead connection is found in about 20 seconds.
+_PROBE_TIMEOUT = "5s"
+
 
 def cancel_payload(job_id: int) -> str:
     """Return the payload that asks a worker to cancel a running job."""
@@ -31,11 +37,7 @@ def read_cancel(payload: str | None) -> int | None:
     return int(number) if number.isascii() and number.isdigit() else None
 
 
-#: How often to check an idle connection. A half-open connection never raises an error by itself.
-_PROBE_SECONDS = 10.0
 
-#: With the client's grace period, a check can take twice this long. So a dead connection is found in about 20 seconds.
-_PROBE_TIMEOUT = "5s"
 
 
 class Listener(threading.Thread):

@@ -87,7 +87,7 @@ def declare_names(alias: str, queues: Iterable[str] = ()) -> None:
 
 
 def _is_needed(queue: str, alias: str, settings: Settings) -> bool:
-    """Another database's queue needs a row only for its limits and breaker, which are declared in every database."""
+    """Return whether this database needs a row for the queue. Limits and breakers are declared in every database."""
     declared = (settings.queues or {}).get(queue)
     has_rules = declared and (declared.concurrency or declared.rate_limit or declared.breaker)
     return bool(has_rules) or settings.database_of(queue, alias) == alias

@@ -221,7 +221,7 @@ def _close(gateways: dict[Database, Gateway]) -> None:
 
 
 def _reset_after_fork() -> None:
-    """Start over in a forked child, which has no notifier thread and must not use its parent's sockets."""
+    """Replace the notifier in a forked child, which has no notifier thread and must not use its parent's sockets."""
     global _notifier  # noqa: PLW0603
     _notifier = Notifier()
 

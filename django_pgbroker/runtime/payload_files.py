@@ -8,6 +8,8 @@ from django_pgbroker.runtime.payloads import FILE_NAME, using_storage
 
 
 class PayloadFile(NamedTuple):
+    """A file's name, with the IDs of its job and of the transaction that stored it."""
+
     name: str
     job_id: int
     transaction: int

@@ -29,7 +29,7 @@ class PooledGateway(Gateway):
 
     @property
     def process_id(self) -> None:
-        """Unknown. The pooler reports its own number, which may match an unrelated server process."""
+        """Always ``None``. The pooler reports its own ID, which may match an unrelated server process."""
         return None
 
     def send(self, name: str, params: Params | None = None) -> psycopg.Cursor[Row]:
@@ -66,8 +66,7 @@ class PooledGateway(Gateway):
         """Make the pooler release the server connection.
 
         psycopg may send a Flush message after a pipeline has ended. The server doesn't respond to it, and PgBouncer
-        (seen
-        with 1.18) keeps the connection reserved until a response arrives.
+        (seen with 1.18) keeps the connection reserved until a response arrives.
         """
         self.connection.execute("select 1", prepare=False)
 

@@ -52,7 +52,7 @@ def redact_fields(value: Any, levels: int = 10) -> Any:
 
 
 def _install_record_factory() -> None:
-    """A filter would only see the records of one logger, and miss those of the application and its libraries."""
+    """Redact log records as they are created. A filter would miss the records of all loggers but one."""
     create = logging.getLogRecordFactory()
     if create in _installed:
         return

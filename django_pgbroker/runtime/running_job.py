@@ -27,8 +27,8 @@ def name_creator(given: str | None) -> str | None:
 
 def inherit(spec: JobSpec) -> JobSpec:
     """Fill in the creator and correlation ID from the running job."""
-    if (report := report_correlation_id.get()) and not spec.correlation_id:
-        spec = spec._replace(correlation_id=report)
+    if (correlation_id := report_correlation_id.get()) and not spec.correlation_id:
+        spec = spec._replace(correlation_id=correlation_id)
     if (parent := running_claim.get()) is None:
         return spec
     return spec._replace(

@@ -1,4 +1,7 @@
-"""Sensitive arguments in a schedule definition. Each function takes parsed JSON and returns a changed copy."""
+"""Encrypt, decrypt and redact the sensitive arguments in a schedule definition.
+
+The functions take parsed JSON and never change it in place.
+"""
 
 import json
 from collections.abc import Callable, Iterator

@@ -22,7 +22,7 @@ from django_pgbroker.store.gateway import autocommit
 _SQLSTATES = {"statement_timeout": "57014", "lock_timeout": "55P03"}
 
 #: The previous settings of each limited psycopg connection, which may return to a pool before they are restored.
-_former: WeakKeyDictionary[Any, dict[str, str]] = WeakKeyDictionary()
+_previous_settings: WeakKeyDictionary[Any, dict[str, str]] = WeakKeyDictionary()
 
 
 @contextmanager
@@ -56,7 +56,7 @@ class _Sessions:
 
     def limit(self, wrapper: BaseDatabaseWrapper) -> None:
         """Set the limits. Call this outside a transaction, because a rollback would undo them."""
-        _former[wrapper.connection] = _set(wrapper, self._values)
+        _previous_settings[wrapper.connection] = _set(wrapper, self._values)
         self._wrappers.add(wrapper)
 
     def restore(self) -> None:
@@ -85,7 +85,7 @@ def _limit_connection(connection: BaseDatabaseWrapper, **_: Any) -> None:
 
 
 def _restore(wrapper: BaseDatabaseWrapper) -> None:
-    if values := _former.pop(wrapper.connection, None):
+    if values := _previous_settings.pop(wrapper.connection, None):
         _set(wrapper, values)
 
 

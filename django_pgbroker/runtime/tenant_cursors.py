@@ -65,7 +65,7 @@ def _replace_cursors(wrapper: BaseDatabaseWrapper) -> None:
         return
     wrapper.connection.cursor_factory = with_tenants(wrapper.connection.cursor_factory)
     if _execute_named not in wrapper.execute_wrappers:
-        # First, because execute_wrapper() removes the last entry when its block ends.
+        # Insert it at the start, because execute_wrapper() removes the last entry when its block ends.
         wrapper.execute_wrappers.insert(0, _execute_named)
 
 
@@ -115,7 +115,7 @@ class _TenantCursor:
 
 
 def _execute_named(execute: Callable[..., Any], query: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
-    """Django creates the server-side cursors of ``QuerySet.iterator()`` without the cursor factory."""
+    """Send the tenants for server-side cursors, which ``QuerySet.iterator()`` creates without the cursor factory."""
     if not getattr(context["cursor"], "name", None):
         return execute(query, params, many, context)
     wrapper = context["connection"]
@@ -135,11 +135,11 @@ def _list_statements(connection: psycopg.Connection[Any], query: Any) -> tuple[s
     if status == TransactionStatus.INERROR or (isinstance(text, str) and _READS_NO_ROWS.fullmatch(text)):
         return ()
     _in_use.add(connection)
-    return _write_statements(scope)
+    return _format_statements(scope)
 
 
 @lru_cache(maxsize=4096)
-def _write_statements(scope: Scope) -> tuple[str, ...]:
+def _format_statements(scope: Scope) -> tuple[str, ...]:
     # JSON quotes printable text as PostgreSQL's array literals do.
     array = "{" + json.dumps(scope.names, ensure_ascii=False)[1:-1] + "}" if scope.names else ""
     values = {"tenant": scope.only or "", "tenants": "*" if scope.is_all else array}

@@ -26,7 +26,7 @@ class Sent(Protocol):
 
 
 class Tracer(Protocol):
-    """No method raises an error of its own."""
+    """Creates the spans for enqueueing and running jobs. Its methods never raise errors of their own."""
 
     def send[S: Sent](self, jobs: Sequence[NewJob], store: Callable[[Sequence[NewJob]], S]) -> S:
         """Call ``store`` in a span, and add the span's context to the jobs."""

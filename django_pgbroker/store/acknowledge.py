@@ -59,12 +59,12 @@ def send_acknowledge_successes(gateway: Gateway, results: Sequence[AttemptResult
 
 
 def _unless_null[T](values: Sequence[T | None]) -> Sequence[T | None]:
-    """Leave out a column without values. In SQL, every element of an empty array is NULL."""
+    """Return an empty array if all values are ``None``. In SQL, every element of an empty array is NULL."""
     return () if values.count(None) == len(values) else values
 
 
 def send_omit_history(gateway: Gateway, results: Sequence[AttemptResult], job_type_ids: Collection[int]) -> None:
-    """Make this transaction's acknowledge write no history for the successes of these types, unless it is needed."""
+    """Make this transaction's acknowledgement write no history for successes of these types, unless it is needed."""
     claims = sorted((each.job_id, each.lease_token) for each in results if each.next_state is JobState.COMPLETED)
     if claims:
         ids, tokens = map(array_of_integers, zip(*claims, strict=True))

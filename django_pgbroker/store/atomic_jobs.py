@@ -16,7 +16,11 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway
 from django_pgbroker.store.sessions import FROZEN_SECONDS
 
 _SETTING = "pgbroker.atomic_job"
-_IDLE = "idle_in_transaction_session_timeout"
+_IDLE_TIMEOUT = "idle_in_transaction_session_timeout"
+
+#: The SQLSTATEs that ``complete_job`` raises if the claim has ended or a cancellation was requested.
+STALE = "PB001"
+CANCELLED = "PB002"
 
 
 class JobTransaction:
@@ -42,23 +46,25 @@ class JobTransaction:
         """Mark the transaction. Return whether it keeps one snapshot, unlike ``READ COMMITTED``."""
         self._raw = self._wrapper.connection
         marks = f"set {_SETTING} = '{self._committed}'; set local {_SETTING} = '{self.marker}'"
-        limit = f"; set local {_IDLE} = {int(self._idle_seconds * 1000)}" if self._idle_seconds else ""
+        limit = f"; set local {_IDLE_TIMEOUT} = {int(self._idle_seconds * 1000)}" if self._idle_seconds else ""
         with self._wrapper.wrap_database_errors:
             # The connection's own cursor class would also send the tenant, which these statements don't need.
             cursor: Any = psycopg.ClientCursor(self._raw)
-            cursor.execute(f"show transaction_isolation; show {_IDLE}; {marks}{limit}")
+            cursor.execute(f"show transaction_isolation; show {_IDLE_TIMEOUT}; {marks}{limit}")
             [level] = cursor.fetchone()
             cursor.nextset()
             [own_limit] = cursor.fetchone()
         if limit and own_limit != "0":
-            self._run(f"set local {_IDLE} = '{own_limit}'")  # The project's own limit takes precedence.
+            self._run(f"set local {_IDLE_TIMEOUT} = '{own_limit}'")  # The project's own limit takes precedence.
         return level in ("repeatable read", "serializable")
 
     @contextmanager
     def restart_after(self) -> Iterator[None]:
         """Run and commit the block under ``READ COMMITTED``, then begin again. Use it before the handler starts."""
         # The timeout frees the block's locks if the process freezes.
-        self._run(f"rollback; begin isolation level read committed; set local {_IDLE} = {int(FROZEN_SECONDS * 1000)}")
+        self._run(
+            f"rollback; begin isolation level read committed; set local {_IDLE_TIMEOUT} = {int(FROZEN_SECONDS * 1000)}"
+        )
         try:
             yield
             self._run("commit")
@@ -107,7 +113,7 @@ class JobTransaction:
         return int(self._raw.pgconn.transaction_status)
 
     def _has_ended(self) -> bool:
-        """Check without a query. A connection that was lost, and not closed, is an ordinary failure."""
+        """Return whether the handler ended the transaction, without a query. A lost connection doesn't count."""
         current = self._wrapper.connection
         if current is not self._raw:
             return current is not None or not self._raw.broken
@@ -139,11 +145,6 @@ class JobSavepoint(JobTransaction):
 
     def _was_replaced(self) -> bool:
         return False
-
-
-#: The SQLSTATEs that ``complete_job`` raises if the claim has ended or a cancellation was requested.
-STALE = "PB001"
-CANCELLED = "PB002"
 
 
 def complete_job(gateway: CallerGateway, result: AttemptResult, marker: str) -> None:

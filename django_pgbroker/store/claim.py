@@ -15,7 +15,7 @@ from django_pgbroker.store.limits.admission import send_admit_jobs
 #: No lower bound: scan the claim index from its start.
 NO_FLOOR = float("-inf")
 
-#: The highest value of ``job.suspicion``.
+#: The highest possible ``Job.suspicion``, so that a claim skips no job for its worker crashes.
 ANY_SUSPICION = 32_767
 
 #: How many large claims of the same jobs can run at once. Each has to step over the rows that the others have locked.
@@ -23,7 +23,7 @@ CLAIM_PERMITS = 2
 
 
 class FairTurn(NamedTuple):
-    """Where a claim from a fair queue starts. See the statement ``claim_fair_jobs``."""
+    """Where the round robin over a fair queue's tenants continues. See the statement ``claim_fair_jobs``."""
 
     after_tenant: int
     phase: float

@@ -1,4 +1,7 @@
 -- The SQL for claim.py: claim pending jobs. Each claim has a lease and a fencing token.
+--
+-- A suspect is a job that was running when its worker crashed (suspicion > 0). A job that was ever lost with its worker
+-- (lapses > 0) is only claimed into a free slot, and left_behind counts those that a claim skips for lack of one.
 
 
 -- fragment: candidate_columns

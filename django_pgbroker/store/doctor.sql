@@ -1,4 +1,4 @@
--- The SQL for doctor.py: diagnostic queries for the doctor: tables, indexes, locks, replication and query plans.
+-- The SQL for doctor.py: diagnostic queries about tables, indexes, locks, replication and query plans.
 
 
 -- name: inspect_tables

@@ -19,7 +19,7 @@ def storable_text(connection: psycopg.Connection[Any], text: str) -> str:
 
 
 def storable_results(connection: psycopg.Connection[Any], results: Sequence[AttemptResult]) -> Sequence[AttemptResult]:
-    """Escape errors and reasons. A result is data, so it is dropped instead of changed, and the reason says so."""
+    """Escape errors and reasons. A return value that can't be stored is dropped instead, with a reason."""
     codec = _codec_of(connection)
     return results if codec is None else [_adapt(result, codec) for result in results]
 

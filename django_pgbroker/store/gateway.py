@@ -17,7 +17,17 @@ from psycopg.pq import Format, PipelineStatus, TransactionStatus
 
 from django_pgbroker.store.statement import statement
 
-_ATTRIBUTE = "_pgbroker_cursor"
+_CURSOR_ATTRIBUTE = "_pgbroker_cursor"
+
+type Params = Mapping[str, Any]
+type Row = tuple[Any, ...]
+
+_SAVEPOINT = "pgbroker_guard"
+
+#: Statements that return many numbers, which are cheaper to send and to read in binary format.
+_BINARY_RESULTS = frozenset({"claim_jobs", "prefetch_jobs", "claim_fair_jobs", "admit_jobs"})
+
+_default_lock_timeout: ContextVar[int | None] = ContextVar("pgbroker_lock_timeout", default=None)
 
 
 class ReusedCursor:
@@ -35,7 +45,7 @@ class ReusedCursor:
     def __enter__(self) -> CursorWrapper:
         connection = self._connection
         # Removed while in use, because an execute wrapper can enqueue a job too.
-        cursor: CursorWrapper | None = vars(connection).pop(_ATTRIBUTE, None) if self._can_reuse else None
+        cursor: CursorWrapper | None = vars(connection).pop(_CURSOR_ATTRIBUTE, None) if self._can_reuse else None
         if cursor is not None:
             # Skipping connection.cursor() must not skip its checks for other threads, dead connections and async code.
             connection.validate_thread_sharing()
@@ -49,7 +59,7 @@ class ReusedCursor:
 
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
         if self._can_reuse and error_type is None:
-            vars(self._connection)[_ATTRIBUTE] = self._cursor
+            vars(self._connection)[_CURSOR_ATTRIBUTE] = self._cursor
         else:
             self._cursor.close()
 
@@ -59,16 +69,6 @@ def _has_standard_cursor(connection: BaseDatabaseWrapper) -> bool:
         if getattr(getattr(connection, name), "__func__", None) is not getattr(BaseDatabaseWrapper, name):
             return False
     return True
-
-
-type Params = Mapping[str, Any]
-type Row = tuple[Any, ...]
-
-_SAVEPOINT = "pgbroker_guard"
-_TIMESTAMPTZ = psycopg.postgres.types["timestamptz"].oid
-
-#: Statements that return many numbers, which are cheaper to send and to read in binary format.
-_BINARY_RESULTS = frozenset({"claim_jobs", "prefetch_jobs", "claim_fair_jobs", "admit_jobs"})
 
 
 class UTCLoader(Loader):
@@ -161,9 +161,6 @@ class Gateway:
         self.connection.execute("begin")
 
 
-_default_lock_timeout: ContextVar[int | None] = ContextVar("pgbroker_lock_timeout", default=None)
-
-
 class CallerGateway:
     """Runs named statements on the caller's Django connection, inside the caller's transaction. Errors are Django's.
 
@@ -224,7 +221,7 @@ class CallerGateway:
             return self._fetch_with_separate_savepoint(name, params, lambda: None)
         with self._open_cursor(name) as cursor:
             try:
-                cursor.execute(_guard(name), params or {})
+                cursor.execute(_wrap_in_savepoint(name), params or {})
             except (DatabaseError, InterfaceError):
                 self._roll_back_to_savepoint()
                 raise
@@ -327,7 +324,7 @@ class CallerGateway:
 
 
 @cache
-def _guard(name: str) -> str:
+def _wrap_in_savepoint(name: str) -> str:
     return f"savepoint {_SAVEPOINT}; {statement(name).text}; release savepoint {_SAVEPOINT}"
 
 

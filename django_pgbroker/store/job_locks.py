@@ -151,7 +151,7 @@ def _archived_params(job_filter: JobFilter, states: Iterable[JobState]) -> dict[
 
 
 def _group_params(job_filter: JobFilter) -> dict[str, object]:
-    """The states are left out, because these statements only read dead letters."""
+    """Return the parameters for an error group's statements, which take no states as they only read dead letters."""
     params = _archived_params(job_filter, ())
     del params["states"]
     return {**params, "fingerprint": read_fingerprint(job_filter.fingerprint)}

@@ -1,4 +1,5 @@
--- The SQL for job_queries.py: read a job's state, result, progress and history by its ID.
+-- The SQL for job_queries.py: read a job's state, result, progress and history by its ID. The last two statements
+-- estimate job counts and find recently finished jobs for the admin.
 
 
 -- name: find_job

@@ -21,6 +21,9 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 _RENEWAL_STATUSES = RenewalReport._fields
 
+#: Retries of jobs that are lost together are spread over this much time per job, so a hundred take a second.
+_SPREAD_SECONDS = 0.01
+
 
 def renew_leases(
     gateway: Gateway, claims: Collection[ClaimedJob], started: Collection[int], lease_seconds: float
@@ -63,8 +66,6 @@ def expire_extended_leases(gateway: Gateway, lease_seconds: float) -> int:
     return gateway.execute("expire_extended_leases", {"lease_seconds": lease_seconds})
 
 
-#: Retries of jobs that are lost together are spread over this much time per job, so a hundred take a second.
-_SPREAD_SECONDS = 0.01
 
 
 def reclaim_jobs(

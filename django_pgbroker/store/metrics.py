@@ -24,7 +24,7 @@ class QueueMetrics(NamedTuple):
     scheduled: int
     blocked: int
     parked: int
-    #: How long a circuit breaker has waited for a worker to run a probe, if it does.
+    #: How long a circuit breaker has been waiting for a worker to run a probe, or ``None`` if it isn't waiting.
     probe_seconds: float | None
 
 

@@ -1,4 +1,4 @@
--- The SQL for payloads.py: update stored payloads: external files, re-encrypted arguments and upcast headers.
+-- The SQL for payloads.py: update the external files, encrypted arguments and upcast headers of stored payloads.
 
 
 -- fragment: payload_folder

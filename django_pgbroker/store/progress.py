@@ -11,6 +11,9 @@ from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, ar
 from django_pgbroker.store.encoding import storable_text
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
+#: A job's cursor is stored as a step with this otherwise invalid name, so it is read, fenced and deleted like one.
+CURSOR = ""
+
 
 def send_record_progress(gateway: Gateway, reports: Sequence[ProgressReport]) -> psycopg.Cursor[Any]:
     """Store the latest progress of claimed jobs. Pass at least one report, and at most one per job.
@@ -32,8 +35,6 @@ def send_record_progress(gateway: Gateway, reports: Sequence[ProgressReport]) ->
     )
 
 
-#: A job's cursor is stored as a step with this otherwise invalid name, so it is read, fenced and deleted like one.
-CURSOR = ""
 
 
 def find_steps(gateway: CallerGateway, job_id: int) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""Statements that rebuild and drop indexes without blocking workers."""
+"""Rebuild and drop indexes without blocking workers."""
 
 from contextlib import suppress
 from datetime import UTC, timedelta
@@ -9,7 +9,7 @@ from psycopg import errors, sql
 from django_pgbroker.store.doctor import inspect_server
 from django_pgbroker.store.gateway import Gateway
 
-#: A comment on the index is shared by all processes and survives the rebuild.
+#: The prefix of the comment that postpones an index's rebuild. A comment is shared by all processes and survives it.
 _POSTPONED = "pgbroker: no scheduled maintenance before "
 
 
@@ -28,12 +28,12 @@ def find_leftover_indexes(gateway: Gateway) -> list[str]:
 
 
 def find_postponed_indexes(gateway: Gateway) -> set[str]:
-    params = {"prefix": _POSTPONED, "comment": _write_comment(gateway, timedelta())}
+    params = {"prefix": _POSTPONED, "comment": _format_comment(gateway, timedelta())}
     return {name for (name,) in gateway.fetch("find_postponed_indexes", params)}
 
 
 def postpone_index(gateway: Gateway, name: str, delay: timedelta) -> None:
-    _run(gateway, "comment on index {} is {}", name, _write_comment(gateway, delay))
+    _run(gateway, "comment on index {} is {}", name, _format_comment(gateway, delay))
 
 
 def rebuild_index(gateway: Gateway, name: str) -> None:
@@ -49,6 +49,7 @@ def try_session_lock(gateway: Gateway, key: int) -> bool:
 
 
 def has_waiters(gateway: Gateway, builder_pid: int | None) -> bool:
+    """Return whether this session or the rebuilding one blocks another session."""
     return bool(gateway.fetch_one("inspect_reindex_waiters", {"pid": builder_pid})[0])
 
 
@@ -58,7 +59,7 @@ def abort_on_disconnect(gateway: Gateway) -> None:
         gateway.connection.execute("set client_connection_check_interval = '250ms'", prepare=False)
 
 
-def _write_comment(gateway: Gateway, delay: timedelta) -> str:
+def _format_comment(gateway: Gateway, delay: timedelta) -> str:
     return _POSTPONED + (inspect_server(gateway).read_at.astimezone(UTC) + delay).isoformat(timespec="seconds")
 
 

@@ -1,4 +1,4 @@
--- The SQL for reindex.py: statements that rebuild and drop indexes without blocking workers.
+-- The SQL for reindex.py: rebuild and drop indexes without blocking workers.
 
 
 -- name: inspect_ownership

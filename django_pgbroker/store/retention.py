@@ -140,7 +140,7 @@ class Pass(NamedTuple):
 
 
 def list_job_partitions(gateway: Gateway) -> list[JobPartition]:
-    """The default partition is left out, because maintenance moves its rows to new partitions."""
+    """Return the archive's partitions, except the default one, whose rows maintenance moves to new partitions."""
     by_time = [
         JobPartition(each.name, each.lower, each.upper)
         for each in list_partitions(gateway)

@@ -1,4 +1,4 @@
--- The SQL for retention.py: delete old history: by dropping partitions where possible, and otherwise row by row.
+-- The SQL for retention.py: delete old history by dropping partitions where possible, and otherwise row by row.
 
 
 -- fragment: days_ago
@@ -8,7 +8,7 @@
 
 
 -- fragment: has_open_dependents
--- Whether a job or run group has a dependent that is unfinished, or that redriving a dead letter would bring back.
+-- Whether a job or run group has a dependent that is unfinished, or that redriving a dead letter would restore.
 -- $1: the column of job_dependency, $2: the ID, $3: true to count unfinished dependents only
 exists (
     select

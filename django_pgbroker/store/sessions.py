@@ -4,6 +4,9 @@ from typing import NamedTuple
 
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
+#: A transaction whose client has been silent for this long is rolled back.
+FROZEN_SECONDS = 15.0
+
 
 class ConnectionLimit(NamedTuple):
     """A limit of the ``server``, ``role`` or ``database``. ``used`` doesn't include this connection."""
@@ -19,8 +22,6 @@ def find_connection_limits(gateway: CallerGateway) -> list[ConnectionLimit]:
     return [ConnectionLimit(*row) for row in gateway.fetch("find_connection_limits")]
 
 
-#: A transaction whose client has been silent for this long is rolled back.
-FROZEN_SECONDS = 15.0
 
 
 def limit_scheduler_transaction(gateway: CallerGateway) -> None:

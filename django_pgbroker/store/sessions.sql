@@ -1,4 +1,5 @@
--- The SQL for sessions.py: database sessions: read connection limits, and end the transactions of frozen processes.
+-- The SQL for sessions.py: read connection limits, and end the transactions of frozen processes. The last statements
+-- read the clock and change transaction settings, for several modules.
 
 
 -- name: find_connection_limits

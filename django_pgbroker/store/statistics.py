@@ -9,6 +9,9 @@ COUNT_BOUND = 100_001
 #: The number of pending jobs, in claim order, that are scanned for the oldest one.
 AGE_ROWS = 1_000
 
+#: The maximum number of rows that a chart reads from the minutes that aren't summarized yet.
+RECENT_ROWS = 20_000
+
 
 def sample_queues(gateway: Gateway, batch: int, max_age_seconds: float) -> int:
     """Store the counts by state and the oldest pending time of up to ``batch`` queues, and return their number.
@@ -31,8 +34,6 @@ def prune_stats(gateway: Gateway, batch: int) -> int:
     return gateway.execute("prune_stats", {"batch": batch})
 
 
-#: The most rows that a chart reads from the minutes that aren't summarized yet.
-RECENT_ROWS = 20_000
 
 
 def summarize_stats(gateway: Gateway, batch: int) -> int:

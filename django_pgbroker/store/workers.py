@@ -74,8 +74,10 @@ def record_heartbeat(
     rows = gateway.fetch("record_heartbeat", params)
     if not rows:
         return None
-    drain, stop, epoch_seconds, concurrency, paused_queues, gates = rows[0]
-    return ControlCommands(drain, stop, epoch_seconds, concurrency, frozenset(paused_queues), _read_suspensions(gates))
+    drain, stop, epoch_seconds, concurrency, paused_queues, suspensions = rows[0]
+    return ControlCommands(
+        drain, stop, epoch_seconds, concurrency, frozenset(paused_queues), _read_suspensions(suspensions)
+    )
 
 
 def _read_suspensions(found: Mapping[str, list[int]]) -> Suspensions:
@@ -140,8 +142,8 @@ def lock_worker(gateway: CallerGateway, worker_id: int) -> WorkerControls | None
     rows = gateway.fetch_guarded("lock_worker", {"worker_id": worker_id})
     if not rows:
         return None
-    name, end, queues, drain, stop, ordered, paused = rows[0]
-    return WorkerControls(name, end, _read_queue_names(queues), drain, stop, ordered, _read_queue_names(paused))
+    name, end, queues, drain, stop, requested, paused = rows[0]
+    return WorkerControls(name, end, _read_queue_names(queues), drain, stop, requested, _read_queue_names(paused))
 
 
 def set_worker_controls(gateway: CallerGateway, worker_id: int, controls: WorkerControls) -> None:
@@ -157,7 +159,7 @@ def set_worker_controls(gateway: CallerGateway, worker_id: int, controls: Worker
 
 
 def _read_queue_names(names: Any) -> tuple[str, ...]:
-    """Django's connections return jsonb as text."""
+    """Return the names in a jsonb value, which Django's connections return as text."""
     return tuple(json.loads(names) if isinstance(names, str) else names)
 
 

@@ -1,4 +1,4 @@
--- The SQL for workers.py: the worker table: registration, heartbeats, control commands and lost workers.
+-- The SQL for workers.py: worker registration, heartbeats, control commands and lost workers.
 
 
 -- name: register_worker

@@ -1,4 +1,5 @@
--- Shared fragments for claiming jobs and fencing writes to them.
+-- Shared fragments for claiming jobs and fencing writes to them, and the statement is_registered.
+-- left_behind is explained in store/claim.sql.
 
 
 -- fragment: claimed_columns

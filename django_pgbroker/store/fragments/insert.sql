@@ -1,4 +1,4 @@
--- Shared fragments for inserting new and redriven jobs.
+-- Shared fragments for inserting new and redriven jobs, and the bulk statement insert_jobs.
 
 
 -- fragment: initial_state

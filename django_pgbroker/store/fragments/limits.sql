@@ -59,8 +59,8 @@ hashtextextended(($1)::text || ':' || ($2)::text || ':' || ($3), 0) & 9223372036
 
 
 -- fragment: key_usage
--- The usage of the rows of limit_key that match the condition $1. A key whose limit was removed has endless room.
--- kind is 0 for a sequence. room is the number of free slots or tokens, and burst the most that one job has to wait for.
+-- The usage of the rows of limit_key that match the condition $1. A key whose limit was removed has unlimited room.
+-- kind is 0 for a sequence. room is the number of free slots or tokens, and burst the most tokens that a job waits for.
 -- A bucket holds 20 ms of tokens beyond its burst, so that a late poll loses none, and the period is 20 ms longer to pay
 -- for them. abs() keeps a clock that was set back from freezing the bucket.
 select

@@ -1,4 +1,7 @@
-"""Admit claimed jobs against their limits and sequences, wake parked jobs and delete unused keys.
+"""Check claimed jobs against their limits and sequences (admission), wake parked jobs and delete unused keys.
+
+A key is a row of ``limit_key``: the state of one sequence, or of a limit for one key value. Its *room* is the number of
+free concurrency slots or rate limit tokens. A job is parked while one of its keys has no room.
 
 The statements of one transaction pass their results on in transaction-local settings, so that all of them travel in one
 round trip. See docs/decisions/0032-limits-in-the-claim.md.
@@ -68,7 +71,7 @@ def read_poll_status(cursor: psycopg.Cursor[Any], admission: Admission | None) -
 
 
 class AwaitedKeys(NamedTuple):
-    """Keys that have parked jobs, those of them that have room, and those whose room no claim is using."""
+    """The IDs of keys with parked jobs. ``with_room`` can admit one, and ``unused`` has had no claim recently too."""
 
     ids: list[int]
     with_room: list[int]

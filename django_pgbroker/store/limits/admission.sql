@@ -1,5 +1,5 @@
 -- The SQL for admission.py: admit claimed jobs against their limits and sequences, wake parked jobs and delete unused
--- keys.
+-- keys. admission.py explains keys and room.
 
 
 -- name: lock_job_keys
@@ -338,7 +338,7 @@ where room >= next_cost
 -- locks:   job rows, skipping locked rows
 -- index:   job_parked
 -- A key's room stays unused when no worker is free for the jobs that were woken, for example because their queue has none.
--- Waking more takes those jobs out of the way of the others. A claim parks the jobs that still have to wait again.
+-- Waking more takes those jobs out of the way of the others. Those that still have to wait are parked again by a claim.
 with outdated as materialized (
     select waited_for.id
     from unnest(%(key_ids)s::bigint[]) as waited_for (id)

@@ -14,6 +14,9 @@ from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, ar
 from django_pgbroker.store.enqueue import write_spec
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
+#: The maximum number of jobs that one ``replace_jobs`` statement updates.
+_REPLACE_BATCH = 500
+
 
 class Holder(NamedTuple):
     """The job that holds a key, the ``request`` of an idempotency key, and the seconds left of the key's period."""
@@ -57,7 +60,7 @@ def find_holders(gateway: CallerGateway, keys: Collection[str]) -> dict[str, Hol
 
 
 def may_be_held(gateway: CallerGateway, keys: Collection[str]) -> bool:
-    """A quick check for keys that rarely exist."""
+    """Return whether any of the keys has a row. This is a quick check for keys that rarely exist."""
     return bool(keys and gateway.fetch("has_job_keys", {"keys": array_of_texts(keys)}))
 
 
@@ -100,10 +103,6 @@ def prune_keys(gateway: Gateway, after: PrunePosition, batch: int) -> tuple[int,
     return deleted, None if key is None else PrunePosition(held_until, key)
 
 
-#: Limits the size of one statement.
-_REPLACE_BATCH = 500
-
-
 class StoredCall(NamedTuple):
     """The values that a job was enqueued with. The arguments and the headers are JSON text."""
 
@@ -136,9 +135,9 @@ def describe_holders(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, Ke
     """Return the jobs that have not finished, by ID."""
     holders = {}
     for job_id, job_type, version, *row in gateway.fetch("describe_key_holders", {"ids": array_of_integers(ids)}):
-        terms = MergeOptions(*row[5:])
-        terms = terms._replace(retry=json.loads(str(terms.retry or "null")))
-        holders[job_id] = KeyHolder(job_type, version, terms, *row[:5])
+        options = MergeOptions(*row[5:])
+        options = options._replace(retry=json.loads(str(options.retry or "null")))
+        holders[job_id] = KeyHolder(job_type, version, options, *row[:5])
     return holders
 
 

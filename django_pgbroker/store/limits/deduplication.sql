@@ -202,11 +202,11 @@ for no key update;
 -- name: describe_key_holders
 -- purpose: read the status and the options of unfinished jobs that hold keys
 -- params:  ids bigint[]
--- returns: id, then the fields of a KeyHolder without its terms, then those of its Terms
+-- returns: id, then the fields of KeyHolder except its MergeOptions, then the fields of MergeOptions
 -- moves:
 -- locks:   none
 -- index:   job_pkey, job_payload_pkey, job_sequence
--- A sequence is only searched so far. A job that is further from its end counts as followed.
+-- Only the next 1,000 jobs of a sequence are searched. A job with that many after it counts as is_followed.
 select
     id, (select name from pgbroker.job_type where job_type.id = job.job_type_id), version,
     date_part('epoch', pgbroker.clock() - created_at), state = {{ job.running }}, {{ has_started }},
@@ -263,7 +263,7 @@ where id = any (%(ids)s::bigint[]) and state <> {{ job.running }};
 -- locks:   the jobs' rows, which the caller has locked, and their payloads
 -- index:   job_pkey, job_payload_pkey
 -- A pending job becomes scheduled, and is promoted when it is due. So does a job that is parked on a key, which may have changed.
--- A job that is due and stays due keeps its place. max_wait only limits the wait of the debounce, and no longer delay.
+-- A job that is due and stays due keeps its place. max_wait limits the debounce wait, but not a longer delay.
 with payload as (
     update pgbroker.job_payload as old
     set (arguments, headers, version, correlation_id) = (

@@ -1,4 +1,7 @@
-"""Store the limits that the code declares and those that operators set. The targets' rows must exist."""
+"""Store the limits that the code declares and those that operators set.
+
+The job types, queues and tenants that they apply to must have rows already.
+"""
 
 from collections.abc import Collection, Iterable
 
@@ -17,14 +20,14 @@ def has_limits(gateway: CallerGateway) -> bool:
 
 
 def lock_limits(gateway: CallerGateway) -> None:
-    """Wait for other changes of limits. Call this first in the transaction of each function below."""
+    """Wait for concurrent changes to limits. Call this first in any transaction that changes them."""
     gateway.fetch("lock_limits")
 
 
 def declare_limits(gateway: CallerGateway, limits: Collection[Limit], owner: str) -> None:
     """Make the stored limits of ``owner`` and the registered job types match ``limits``. Operators' values stay."""
     _follow_renames(gateway, limits)
-    params = {"limits": _write(limits), "owner": owner, "job_types": array_of_texts(registry.names())}
+    params = {"limits": _limits_as_json(limits), "owner": owner, "job_types": array_of_texts(registry.names())}
     for name in ("declare_limits", "attach_limits", "undeclare_limits", "count_running_jobs"):
         gateway.execute(name, params)
 
@@ -46,7 +49,7 @@ def _follow_renames(gateway: CallerGateway, declared: Collection[Limit]) -> None
         if (each.name, each.kind) in undeclared and each.name in known
         if not {*registry.names_of(each.name)} <= {*each.job_types}
     ]:
-        gateway.execute("attach_limits", {"limits": _write(incomplete)})
+        gateway.execute("attach_limits", {"limits": _limits_as_json(incomplete)})
 
 
 def _find_job_type_limits(gateway: CallerGateway) -> list[NamedLimit]:
@@ -55,7 +58,7 @@ def _find_job_type_limits(gateway: CallerGateway) -> list[NamedLimit]:
 
 def override_limit(gateway: CallerGateway, limit: Limit, actor: str) -> int:
     """Put ``limit.value`` into effect and return the limit's ID. The scope and the target only apply to a new limit."""
-    params = {"limits": _write([limit]), "actor": actor}
+    params = {"limits": _limits_as_json([limit]), "actor": actor}
     [(limit_id, is_new)] = gateway.fetch("override_limit", params)
     if is_new:
         gateway.execute("attach_limits", params)
@@ -69,7 +72,7 @@ def reset_limit(gateway: CallerGateway, limit_id: int) -> None:
     gateway.execute("count_running_jobs")
 
 
-def _write(limits: Iterable[Limit]) -> str:
+def _limits_as_json(limits: Iterable[Limit]) -> str:
     return write_json(
         [
             {**limit._asdict(), **limit.value._asdict(), "target": target}

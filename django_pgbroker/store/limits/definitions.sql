@@ -1,5 +1,4 @@
--- The SQL for definitions.py: store the limits that the code declares and those that operators set. The targets' rows
--- must exist.
+-- The SQL for definitions.py: store the limits that the code declares and those that operators set.
 
 
 -- fragment: given_limits
@@ -149,7 +148,7 @@ undeclared as (
 removed_links as (
     delete from pgbroker.limit_job_type where id in (select id from detached where not is_kept)
 ),
--- Their keys may stay full for other job types.
+-- Wake the jobs that a limit no longer applies to, because its keys may stay full for other job types.
 woken as (
     update pgbroker.job
     set {{ unpark }}

@@ -4,7 +4,7 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 
 def measure(gateway: CallerGateway, statement: str, name: str, limit: int) -> int:
-    """Run a statement that adds up at most ``most`` rows of the queue or tenant ``name``."""
+    """Run a statement that adds up at most ``limit`` rows of the queue or tenant ``name``."""
     [(used,)] = gateway.fetch_guarded(statement, {"name": name, "most": limit})
     return int(used)
 

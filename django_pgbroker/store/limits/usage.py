@@ -28,7 +28,7 @@ class StoredLimit(NamedTuple):
 
 
 class UsageRow(NamedTuple):
-    """One key of a limit, after the totals of that limit. ``room`` is the number of free slots or tokens."""
+    """The totals of a limit, and the usage of one of its keys. ``room`` is the number of free slots or tokens."""
 
     limit_id: int
     all_keys: int
@@ -82,7 +82,7 @@ def find_job_limits(gateway: CallerGateway, job_id: int) -> list[JobKeyRow]:
 
 
 def _fetch_by_index(gateway: CallerGateway, name: str, params: Mapping[str, Any]) -> list[tuple[Any, ...]]:
-    """Statistics from a nearly empty table would have it scanned once for each key."""
+    """Run a statement without table scans. With outdated statistics, it would scan the job table for each key."""
     with transaction.atomic(using=gateway.alias):
         gateway.fetch("prefer_indexes")
         rows = gateway.fetch(name, params)

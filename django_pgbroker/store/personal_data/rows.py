@@ -70,7 +70,7 @@ def scan(gateway: CallerGateway, table: Table, tenant_id: int | None = None, *co
             **parts,
         )
         yield from json.loads(found)
-        # A busy table never has an empty window.
+        # Stop at the first short window, because a table with constant inserts may never have an empty one.
         if size < WINDOW:
             return
         parts["start"] = sql.SQL("{} > {}").format(sql.Identifier(table.key), edge)

@@ -1,5 +1,4 @@
--- The SQL for rows.py: read, count and delete the rows of any table by its key. No statement reads more than one window
--- or batch.
+-- The SQL for rows.py: planner settings for reading rows by their key. limits/usage.py uses them too.
 
 
 -- name: prefer_indexes

@@ -1,4 +1,4 @@
-"""Lock jobs for an erasure, and clear the text of rows that stay. Call these functions in a transaction."""
+"""Lock jobs for an erasure, and clear personal data from rows that are kept. Call these functions in a transaction."""
 
 import json
 from collections.abc import Iterable, Sequence
@@ -25,6 +25,7 @@ def pause_error_grouping(gateway: CallerGateway) -> None:
 
 
 def scrub(gateway: CallerGateway, table: str, keys: Iterable[int]) -> int:
+    """Clear the text of these error groups, limit keys or run groups, and return how many changed."""
     params = {"ids": array_of_integers(keys)}
     scrubbed = gateway.execute(_SCRUBS[table], params)
     if table == "run_group":
@@ -40,5 +41,5 @@ def replace_audit_entries(gateway: CallerGateway, entries: Sequence[Record]) -> 
 
 
 def delete_error_members(gateway: CallerGateway, ids: Iterable[int]) -> list[int]:
-    """Return the fingerprint of each deleted row."""
+    """Delete rows of ``error_group_member``, and return the fingerprint of each."""
     return [each for (each,) in gateway.fetch("delete_error_members", {"ids": array_of_integers(ids)})]

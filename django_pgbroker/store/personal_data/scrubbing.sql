@@ -1,5 +1,4 @@
--- The SQL for scrubbing.py: lock jobs for an erasure, and clear the text of rows that stay. Call these functions in a
--- transaction.
+-- The SQL for scrubbing.py: lock jobs for an erasure, and clear personal data from rows that are kept.
 
 
 -- name: scrub_error_groups

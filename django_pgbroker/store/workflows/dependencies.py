@@ -15,8 +15,6 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway
 #: Beyond this, one lock covers all tenants. It is high because two transactions that both exceed it can deadlock.
 _MAX_TENANT_LOCKS = 500
 
-#: The kind that ``find_parents`` returns for a signal. Jobs and run groups are ``TargetKind.JOB`` and ``GROUP``.
-_SIGNAL = TargetKind.SIGNAL
 
 
 class LockedGroup(NamedTuple):
@@ -136,8 +134,8 @@ def find_parents(
             "signals": array_of_texts(signals),
         },
     )
-    parents = [FoundParent(TargetKind(kind), *rest) for kind, *rest in rows if kind != _SIGNAL]
-    sent = frozenset(name for kind, _, _, _, name, _ in rows if kind == _SIGNAL)
+    parents = [FoundParent(TargetKind(kind), *rest) for kind, *rest in rows if kind != TargetKind.SIGNAL]
+    sent = frozenset(name for kind, _, _, _, name, _ in rows if kind == TargetKind.SIGNAL)
     return {Target(each.kind, each.id): each for each in parents}, sent
 
 

@@ -1,5 +1,4 @@
--- The SQL for dependencies.py: create dependencies: find and lock parents, detect cycles, store edges and resolve
--- deferred ones.
+-- The SQL for dependencies.py: find and lock parents, detect cycles, store edges and resolve deferred ones.
 
 
 -- name: find_named_parents

@@ -83,7 +83,7 @@ class _Update(NamedTuple):
     id: int
     job_id: int | None
     group_id: int | None
-    told_to: int
+    last_dependent_id: int
 
 
 def process_dependency_updates(gateway: Gateway, batch: int, after: int = 0) -> UpdateResult:
@@ -168,7 +168,7 @@ def _process(gateway: Gateway | CallerGateway, updates: Sequence[_Update], batch
         return UpdateResult()
     parents = _read_parents(gateway, updates)
     known = [update for update in updates if update.id in parents]
-    edges, told_to = _find_edges(gateway, known, parents, batch)
+    edges, positions = _find_edges(gateway, known, parents, batch)
     changes = {
         update_id: [change for edge in found if (change := decide_edge(edge, parents[update_id]))]
         for update_id, found in edges.items()
@@ -176,7 +176,7 @@ def _process(gateway: Gateway | CallerGateway, updates: Sequence[_Update], batch
     # Two updates for the same parent find the same edges.
     unique_changes = {change.edge.id: change for each in changes.values() for change in each}
     changed = apply_changes(gateway, list(unique_changes.values()))
-    finished, has_advanced = _save_progress(gateway, known, told_to, changes, changed)
+    finished, has_advanced = _save_progress(gateway, known, positions, changes, changed)
     has_moved = has_advanced or bool(finished or changed.edges)
     return UpdateResult(
         finished=finished,
@@ -184,7 +184,7 @@ def _process(gateway: Gateway | CallerGateway, updates: Sequence[_Update], batch
         woken_queues=changed.woken_queues,
         group_ids=changed.group_ids,
         holds=changed.holds,
-        has_more=has_moved and bool(told_to or len(updates) >= batch or changed.job_ids),
+        has_more=has_moved and bool(positions or len(updates) >= batch or changed.job_ids),
         is_stuck=len(updates) >= batch and not has_moved,
         reached=updates[-1].id,
         job_ids=changed.job_ids,
@@ -239,28 +239,28 @@ def _find_edges(
 ) -> tuple[dict[int, list[StoredEdge]], dict[int, int]]:
     """Return the edges that each update may change, and the position of each update that has more edges."""
     edges: dict[int, list[StoredEdge]] = {update.id: [] for update in updates}
-    told_to: dict[int, int] = {}
+    positions: dict[int, int] = {}
     of_jobs = [update for update in updates if update.group_id is None]
     of_groups = [update for update in updates if update.group_id is not None]
-    for name, subset in (("find_edges_of_jobs", of_jobs), ("find_edges_of_groups", of_groups)):
-        if not subset:
+    for name, selected in (("find_edges_of_jobs", of_jobs), ("find_edges_of_groups", of_groups)):
+        if not selected:
             continue
         params = {
-            "notices": array_of_integers(update.id for update in subset),
-            "parents": array_of_integers(update.job_id or update.group_id or 0 for update in subset),
-            "told_to": array_of_integers(update.told_to for update in subset),
-            "opens": array_of_booleans(parents[update.id].outcome is not ParentOutcome.OPEN for update in subset),
-            "fails": array_of_booleans(parents[update.id].outcome is not ParentOutcome.FAILED for update in subset),
+            "notices": array_of_integers(update.id for update in selected),
+            "parents": array_of_integers(update.job_id or update.group_id or 0 for update in selected),
+            "told_to": array_of_integers(update.last_dependent_id for update in selected),
+            "opens": array_of_booleans(parents[update.id].outcome is not ParentOutcome.OPEN for update in selected),
+            "fails": array_of_booleans(parents[update.id].outcome is not ParentOutcome.FAILED for update in selected),
             "batch": batch + 1,
         }
         rows = gateway.fetch(name, params)
         for update_id, *columns in rows[:batch]:
             edges[update_id].append(_read_edge(columns))
         if len(rows) > batch:
-            order = [update.id for update in subset]
-            for update in subset[order.index(rows[batch][0]) :]:
-                told_to[update.id] = edges[update.id][-1].child_id if edges[update.id] else update.told_to
-    return edges, told_to
+            order = [update.id for update in selected]
+            for update in selected[order.index(rows[batch][0]) :]:
+                positions[update.id] = edges[update.id][-1].child_id if edges[update.id] else update.last_dependent_id
+    return edges, positions
 
 
 def _read_edge(columns: Sequence[object]) -> StoredEdge:
@@ -272,7 +272,7 @@ def _read_edge(columns: Sequence[object]) -> StoredEdge:
 def _save_progress(
     gateway: Gateway | CallerGateway,
     updates: Sequence[_Update],
-    told_to: dict[int, int],
+    positions: dict[int, int],
     changes: dict[int, list[EdgeChange]],
     changed: ChangeResult,
 ) -> tuple[int, bool]:
@@ -280,21 +280,23 @@ def _save_progress(
 
     Return the number finished, and whether any of the others advanced.
     """
-    waiting = dict(told_to)
-    for update_id, subset in changes.items():
-        busy = [change.edge.child_id for change in subset if change.edge.id in changed.busy]
+    unfinished = dict(positions)
+    for update_id, selected in changes.items():
+        busy = [change.edge.child_id for change in selected if change.edge.id in changed.busy]
         if busy:
-            waiting[update_id] = min(busy) - 1
-    done = [update.id for update in updates if update.id not in waiting]
-    left = sorted(waiting)
+            unfinished[update_id] = min(busy) - 1
+    done = [update.id for update in updates if update.id not in unfinished]
+    left = sorted(unfinished)
     if done or left:
         params = {
             "done": array_of_integers(done),
             "ids": array_of_integers(left),
-            "told_to": array_of_integers(waiting[update_id] for update_id in left),
+            "told_to": array_of_integers(unfinished[update_id] for update_id in left),
         }
         gateway.execute("finish_dependency_updates", params)
-    has_advanced = any(waiting[update.id] > update.told_to for update in updates if update.id in waiting)
+    has_advanced = any(
+        unfinished[update.id] > update.last_dependent_id for update in updates if update.id in unfinished
+    )
     return len(done), has_advanced
 
 

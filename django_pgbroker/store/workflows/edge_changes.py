@@ -36,12 +36,12 @@ def apply_changes(gateway: Gateway | CallerGateway, changes: Sequence[EdgeChange
     """
     if not changes:
         return ChangeResult()
-    free, busy = _lock_changes(gateway, changes)
-    if not free:
+    applicable, busy = _lock_changes(gateway, changes)
+    if not applicable:
         return ChangeResult(busy=busy)
-    cancelled = {change.edge.child_id for change in free if change.cancels}
+    cancelled = {change.edge.child_id for change in applicable if change.cancels}
     # A cancelled job's other edges stay as they are, in case the job is restored.
-    marked = [change for change in free if change.cancels or change.edge.child_id not in cancelled]
+    marked = [change for change in applicable if change.cancels or change.edge.child_id not in cancelled]
     _mark(gateway, marked)
     woken = _decrement_unmet(gateway, [change for change in marked if change.lowers_unmet])
     groups = _cancel(gateway, [change for change in marked if change.cancels])
@@ -70,8 +70,8 @@ def _lock_changes(
         gateway, cancelled_ids, "lock_cancelled_jobs", "find_cancelled_jobs"
     )
     if locked_cancelled:
-        unready = find_unready(gateway, locked_cancelled)
-        locked_cancelled, busy_cancelled = locked_cancelled - unready, busy_cancelled | unready
+        with_busy_parents = _find_with_busy_parents(gateway, locked_cancelled)
+        locked_cancelled, busy_cancelled = locked_cancelled - with_busy_parents, busy_cancelled | with_busy_parents
     candidates = [c for c in changes if c.edge.child_id in (locked_cancelled if c.restores else locked)]
     busy = {c.edge.id for c in changes if c.edge.child_id in (busy_cancelled if c.restores else locked_elsewhere)}
     locked_rows = {
@@ -80,9 +80,9 @@ def _lock_changes(
             "lock_edges", {"ids": array_of_integers(sorted(c.edge.id for c in candidates))}
         )
     }
-    free = [c for c in candidates if locked_rows.get(c.edge.id) == (c.edge.satisfied, c.edge.has_failed)]
-    busy |= {c.edge.id for c in candidates} - {c.edge.id for c in free}
-    return free, frozenset(busy)
+    applicable = [c for c in candidates if locked_rows.get(c.edge.id) == (c.edge.satisfied, c.edge.has_failed)]
+    busy |= {c.edge.id for c in candidates} - {c.edge.id for c in applicable}
+    return applicable, frozenset(busy)
 
 
 def _try_lock_jobs(
@@ -97,7 +97,7 @@ def _try_lock_jobs(
     return locked, {int(job_id) for (job_id,) in locked_elsewhere}
 
 
-def find_unready(gateway: Gateway | CallerGateway, ids: Iterable[int]) -> set[int]:
+def _find_with_busy_parents(gateway: Gateway | CallerGateway, ids: Iterable[int]) -> set[int]:
     """Return the jobs that can't be restored yet, because a parent is being acknowledged or finished.
 
     The parents of the other jobs are locked, so that none can finish unnoticed before its dependent is restored.

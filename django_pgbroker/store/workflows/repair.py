@@ -43,7 +43,7 @@ def repair_blocked_jobs(gateway: Gateway, after: int, batch: int) -> RepairResul
 
 
 def _recount(gateway: Gateway, ids: list[int]) -> list[str | None]:
-    """Lock before counting, so that a concurrent satisfied edge decrements the count after it is written."""
+    """Recount unmet dependencies. Lock first, so that an edge that is satisfied concurrently is subtracted later."""
     locked = [row[0] for row in gateway.fetch("lock_blocked_jobs", {"ids": array_of_integers(ids)})]
     if not locked:
         return []

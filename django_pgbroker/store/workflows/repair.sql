@@ -4,7 +4,7 @@
 -- name: find_blocked_window
 -- purpose: read the next blocked jobs, and whether each one's count of unmet edges is correct
 -- params:  after bigint (the ID to start after), batch bigint
--- returns: id, is_right
+-- returns: id, whether the count is correct
 -- moves:
 -- locks:
 -- index:   job_blocked, job_dependency_child

@@ -17,6 +17,14 @@ from django_pgbroker.domain.workflows.edge_rules import describe_job
 from django_pgbroker.store.arrays import array_of_booleans, array_of_integers, array_of_numbers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway, Params
 
+#: The number of deltas that one statement aggregates.
+DELTA_BATCH = 5_000
+
+#: The number of members to search for a root cause if the recorded one is no longer valid.
+_ROOT_CAUSE_SCAN = 1_000
+
+_NO_CAUSE: tuple[int | None, str | None] = (None, None)
+
 
 class GroupSpec(NamedTuple):
     """A run group to create.
@@ -145,15 +153,6 @@ def cancel_waiting_members(gateway: Gateway, group_id: int, reason: str, batch: 
     return len(locked), bool(gateway.fetch_one("has_waiting_members", {"group_id": group_id})[0])
 
 
-#: The number of deltas that one statement aggregates.
-DELTA_BATCH = 5_000
-
-#: The number of members to search for a root cause if the recorded one is no longer valid.
-_ROOT_CAUSE_SCAN = 1_000
-
-_NO_CAUSE: tuple[int | None, str | None] = (None, None)
-
-
 class AggregationResult(NamedTuple):
     """The result of aggregating deltas. Each set contains run group IDs.
 
@@ -209,8 +208,8 @@ def _aggregate_level(gateway: Gateway | CallerGateway, ids: Sequence[int], batch
     groups = [_read_counts(row[:-1]) for row in rows]
     if deltas >= batch:
         return AggregationResult(deltas, busy, unfinished=frozenset(locked))
-    results = {group: decide_group(group) for group in groups}
-    decided = {group: result for group, result in results.items() if result.is_changed}
+    decisions = {group: decide_group(group) for group in groups}
+    decided = {group: decision for group, decision in decisions.items() if decision.is_changed}
     if decided:
         _set_states(gateway, decided)
     return AggregationResult(
@@ -219,8 +218,8 @@ def _aggregate_level(gateway: Gateway | CallerGateway, ids: Sequence[int], batch
         decided=frozenset(group.id for group in decided),
         parents=frozenset(
             group.parent_id
-            for group, result in decided.items()
-            if group.parent_id is not None and result.state is not group.state
+            for group, decision in decided.items()
+            if group.parent_id is not None and decision.state is not group.state
         ),
     )
 
@@ -238,13 +237,13 @@ def _read_counts(row: Sequence[object]) -> GroupCounters:
 
 def _set_states(gateway: Gateway | CallerGateway, decided: dict[GroupCounters, GroupDecision]) -> None:
     ordered = sorted(decided)
-    results = [decided[group] for group in ordered]
+    decisions = [decided[group] for group in ordered]
     failed = [group for group in ordered if decided[group].state is GroupState.FAILED]
     causes = _find_root_causes(gateway, failed)
     params = {
         "ids": array_of_integers(group.id for group in ordered),
-        "states": array_of_integers(result.state for result in results),
-        "ended": array_of_booleans(result.has_ended for result in results),
+        "states": array_of_integers(decision.state for decision in decisions),
+        "ended": array_of_booleans(decision.has_ended for decision in decisions),
         "culprits": array_of_numbers(causes.get(group.id, _NO_CAUSE)[0] for group in ordered),
         "reasons": array_of_texts(causes.get(group.id, _NO_CAUSE)[1] for group in ordered),
     }

@@ -6,8 +6,8 @@
 -- params:  tenant text; names text[]; is_sending boolean; most int (signal locks that a transaction may hold)
 -- returns: one row for each lock that is held now
 -- moves:
--- locks:   advisory locks of the transaction in the order of their keys, exclusive to send and shared to wait; waits
---          for locked rows
+-- locks:   advisory locks of the transaction in the order of their keys, exclusive to send and shared to wait for a
+--          signal; waits for each
 -- index:
 with wanted as materialized (
     select distinct hashtextextended(concat_ws(' ', 'pgbroker.signal', %(tenant)s::text, given.name), 0) as key
