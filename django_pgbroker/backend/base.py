@@ -1,4 +1,4 @@
-"""The task backend."""
+"""``PgBrokerBackend``, which validates and enqueues Django tasks and returns their results."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
@@ -95,7 +95,7 @@ class PgBrokerBackend(BaseTaskBackend):
         result = PgBrokerTaskResult(
             task=task,
             id=str(handle.id),
-            # The original has finished and been deleted. Failures are kept unless an operator discards them.
+            # A duplicate's original has been deleted here, so it succeeded: failures are kept unless discarded.
             status=TaskResultStatus.SUCCESSFUL if handle.is_duplicate else TaskResultStatus.READY,
             enqueued_at=to_project_time(read_enqueue_time(handle)),
             started_at=None,

@@ -154,7 +154,7 @@ def _status_of(state: JobState) -> TaskResultStatus:
 
 
 def _list_errors(job: JobHistory) -> list[TaskError]:
-    """A failed task always has an error, even if it never ran."""
+    """Return the errors of all attempts. A failed task has at least one, even if it never ran."""
     errors = [(run.error_class, run.traceback or "") for run in job.runs if run.error_class]
     if job.state in (JobState.CANCELLED, JobState.EXPIRED) or (job.state is JobState.DEAD and not errors):
         errors.append((name_class(JobFailed), str(JobFailed(job.id, job.state.label, None, job.reason))))

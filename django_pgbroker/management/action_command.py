@@ -17,10 +17,10 @@ from django.db import transaction
 from django.utils import translation
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.action_report import RefusalKind, VerbReport
+from django_pgbroker.domain.action_report import ActionReport, RefusalKind
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import actions_on
-from django_pgbroker.domain.errors import VerbRefused
+from django_pgbroker.domain.errors import ActionRefused
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.names import FORWARD_PREFIX
 from django_pgbroker.domain.text import make_printable
@@ -42,9 +42,14 @@ except ImportError:  # Windows
     pwd = None  # type: ignore[assignment]
 
 _IDS_IN_SUMMARY = 10
+#: An action's function with its parameters and actor bound. It takes the target.
+type Call = Callable[..., Any]
+#: A dry run counts this many matching jobs at most, and reads this many rows to find them.
+_MAX_COUNTED = 1_000_000
+_ROWS_COUNTED = 20_000_000
 
 
-def exit_code_of(report: VerbReport) -> ExitCode:
+def exit_code_of(report: ActionReport) -> ExitCode:
     """Return the exit status for a report."""
     if report.changed or report.requested or report.background_job_id:
         return ExitCode.PARTIAL if report.refused else ExitCode.DONE
@@ -52,7 +57,7 @@ def exit_code_of(report: VerbReport) -> ExitCode:
     return ExitCode.NOT_PERMITTED if kinds == {RefusalKind.NOT_PERMITTED} else ExitCode.NOTHING
 
 
-def summarize(text: ResultText, report: VerbReport) -> str:
+def summarize(text: ResultText, report: ActionReport) -> str:
     """Return the result messages, followed by the changed IDs or by the commands for the background job."""
     parts = [message.text for message in text.describe(report)]
     if report.refused and not (report.changed or report.requested or report.background_job_id):
@@ -61,7 +66,7 @@ def summarize(text: ResultText, report: VerbReport) -> str:
         more = ", …" if len(report.ids) > _IDS_IN_SUMMARY else ""
         parts.append(f"Affected IDs: {', '.join(map(str, report.ids[:_IDS_IN_SUMMARY]))}{more}")
     if (job_id := report.background_job_id) and not text.is_dry_run:
-        if report.obstacle:
+        if report.blocked_reason:
             parts.append("Fix that, or cancel it and use --foreground.")
         parts.append(
             f"Run `manage.py pgbroker_jobs show {job_id}` to inspect it, or `manage.py pgbroker_jobs cancel {job_id}` "
@@ -70,7 +75,7 @@ def summarize(text: ResultText, report: VerbReport) -> str:
     return make_printable(" ".join(parts))
 
 
-def report_rows(text: ResultText, report: VerbReport, target: str) -> list[tuple[str, str, str]]:
+def report_rows(text: ResultText, report: ActionReport, target: str) -> list[tuple[str, str, str]]:
     """Return the rows of piped output: object, outcome and reason. ``target`` is the object if there are no IDs."""
     changed = "would change" if text.is_dry_run else "changed"
     created = () if text.is_dry_run else report.created
@@ -83,23 +88,23 @@ def report_rows(text: ResultText, report: VerbReport, target: str) -> list[tuple
     else:
         rows = [(target, changed, "")]
     rows += [(str(each), "created", "") for each in created]
-    return rows + [(str(refusal.job_id), "refused", refusal.why) for refusal in report.refusals]
+    return rows + [(str(refusal.job_id), "refused", refusal.reason) for refusal in report.refusals]
 
 
-def encode_report(report: VerbReport, *, is_dry_run: bool) -> dict[str, Any]:
+def encode_report(report: ActionReport, *, is_dry_run: bool) -> dict[str, Any]:
     """Return the JSON object for a report. New IDs from a dry run were rolled back and are omitted."""
     return {
-        "verb": report.verb,
+        "verb": report.action,
         "is_dry_run": is_dry_run,
         "changed": report.changed,
         "requested": report.requested,
         "ids": list(report.ids),
         "created": [] if is_dry_run else list(report.created),
         "refused": report.refused,
-        "refusals": [{"id": each.job_id, "kind": each.kind.value, "why": each.why} for each in report.refusals],
+        "refusals": [{"id": each.job_id, "kind": each.kind.value, "why": each.reason} for each in report.refusals],
         "is_background": report.background_job_id is not None,
         "background_job_id": None if is_dry_run else report.background_job_id,
-        "obstacle": report.obstacle,
+        "obstacle": report.blocked_reason,
     }
 
 
@@ -121,14 +126,6 @@ def rolling_back(alias: str, job_ids: Sequence[int]) -> Iterator[None]:
             # This also discards the notifications.
             stack.callback(transaction.set_rollback, True, using=each)
         yield
-
-
-#: An action's function with its parameters and actor bound. It takes the target.
-type Call = Callable[..., Any]
-
-#: A dry run counts this many matching jobs at most, and reads this many rows to find them.
-_MAX_COUNTED = 1_000_000
-_ROWS_COUNTED = 20_000_000
 
 
 class ActionCommand(BrokerCommand):
@@ -160,7 +157,7 @@ class ActionCommand(BrokerCommand):
 
     def encode_no_change(self, options: Namespace) -> dict[str, Any]:
         """Return the JSON result of an action that was refused before it produced a report."""
-        return encode_report(VerbReport(options.action.name), is_dry_run=options.dry_run)
+        return encode_report(ActionReport(options.action.name), is_dry_run=options.dry_run)
 
     def write_result(self, result: dict[str, Any]) -> None:
         """Print the JSON result of an action."""
@@ -296,10 +293,10 @@ class ActionCommand(BrokerCommand):
             CommandError: Nothing was changed, some objects were refused, or the user did not confirm.
         """
 
-        def run(function: Call) -> VerbReport:
+        def run(function: Call) -> ActionReport:
             result = function()
             if result is False:
-                raise VerbRefused(text.describe(result)[0].text)
+                raise ActionRefused(text.describe(result)[0].text)
             return text.to_report(result)
 
         needs_confirmation = is_many and not options.yes and not options.dry_run
@@ -318,7 +315,7 @@ class ActionCommand(BrokerCommand):
             text.is_dry_run = False
         self._print(options, text, run(call))
 
-    def _print(self, options: Namespace, text: ResultText, report: VerbReport) -> None:
+    def _print(self, options: Namespace, text: ResultText, report: ActionReport) -> None:
         code, summary = exit_code_of(report), summarize(text, report)
         if options.json:
             self.write_result(encode_report(report, is_dry_run=text.is_dry_run))
@@ -328,8 +325,8 @@ class ActionCommand(BrokerCommand):
         elif code is ExitCode.DONE:
             self.stdout.write(summary)
         elif report.refusals:
-            refused = [(str(refusal.job_id), refusal.why) for refusal in report.refusals]
-            write_rows(self.stdout, ("refused", "reason"), refused, is_whole=True)
+            refused = [(str(refusal.job_id), refusal.reason) for refusal in report.refusals]
+            write_rows(self.stdout, ("refused", "reason"), refused, full_width=True)
         if code is not ExitCode.DONE:
             raise CommandError(summary, returncode=code)
 
@@ -348,7 +345,7 @@ def require_terminal() -> None:
 
 
 def confirm(stderr: OutputWrapper, question: str) -> None:
-    """Ask on stderr, because stdout may be a file."""
+    """Ask for confirmation on stderr, because stdout may be a file. Raise ``CommandError`` if it is declined."""
     stderr.write(f"{question} [y/N] ", str, ending="")
     stderr.flush()
     if sys.stdin.readline().strip().lower() not in {"y", "yes"}:

@@ -18,6 +18,7 @@ from django.db import Error, connections
 
 from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.domain.errors import (
+    ActionRefused,
     ErrorGroupNotFound,
     GroupNotFound,
     JobFinished,
@@ -25,7 +26,6 @@ from django_pgbroker.domain.errors import (
     NotPermitted,
     PgbrokerError,
     ScheduleNotFound,
-    VerbRefused,
     shorten_message,
 )
 from django_pgbroker.domain.names import OUTBOX_QUEUE, suggest
@@ -199,7 +199,7 @@ class DatabaseCommand(PrintableCommand):
         return getattr(options, "queue", None)
 
     def finish_json(self, merged: dict[str, Any], status: int) -> dict[str, Any]:
-        """Correct the keys that the general rules can't merge."""
+        """Adjust the merged JSON output of several databases, for keys that ``DatabaseOutput`` can't merge."""
         return merged
 
     def _handle_each(self, aliases: Sequence[str], options: dict[str, Any]) -> None:
@@ -286,7 +286,7 @@ class BrokerCommand(DatabaseCommand):
                 run(Namespace(**options))
         except NotPermitted as error:
             raise CommandError(printable_message(error), returncode=ExitCode.NOT_PERMITTED) from error
-        except (ErrorGroupNotFound, JobNotFound, JobFinished, GroupNotFound, ScheduleNotFound, VerbRefused) as error:
+        except (ErrorGroupNotFound, JobNotFound, JobFinished, GroupNotFound, ScheduleNotFound, ActionRefused) as error:
             raise CommandError(printable_message(error), returncode=ExitCode.NOTHING) from error
         except PgbrokerError as error:
             raise CommandError(printable_message(error)) from error

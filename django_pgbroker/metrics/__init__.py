@@ -1,1 +1,1 @@
-"""Prometheus metrics and the autoscaling figure, for the health port and the views."""
+"""Prometheus metrics and the backlog for autoscalers, served on the health port and by the monitoring views."""

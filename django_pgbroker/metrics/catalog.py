@@ -1,10 +1,10 @@
-"""Every metric, without its ``pgbroker_`` prefix. ``docs/reference/metrics.md`` lists the same."""
+"""The Prometheus metrics, without their ``pgbroker_`` prefix. ``docs/reference/metrics.md`` has the same list."""
 
 from typing import NamedTuple
 
 
 class Metric(NamedTuple):
-    """``labels`` has names separated by spaces."""
+    """A metric's type, its label names separated by spaces, and its help text."""
 
     kind: str
     labels: str

@@ -1,4 +1,4 @@
-"""Turn figures from the database and from this process into samples."""
+"""Collect Prometheus samples from the database and from this process."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping

@@ -1,4 +1,4 @@
-"""Respond to the monitoring views for several databases."""
+"""Build the responses of the monitoring views, and combine the backlog and health of several databases."""
 
 import json
 from collections import defaultdict
@@ -15,7 +15,7 @@ from django_pgbroker.worker.health import Response, json_response
 
 
 def respond(endpoint: str, params: QueryDict) -> Response:
-    """``endpoint`` is the name of a method of ``Exporter``."""
+    """Return the response for an endpoint, which is the name of a method of ``Exporter``."""
     settings, alias, params = get_settings(), current_database(), params.copy()
     if settings.has_several_databases:
         if given := params.pop("database", None):
@@ -31,7 +31,7 @@ def respond(endpoint: str, params: QueryDict) -> Response:
 
 
 def _backlog(params: QueryDict) -> Response:
-    """Fail if a needed database does, because a partial figure would make an autoscaler remove workers."""
+    """Add up the backlogs. Fail if any database fails, because a partial sum would make an autoscaler scale down."""
     settings, queues = get_settings(), defaultdict[str, list[str]](list)
     for name in (name.strip() for value in params.getlist("queues") for name in value.split(",")):
         for alias in settings.databases if name == OUTBOX_QUEUE else [settings.database_of(name)]:

@@ -30,9 +30,10 @@ _TIMEOUT_SECONDS = 5
 
 
 class Exporter:
-    """With ``elects``, only one process exports the database's metrics: the first to take a lock during a scrape.
+    """Serves the monitoring endpoints for one database.
 
-    That process keeps its connection. The others connect for each request.
+    With ``elects``, only one process exports the database's metrics: the first to take a lock during a scrape. That
+    process keeps its connection. The others connect for each request.
     """
 
     def __init__(
@@ -116,7 +117,7 @@ class Exporter:
         return samples
 
     def _read[T](self, read: Callable[[Gateway], T]) -> T | None:
-        """Return ``None`` if the database is unavailable."""
+        """Call ``read`` with a connection, or return ``None`` if the database is unavailable."""
         if not self._lock.acquire(timeout=_TIMEOUT_SECONDS):
             return None
         try:

@@ -42,7 +42,7 @@ def list_open_transactions() -> list[str]:
 
 
 def _has_transaction(alias: str) -> bool:
-    """Ignore the transaction around a ``TestCase``, so that tests route jobs as production does."""
+    """Return whether a transaction is open. That of a ``TestCase`` is ignored, so tests route jobs as in production."""
     connection = connections[alias]
     if connection.in_atomic_block:
         return not getattr(connection.atomic_blocks[-1], "_from_testcase", False)
@@ -64,7 +64,7 @@ def alias_for_queue(queue: str | None, using: str | None) -> str:
 
 
 def on_each_database[T](using: str | None, run: Callable[[str], T]) -> list[T]:
-    """Run an operation that names no queue or ID. A name that only some databases know is not an error."""
+    """Call ``run`` for the selected database, or else for each one. An unknown name is only an error in all of them."""
     selected = using or selected_database.get()
     results, errors = [], []
     for alias in [selected] if selected else get_settings().databases:

@@ -1,4 +1,4 @@
-"""The released import path of ``count_matching()``."""
+"""Keep ``count_matching()`` importable from its released path, for backwards compatibility."""
 
 from django_pgbroker.operations.actions.job_selection import count_matching
 

@@ -48,7 +48,7 @@ __all__ = ["DeclaredJob", "Producer", "job"]
 
 type RetryFunction = Callable[..., float | timedelta]
 
-_MIN_LIMIT_SECONDS = 0.001
+_MIN_SQL_TIMEOUT_SECONDS = 0.001
 
 
 def _with_default_name[**Options](decorator: Callable[Options, Any]) -> JobDecorator[Options]:
@@ -203,7 +203,10 @@ def job(
     ):
         _check_count(name, option, value, low, high)
     schedules = () if schedule is None else _read_schedules(name, schedule)
-    rules, deaths = read_breaker(f"Job type {name!r}", breaker), _read_quarantine_after(name, quarantine_after)
+    breaker_rules, max_crashes = (
+        read_breaker(f"Job type {name!r}", breaker),
+        _read_quarantine_after(name, quarantine_after),
+    )
     timeout_seconds = _read_duration(name, "timeout", timeout)
     heartbeat_timeout_seconds = _read_duration(name, "heartbeat_timeout", heartbeat_timeout)
     statement_timeout_seconds = _read_sql_timeout(name, "statement_timeout", statement_timeout)
@@ -243,8 +246,8 @@ def job(
             is_atomic=_read_atomic(name, atomic, timeout_seconds),
             chunk=chunk,
             arguments=arguments,
-            breaker=rules,
-            quarantine_after=deaths,
+            breaker=breaker_rules,
+            quarantine_after=max_crashes,
             schedules=schedules,
             concurrency=concurrency,
             rate_limit=rate_limit,
@@ -344,10 +347,10 @@ def _read_sql_timeout(name: str, option: str, value: Duration | None) -> float |
     if seconds is None:
         return None
     is_number = isinstance(seconds, int | float) and not isinstance(seconds, bool)
-    if not is_number or not _MIN_LIMIT_SECONDS <= seconds <= MAX_TIMEOUT_SECONDS:
+    if not is_number or not _MIN_SQL_TIMEOUT_SECONDS <= seconds <= MAX_TIMEOUT_SECONDS:
         raise ConfigurationError(
             f"Job type {name!r}: {option} must be a timedelta or a number of seconds between "
-            f"{_MIN_LIMIT_SECONDS} and {MAX_TIMEOUT_SECONDS:,}, got {value!r}."
+            f"{_MIN_SQL_TIMEOUT_SECONDS} and {MAX_TIMEOUT_SECONDS:,}, got {value!r}."
         )
     return seconds
 

@@ -20,6 +20,7 @@ class _ContextFirst[**P, R](Protocol):
     def __call__(self, ctx: Any, *args: P.args, **kwargs: P.kwargs) -> R: ...
 
 
+# _AfterN matches a handler that takes ``ctx`` after N other parameters.
 class _After0[R](Protocol):
     def __call__(self, *, ctx: Any) -> R: ...
 

@@ -43,7 +43,7 @@ class ReindexInterrupted(Exception):
 
 
 class IndexChange(NamedTuple):
-    """A rebuilt index and its sizes, or a dropped leftover without sizes."""
+    """A rebuilt index with its sizes, or without sizes, a dropped leftover of an interrupted rebuild."""
 
     name: str
     bytes_before: int | None = None
@@ -51,7 +51,10 @@ class IndexChange(NamedTuple):
 
 
 def find_due_indexes(gateway: Gateway, *, scheduled: bool) -> list[IndexChange]:
-    """Return the leftovers to drop, then the bloated indexes. A scheduled run respects the hour and postponements."""
+    """Return the leftover indexes to drop, then the bloated indexes to rebuild.
+
+    A scheduled run only rebuilds during ``REINDEX_HOUR``, and skips postponed indexes.
+    """
     due = [IndexChange(name) for name in store.find_leftover_indexes(gateway)]
     if not scheduled or _read_hour(gateway) == get_settings().reindex_hour:
         bloated = (index for index in read_hot_indexes(gateway) if index.bloat_ratio >= BLOATED_RATIO)
@@ -79,7 +82,7 @@ def reindex(
         if not store.try_session_lock(builder, REINDEX_LOCK):
             raise ReindexBusy("Another process is rebuilding the indexes.")
         store.abort_on_disconnect(builder)
-        with _yielding_to_waiters(builder, should_stop):
+        with _cancelling_if_blocking(builder, should_stop):
             for index in find_due_indexes(builder, scheduled=scheduled):
                 report(_repair(builder, index))
 
@@ -96,7 +99,7 @@ def _repair(builder: Gateway, index: IndexChange) -> IndexChange:
 
 
 @contextmanager
-def _yielding_to_waiters(builder: Gateway, should_stop: Callable[[], bool]) -> Iterator[None]:
+def _cancelling_if_blocking(builder: Gateway, should_stop: Callable[[], bool]) -> Iterator[None]:
     """Keep migrations out during the block, and cancel the builder's statements as soon as a session has to wait.
 
     A second session holds the migration lock. If the builder held it, a migration would wait for the builder while the

@@ -81,7 +81,7 @@ class Signature(Chainable, Generic[Result_co]):  # noqa: UP046
         return await sync_to_async(self.enqueue, thread_sensitive=True)()
 
 
-def refuse_keys(step: object, role: str) -> None:
+def reject_deduplication(step: object, role: str) -> None:
     """Raise ``InvalidOption`` if a part of a workflow could be a duplicate, which would leave a gap in the workflow."""
     if isinstance(step, Signature) and (step.job_type.deduplication or step.options.idempotency_key is not None):
         raise InvalidOption(

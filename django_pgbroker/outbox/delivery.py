@@ -1,4 +1,4 @@
-"""The handler of outbox jobs, and its connection pool."""
+"""Deliver outbox messages: the job handler, and its pool of connections to a destination."""
 
 from collections import deque
 from collections.abc import Sequence
@@ -17,7 +17,7 @@ from django_pgbroker.worker.handlers.chunk import ChunkJob
 _MAX_IDLE_SECONDS = 50
 
 
-#: These concern one message, and the connection is fine.
+#: These errors concern one message, so the connection can be reused.
 _REJECTIONS = (Discard, MessageRejected, InvalidPayload)
 
 
@@ -54,7 +54,7 @@ class Relay:
             _close(self._idle.pop()[0])
 
     def _send(self, pending: dict[Message, ChunkJob]) -> None:
-        """Remove each message from ``pending`` when it has an outcome."""
+        """Send the messages, and remove each from ``pending`` when it has an outcome."""
         sender, has_failed = self._take_idle() or self._connect(), False
         try:
             for message, error in sender.send(list(pending)):

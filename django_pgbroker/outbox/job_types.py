@@ -1,4 +1,4 @@
-"""Declare a chunked job type for each destination."""
+"""Register a job type for each outbox destination. Its handler receives the messages in batches."""
 
 from collections.abc import Mapping
 from contextlib import ExitStack, suppress

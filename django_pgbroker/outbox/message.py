@@ -23,7 +23,7 @@ _UUID = re.compile("[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
 
 @dataclass(eq=False)
 class Message:
-    """Compared by identity, because a cloned job has the same ID as its original."""
+    """An outbox message. It is compared by identity, because a cloned job has the same message ID as its original."""
 
     message_id: str
     payload: Any
@@ -41,13 +41,13 @@ def encode_body(value: object) -> bytes:
 
 
 def has_valid_headers(message: Message) -> bool:
-    """A job that didn't come from ``publish()`` can have any ID and key."""
+    """Return whether the ID and key can be sent. A job that didn't come from ``publish()`` can have any values."""
     has_id = isinstance(message.message_id, str) and TOKEN.fullmatch(message.message_id)
     return bool(has_id) and isinstance(message.key, str | None)
 
 
 def check_payload(destination: Destination, payload: object) -> None:
-    """Job arguments allow more types than JSON, but a consumer couldn't restore them."""
+    """Require plain JSON within the size limit. A consumer couldn't restore the other types that jobs allow."""
     settings = get_settings()
     try:
         encode_saved_value(payload, "payload", find_size_limit(settings))

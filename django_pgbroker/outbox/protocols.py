@@ -12,6 +12,8 @@ from django_pgbroker.outbox.senders.base import Sender
 
 
 class Protocol(NamedTuple):
+    """A sender's path under ``senders``, its batch size, and its libraries with the pip extra that installs them."""
+
     sender: str
     batch_size: int
     libraries: tuple[str, ...] = ()

@@ -193,7 +193,7 @@ def _steps(detail: JobDetail) -> list[Section]:
         return None if step.result is None else Styled("json", json.dumps(step.result, ensure_ascii=False))
 
     rows = [(step.name, step.finished_at, result(step)) for step in reversed(detail.steps) if step.name]
-    table = Table((_("Step"), _("Finished"), _("Result")), rows, "step,finished,result", is_whole=True)
+    table = Table((_("Step"), _("Finished"), _("Result")), rows, "step,finished,result", full_width=True)
     remark = _("Showing the latest %(count)s.") % {"count": SHOWN_ROWS} if len(rows) == SHOWN_ROWS else ""
     cursors = [[(_("Value"), result(step)), (_("Saved"), step.finished_at)] for step in detail.steps if not step.name]
     return [

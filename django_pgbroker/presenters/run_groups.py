@@ -65,7 +65,7 @@ def group_bar(overview: GroupOverview) -> Bar | None:
 
 
 def _flags(overview: GroupOverview) -> list[Badge]:
-    return [Badge(mark, "failed" if mark == "overdue" else "parked") for mark in overview.flags]
+    return [Badge(flag, "failed" if flag == "overdue" else "parked") for flag in overview.flags]
 
 
 def _fields(detail: GroupDetail) -> list[Field]:

@@ -58,14 +58,14 @@ def schedule_sections(detail: ScheduleDetail) -> list[Section]:
         _history(detail, zone),
         upcoming,
         *_calendar(detail, zone),
-        Section(_("Timing"), [(_("Description"), preview.words), *timing, *policy_fields(preview)]),
+        Section(_("Timing"), [(_("Description"), preview.description), *timing, *policy_fields(preview)]),
         _target(overview.spec),
         replace(past, permission="view_schedulerun"),
     ]
 
 
 def preview_sections(spec: ScheduleSpec, preview: SchedulePreview) -> list[Section]:
-    summary = [(_("Description"), preview.words), (_("Target"), describe_target(spec)), *policy_fields(preview)]
+    summary = [(_("Description"), preview.description), (_("Target"), describe_target(spec)), *policy_fields(preview)]
     return [Section(_("Summary"), summary), *run_time_sections(replace(preview, past=[]))]
 
 
@@ -78,10 +78,10 @@ def run_time_sections(
 ) -> list[Section]:
     """Return the upcoming and past run times, the latter with the outcomes of ``runs``."""
     remark = _("This schedule is inactive. These are the times at which it would run.") if is_inactive else ""
-    if not preview.to_come:
+    if not preview.upcoming:
         remark = _("This schedule has no future occurrences.")
     return [
-        Section(_("Upcoming runs"), table=_run_times(preview.to_come, None), remark=remark),
+        Section(_("Upcoming runs"), table=_run_times(preview.upcoming, None), remark=remark),
         Section(_("Past run times"), table=_run_times(preview.past[::-1], runs)),
     ]
 
@@ -181,12 +181,12 @@ def _run_times(times: Sequence[Occurrence], runs: Mapping[datetime, RunOverview]
     ]
     headings = (_("Local time"), _("Relative time") if is_utc else "UTC", _("Clock change"))
     if runs is None:
-        return Table(headings, rows, "local,UTC,note", is_whole=True)
+        return Table(headings, rows, "local,UTC,note", full_width=True)
     for index, each in enumerate(times):
         run = runs.get(each.instant)
         rows[index] += (schedule_badge(run.outcome), created_link(run)) if run else (None, None)
     return Table(
-        (*headings, _("Outcome"), _("Job or run group")), rows, "local,UTC,note,outcome,created", is_whole=True
+        (*headings, _("Outcome"), _("Job or run group")), rows, "local,UTC,note,outcome,created", full_width=True
     )
 
 

@@ -1,4 +1,4 @@
-"""Sections, tables and the typed values in them.
+"""The building blocks of detail pages: sections, tables and the typed values in them.
 
 Besides the classes here, a value can be a string, an integer (a count), a ``datetime``, a ``timedelta`` or ``None``.
 """
@@ -91,13 +91,13 @@ class Table:
 
     Attributes:
         names: The commands' comma-separated column names, with ``_`` for a space. Scripts read them, so only append.
-        is_whole: Whether a terminal shows long cells in full.
+        full_width: Whether a terminal shows long cells in full.
     """
 
     headings: Sequence[str]
     rows: Sequence[Sequence[Any]]
     names: str = ""
-    is_whole: bool = False
+    full_width: bool = False
 
 
 @dataclass(frozen=True)
@@ -136,6 +136,7 @@ def joined(separator: str, parts: Iterable[Any]) -> Joined | None:
 
 
 def name(text: str | None) -> Styled | None:
+    """Style a dotted name, such as that of a job type or an exception class."""
     return Styled("name", text) if text else None
 
 
@@ -160,4 +161,5 @@ def operator_decision(
 
 
 def first_rows(rows: Sequence[Any], limit: int) -> str:
+    """Return the remark for a table that has reached its row limit, or an empty string."""
     return _("Showing the first %(count)s.") % {"count": limit} if len(rows) == limit else ""

@@ -126,7 +126,7 @@ def _filter(job_type: JobType, jobs: Sequence[EnqueuedJob], expected: Mapping[st
 
 
 def _in_utc(arguments: Mapping[str, Any]) -> dict[str, Any]:
-    """``==`` doesn't compare two datetimes correctly in the hour that repeats when the clocks go back."""
+    """Convert datetimes to UTC. Otherwise ``==`` is wrong in the hour that repeats when the clocks go back."""
     times = {name: each for name, each in arguments.items() if isinstance(each, datetime) and each.utcoffset()}
     return {**arguments, **{name: each.astimezone(UTC) for name, each in times.items()}}
 
@@ -146,7 +146,7 @@ def _load_jobs(job_type: JobType | None) -> list[EnqueuedJob]:
 
 
 def _describe(job: Any, names: Sequence[str] | None) -> EnqueuedJob | None:
-    """A forwarding job is described as the job that it will create."""
+    """Describe a job, unless its type is not in ``names``. For a forwarding job, describe the job it will create."""
     name, queue, version, run_at = job.job_type.name, job.queue.name, job.payload.version, job.available_at
     state, tenant = JobState(job.state), job.tenant.name
     if target := forwarding_target(name):

@@ -1,4 +1,4 @@
-"""Empty the broker's tables between transactional tests. Django's ``flush`` skips tables outside the search path."""
+"""Empty the job tables between transactional tests. Django's ``flush`` skips tables outside the search path."""
 
 from django.db import connections
 from psycopg import sql
@@ -40,7 +40,7 @@ def reset_broker() -> None:
 
 
 def _reset(alias: str) -> None:
-    # In a test's transaction, names stay. The connection that registers one again would wait for the deleted row.
+    # Keep queues, job types and tenants in a test's transaction. A connection that creates one again would wait for it.
     keeps_names = connections[alias].in_atomic_block
     kept = {"installation", "tenant", *(("queue", "job_type") if keeps_names else ())}
     gateway = SharedGateway(alias)
@@ -59,7 +59,7 @@ def _reset(alias: str) -> None:
 
 
 def reset_if_installed() -> None:
-    """Reset the broker if this test run has a database for it. Never connects to any other database."""
+    """Call ``reset_broker()`` on the databases that this test run has set up, without connecting to any others."""
     for alias in get_settings().databases:
         if alias not in connections or connections[alias].vendor != "postgresql":
             continue

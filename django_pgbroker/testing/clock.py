@@ -1,4 +1,4 @@
-"""Freeze and move the broker's clock by replacing the SQL function ``pgbroker.clock()``."""
+"""Freeze and move the job queue's clock in tests, by replacing the SQL function ``pgbroker.clock()``."""
 
 from contextlib import suppress
 from datetime import datetime, timedelta
@@ -125,7 +125,7 @@ def set_clock(alias: str, at: datetime | None) -> None:
 
 
 def _restart_schedules(alias: str) -> None:
-    """Forget the runs that were missed since the test database was migrated."""
+    """Restart the schedules from now, dropping the runs that were missed since the test database was migrated."""
     now = read_clock(alias)
     schedules = Schedule.objects.using(alias).filter(is_enabled=True, removed_at=None)
     for schedule_id, definition in schedules.values_list("id", Cast("definition", TextField())):

@@ -24,12 +24,12 @@ def is_test_database(alias: str, name: str) -> bool:
     """Return whether tests are running, and ``name`` is that of a test database or of its clone for ``--parallel``."""
     custom = connections[alias].settings_dict["TEST"].get("NAME")
     is_custom = bool(custom and re.fullmatch(rf"{re.escape(custom)}(_\d+)?", name))
-    # setup_test_environment() creates the outbox.
+    # setup_test_environment() creates mail.outbox.
     return hasattr(mail, "outbox") and (is_custom or name.startswith(TEST_DATABASE_PREFIX))
 
 
 def require_test_databases(helper: str, *only: str) -> tuple[str, ...]:
-    """Return the aliases of the broker's databases. Raises ``ConfigurationError`` if one is not a test database."""
+    """Return the aliases that store jobs, or raise ``ConfigurationError`` if one is not a test database."""
     aliases = only or get_settings().databases
     for alias in aliases:
         require_installed(alias)
@@ -50,7 +50,7 @@ class SharedGateway(Gateway):
 
     @property
     def connection(self) -> Any:  # type: ignore[override]
-        """Looked up on every use, because a handler can close the connection of a transactional test."""
+        """Django's current connection. It isn't cached, because a handler can close it in a transactional test."""
         wrapper = connections[self.alias]
         wrapper.ensure_connection()
         return wrapper.connection

@@ -1,4 +1,4 @@
-"""Lend the test's thread and connections to a job, and restore them afterwards."""
+"""Run a job on the test's thread and connections as if on a worker, and restore their state afterwards."""
 
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -57,7 +57,10 @@ def _preserve_settings(wrapper: BaseDatabaseWrapper) -> Iterator[None]:
 
 @contextmanager
 def _share_with_asyncio(wrappers: Sequence[BaseDatabaseWrapper]) -> Iterator[None]:
-    """Queries under ``asyncio.run()`` run in another thread, whose own connection would wait for the test's locks."""
+    """Share the connections with the thread that runs queries under ``asyncio.run()``.
+
+    A connection of its own would wait for the test's locks.
+    """
     is_started = False
 
     def start() -> None:

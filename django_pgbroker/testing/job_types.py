@@ -1,4 +1,4 @@
-"""Look up the job type that a test names."""
+"""Look up the job type for a job, task or name that is passed to a test helper."""
 
 from typing import Any, Protocol
 
@@ -15,7 +15,7 @@ type JobReference = JobType | _Task | str
 
 
 def find_job_type(job: JobReference) -> JobType:
-    """Raises ``UnknownJobType`` for a misspelled name, which would otherwise let a test pass by matching nothing."""
+    """Return the job type. A misspelled name raises ``UnknownJobType``, so a test can't pass by matching nothing."""
     if isinstance(job, JobType):
         return job
     if isinstance(job, str):

@@ -1,4 +1,4 @@
-"""The ``JobLink`` of handlers that run in a test."""
+"""A stand-in for ``JobLink``, through which a handler reports progress to its worker and receives stop requests."""
 
 from collections.abc import Callable
 from datetime import datetime
@@ -11,7 +11,7 @@ from django_pgbroker.worker.handlers.progress import ProgressBuffer
 
 
 class RecordingLink:
-    """Record what a handler reports. ``now`` returns the broker's time in epoch seconds."""
+    """Records a handler's reports in a test. ``now`` returns the database's time in epoch seconds."""
 
     def __init__(self, now: Callable[[], float | None]) -> None:
         self._now = now
@@ -26,7 +26,7 @@ class RecordingLink:
         return find_deadline(claim, elapsed_seconds, self._now())
 
     def beat(self, lease_token: int) -> None:
-        """Leases don't expire in a test."""
+        """Do nothing, because leases don't expire in a test."""
 
     def report_progress(self, job_id: int, lease_token: int, progress: Progress) -> None:
         self.reports.append(progress)

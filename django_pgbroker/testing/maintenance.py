@@ -1,4 +1,4 @@
-"""Run the maintenance tasks that move jobs forward, until they have nothing left to do."""
+"""Run the maintenance tasks that move jobs forward in a test, until they have nothing left to do."""
 
 from django_pgbroker.domain.text import make_printable
 from django_pgbroker.maintenance.error_groups import ErrorAggregator
@@ -44,7 +44,7 @@ def run_maintenance(gateway: Gateway) -> None:
 
 
 def promote_due_jobs(gateway: Gateway) -> None:
-    """Promote without the retry budget of ``Promoter``, which postpones retries by a random delay."""
+    """Make due jobs pending, without the retry budget of ``Promoter``, which postpones retries by a random delay."""
     with gateway.transaction():
         for queue in find_due_queues(gateway):
             while promote_jobs(gateway, queue.id, _BATCH).moved == _BATCH:

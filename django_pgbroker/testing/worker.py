@@ -180,7 +180,7 @@ class InlineWorker:
     def acknowledge(self, claims: Sequence[ClaimedJob], results: Sequence[AttemptResult]) -> list[JobRun]:
         """Record the outcomes, update their run groups and dependents, and deliver their signals and hooks."""
         by_id = {result.job_id: result for result in results}
-        ended = [(by_id[claim.id], claim) for claim in claims]
+        finished = [(by_id[claim.id], claim) for claim in claims]
         report = run_cycle_safely(
             self._session,
             [each for each in results if not each.is_recorded],
@@ -190,9 +190,9 @@ class InlineWorker:
             freed_keys={key for claim in claims for key in claim.key_ids or ()},
         )
         groups = RunGroupUpdater()
-        groups.note(ended, report.untold)
+        groups.note(finished, report.untold)
         groups.update(self._session.gateway, is_idle=True)
-        self._send_signals(ended, report.acknowledged.stale)
+        self._send_signals(finished, report.acknowledged.stale)
         return [
             JobRun(
                 claim.id,
@@ -201,14 +201,14 @@ class InlineWorker:
                 result.next_state,
                 self._executor.errors.get(claim.lease_token),
             )
-            for result, claim in ended
+            for result, claim in finished
         ]
 
-    def _send_signals(self, ended: Sequence[tuple[AttemptResult, ClaimedJob]], stale: frozenset[int]) -> None:
+    def _send_signals(self, finished: Sequence[tuple[AttemptResult, ClaimedJob]], stale: frozenset[int]) -> None:
         deliveries: list[SignalCall | HookCall] = []
         token = captured.set(deliveries)
         try:
-            send_outcome_signals(ended, self._directory, refused=stale, stops=StopRequests())
+            send_outcome_signals(finished, self._directory, refused=stale, stops=StopRequests())
         finally:
             captured.reset(token)
         for delivery in deliveries:

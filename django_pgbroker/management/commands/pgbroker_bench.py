@@ -27,10 +27,8 @@ from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.management.base import PrintableCommand
+from django_pgbroker.management.errors import INTERRUPTED
 from django_pgbroker.operations.schedules.tick_transaction import MAX_PLAIN_OCCURRENCES
-
-#: The shell's status for Ctrl-C.
-_INTERRUPTED = 130
 
 _DAY_SECONDS = 86_400
 
@@ -253,7 +251,7 @@ class Command(PrintableCommand):
             raise CommandError(f"Cannot use the database: {error}".strip()) from error
         except KeyboardInterrupt:
             write_progress("Interrupted. The temporary database was dropped.")
-            sys.exit(_INTERRUPTED)
+            sys.exit(INTERRUPTED)
         if options["json"]:
             self.stdout.write(json.dumps({"measurement": what, **asdict(report)}))
             return

@@ -70,7 +70,7 @@ manage.py pgbroker_breakers close resource:stripe
         if options.json:
             write_json(self.stdout, _as_json(breaker) | {"history": [asdict(change) for change in history]})
             return
-        write_rows(self.stdout, ("field", "value"), _fields(breaker), is_whole=True)
+        write_rows(self.stdout, ("field", "value"), _fields(breaker), full_width=True)
         self.stdout.write("")
         rows = [
             (format_time(each.occurred_at), each.from_state, each.to_state, each.actor or "", each.reason or "")

@@ -79,7 +79,7 @@ class Command(DatabaseCommand):
             sys.exit(status)
 
     def finish_json(self, merged: dict[str, Any], status: int) -> dict[str, Any]:
-        """A database that could not be checked counts as an alarm."""
+        """Set the overall level. A database that could not be checked counts as an alarm."""
         return merged | {"level": next((level for level, each in _EXIT_STATUS.items() if each == status), Level.ALARM)}
 
 

@@ -126,18 +126,18 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
         """Draw the dependency graph of a run group or a job."""
         if (options.group is None) == (options.job is None):
             raise CommandError("Pass exactly one of GROUP and --job.")
-        home = None
+        group_id = None
         if options.job is not None:
             graph = read_job_graph(options.job, using=options.database)
         else:
             overview = find_group(options.group, tenant=options.tenant, using=options.database).overview
-            home = overview.pk
-            graph = read_group_graph(home, using=options.database)
+            group_id = overview.pk
+            graph = read_group_graph(group_id, using=options.database)
         if options.json:
             write_json(self.stdout, encode_graph(graph))
             return
         paint = self._paint if self.stdout.isatty() else str
-        drawn = draw_graph(graph, is_plain=options.ascii or not can_draw(self.stdout), home=home, paint=paint)
+        drawn = draw_graph(graph, is_plain=options.ascii or not can_draw(self.stdout), group_id=group_id, paint=paint)
         self.stdout.write("\n".join(drawn or ["The run group has no members."]))
 
     def perform(self, options: Namespace, call: Call) -> None:

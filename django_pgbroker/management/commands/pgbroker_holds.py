@@ -42,7 +42,7 @@ class Command(BrokerCommand):
             write_json(self.stdout, {"holds": [{name: getattr(hold, name) for name in _COLUMNS} for hold in holds]})
         else:
             rows = [(hold.tenant, format_time(hold.placed_at), hold.placed_by, hold.reason) for hold in holds]
-            write_rows(self.stdout, _COLUMNS, rows, "No tenant is under a legal hold.", is_whole=True)
+            write_rows(self.stdout, _COLUMNS, rows, "No tenant is under a legal hold.", full_width=True)
 
     def _change(self, options: Namespace) -> None:
         tenant, is_held = options.tenant, options.is_held

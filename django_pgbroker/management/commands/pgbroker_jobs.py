@@ -7,7 +7,7 @@ from django.core.management.base import CommandError, CommandParser
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.action_report import VerbReport
+from django_pgbroker.domain.action_report import ActionReport
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.options import JobOptions
 from django_pgbroker.domain.states import FINISHED_STATES
@@ -31,6 +31,8 @@ from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
 from django_pgbroker.operations.queries.job_detail import SHOWN_ROWS, read_job
 from django_pgbroker.operations.queries.job_list import list_jobs
 from django_pgbroker.registry import registry
+
+_FINISHED = {state.label for state in FINISHED_STATES}
 
 
 class Command(ActionCommand):
@@ -126,8 +128,8 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
             self.run_action(options, partial(call, options.id), ResultText(options.action))
 
     def perform_clone(self, options: Namespace, call: Call) -> None:
-        def clone() -> VerbReport:
-            return VerbReport(options.action.name, changed=1, ids=(options.id,), created=(call(options.id).id,))
+        def clone() -> ActionReport:
+            return ActionReport(options.action.name, changed=1, ids=(options.id,), created=(call(options.id).id,))
 
         self.run_action(options, clone, ResultText(options.action))
 
@@ -139,6 +141,3 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
 
     def perform_enqueue(self, options: Namespace, call: Call) -> None:
         self.run_action(options, partial(call, options.target), ResultText(options.action, f"job {options.target!r}"))
-
-
-_FINISHED = {state.label for state in FINISHED_STATES}

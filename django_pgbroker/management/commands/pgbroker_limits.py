@@ -58,7 +58,7 @@ manage.py pgbroker_limits reset stripe
             return
         with translation.override("en"):
             rows = [_row(each) for each in overviews]
-        write_rows(self.stdout, _COLUMNS, rows, empty="No limits are declared or set.", is_whole=True)
+        write_rows(self.stdout, _COLUMNS, rows, empty="No limits are declared or set.", full_width=True)
 
     def show(self, options: Namespace) -> None:
         overviews = find_limit(options.target, options.database)

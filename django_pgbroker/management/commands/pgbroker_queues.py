@@ -80,7 +80,7 @@ manage.py pgbroker_queues purge mail --dry-run
         self.change_many(options, partial(call, options.target), pending)
 
     def perform_set(self, options: Namespace, call: Call) -> None:
-        """A dry run only compares the setting, because reordering in a transaction would block the jobs."""
+        """Change the ageing. A dry run only compares it, because reordering in a transaction would block the jobs."""
         if options.dry_run:
             require(read_actor(options.actor, "command", options.reason), options.action, queue=options.target)
             read_ageing(options.ageing)

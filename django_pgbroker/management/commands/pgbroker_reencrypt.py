@@ -32,7 +32,7 @@ manage.py pgbroker_reencrypt --after 4711
 
     def run(self, options: Namespace) -> None:
         settings = get_settings()
-        # An ID says nothing about the progress in other databases.
+        # --after only applies to the database that issued the ID.
         is_other = options.database in set(settings.databases) - {settings.database_of_id(options.after)}
         after = 0 if is_other else options.after
         work = Reencryption(read_actor(system_actor_name(), "command", None), options.database, after)

@@ -39,38 +39,38 @@ class Command(DatabaseCommand):
         options = WorkerOptions((QueueShare("default"),), concurrency=1, database=database)
         try:
             check_database(database)
-            ended = SingleRun(job_id, options, ignores_due_time=now, write=self._write_status).run()
+            run = SingleRun(job_id, options, ignores_due_time=now, write=self._write_status).run()
         except CannotClaim as error:
             raise CommandError(str(error), returncode=NOT_CLAIMED) from error
         except PgbrokerError as error:
             raise CommandError(str(error)) from error
         except (psycopg.Error, Error) as error:
             raise CommandError(f"Cannot use the database: {describe_error(error)}") from error
-        self._show(job_id, ended)
-        if not (ended.is_recorded and ended.result.outcome is Outcome.COMPLETED):
+        self._show(job_id, run)
+        if not (run.is_recorded and run.result.outcome is Outcome.COMPLETED):
             sys.exit(1)
 
     def _write_status(self, line: str) -> None:
         self.stderr.write(make_printable(line))
 
-    def _show(self, job_id: int, ended: Ended) -> None:
-        result = ended.result
-        seconds = result.run_microseconds / 1_000_000
-        if result.error and result.error.traceback:
+    def _show(self, job_id: int, run: Ended) -> None:
+        attempt = run.result
+        seconds = attempt.run_microseconds / 1_000_000
+        if attempt.error and attempt.error.traceback:
             # Indented, so that a line of the exception's message cannot pass for a line of this command.
-            self.stdout.write(indent(make_lines_printable(result.error.traceback.rstrip()), "    "))
-        self.stdout.write(f"Job {job_id}: {result.outcome.label} after {seconds:.3f} s.")
-        if result.reason:
-            self.stdout.write(f"Reason: {make_printable(result.reason)}")
-        if result.result is not None:
-            self.stdout.write(f"Result: {make_printable(result.result)}")
-        if not ended.is_recorded:
+            self.stdout.write(indent(make_lines_printable(attempt.error.traceback.rstrip()), "    "))
+        self.stdout.write(f"Job {job_id}: {attempt.outcome.label} after {seconds:.3f} s.")
+        if attempt.reason:
+            self.stdout.write(f"Reason: {make_printable(attempt.reason)}")
+        if attempt.result is not None:
+            self.stdout.write(f"Result: {make_printable(attempt.result)}")
+        if not run.is_recorded:
             self.stdout.write(
                 "The outcome was not recorded because the claim was lost or the database was unreachable."
             )
-        if ended.state is not None:
-            waits = ended.state is JobState.SCHEDULED and result.delay_seconds
+        if run.state is not None:
+            waits = run.state is JobState.SCHEDULED and attempt.delay_seconds
             self.stdout.write(
-                f"The job is now {ended.state.label}"
-                + (f" and will run again in {result.delay_seconds:.1f} s." if waits else ".")
+                f"The job is now {run.state.label}"
+                + (f" and will run again in {attempt.delay_seconds:.1f} s." if waits else ".")
             )

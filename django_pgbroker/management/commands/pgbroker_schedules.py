@@ -10,9 +10,9 @@ from django.db import Error
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.action_report import VerbReport
+from django_pgbroker.domain.action_report import ActionReport
 from django_pgbroker.domain.action_types import Action
-from django_pgbroker.domain.errors import VerbRefused
+from django_pgbroker.domain.errors import ActionRefused
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.schedules.spec import read_schedule
@@ -78,7 +78,7 @@ manage.py pgbroker_schedules sync
 """
 
     def add_arguments(self, parser: CommandParser) -> None:
-        self._add_reading(parser)
+        self._add_read_subcommands(parser)
         self._add_check(parser)
         self.add_actions(parser)
         sync = self.add_subcommand(
@@ -102,7 +102,7 @@ manage.py pgbroker_schedules sync
         except Error as error:
             raise CommandError(f"Could not search all databases. Pass --database. {describe_error(error)}") from error
 
-    def _add_reading(self, parser: CommandParser) -> None:
+    def _add_read_subcommands(self, parser: CommandParser) -> None:
         listing = self.add_subcommand(
             parser,
             "list",
@@ -240,18 +240,18 @@ manage.py pgbroker_schedules sync
         self.change_one(options, partial(call, f"#{found.pk}", definition, tenant=options.tenant))
 
     def perform_backfill(self, options: Namespace, call: Call) -> None:
-        """A dry run lists the occurrences instead of counting them."""
+        """Backfill the occurrences. A dry run lists them instead of counting them."""
         first, last = (resolve_past_time(getattr(options, name), options.database) for name in ("from", "to"))
         backfill = partial(call, options.target, first, last, limit=options.most, tenant=options.tenant)
         if options.dry_run:
             self._print_backfill(backfill(dry_run=True), as_json=options.json)
             return
 
-        def create() -> VerbReport:
-            done: Backfill = backfill()
-            if not done.made:
-                raise VerbRefused(f"Nothing to backfill. {_count(done)}")
-            return VerbReport(actions.BACKFILL_SCHEDULE.name, changed=len(done.made))
+        def create() -> ActionReport:
+            result: Backfill = backfill()
+            if not result.created:
+                raise ActionRefused(f"Nothing to backfill. {_describe_range(result)}")
+            return ActionReport(actions.BACKFILL_SCHEDULE.name, changed=len(result.created))
 
         self.run_action(
             options, create, ResultText(options.action, self.describe_target(options), "occurrence"), is_many=True
@@ -265,10 +265,10 @@ manage.py pgbroker_schedules sync
 
     def _print_backfill(self, found: Backfill, *, as_json: bool) -> None:
         if as_json:
-            write_json(self.stdout, {"instants": found.made, "there_already": found.there_already})
+            write_json(self.stdout, {"instants": found.created, "there_already": found.existing})
             return
-        write_rows(self.stdout, ("would be created",), [(format_time(each),) for each in found.made])
-        self.stderr.write(_count(found), lambda text: text)
+        write_rows(self.stdout, ("would be created",), [(format_time(each),) for each in found.created])
+        self.stderr.write(_describe_range(found), lambda text: text)
 
     def sync(self, options: Namespace) -> None:
         """Sync the declared schedules. Raise ``CommandError`` if any are refused or locked."""
@@ -295,10 +295,10 @@ manage.py pgbroker_schedules sync
             )
 
 
-def _count(found: Backfill) -> str:
+def _describe_range(found: Backfill) -> str:
     return (
-        f"The range has {counted(len(found.instants), 'occurrence')}; "
-        f"{counted(found.there_already, 'already exists', 'already exist')}."
+        f"The range has {counted(len(found.times), 'occurrence')}; "
+        f"{counted(found.existing, 'already exists', 'already exist')}."
     )
 
 

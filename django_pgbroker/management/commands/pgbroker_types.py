@@ -52,7 +52,7 @@ manage.py pgbroker_types release shop.charge
         if options.json:
             write_json(self.stdout, _as_json(found))
         else:
-            write_rows(self.stdout, ("field", "value"), list(zip(_COLUMNS, _row(found), strict=True)), is_whole=True)
+            write_rows(self.stdout, ("field", "value"), list(zip(_COLUMNS, _row(found), strict=True)), full_width=True)
 
 
 def _as_json(job_type: TypeOverview) -> dict[str, object]:

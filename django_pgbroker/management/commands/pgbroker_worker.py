@@ -264,15 +264,19 @@ class Command(PrintableCommand):
         queues = ",".join(share.name for share in options.queues)
 
         def update_title(running: int, is_draining: bool) -> None:
-            done = "draining, " if is_draining else ""
-            set_title(f"{label}: {queues}: {done}{running} of {capacity} running")
+            draining = "draining, " if is_draining else ""
+            set_title(f"{label}: {queues}: {draining}{running} of {capacity} running")
 
         load_lazy_modules()
         worker = Worker(options, on_heartbeat=update_title, on_expiry=lambda: os._exit(LEASES_NOT_KEPT))
         if position:
             follow_control_pipe(position.control_pipe, worker.stopping)
-        ended = threading.Event()
-        runner = MaintenanceRunner(options.database, ALL_TASKS, ended, label=options.name) if with_maintenance else None
+        worker_exited = threading.Event()
+        runner = (
+            MaintenanceRunner(options.database, ALL_TASKS, worker_exited, label=options.name)
+            if with_maintenance
+            else None
+        )
         if runner:
             worker.health.maintenance_failure = runner.describe_failure
         exporter = Exporter(options.database, elects=True, claims=worker.claim_stats, runner=runner)
@@ -288,7 +292,7 @@ class Command(PrintableCommand):
             try:
                 status = worker.run()
             finally:
-                ended.set()
+                worker_exited.set()
                 if runner:
                     runner.join(1.0 if worker.left_running else 10.0)
             if runner and not status:

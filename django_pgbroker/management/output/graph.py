@@ -15,7 +15,7 @@ _PLAIN_GLYPHS = ("|- ", "`- ", "|  ", "v ", "^ above")
 type Paint = Callable[[str], str]
 
 
-def draw_graph(graph: Graph, *, is_plain: bool, home: int | None = None, paint: Paint = str) -> list[str]:
+def draw_graph(graph: Graph, *, is_plain: bool, group_id: int | None = None, paint: Paint = str) -> list[str]:
     """Return the lines of the tree.
 
     Args:
@@ -23,7 +23,7 @@ def draw_graph(graph: Graph, *, is_plain: bool, home: int | None = None, paint: 
         home: The ID of the run group being drawn. Jobs in other groups are shown with their group.
         paint: Colours the name of a state.
     """
-    lines = [_write_line(line, _PLAIN_GLYPHS if is_plain else _GLYPHS, home, paint) for line in lay_out(graph)]
+    lines = [_write_line(line, _PLAIN_GLYPHS if is_plain else _GLYPHS, group_id, paint) for line in lay_out(graph)]
     if graph.left_out:
         lines.append(f"… and at least {graph.left_out:,} more".replace("…", "..." if is_plain else "…"))
     return lines
@@ -47,7 +47,7 @@ def encode_graph(graph: Graph) -> dict[str, Any]:
     }
 
 
-def _write_line(line: Line, glyphs: tuple[str, ...], home: int | None, paint: Paint) -> str:
+def _write_line(line: Line, glyphs: tuple[str, ...], group_id: int | None, paint: Paint) -> str:
     branch, last, trunk, chain, above = glyphs
     columns = line.trunk if line.is_chained else line.trunk[:-1]
     prefix = "".join(trunk if continues else " " * len(trunk) for continues in columns)
@@ -58,7 +58,7 @@ def _write_line(line: Line, glyphs: tuple[str, ...], home: int | None, paint: Pa
     remark = f" [{make_printable(line.link.remark)}]" if line.link is not None and line.link.remark else ""
     if line.is_reference:
         return f"{prefix}{_node_name(line.node)} {above}{remark}"
-    return f"{prefix}{_node_name(line.node)}{_describe(line.node, home)} {paint(line.node.state)}{remark}"
+    return f"{prefix}{_node_name(line.node)}{_describe(line.node, group_id)} {paint(line.node.state)}{remark}"
 
 
 def _node_name(node: Node) -> str:
@@ -73,13 +73,13 @@ def _node_name(node: Node) -> str:
     return name
 
 
-def _describe(node: Node, home: int | None) -> str:
+def _describe(node: Node, group_id: int | None) -> str:
     parts = [f"job {node.id}" if node.kind is NodeKind.JOB and node.name else "", make_printable(node.detail)]
     if node.kind is NodeKind.GROUP:
         parts = [f"#{node.id}" if node.name else "", make_printable(node.detail)]
     elif node.kind is NodeKind.SIGNAL:
         parts = []
-    if node.run_group_id is not None and node.run_group_id != home:
+    if node.run_group_id is not None and node.run_group_id != group_id:
         parts.append(f"group #{node.run_group_id}")
     details = ", ".join(filter(None, parts))
     return f" ({details})" if details else ""

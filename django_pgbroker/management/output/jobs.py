@@ -22,6 +22,7 @@ from django_pgbroker.presenters.jobs import job_sections
 
 LIVE_COLUMNS = ("id", "state", "type", "queue", "tenant", "priority", "attempt", "created", "due", "worker")
 FINISHED_COLUMNS = ("id", "state", "type", "queue", "tenant", "attempt", "created", "finished", "error", "reason")
+_FAILED = frozenset({JobState.DEAD, JobState.CANCELLED, JobState.EXPIRED})
 
 
 def live_row(job: Job) -> tuple[str, ...]:
@@ -109,9 +110,6 @@ def _read_error(job: ArchivedJob) -> str | None:
     """Return the error message, or only its start if the job was read for a list."""
     start: str | None = getattr(job, "error_start", job.error_message)
     return start
-
-
-_FAILED = frozenset({JobState.DEAD, JobState.CANCELLED, JobState.EXPIRED})
 
 
 def encode_dependencies(found: JobDependencies) -> dict[str, Any]:
@@ -281,12 +279,12 @@ def _encode_wait(wait: LimitWait) -> dict[str, Any]:
 
 
 def _encode_retry(detail: JobDetail) -> dict[str, Any] | None:
-    if (outlook := detail.retries) is None:
+    if (preview := detail.retries) is None:
         return None
     return {
-        "policy": outlook.policy,
-        "waits": [bounds._asdict() for bounds in outlook.waits],
-        "waits_by_error": {name: [each._asdict() for each in waits] for name, waits in outlook.waits_by_error.items()},
+        "policy": preview.policy,
+        "waits": [bounds._asdict() for bounds in preview.waits],
+        "waits_by_error": {name: [each._asdict() for each in waits] for name, waits in preview.waits_by_error.items()},
     }
 
 

@@ -27,15 +27,14 @@ from django_pgbroker.presenters.values import (
     Styled,
 )
 
+_GLYPHS = {"none": "·", "made": "▪", "skipped": "s", "missed": "m", "failed": "X"}
+_PLAIN_GLYPHS = {**_GLYPHS, "none": ".", "made": "o"}
+
 
 def describe_due_time(next_run_at: datetime, now: datetime) -> str:
     """Return a relative due time, such as ``in 4 min`` or ``due 3 s ago``."""
     seconds = (next_run_at - now).total_seconds()
     return describe_wait(seconds) if seconds > 0 else f"due {describe_age(-seconds)}"
-
-
-_GLYPHS = {"none": "·", "made": "▪", "skipped": "s", "missed": "m", "failed": "X"}
-_PLAIN_GLYPHS = {**_GLYPHS, "none": ".", "made": "o"}
 
 
 def draw_heatmap(heatmap: Heatmap, *, is_plain: bool) -> list[str]:
@@ -89,7 +88,7 @@ def _write_section(out: OutputWrapper, section: Section, now: datetime | None) -
         write_fields(out, fields)
     if (table := section.table) and table.rows:
         names = table.names.replace("_", " ").split(",")
-        write_rows(out, names, [[_text(cell) for cell in row] for row in table.rows], is_whole=table.is_whole)
+        write_rows(out, names, [[_text(cell) for cell in row] for row in table.rows], full_width=table.full_width)
     if section.drawing:
         out.write("\n".join(draw_heatmap(section.drawing, is_plain=not can_draw(out))))
     if remark := _text(section.remark):

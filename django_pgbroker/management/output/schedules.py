@@ -109,10 +109,10 @@ def encode_run(overview: RunOverview) -> dict[str, Any]:
 def encode_preview(preview: SchedulePreview) -> dict[str, Any]:
     """Return the documented JSON object for a preview of run times."""
     return {
-        "words": preview.words,
+        "words": preview.description,
         "policies": dict(preview.policies),
         "past": [_encode_run_time(each) for each in preview.past],
-        "to_come": [_encode_run_time(each) for each in preview.to_come],
+        "to_come": [_encode_run_time(each) for each in preview.upcoming],
     }
 
 
@@ -148,7 +148,7 @@ def write_schedule_detail(out: OutputWrapper, detail: ScheduleDetail, history: S
 
 
 def write_preview(out: OutputWrapper, preview: SchedulePreview) -> None:
-    out.write(preview.words)
+    out.write(preview.description)
     for policy, text in preview.policies:
         out.write(f"  {POLICY_LABELS[policy]}: {text}")
     write_page(out, partial(run_time_sections, preview))

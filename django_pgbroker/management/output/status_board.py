@@ -28,6 +28,14 @@ from django_pgbroker.operations.queries.status_board import Board, Rate, read_bo
 _EIGHTHS = " ▏▎▍▌▋▊▉█"
 _LEVELS = "▁▂▃▄▅▆▇█"
 _PLAIN_LEVELS = "_.:-=+*#"
+#: The number of refreshes that are kept for the sparklines.
+_HISTORY_LENGTH = 60
+_BAR_WIDTH = 8
+_SPARKLINE_WIDTH = 10
+#: The lines besides the rows: the title, three headers, two blank lines, two captions and a notice.
+_FRAME_LINES = 9
+#: These colours come from the terminal's palette, so they suit its theme. Each is also accompanied by a word.
+_LIVENESS_STYLES = {WorkerStatus.ALIVE: "green", WorkerStatus.DRAINING: "magenta", WorkerStatus.LOST: "bold red"}
 
 
 def draw_bar(value: float, maximum: float, width: int, *, is_plain: bool) -> str:
@@ -50,18 +58,6 @@ def draw_sparkline(values: Sequence[int | None], width: int, *, is_plain: bool) 
     return "".join(
         " " if value is None else levels[0 if not maximum else -(-value * top // maximum)] for value in shown
     )
-
-
-#: The number of refreshes that are kept for the sparklines.
-_HISTORY_LENGTH = 60
-_BAR_WIDTH = 8
-_SPARKLINE_WIDTH = 10
-
-#: The lines besides the rows: the title, three headers, two blank lines, two captions and a notice.
-_FRAME_LINES = 9
-
-#: These colours come from the terminal's palette, so they suit its theme. Each is also accompanied by a word.
-_LIVENESS_STYLES = {WorkerStatus.ALIVE: "green", WorkerStatus.DRAINING: "magenta", WorkerStatus.LOST: "bold red"}
 
 
 class Outage(NamedTuple):
@@ -196,7 +192,7 @@ class StatusBoard:
         for dead in board.dead_letters[:lines]:
             table.add_row(
                 Text(str(dead.job_id)),
-                Text(describe_age(dead.died_seconds_ago)),
+                Text(describe_age(dead.failed_seconds_ago)),
                 Text(make_printable(dead.job_type)),
                 Text(make_printable(dead.error), "red"),
             )

@@ -16,6 +16,26 @@ from django.core.management.base import OutputWrapper
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.text import make_printable
 
+#: The maximum cell width on a terminal. Piped output, JSON and ``show`` have the full text.
+MAX_CELL_WIDTH = 60
+_MIN_COLUMN_WIDTH = 7
+#: Optional columns are dropped before text is truncated below this width.
+_READABLE_WIDTH = 40
+_GAP = 2
+_TIMESTAMP = re.compile(r"\d{4}-(\d\d-\d\d)T(\d\d:\d\d):\d\dZ")
+#: Fingerprints and shortened times are useless if they are truncated.
+_NEVER_TRUNCATED = re.compile(r"[0-9a-f]{16}|\d\d-\d\d \d\d:\d\dZ|")
+#: Scripts read the header line of piped output, so column names never change. A terminal shows these labels instead.
+_TERMINAL_LABELS = {
+    "culprit": "root cause",
+    "deaths": "crashes",
+    "leaves": "paused",
+    "marks": "flags",
+    "ordered": "resize to",
+    "standing": "status",
+    "up": "uptime",
+}
+
 
 def align_columns(header: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
     """Return the header line and the rows, with control characters escaped and at least two spaces between columns."""
@@ -47,7 +67,7 @@ class DatabaseOutput(OutputWrapper):
         self._target.write(msg, *args, **kwargs)
 
     def write_piped_table(self, header: str, rows: Sequence[str]) -> None:
-        """Scripts get a single table, with the database in the last column."""
+        """Add rows to a single table for all databases, with the database in the last column."""
         if not self._last_alias:
             self._target.write(f"{header}\tdatabase")
         self._last_alias = self.alias
@@ -69,23 +89,6 @@ def _merge(key: str, old: Any, new: Any, alias: str) -> Any:
     if isinstance(new, bool):
         return old and new
     return max(old, new) if isinstance(new, float) or key.endswith("_seconds") else old + new
-
-
-#: The maximum cell width on a terminal. Piped output, JSON and ``show`` have the full text.
-MAX_CELL_WIDTH = 60
-
-#: The minimum column width.
-_MIN_COLUMN_WIDTH = 7
-
-#: Optional columns are dropped before text is truncated below this width.
-_READABLE_WIDTH = 40
-
-_GAP = 2
-
-_TIMESTAMP = re.compile(r"\d{4}-(\d\d-\d\d)T(\d\d:\d\d):\d\dZ")
-
-#: Fingerprints and shortened times are useless if they are truncated.
-_NEVER_TRUNCATED = re.compile(r"[0-9a-f]{16}|\d\d-\d\d \d\d:\d\dZ|")
 
 
 def fit_table(
@@ -154,32 +157,20 @@ def _truncate(text: str, length: int) -> str:
     return f"{text[: length - 1 - tail]}…{text[len(text) - tail :]}"
 
 
-#: Scripts read the header line of piped output, so column names never change. A terminal shows these labels instead.
-_TERMINAL_LABELS = {
-    "culprit": "root cause",
-    "deaths": "crashes",
-    "leaves": "paused",
-    "marks": "flags",
-    "ordered": "resize to",
-    "standing": "status",
-    "up": "uptime",
-}
-
-
 def write_rows(
     out: OutputWrapper,
     header: Sequence[str],
     rows: Sequence[Sequence[str]],
     empty: str = "",
     *,
-    is_whole: bool = False,
+    full_width: bool = False,
     optional_columns: Sequence[str] = (),
 ) -> None:
     """Print a table with a header line. Cells are aligned on a terminal, and otherwise separated by tabs.
 
     Args:
         empty: The text that a terminal shows if there are no rows.
-        is_whole: Whether a terminal shows long cells in full.
+        full_width: Whether a terminal shows long cells in full.
         optional_columns: The columns to drop on a narrow terminal, least important first.
     """
     if not out.isatty():
@@ -190,7 +181,7 @@ def write_rows(
     elif rows:
         header = [_TERMINAL_LABELS.get(name, name) for name in header]
         lines = align_columns(
-            *((header, rows) if is_whole else fit_table(header, rows, get_terminal_size().columns, optional_columns))
+            *((header, rows) if full_width else fit_table(header, rows, get_terminal_size().columns, optional_columns))
         )
     else:
         lines = [empty] if empty else []
@@ -198,11 +189,11 @@ def write_rows(
         out.write("\n".join(lines))
 
 
-def write_fields(out: OutputWrapper, facts: Sequence[tuple[str, str]]) -> None:
+def write_fields(out: OutputWrapper, fields: Sequence[tuple[str, str]]) -> None:
     """Print one name and value per line. A multi-line value is indented below its name."""
-    width = max(len(name) for name, _ in facts)
-    for unsafe, text in facts:
-        name = make_printable(unsafe)
+    width = max(len(name) for name, _ in fields)
+    for raw_name, text in fields:
+        name = make_printable(raw_name)
         lines = [make_printable(line) for line in text.split("\n")]
         if len(lines) == 1:
             out.write(f"{name.ljust(width)}  {lines[0]}" if out.isatty() else f"{name}\t{lines[0]}")

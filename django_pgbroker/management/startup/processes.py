@@ -43,7 +43,10 @@ def own_command_line(argv: Sequence[str] | None) -> list[str]:
 
 
 def divide_queues(queues: str | None, database: str | None) -> dict[str, tuple[QueueShare, ...]]:
-    """Return the queues to serve by alias. Giving both options ignores the map, for draining a queue that has moved."""
+    """Return the queues to serve by database alias.
+
+    Passing both options overrides ``QUEUE_DATABASES``, so that a queue that has moved can be drained.
+    """
     settings = get_settings()
     shares = parse_queues(",".join(default_worker_queues()) if queues is None else queues)
     if database and queues is not None:

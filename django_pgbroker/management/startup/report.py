@@ -56,13 +56,13 @@ def _is_internal(job_type: str) -> bool:
 @contextmanager
 def checking_setup(workers: Sequence[WorkerOptions], disconnect: Callable[[], None]) -> Iterator[None]:
     """Run the setup checks once in a background thread, so that they cannot delay or stop the worker."""
-    ended, options = threading.Event(), workers[0]
+    worker_exited, options = threading.Event(), workers[0]
     served = {each.database: [share.name for share in each.queues] for each in workers}
     # Without a worker in another database, its jobs would not be forwarded to this one.
     databases = options.settings.databases if options.database in options.settings.databases else [options.database]
 
     def run() -> None:
-        if ended.wait(_GRACE_SECONDS) and not options.until_empty:
+        if worker_exited.wait(_GRACE_SECONDS) and not options.until_empty:
             return
         checks: list[Callable[[str], None]] = [partial(_check_queues, served), _check_schedules]
         for database, check in product(databases, checks):
@@ -78,7 +78,7 @@ def checking_setup(workers: Sequence[WorkerOptions], disconnect: Callable[[], No
     try:
         yield
     finally:
-        ended.set()
+        worker_exited.set()
         if options.until_empty:
             thread.join(_EXIT_SECONDS)
 

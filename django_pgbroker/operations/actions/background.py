@@ -6,7 +6,7 @@ from typing import Any
 from django.contrib.auth import get_user_model
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.action_report import VerbReport
+from django_pgbroker.domain.action_report import ActionReport
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.directives import Cancel
 from django_pgbroker.domain.internal_headers import SCOPE_HEADER
@@ -23,7 +23,7 @@ from django_pgbroker.tenancy import active_scope, choose_tenant, tenant
 
 def run_in_background(
     name: str, arguments: Mapping[str, Any], action: Action, actor: Actor, gateway: CallerGateway
-) -> VerbReport:
+) -> ActionReport:
     """Enqueue an internal job ahead of its queue's backlog. The handler also receives the alias as ``using``."""
     job_type, queue = registry.get(name), _choose_queue(gateway, actor)
     options = JobOptions(queue=queue, priority=HIGHEST_PRIORITY, created_by=actor.name)
@@ -35,7 +35,7 @@ def run_in_background(
         job_id = enqueue_jobs([prepare_job(job_type, bound, options, gateway.alias, own_headers=headers)])[0].id
         with gateway.all_or_nothing(read_committed=True):
             move_to_front(gateway, job_id)
-    return VerbReport(action.name, background_job_id=job_id, obstacle=_describe_blocked_reason(gateway, queue))
+    return ActionReport(action.name, background_job_id=job_id, obstacle=_describe_blocked_reason(gateway, queue))
 
 
 def _choose_queue(gateway: CallerGateway, actor: Actor) -> str:

@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from django_pgbroker.domain.action_report import VerbReport
+from django_pgbroker.domain.action_report import ActionReport
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import LIVE_STATES, JobState
 from django_pgbroker.operations.actions.job_batch import BATCH, JobChange
@@ -46,11 +46,11 @@ class BulkChange:
     job_filter: JobFilter
     cutoff: Cutoff
     throttle: Throttle = Throttle()
-    on_step: Callable[[VerbReport], None] = lambda _report: None
+    on_step: Callable[[ActionReport], None] = lambda _report: None
 
-    def run(self, after: int = 0) -> VerbReport:
+    def run(self, after: int = 0) -> ActionReport:
         """Change the jobs with IDs above ``after``. After an error, earlier batches stay committed."""
-        report = VerbReport(self.change.action.name)
+        report = ActionReport(self.change.action.name)
         job_filter, until = self._apply_cutoff()
         while (
             window_end := find_window(

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
 
-from django_pgbroker.domain.action_report import VerbReport
+from django_pgbroker.domain.action_report import ActionReport
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import get_action
 from django_pgbroker.domain.directives import Cancel
@@ -51,7 +51,7 @@ def change_jobs_in_background(
         return request.run(Cutoff(cutoff["job_id"], datetime.fromisoformat(cutoff["at"])))
 
 
-def enqueue_bulk_job(change: JobChange, job_filter: JobFilter, cutoff: Cutoff) -> VerbReport:
+def enqueue_bulk_job(change: JobChange, job_filter: JobFilter, cutoff: Cutoff) -> ActionReport:
     """Enqueue the built-in job that applies a change, in the caller's transaction."""
     actor = change.actor
     arguments = {
@@ -97,7 +97,7 @@ class _BulkJob:
         )
         total = changed + remaining
 
-        def report_progress(report: VerbReport) -> None:
+        def report_progress(report: ActionReport) -> None:
             self._ctx.raise_if_stopped()
             done = changed + report.changed
             self._ctx.progress(done, max(total, done) or None, self._change.action.done)

@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 from django.db import DatabaseError, InterfaceError
 
 from django_pgbroker.conf import current_database, get_settings
-from django_pgbroker.domain.action_report import VerbReport
+from django_pgbroker.domain.action_report import ActionReport
 from django_pgbroker.domain.limits.deduplication import JobKey, make_idempotency_key
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.operations.databases import open_caller_gateway
@@ -21,7 +21,7 @@ from django_pgbroker.tenancy import all_tenants
 _WAIT_SECONDS = 5.0
 _POLL_SECONDS = 0.05
 
-#: The key's ``request`` is a hash of one of these. It says what the key's ``job_id`` refers to.
+#: A submission's status, stored as a hash in the key's ``request``. It determines the meaning of the key's ``job_id``.
 _IN_PROGRESS, _DONE, _JOB, _RUN_GROUP = "in progress", "done", "job", "run group"
 
 
@@ -45,7 +45,7 @@ class Submission:
 
     @contextmanager
     def reserved(self) -> Iterator[None]:
-        """Set the attributes. The form can be submitted again unless the block calls ``record()``."""
+        """Reserve the submission or detect a repeat. The block must call ``record()`` to keep the reservation."""
         deadline = time.monotonic() + _WAIT_SECONDS
         while (holder := self._reserve()) and holder.request == self._key(_IN_PROGRESS).request:
             if time.monotonic() > deadline:
@@ -66,9 +66,9 @@ class Submission:
     def record(self, result: object) -> None:
         """Remember the return value of the action, unless it changed nothing."""
         match result:
-            case False | VerbReport(changed=0, background_job_id=None):
+            case False | ActionReport(changed=0, background_job_id=None):
                 return
-            case JobHandle(id=created_id) | VerbReport(background_job_id=int(created_id)):
+            case JobHandle(id=created_id) | ActionReport(background_job_id=int(created_id)):
                 status = _JOB
             case RunGroupHandle(id=created_id):
                 status = _RUN_GROUP

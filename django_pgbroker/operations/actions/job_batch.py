@@ -10,7 +10,7 @@ from typing import Any
 from django.db import OperationalError
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.action_report import MAX_NAMED, Refusal, RefusalKind, VerbReport
+from django_pgbroker.domain.action_report import MAX_NAMED, ActionReport, Refusal, RefusalKind
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, MOVE_JOB, REDRIVE_JOB, RETRY_JOB, SET_JOB_PRIORITY
 from django_pgbroker.domain.forwarding import forwarding_target
@@ -32,7 +32,7 @@ BATCH = 500
 #: An action fails after waiting this long for a row lock, so that it doesn't stall a web request.
 _LOCK_TIMEOUT_MILLISECONDS = 3_000
 
-#: The attempts for a batch that deadlocks, and the lookups for jobs that keep moving between tables.
+#: How often to try a batch that deadlocks, and to look up jobs that keep moving between the live and archive tables.
 _MAX_ATTEMPTS = 5
 _MAX_LOOKUPS = 20
 
@@ -64,9 +64,9 @@ class JobChange:
     audit_action: Action | None = None
     _permitted: dict[tuple[str, str], bool] = field(default_factory=dict)
 
-    def change_by_id(self, ids: Sequence[int]) -> VerbReport:
+    def change_by_id(self, ids: Sequence[int]) -> ActionReport:
         """Change up to ``BATCH`` jobs. Each is either changed or refused with a reason."""
-        report, remaining = VerbReport(self.action.name), list(ids)
+        report, remaining = ActionReport(self.action.name), list(ids)
         for _ in range(_MAX_LOOKUPS):
             moved: list[int] = []
             report += self.change_locked(partial(self._lock, remaining, moved), partial(_without, remaining, moved))
@@ -76,14 +76,14 @@ class JobChange:
         refusals = tuple(
             Refusal(job_id, RefusalKind.UNCHANGED, "state kept changing, try again") for job_id in remaining
         )
-        return report + VerbReport(self.action.name, refused=len(refusals), refusals=refusals)
+        return report + ActionReport(self.action.name, refused=len(refusals), refusals=refusals)
 
     def change_locked(
         self,
         lock: Callable[[], Sequence[LockedJob]],
         requested_ids: Callable[[], Iterable[int]] = tuple,
         last_id: Callable[[], int] | None = None,
-    ) -> VerbReport:
+    ) -> ActionReport:
         """Change the jobs that ``lock`` locks and returns.
 
         Args:
@@ -94,24 +94,24 @@ class JobChange:
         for attempt in count(1):
             try:
                 with self.gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
-                    eligible, refusals, outcome = self._apply(lock(), requested_ids, last_id)
+                    eligible, refusals, result = self._apply(lock(), requested_ids, last_id)
                 break
             except OperationalError as error:
                 if attempt >= _MAX_ATTEMPTS or not is_transient(error) or self.gateway.is_in_transaction:
                     raise
-        handled = {*outcome.changed, *outcome.requested}
+        handled = {*result.changed, *result.requested}
         refusals += [
-            Refusal(job.id, RefusalKind.UNCHANGED, outcome.reasons.get(job.id, outcome.unchanged))
+            Refusal(job.id, RefusalKind.UNCHANGED, result.reasons.get(job.id, result.unchanged))
             for job in eligible
             if job.id not in handled
         ]
-        self._notify(outcome)
-        return VerbReport(
+        self._notify(result)
+        return ActionReport(
             self.action.name,
-            changed=len(outcome.changed),
-            requested=len(outcome.requested),
-            ids=tuple(outcome.changed),
-            created=tuple(outcome.created),
+            changed=len(result.changed),
+            requested=len(result.requested),
+            ids=tuple(result.changed),
+            created=tuple(result.created),
             refused=len(refusals),
             refusals=tuple(sorted(refusals, key=lambda refusal: refusal.job_id)[:MAX_NAMED]),
         )
@@ -120,17 +120,17 @@ class JobChange:
         self, locked: Sequence[LockedJob], requested_ids: Callable[[], Iterable[int]], last_id: Callable[[], int] | None
     ) -> tuple[list[LockedJob], list[Refusal], BatchResult]:
         eligible, refusals = self._split_eligible(locked, requested_ids())
-        outcome = (
+        result = (
             find_transition(self.action)(self.gateway, eligible, self.options, self.actor)
             if eligible
             else BatchResult([], {})
         )
-        if outcome.changed:
-            changed_ids = set(outcome.changed)
+        if result.changed:
+            changed_ids = set(result.changed)
             reached = {} if last_id is None else {"reached": last_id()}
             for changed in _split_by_tenant([job for job in eligible if job.id in changed_ids]):
-                self._write_audit(changed, outcome, reached)
-        return eligible, refusals, outcome
+                self._write_audit(changed, result, reached)
+        return eligible, refusals, result
 
     @property
     def source_states(self) -> frozenset[JobState]:
@@ -190,7 +190,7 @@ class JobChange:
             self._permitted[key] = is_allowed(self.actor, self.action, queue=queue, tenant=tenant)
         return self._permitted[key]
 
-    def _write_audit(self, changed: Sequence[LockedJob], outcome: BatchResult, reached: Mapping[str, int]) -> None:
+    def _write_audit(self, changed: Sequence[LockedJob], result: BatchResult, reached: Mapping[str, int]) -> None:
         before: dict[str, Any] = {"states": dict(Counter(job.state.label for job in changed))}
         if len(changed) == 1:
             [job] = changed
@@ -201,23 +201,23 @@ class JobChange:
                 "queues": sorted({job.queue for job in changed}),
                 **self.audit_target,
             },
-            before={**before, **(outcome.before or {})},
-            after={**outcome.after, **reached},
+            before={**before, **(result.before or {})},
+            after={**result.after, **reached},
             count=len(changed),
             tenant=changed[0].tenant if len({job.tenant for job in changed}) == 1 else None,
         )
 
-    def _notify(self, outcome: BatchResult) -> None:
+    def _notify(self, result: BatchResult) -> None:
         if not get_settings().listen:
             return
-        for queue in sorted(outcome.woken) if outcome.changed else ():
+        for queue in sorted(result.woken) if result.changed else ():
             notify_on_commit(self.gateway.alias, queue, self.gateway.connection)
-        for job_id in outcome.requested[:_MAX_NOTIFIED]:
+        for job_id in result.requested[:_MAX_NOTIFIED]:
             notify_on_commit(self.gateway.alias, cancel_payload(job_id), self.gateway.connection)
 
 
 def _split_by_tenant(jobs: list[LockedJob]) -> list[list[LockedJob]]:
-    """With ``TENANCY`` on, each tenant gets an audit entry that its staff can read."""
+    """Split by tenant if ``TENANCY`` is on, so that each gets an audit entry that its staff can read."""
     if not get_settings().tenancy:
         return [jobs]
     return [[job for job in jobs if job.tenant == name] for name in dict.fromkeys(job.tenant for job in jobs)]
@@ -230,6 +230,6 @@ def _without(ids: Sequence[int], moved: Sequence[int]) -> list[int]:
 def describe_wrong_state(action: Action, state: JobState) -> str:
     """Return the refusal reason for a job in ``state``, including the states that the action accepts."""
     *others, last = sorted(each.label for each in action.states)
-    possible = f"{', '.join(others)} or {last}" if others else last
+    accepted = f"{', '.join(others)} or {last}" if others else last
     when = "already" if state.is_finished else "currently"
-    return f"{when} {state.label} (this action applies to {possible} jobs)"
+    return f"{when} {state.label} (this action applies to {accepted} jobs)"

@@ -8,7 +8,7 @@ from operator import add
 from typing import Any, NotRequired, Required, TypedDict
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.action_report import VerbReport
+from django_pgbroker.domain.action_report import ActionReport
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import RETRY_JOB
 from django_pgbroker.domain.errors import InvalidOption, UnknownJobType, UnknownQueue
@@ -82,7 +82,7 @@ def change_jobs(
     source: str = "code",
     using: str | None = None,
     in_background: bool | None = None,
-) -> VerbReport:
+) -> ActionReport:
     """Apply an action to jobs. See ``cancel_jobs()`` for the arguments, result and exceptions."""
     if actor is None:
         raise InvalidOption(f"{action.name} requires actor=, either a Django user or a name for the audit log.")
@@ -149,10 +149,8 @@ def read_states(action: Action, job_filter: JobFilter) -> frozenset[JobState]:
         labels = ", ".join(repr(state.label) for state in sorted(states))
         raise InvalidOption(f"An empty filter would match every job. If you intend that, pass states=({labels},).")
     for state in sorted(states - action.filter_states):
-        possible = ", ".join(sorted(each.label for each in action.filter_states))
-        raise InvalidOption(
-            f"{action.name} cannot select {state.label} jobs with a filter. Allowed states: {possible}."
-        )
+        allowed = ", ".join(sorted(each.label for each in action.filter_states))
+        raise InvalidOption(f"{action.name} cannot select {state.label} jobs with a filter. Allowed states: {allowed}.")
     if states & LIVE_STATES and states & FINISHED_STATES:
         raise InvalidOption("A filter cannot mix finished and unfinished states. Use a separate filter for each.")
     if states <= LIVE_STATES and job_filter.is_about_the_end:
@@ -163,7 +161,7 @@ def read_states(action: Action, job_filter: JobFilter) -> frozenset[JobState]:
     return states
 
 
-def _change_matching(change: JobChange, job_filter: JobFilter, in_background: bool | None) -> VerbReport:
+def _change_matching(change: JobChange, job_filter: JobFilter, in_background: bool | None) -> ActionReport:
     change.states = read_states(change.action, job_filter)
     job_filter = _narrow(change.action, job_filter)
     change.audit_target = {"filter": job_filter.as_json()}
@@ -177,7 +175,7 @@ def _change_matching(change: JobChange, job_filter: JobFilter, in_background: bo
 
 
 def _narrow(action: Action, job_filter: JobFilter) -> JobFilter:
-    """Only jobs with at least one attempt can be retried."""
+    """Restrict the filter of a retry to jobs that have had at least one attempt."""
     return replace(job_filter, tried=True) if action is RETRY_JOB else job_filter
 
 

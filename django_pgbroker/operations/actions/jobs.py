@@ -6,7 +6,7 @@ from typing import Any, Unpack
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.action_report import VerbReport
+from django_pgbroker.domain.action_report import ActionReport
 from django_pgbroker.domain.errors import (
     InvalidOption,
     show_value,
@@ -24,7 +24,7 @@ from django_pgbroker.operations.handles import JobHandle
 _MAX_PER_SECOND = 100_000.0
 
 
-def cancel_jobs(selection: Selection, **kwargs: Unpack[ActionKwargs]) -> VerbReport:
+def cancel_jobs(selection: Selection, **kwargs: Unpack[ActionKwargs]) -> ActionReport:
     """Cancel jobs and return an `ActionReport`.
 
     Waiting jobs are cancelled immediately. Running jobs are asked to stop, as with `cancel_job()`. Jobs that cannot be
@@ -53,7 +53,7 @@ def cancel_jobs(selection: Selection, **kwargs: Unpack[ActionKwargs]) -> VerbRep
     return change_jobs(actions.CANCEL_JOB, selection, {}, **kwargs)
 
 
-def run_jobs_now(selection: Selection, **kwargs: Unpack[ActionKwargs]) -> VerbReport:
+def run_jobs_now(selection: Selection, **kwargs: Unpack[ActionKwargs]) -> ActionReport:
     """Make scheduled jobs due immediately and return an `ActionReport`.
 
     Arguments and exceptions are the same as for `cancel_jobs()`.
@@ -61,7 +61,7 @@ def run_jobs_now(selection: Selection, **kwargs: Unpack[ActionKwargs]) -> VerbRe
     return change_jobs(actions.RUN_JOB_NOW, selection, {}, **kwargs)
 
 
-def retry_jobs(selection: Selection, **kwargs: Unpack[ActionKwargs]) -> VerbReport:
+def retry_jobs(selection: Selection, **kwargs: Unpack[ActionKwargs]) -> ActionReport:
     """Retry jobs now and return an `ActionReport`.
 
     Scheduled jobs become due immediately. Dead, cancelled and expired jobs are redriven with their attempts reset. A
@@ -77,7 +77,7 @@ def postpone_jobs(
     delay: Duration | None = None,
     run_at: datetime | None = None,
     **kwargs: Unpack[ActionKwargs],
-) -> VerbReport:
+) -> ActionReport:
     """Postpone pending or scheduled jobs and return an `ActionReport`.
 
     Pass either `delay` or `run_at`. Jobs that would expire before the new time are not changed. Exceptions are the same
@@ -97,7 +97,7 @@ def postpone_jobs(
     return change_jobs(actions.POSTPONE_JOB, selection, {"delay_seconds": read_duration("delay", delay)}, **kwargs)
 
 
-def set_job_priorities(selection: Selection, priority: int | str, **kwargs: Unpack[ActionKwargs]) -> VerbReport:
+def set_job_priorities(selection: Selection, priority: int | str, **kwargs: Unpack[ActionKwargs]) -> ActionReport:
     """Change the priority of waiting jobs and return an `ActionReport`.
 
     Exceptions are the same as for `cancel_jobs()`.
@@ -111,7 +111,7 @@ def set_job_priorities(selection: Selection, priority: int | str, **kwargs: Unpa
     return change_jobs(actions.SET_JOB_PRIORITY, selection, {"priority": number}, **kwargs)
 
 
-def move_jobs(selection: Selection, queue: str, **kwargs: Unpack[ActionKwargs]) -> VerbReport:
+def move_jobs(selection: Selection, queue: str, **kwargs: Unpack[ActionKwargs]) -> ActionReport:
     """Move waiting jobs to another queue and return an `ActionReport`.
 
     Args:
@@ -125,7 +125,7 @@ def move_jobs(selection: Selection, queue: str, **kwargs: Unpack[ActionKwargs]) 
     return change_jobs(actions.MOVE_JOB, selection, {"queue": check_queue_name(queue)}, **kwargs)
 
 
-def release_jobs(selection: Selection, **kwargs: Unpack[ActionKwargs]) -> VerbReport:
+def release_jobs(selection: Selection, **kwargs: Unpack[ActionKwargs]) -> ActionReport:
     """Release parked or blocked jobs and return an `ActionReport`.
 
     A parked job may be parked again if the cause still applies. A blocked job stops waiting for its dependencies. A
@@ -141,7 +141,7 @@ def redrive_jobs(
     keep_attempts: bool = False,
     per_second: float | None = None,
     **kwargs: Unpack[ActionKwargs],
-) -> VerbReport:
+) -> ActionReport:
     """Send dead letters back to their queues and return an `ActionReport`.
 
     Each job keeps its ID, history, completed steps and idempotency key. Its expiry and deadline are removed. Jobs that
@@ -169,7 +169,7 @@ def redrive_jobs(
     return change_jobs(actions.REDRIVE_JOB, selection, options, **kwargs)
 
 
-def discard_jobs(selection: Selection, **kwargs: Unpack[ActionKwargs]) -> VerbReport:
+def discard_jobs(selection: Selection, **kwargs: Unpack[ActionKwargs]) -> ActionReport:
     """Discard dead letters and return an `ActionReport`.
 
     Discarded jobs become cancelled and are later deleted by retention. Arguments and exceptions are the same as for
@@ -178,7 +178,7 @@ def discard_jobs(selection: Selection, **kwargs: Unpack[ActionKwargs]) -> VerbRe
     return change_jobs(actions.DISCARD_JOB, selection, {}, **kwargs)
 
 
-def purge_queue(queue: str, **kwargs: Unpack[ActionKwargs]) -> VerbReport:
+def purge_queue(queue: str, **kwargs: Unpack[ActionKwargs]) -> ActionReport:
     """Cancel all pending jobs in a queue and return an `ActionReport`.
 
     Scheduled, blocked, parked and running jobs are not affected.
@@ -194,7 +194,7 @@ def purge_queue(queue: str, **kwargs: Unpack[ActionKwargs]) -> VerbReport:
     return change_jobs(actions.PURGE_QUEUE, job_filter, {}, **kwargs)
 
 
-def edit_job(job_id: int, arguments: Mapping[str, object], **kwargs: Unpack[ActionKwargs]) -> VerbReport:
+def edit_job(job_id: int, arguments: Mapping[str, object], **kwargs: Unpack[ActionKwargs]) -> ActionReport:
     """Replace the arguments of a waiting or dead job and return an `ActionReport`.
 
     If the values change, the job's saved steps and cursor are deleted, and it takes the unique or debounce key of the

@@ -10,15 +10,15 @@ from django.db import DatabaseError, InterfaceError
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.action_report import RefusalKind, VerbReport
+from django_pgbroker.domain.action_report import ActionReport, RefusalKind
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import CANCEL_JOB
 from django_pgbroker.domain.errors import (
+    ActionRefused,
     InvalidOption,
     JobFinished,
     JobNotFound,
     NotPermitted,
-    VerbRefused,
     show_value,
 )
 from django_pgbroker.domain.forwarding import forwarding_target
@@ -34,38 +34,41 @@ from django_pgbroker.store.errors import wrap_database_error
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.job_queries import find_job_summaries
 
-type Perform = Callable[[CallerGateway, list[int]], VerbReport]
+type Perform = Callable[[CallerGateway, list[int]], ActionReport]
+
+#: The maximum number of IDs in a selection. Larger selections need a filter.
+MAX_IDS = 10_000
 
 
-def perform_by_id(action: Action, ids: list[int], using: str | None, perform: Perform) -> VerbReport:
-    """Call ``perform`` for each database. A completed forwarding job stands for the job that it created."""
+def perform_by_id(action: Action, ids: list[int], using: str | None, perform: Perform) -> ActionReport:
+    """Call ``perform`` for each database. A completed forwarding job is replaced by the job that it created."""
     settings = get_settings()
     if not settings.has_several_databases:
         return perform(open_caller_gateway(using or settings.database), ids)
-    given, forwarded = defaultdict(set), defaultdict(list)
+    ids_by_alias, forwarded = defaultdict(set), defaultdict(list)
     for job_id in ids:
-        given[alias_for_id(job_id, using)].add(job_id)
-    report = VerbReport(action.name)
-    for alias, local in given.items():
+        ids_by_alias[alias_for_id(job_id, using)].add(job_id)
+    report = ActionReport(action.name)
+    for alias, local_ids in ids_by_alias.items():
         gateway = open_caller_gateway(alias)
-        for job in find_job_summaries(gateway, local):
+        for job in find_job_summaries(gateway, local_ids):
             if not forwarding_target(job.job_type):
                 continue
             if job.state is JobState.COMPLETED:
                 if (forwarding := find_forwarding_job(gateway, job.id)) and (real_id := forwarding.find_real_id()):
                     forwarded[forwarding.target].append(real_id)
-                    local.remove(job.id)
+                    local_ids.remove(job.id)
             elif action == CANCEL_JOB:
                 report += _cancel_in_transit(gateway, job.id, perform)
-                local.remove(job.id)
-        if local:
-            report += perform(gateway, sorted(local))
+                local_ids.remove(job.id)
+        if local_ids:
+            report += perform(gateway, sorted(local_ids))
     for alias, real_ids in forwarded.items():
         report += perform_by_id(action, real_ids, alias, perform)
     return report
 
 
-def _cancel_in_transit(gateway: CallerGateway, job_id: int, cancel: Perform) -> VerbReport:
+def _cancel_in_transit(gateway: CallerGateway, job_id: int, cancel: Perform) -> ActionReport:
     """Cancel a forwarding job, and the real job if a worker has created it or still could."""
     report = cancel(gateway, [job_id])
     forwarding = find_forwarding_job(gateway, job_id)
@@ -81,13 +84,9 @@ def _cancel_in_transit(gateway: CallerGateway, job_id: int, cancel: Perform) -> 
         return report if real_id is None else cancel(target, [real_id])
 
 
-#: Larger selections need a filter.
-MAX_IDS = 10_000
-
-
 def change_job(
     action: Action, job_id: int, *, actor: ActorLike, reason: str | None, source: str, using: str | None
-) -> VerbReport:
+) -> ActionReport:
     """Apply an action without options to one job. See ``cancel_jobs()`` for the arguments and exceptions."""
     requester = read_actor(actor, source, reason)
     require(requester, action)
@@ -100,7 +99,7 @@ def change_job(
         )
 
 
-def raise_refusal(report: VerbReport) -> None:
+def raise_refusal(report: ActionReport) -> None:
     """Raise the exception that corresponds to the refusal in a report on one job, if there is a refusal."""
     if not report.refusals:
         return
@@ -111,15 +110,15 @@ def raise_refusal(report: VerbReport) -> None:
                 f"Job {refusal.job_id} does not exist. It was never committed or has been deleted by retention."
             )
         case RefusalKind.NOT_PERMITTED:
-            raise NotPermitted(f"Job {refusal.job_id} was not changed: {refusal.why}.")
+            raise NotPermitted(f"Job {refusal.job_id} was not changed: {refusal.reason}.")
         case RefusalKind.FINISHED:
-            raise JobFinished(f"Job {refusal.job_id} was not changed: {refusal.why}.")
-    raise VerbRefused(f"Job {refusal.job_id} was not changed: {refusal.why}.")
+            raise JobFinished(f"Job {refusal.job_id} was not changed: {refusal.reason}.")
+    raise ActionRefused(f"Job {refusal.job_id} was not changed: {refusal.reason}.")
 
 
-def change_in_batches(change: JobChange, ids: Iterable[int]) -> VerbReport:
+def change_in_batches(change: JobChange, ids: Iterable[int]) -> ActionReport:
     """Apply a change to the jobs in batches. After an error, earlier batches stay committed."""
-    report = VerbReport(change.action.name)
+    report = ActionReport(change.action.name)
     for batch in batched(ids, BATCH):
         report += change.change_by_id(batch)
     return report

@@ -15,6 +15,10 @@ from django_pgbroker.operations.setup.database_roles import read_access
 from django_pgbroker.plugins import load_function
 from django_pgbroker.tenancy import ALL_TENANTS, NO_TENANT, Scope, active_scope, is_limited
 
+_APP = "django_pgbroker"
+#: Actions on anything else, such as pausing a queue, affect every tenant.
+_TENANT_SUBJECTS = ("job", "run_group", "schedule", "signal")
+
 
 def scope_of_user(user: Any) -> Scope:
     """Return the user's tenants. If some tenants are active already, return only those among them."""
@@ -51,12 +55,6 @@ def require_row_security(alias: str) -> None:
             f"This request is limited to some tenants, but row-level security is not active on database {alias!r}. "
             "Run `manage.py pgbroker_dbroles apply`, and connect with a role that has neither SUPERUSER nor BYPASSRLS."
         )
-
-
-_APP = "django_pgbroker"
-
-#: Actions on anything else, such as pausing a queue, affect every tenant.
-_TENANT_SUBJECTS = ("job", "run_group", "schedule", "signal")
 
 
 def user_can(user: UserLike, action: Action, *, queue: str | None = None, tenant: str | None = None) -> bool:

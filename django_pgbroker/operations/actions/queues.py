@@ -1,4 +1,4 @@
-"""Pause and resume queues, and change their ageing.
+"""Pause and resume queues, and change their ageing (how quickly waiting jobs gain priority).
 
 A change of ageing reorders the existing jobs in batches. The admin leaves that to a background job.
 """
@@ -12,7 +12,7 @@ from django.db import DatabaseError, InterfaceError
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.action_report import VerbReport
+from django_pgbroker.domain.action_report import ActionReport
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import SET_QUEUE
 from django_pgbroker.domain.directives import Snooze
@@ -39,6 +39,8 @@ _REORDER_BATCH = 5_000
 _PASS_WAIT_SECONDS = (0.0, 10.0, 1.0)
 
 _POLL_SECONDS = 0.1
+#: How long the background job waits before it repeats an incomplete reordering.
+_SNOOZE_SECONDS = 60
 
 
 class Reordering(NamedTuple):
@@ -262,12 +264,9 @@ def _notify_workers(queue: str, using: str | None) -> None:
         notify_on_commit(alias_for_queue(queue, using), queue)
 
 
-_SNOOZE_SECONDS = 60
-
-
 def set_queue_in_background(
     queue: str, *, ageing_seconds: int, actor: ActorLike, reason: str | None, source: str
-) -> VerbReport:
+) -> ActionReport:
     """Like ``set_queue()``, but return at once. The setting and the job are committed together."""
     seconds, requester = read_ageing(ageing_seconds), read_actor(actor, source, reason)
     with performing(SET_QUEUE, requester, None, f"change queue {queue!r}", queue=queue) as run:
@@ -279,7 +278,7 @@ def set_queue_in_background(
 def reorder_in_background(
     *, queue: str, ageing_seconds: int, actor: str, reason: str | None, using: str, ctx: Any
 ) -> dict[str, int]:
-    """Reorder by the queue's current setting, so overlapping changes end in the order of the last."""
+    """Handle the built-in reorder job. It uses the queue's current setting, so the last of several changes wins."""
     moved = 0
 
     def report(count: int) -> None:

@@ -31,8 +31,9 @@ from django_pgbroker.store.payloads import find_sensitive_jobs, rewrite_argument
 from django_pgbroker.store.retention import find_detached_partitions
 from django_pgbroker.store.schedules.definitions import change_schedule, lock_schedule
 
+#: The number of jobs that one query scans, and that one transaction locks.
 _SCANNED = 2_000
-_LOCKED = 100
+_LOCK_BATCH = 100
 
 _BUSY = "The job is running or was just redriven. Run the command again."
 _DETACHED = "Detached partitions are not re-encrypted. Drop them, or move them out of the schema and keep their keys."
@@ -55,7 +56,7 @@ class Reencryption:
         self._transaction = partial(performing, REENCRYPT_JOB, actor, using, "re-encrypt arguments")
 
     def run(self) -> None:
-        # Schedules come first, because their occurrences copy their tokens.
+        # Schedules come first, because their occurrences copy their encrypted arguments.
         for pk, definition in Schedule.objects.using(self._gateway.alias).values_list("pk", "definition"):
             if redact_definition(definition) != definition:
                 with self._skipping_unreadable():
@@ -68,7 +69,7 @@ class Reencryption:
                 if is_sensitive:
                     by_tenant[tenant_id].append(job_id)
             for tenant_id, ids in by_tenant.items():
-                for batch in batched(ids, _LOCKED):
+                for batch in batched(ids, _LOCK_BATCH):
                     self._change_jobs(tenant_id, batch)
             self.last_id = rows[-1][0]
         self.skipped.update(_DETACHED for name in find_detached_partitions(self._gateway) if "archived_job" in name)

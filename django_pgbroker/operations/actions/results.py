@@ -9,7 +9,7 @@ from django.utils.text import capfirst
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext, ngettext_lazy
 
-from django_pgbroker.domain.action_report import Refusal, RefusalKind, VerbReport
+from django_pgbroker.domain.action_report import ActionReport, Refusal, RefusalKind
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.formatting import counted
@@ -18,7 +18,7 @@ from django_pgbroker.operations.actions.queues import QueueChange
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 
-#: For the objects that the admin changes in bulk. Commands are not translated, and count other nouns in English.
+#: Translated messages for the objects that the admin changes in bulk. Commands count other objects in English.
 _CHANGED = {
     # Translators: %(done)s is the result of the action, such as "cancelled".
     "job": ngettext_lazy("%(count)s job was %(done)s.", "%(count)s jobs were %(done)s.", "number"),
@@ -34,7 +34,7 @@ def load_function(action: Action, *, in_admin: bool = False) -> Callable[..., An
 
 def apply_to_each(
     action: Action, call: Callable[[int], object], ids: Iterable[int], errors: Mapping[type[PgbrokerError], RefusalKind]
-) -> VerbReport:
+) -> ActionReport:
     """Apply an action to each ID. An error listed in ``errors`` is reported as a refusal and doesn't stop the rest."""
     changed, refusals = [], []
     for each in ids:
@@ -46,7 +46,7 @@ def apply_to_each(
         except tuple(errors) as error:
             kind = next(kind for error_class, kind in errors.items() if isinstance(error, error_class))
             refusals.append(Refusal(each, kind, str(error)))
-    return VerbReport(action.name, len(changed), ids=tuple(changed), refused=len(refusals), refusals=tuple(refusals))
+    return ActionReport(action.name, len(changed), ids=tuple(changed), refused=len(refusals), refusals=tuple(refusals))
 
 
 class Message(NamedTuple):
@@ -81,17 +81,17 @@ class ResultText:
         self.noun = self.noun or ("job" if self.action.states else subject)
         self._created_noun = subject
 
-    def to_report(self, result: object) -> VerbReport:
+    def to_report(self, result: object) -> ActionReport:
         """Convert the return value of an action that changed something into a report."""
-        if isinstance(result, VerbReport):
+        if isinstance(result, ActionReport):
             return result
         if isinstance(result, JobHandle) and result.is_duplicate:
             self.is_duplicate = True
-            return VerbReport(self.action.name, changed=1, ids=(result.id,))
+            return ActionReport(self.action.name, changed=1, ids=(result.id,))
         if isinstance(result, JobHandle | RunGroupHandle):
             self._created_noun = "job" if isinstance(result, JobHandle) else "run group"
             result = result.id
-        return VerbReport(self.action.name, changed=1, created=(result,) if type(result) is int else ())
+        return ActionReport(self.action.name, changed=1, created=(result,) if type(result) is int else ())
 
     def describe(self, result: object) -> list[Message]:
         """Describe any return value of an action's function."""
@@ -106,7 +106,7 @@ class ResultText:
             return [Message(self.format(_("{job} already exists, so no new job was created."), job=job))]
         return list(self._describe_background(report) if report.background_job_id else self._describe_report(report))
 
-    def _describe_report(self, report: VerbReport) -> Iterator[Message]:
+    def _describe_report(self, report: ActionReport) -> Iterator[Message]:
         if (finished := report.changed - report.requested) > 0:
             yield Message(self._describe_changed(report, finished))
         if report.requested:
@@ -116,7 +116,7 @@ class ResultText:
         if not (report.changed or report.requested or report.refused):
             yield Message(_("No jobs matched. Nothing was changed."), True)
 
-    def _describe_changed(self, report: VerbReport, count: int) -> str:
+    def _describe_changed(self, report: ActionReport, count: int) -> str:
         done = _(self.action.done)
         # A selection of schedules is counted, because users know schedules by name and not by ID.
         if report.changed == 1 and (self.noun != "schedule" if report.ids else self.target):
@@ -136,7 +136,7 @@ class ResultText:
         where = f" for {self.target}" if self.target else ""
         return f"{counted(count, f'{self.noun} was', f'{self.noun}s were')} {done}{where}."
 
-    def _describe_requested(self, report: VerbReport) -> str:
+    def _describe_requested(self, report: ActionReport) -> str:
         count = report.requested
         if not report.changed:
             text = ngettext(
@@ -152,7 +152,7 @@ class ResultText:
             )
         return text % {"count": self.count(count)}
 
-    def _describe_background(self, report: VerbReport) -> Iterator[Message]:
+    def _describe_background(self, report: ActionReport) -> Iterator[Message]:
         if self.is_dry_run:
             jobs = "All matching jobs"
             if self.matches:
@@ -161,8 +161,10 @@ class ResultText:
             return
         job = self.name("job", report.background_job_id)
         yield Message(self.format(_("The action will run in the background. See {job} for its progress."), job=job))
-        if report.obstacle:
-            yield Message(_("The background job cannot start yet: %(reason)s.") % {"reason": report.obstacle}, True)
+        if report.blocked_reason:
+            yield Message(
+                _("The background job cannot start yet: %(reason)s.") % {"reason": report.blocked_reason}, True
+            )
 
     def _describe_queue_change(self, change: QueueChange) -> Iterator[Message]:
         if not change.is_changed:
@@ -181,7 +183,7 @@ class ResultText:
             )
             yield Message(text, True)
 
-    def describe_refusals(self, report: VerbReport) -> str:
+    def describe_refusals(self, report: ActionReport) -> str:
         """Count the refusals. Commands list them in a table."""
         return f"{report.refused:,} refused."
 

@@ -6,7 +6,7 @@ from typing import Any
 from django.views.decorators.debug import sensitive_variables
 
 from django_pgbroker.domain.actions import REVEAL_JOB
-from django_pgbroker.domain.errors import VerbRefused
+from django_pgbroker.domain.errors import ActionRefused
 from django_pgbroker.domain.sensitive import StoredArguments, list_sensitive
 from django_pgbroker.operations.actions.permissions import require
 from django_pgbroker.operations.actions.runner import performing
@@ -29,7 +29,7 @@ def reveal_job(
         require(requester, REVEAL_JOB, queue=job.queue.name, tenant=job.tenant.name)
         stored = json.loads(read_payload(json.dumps(getattr(find_payload(job), "arguments", {}))))
         if not (names := list_sensitive(stored, find_sensitive(job.job_type.name))):
-            raise VerbRefused(f"Job {job.pk} has no sensitive arguments.")
+            raise ActionRefused(f"Job {job.pk} has no sensitive arguments.")
         values = StoredArguments.split(decrypt_arguments(stored, job.tenant.name)).values
         run.audit({"jobs": [job.pk], "queues": [job.queue.name]}, after={"revealed": names}, tenant_id=job.tenant_id)
     return {name: values[name] for name in names}

@@ -12,7 +12,7 @@ from django_pgbroker.store.limits.deduplication import find_archived_arguments, 
 
 
 def find_key(job: LockedJob, arguments: str, version: int) -> JobKey:
-    """Return the unique or debounce key of a job with this JSON text."""
+    """Return the unique or debounce key that the job would have with these arguments, given as JSON text."""
     return compute_key(registry.get(job.job_type), job.tenant, arguments, version)
 
 
@@ -23,7 +23,7 @@ def is_unique(job: LockedJob) -> bool:
 
 
 def _lock(gateway: CallerGateway, keys: Iterable[tuple[JobKey, str]]) -> dict[str, int]:
-    """Lock keys, each given with its tenant, and return the job that holds each of those that are held."""
+    """Lock the ``(key, tenant)`` pairs, and map each key that is taken to the ID of its job."""
     return {key: holder.job_id for key, holder in lock_and_find_holders(gateway, keys).items()}
 
 
@@ -52,9 +52,10 @@ class RedriveKeys:
 
 
 def exchange_key(gateway: CallerGateway, job: LockedJob, old: tuple[str, int], new: tuple[str, int]) -> str | None:
-    """Give an edited job the key of its new JSON text and version, or return why that is not possible.
+    """Give an edited job the key of its new arguments, or return the reason why that is not possible.
 
-    A dead letter only gives up its old key. It takes the new key when it is redriven.
+    ``old`` and ``new`` are the arguments as JSON text, with their version. A dead letter only releases its old key, and
+    takes the new key when it is redriven.
     """
     if registry.find_deduplication(job.job_type) is None:
         return None

@@ -130,7 +130,7 @@ def _find_paused(database: str, jobs: Iterable[_ScheduledJob]) -> frozenset[str]
 
 
 def _find_problems(jobs: Iterable[_ScheduledJob], workers: Sequence[_LiveWorker], paused: frozenset[str]) -> _Problems:
-    """Ignore missing workers if there are no live workers at all, because the ``workers`` check reports that."""
+    """Group the schedules by problem. If no worker is live, the ``workers`` check reports that instead."""
     problems = _Problems(defaultdict(list), defaultdict(list), defaultdict(list), defaultdict(list))
     handled = {name for each in workers for name in each.job_types}
     served = {name for each in workers for name in each.queues}

@@ -25,6 +25,10 @@ _ALARM_AFTER = timedelta(minutes=5)
 
 #: The maximum number of schedules that a finding lists.
 _MAX_NAMED = 100
+#: A smaller clock error corrects itself without a noticeable effect.
+_CLOCK_TOLERANCE = timedelta(minutes=1)
+#: The maximum number of schedules to check, starting with those that are furthest ahead.
+_MAX_CHECKED = 10_000
 
 
 def check_late_schedules(context: CheckContext) -> Finding:
@@ -34,7 +38,8 @@ def check_late_schedules(context: CheckContext) -> Finding:
     figures = {
         "standings": dict(health.standings),
         "late": [
-            {"id": each.pk, "name": each.name, "tenant": each.tenant.name, "seconds": _waited(each)} for each in late
+            {"id": each.pk, "name": each.name, "tenant": each.tenant.name, "seconds": _overdue_seconds(each)}
+            for each in late
         ],
     }
     if not late:
@@ -42,11 +47,11 @@ def check_late_schedules(context: CheckContext) -> Finding:
         return Finding(
             Level.OK, f"No schedules are late ({summary})." if summary else "No schedules yet.", figures=figures
         )
-    more = "" if len(late) < _MAX_NAMED else "At least "
+    at_least = "" if len(late) < _MAX_NAMED else "At least "
     return Finding(
-        level_for(_waited(late[0]), LATE_AFTER.total_seconds(), _ALARM_AFTER.total_seconds()),
-        f"{more}{counted(len(late), 'schedule is', 'schedules are')} late. {late[0].name!r} has been due for "
-        f"{describe_seconds(_waited(late[0]))}.",
+        level_for(_overdue_seconds(late[0]), LATE_AFTER.total_seconds(), _ALARM_AFTER.total_seconds()),
+        f"{at_least}{counted(len(late), 'schedule is', 'schedules are')} late. {late[0].name!r} has been due for "
+        f"{describe_seconds(_overdue_seconds(late[0]))}.",
         "Start `manage.py pgbroker_scheduler` or a worker without --no-maintenance. If one is already running, "
         "search its log for maintenance.failed and see the `lock_waits` check.",
         figures,
@@ -134,9 +139,9 @@ def _list_late(database: str) -> QuerySet[Any, Any]:
     return listed
 
 
-def _waited(schedule: Any) -> float:
-    waited: timedelta = schedule.read_at - schedule.wake_at
-    return waited.total_seconds()
+def _overdue_seconds(schedule: Any) -> float:
+    overdue: timedelta = schedule.read_at - schedule.wake_at
+    return overdue.total_seconds()
 
 
 def _find_known(database: str, declared: Iterable[DeclaredSchedule], owner: str) -> dict[tuple[str, str], Any]:
@@ -176,13 +181,6 @@ def _find_difference(declared: DeclaredSchedule, row: Any, owner: str) -> str | 
     return None if stored == declared.spec.as_json() else "definition differs from the database"
 
 
-#: A smaller clock error corrects itself without a noticeable effect.
-_CLOCK_TOLERANCE = timedelta(minutes=1)
-
-#: The maximum number of schedules to check, starting with those that are furthest ahead.
-_MAX_CHECKED = 10_000
-
-
 def check_stalled_schedules(context: CheckContext) -> Finding:
     """Check for schedules that are stalled because they ran while the database's clock was ahead."""
     stalled = list(islice(_list_stalled(context.database), _MAX_NAMED))
@@ -202,11 +200,11 @@ def check_stalled_schedules(context: CheckContext) -> Finding:
     if not stalled:
         return Finding(Level.OK, "No schedules are stalled by a clock change.", figures=figures)
     first = stalled[0]
-    more = "" if len(stalled) < _MAX_NAMED else "At least "
+    at_least = "" if len(stalled) < _MAX_NAMED else "At least "
     return Finding(
         Level.WARNING,
-        f"{more}{counted(len(stalled), 'schedule is', 'schedules are')} stalled after running while the database clock "
-        f"was ahead. {first.name!r} {_describe_stall(first)}.",
+        f"{at_least}{counted(len(stalled), 'schedule is', 'schedules are')} stalled after running while the database "
+        f"clock was ahead. {first.name!r} {_describe_stall(first)}.",
         "Run `pgbroker_schedules disable` and then `enable` on each schedule to restart it from now. Backfill any "
         "missed occurrences you need.",
         figures,

@@ -74,14 +74,14 @@ EXPECTED_INDEXES = {
 }
 
 #: An extra index on these tables slows down every job, and the planner may prefer it to the claim index.
-_NO_MORE_INDEXES = ("job", "job_payload")
+_NO_EXTRA_INDEX_TABLES = ("job", "job_payload")
 
 
 def check_migrations(context: CheckContext) -> Finding:
     """Check that the applied migrations match this code."""
     state = read_migration_state(context.database)
     figures = {"missing": list(state.missing), "unknown": list(state.unknown)}
-    if state.is_switched_off:
+    if state.is_disabled:
         return Finding(Level.UNSEEN, "django_pgbroker migrations are disabled in MIGRATION_MODULES.", figures=figures)
     if state.missing:
         return Finding(
@@ -108,7 +108,9 @@ def check_indexes(context: CheckContext) -> Finding:
         by_table.setdefault(index.table, set()).add(index.name)
     missing = sorted(name for table, names in EXPECTED_INDEXES.items() for name in names - by_table.get(table, set()))
     invalid = sorted(index.name for index in found if not index.is_valid)
-    extra = sorted(name for table in _NO_MORE_INDEXES for name in by_table.get(table, set()) - EXPECTED_INDEXES[table])
+    extra = sorted(
+        name for table in _NO_EXTRA_INDEX_TABLES for name in by_table.get(table, set()) - EXPECTED_INDEXES[table]
+    )
     figures = {"missing": missing, "invalid": invalid, "extra": extra}
     if missing:
         return Finding(

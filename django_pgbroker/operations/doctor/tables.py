@@ -134,7 +134,7 @@ def check_vacuums(context: CheckContext) -> Finding:
 
 
 def is_vacuum_behind(context: CheckContext) -> bool:
-    """Require many dead rows as well as a high share, because a nearly empty queue always has a high share."""
+    """Return whether a hot table has many dead rows and a high share of them. An idle queue always has a high share."""
     return any(
         _level_of_dead_rows(table) is not Level.OK and table.dead > _DEAD_SCALING_SHARE * (table.live + table.dead)
         for table in inspect_tables(context.gateway)

@@ -28,6 +28,8 @@ from django_pgbroker.store.workers import find_pending_types
 #: Smaller clock differences can be caused by network latency.
 _SKEW_WARNING_SECONDS = 2.0
 _SKEW_ALARM_SECONDS = 60.0
+#: The maximum number of queues to search for pending jobs. Each takes one query.
+_MAX_SEARCHED = 100
 
 
 def check_workers(context: CheckContext) -> Finding:
@@ -176,10 +178,6 @@ def check_clocks(context: CheckContext) -> Finding:
 
 def _has_jobs(queue: QueueOverview) -> bool:
     return any((queue.pending, queue.running, queue.scheduled, queue.parked, queue.blocked))
-
-
-#: Each queue that is searched for pending jobs takes one query.
-_MAX_SEARCHED = 100
 
 
 def find_unserved_queues(database: str, own_queues: Collection[str]) -> list[str]:

@@ -15,7 +15,7 @@ from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits.quotas import find_enqueue_delay, measure, record_enqueues
 
-#: Up to this many jobs, a limit is measured for every enqueue, unless that is slow, and before every rejection.
+#: A limit of up to this many jobs is measured before every rejection, and for every enqueue unless that is slow.
 EXACT_JOBS = 1_000
 #: Assumed size of a job, to compare ``max_bytes`` with ``EXACT_JOBS``.
 _BYTES_PER_JOB = 100
@@ -62,14 +62,14 @@ def list_demands(jobs: Sequence[NewJob], settings: Settings) -> Iterator[Demand]
     by_tenant = defaultdict(list)
     for job in counted:
         by_tenant[job.spec.tenant].append(job)
-    for tenant, own in by_tenant.items():
+    for tenant, tenant_jobs in by_tenant.items():
         quotas = settings.tenant(tenant)
         if quotas.max_pending:
-            yield Demand("max_pending", tenant, quotas.max_pending, len(own))
+            yield Demand("max_pending", tenant, quotas.max_pending, len(tenant_jobs))
         if quotas.max_bytes:
-            yield Demand("max_bytes", tenant, quotas.max_bytes, sum(map(_stored_size, own)))
+            yield Demand("max_bytes", tenant, quotas.max_bytes, sum(map(_stored_size, tenant_jobs)))
         if rate := quotas.enqueue_rate:
-            yield Demand("enqueue_rate", tenant, int(rate.limit), len(own), rate.per_seconds)
+            yield Demand("enqueue_rate", tenant, int(rate.limit), len(tenant_jobs), rate.per_seconds)
 
 
 def check_moved_jobs(gateway: CallerGateway, new: Sequence[NewJob], moved: Sequence[NewJob]) -> None:
@@ -98,16 +98,20 @@ def record_usage(gateway: CallerGateway, demands: Sequence[Demand]) -> None:
     for demand in demands:
         if demand.period is not None:
             record_enqueues(gateway, demand.name, demand.amount, demand.period)
-        if known := _measurements.get((gateway.alias, demand.quota, demand.name)):
-            known.used += demand.amount
+        if measurement := _measurements.get((gateway.alias, demand.quota, demand.name)):
+            measurement.used += demand.amount
 
 
 def _find_usage(gateway: CallerGateway, demand: Demand) -> int:
     key, started = (gateway.alias, demand.quota, demand.name), monotonic()
     is_large = demand.limit > EXACT_JOBS * (_BYTES_PER_JOB if demand.quota == "max_bytes" else 1)
-    known = _measurements.get(key)
-    if known and started < known.valid_until and (is_large or known.used + demand.amount <= demand.limit):
-        return known.used
+    measurement = _measurements.get(key)
+    if (
+        measurement
+        and started < measurement.valid_until
+        and (is_large or measurement.used + demand.amount <= demand.limit)
+    ):
+        return measurement.used
     is_shared = demand.quota == "queue" and get_settings().tenancy
     statement = "count_shared_queue_depth" if is_shared else _STATEMENTS[demand.quota]
     used = measure(gateway, statement, demand.name, demand.limit)

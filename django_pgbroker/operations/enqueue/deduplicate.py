@@ -1,6 +1,7 @@
-"""Lock the keys of new jobs, find the duplicates among them, and merge those into the existing jobs.
+"""Deduplicate new jobs by their idempotency, unique and debounce keys.
 
-A duplicate that asks for options it doesn't get causes a warning or an error.
+The job that has a key is its holder. A duplicate is merged into the holder, and options that have no effect on the
+holder cause a warning or an error.
 """
 
 import json
@@ -37,7 +38,10 @@ from django_pgbroker.store.limits.deduplication import Holder, take_keys
 
 
 def check_request(gateway: CallerGateway, job: NewJob, key: JobKey, holder_id: int | None, request: str | None) -> None:
-    """Raise an error unless ``job`` repeats the holder of its idempotency key, which is new if it has no ID."""
+    """Raise ``IdempotencyKeyReused`` unless ``job`` is the same request as the holder of its idempotency key.
+
+    ``holder_id`` is ``None`` if the holder is an earlier job in the same batch.
+    """
     if key.request == request:
         return
     if holder_id is None or not is_same_request(gateway, key, job.spec.tenant, Holder(holder_id, request)):
@@ -81,7 +85,7 @@ def report_other_creator(job: NewJob, requested: MergeOptions, status: KeyHolder
 
 
 def is_self_enqueue(job: NewJob, holder_id: int | None) -> bool:
-    """Return whether the holder's handler made the call. A forwarded call only has its ``created_by`` to show that."""
+    """Return whether the holder's own handler enqueued the job. For a forwarded job, only ``created_by`` shows that."""
     return f"job {holder_id}" in (name_creator(None), job.spec.created_by)
 
 
@@ -126,15 +130,15 @@ class _Target:
 
 
 class _Held(NamedTuple):
-    """A key's job, its ``request``, and the rest of its period in seconds."""
+    """A key that is taken: its holder, its request hash, and the remaining seconds of its period."""
 
     target: _Target
     request: str | None
     held_for: float
 
 
-class _Clock:
-    """Converts the times of a call to seconds from now. It only queries the database for an absolute time."""
+class _OptionsReader:
+    """Reads the options of a new job, with times as seconds from now. Only an absolute time needs a query."""
 
     def __init__(self, gateway: CallerGateway) -> None:
         self._gateway = gateway
@@ -148,7 +152,7 @@ class _Clock:
         seconds = [time.seconds for time in times if time.seconds is not None]
         return seconds + [(time.at - self._now).total_seconds() for time in times if time.at is not None]
 
-    def read_terms(self, job: NewJob) -> MergeOptions:
+    def read_options(self, job: NewJob) -> MergeOptions:
         spec = job.spec
         starts_in = max([0, *self._list_seconds(spec.available)])
         deadline_in = min([inf, *self._list_seconds(spec.deadline)])
@@ -168,7 +172,7 @@ class Deduplicator:
     def __init__(self, gateway: CallerGateway, jobs: Sequence[NewJob]) -> None:
         self.new: list[NewJob] = []
         self._gateway = gateway
-        self._clock = _Clock(gateway)
+        self._options_reader = _OptionsReader(gateway)
         self._held: dict[str, _Held] = {}
         self._taken: dict[str, tuple[JobKey, _Target, str]] = {}
         self._targets: list[_Target] = []
@@ -225,7 +229,10 @@ class Deduplicator:
             self._held[name] = _Held(_Target(job_id, status=statuses.get(job_id)), request, held_for)
 
     def _read_statuses(self, keys: dict[int, JobKey]) -> dict[int, KeyHolder | None]:
-        """Lock the jobs that may change, and read all. A finished job is ``None`` if it ran, and otherwise missing."""
+        """Return the status of each holder, after locking the holders that may be replaced.
+
+        A finished job has the status ``None`` if it ran, and is otherwise left out.
+        """
         replaced = [job_id for job_id, key in keys.items() if key.rule.on_conflict == "replace"]
         locked = deduplication.lock_waiting_holders(self._gateway, keys, replaced)
         statuses: dict[int, KeyHolder | None] = dict(deduplication.describe_holders(self._gateway, keys))
@@ -260,8 +267,11 @@ class Deduplicator:
             self._taken[key.id] = key, target, job.spec.tenant
 
     def _merge(self, job: NewJob, key: JobKey, held: _Held, free: list[JobKey]) -> tuple[_Target | None, NewJob]:
-        """Return the job that a call resolves to, or ``None`` and the new job. Add a key that it takes to ``free``."""
-        target, requested = held.target, self._clock.read_terms(job)
+        """Return the holder that a duplicate is merged into, or ``None`` if it is a new job, and the job to store.
+
+        If the job takes the key, the key is added to ``free``.
+        """
+        target, requested = held.target, self._options_reader.read_options(job)
         status = self._find_status(target, job)
         merge = decide_merge(key.rule, requested, status, is_own=is_self_enqueue(job, target.job_id))
         if merge is Merge.FOLLOW and asks_nothing_new(requested, status) and self._has_arguments(target, job):
@@ -301,7 +311,7 @@ class Deduplicator:
         """Return the status of the job that holds a key, after the earlier calls."""
         status = target.status
         if (newest := target.newest) is not None:
-            terms = self._clock.read_terms(newest)
+            terms = self._options_reader.read_options(newest)
             status = (status or KeyHolder(newest.spec.job_type, newest.spec.version, terms))._replace(terms=terms)
         if status and (sequence := self._find_sequence(job)):
             others = (last for name, last in self._sequences[sequence].items() if name != job.spec.job_type)
@@ -338,7 +348,7 @@ def accept_duplicate(gateway: CallerGateway, job: NewJob, holder: Holder) -> boo
     status = deduplication.describe_holders(gateway, [holder.job_id]).get(holder.job_id)
     if status is None or status.version < job.spec.version:
         return False
-    requested = _Clock(gateway).read_terms(job)
+    requested = _OptionsReader(gateway).read_options(job)
     merge = decide_merge(key.rule, requested, status, is_own=is_self_enqueue(job, holder.job_id))
     if merge is not Merge.DUPLICATE or needs_more_time(requested, status):
         return False

@@ -1,4 +1,4 @@
-"""The job types that create forwarded jobs in their database."""
+"""The built-in job types that forward a job to its queue's database, if it was enqueued in another database."""
 
 from collections.abc import Sequence
 from datetime import datetime

@@ -85,5 +85,5 @@ def enqueue_manually(
 
 
 def can_enqueue_manually(job_type: JobType) -> bool:
-    """Exclude built-in job types, because their arguments name an actor that is trusted."""
+    """Return ``False`` for built-in job types, because their arguments name an actor that is trusted."""
     return not is_built_in(job_type.name)

@@ -23,7 +23,10 @@ def choose_connection(job: NewJob) -> str:
 
 
 def choose_workflow_connection(target: str, subject: str) -> str:
-    """Return ``target`` for something that can't be forwarded, unless that would bypass the caller's transaction."""
+    """Return ``target`` for a workflow or signal, which can't be forwarded.
+
+    Raise ``ForeignDependency`` if the caller's transaction is on another database.
+    """
     aliases = list_open_transactions() if get_settings().has_several_databases else []
     if aliases and target not in aliases:
         raise ForeignDependency(

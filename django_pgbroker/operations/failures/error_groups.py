@@ -111,8 +111,8 @@ def find_error(fingerprint: int | str, *, using: str | None = None) -> ErrorDeta
     if group is None:
         raise ErrorGroupNotFound(_describe_missing(number, database))
     _count_members([group], database)
-    members = _rows("ErrorGroupMember", database).filter(fingerprint=number)
-    dead_letters: Any = _rows("DeadLetter", database)
+    members = _all_rows("ErrorGroupMember", database).filter(fingerprint=number)
+    dead_letters: Any = _all_rows("DeadLetter", database)
     dead = (
         dead_letters.with_fingerprint(number)
         .order_by("-fingerprint", "-pk")
@@ -234,7 +234,7 @@ def _change(
     number = read_fingerprint(fingerprint)
     with performing(action, requester, using, f"change error group {write_fingerprint(number)}") as run:
         is_changed = change(run.gateway, number, requester)
-        if not is_changed and not _rows("ErrorGroup", run.gateway.alias).filter(pk=number).exists():
+        if not is_changed and not _all_rows("ErrorGroup", run.gateway.alias).filter(pk=number).exists():
             raise ErrorGroupNotFound(_describe_missing(number, run.gateway.alias))
     return is_changed
 
@@ -246,8 +246,8 @@ def _describe_missing(number: int, database: str) -> str:
     )
 
 
-def _rows(model: str, database: str) -> QuerySet[Any, Any]:
-    """Look up the model by name, because the public API imports this module and must not import models."""
+def _all_rows(model: str, database: str) -> QuerySet[Any, Any]:
+    """Return all rows of a model. It is looked up by name, because the public API must not import models."""
     rows: QuerySet[Any, Any] = apps.get_model("django_pgbroker", model)._default_manager.using(database)
     return rows
 
@@ -258,7 +258,7 @@ def _clock() -> Func:
 
 
 def _groups(database: str, deferred: Iterable[str] = ("traceback",)) -> QuerySet[Any, Any]:
-    newest_first = _rows("ErrorGroup", database).order_by("-last_seen_at", "-fingerprint")
+    newest_first = _all_rows("ErrorGroup", database).order_by("-last_seen_at", "-fingerprint")
     rows: QuerySet[Any, Any] = newest_first.annotate(read_at=_clock()).defer(*deferred)
     return rows
 
@@ -276,7 +276,7 @@ def _apply_filter(groups: QuerySet[Any, Any], error_filter: ErrorFilter, databas
     names = {f"{name}__name": getattr(error_filter, name) for name in ("queue", "job_type", "tenant")}
     lookups = {name: value for name, value in names.items() if value is not None}
     if lookups:
-        members = _rows("ErrorGroupMember", database).filter(fingerprint=OuterRef("fingerprint"), **lookups)
+        members = _all_rows("ErrorGroupMember", database).filter(fingerprint=OuterRef("fingerprint"), **lookups)
         return groups.filter(Exists(members))
     return groups
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.action_report import VerbReport
+from django_pgbroker.domain.action_report import ActionReport
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.errors import ErrorGroupNotFound, UnknownJobType
 from django_pgbroker.domain.names import RELEASE_JOB_TYPE, check_job_type_name, suggest
@@ -132,7 +132,7 @@ def release_error(
 
 def release_error_in_background(
     fingerprint: int | str, *, actor: ActorLike, reason: str | None, source: str
-) -> bool | VerbReport:
+) -> bool | ActionReport:
     """Like ``release_error()``, but release one batch of jobs and leave the rest to a background job."""
     requester, number = read_actor(actor, source, reason), read_fingerprint(fingerprint)
     name = write_fingerprint(number)

@@ -14,7 +14,7 @@ from django_pgbroker.models import Job
 from django_pgbroker.registry import choose_retry_policy, registry
 
 #: The number of delays to show.
-SHOWN_WAITS = 5
+SHOWN_DELAYS = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,4 +64,4 @@ def _next_attempts(job: Any) -> list[int]:
     if not isinstance(job, Job):
         return []
     following = job.attempt if job.state == JobState.RUNNING else job.attempt + 1
-    return list(islice(range(following, job.max_attempts), SHOWN_WAITS))
+    return list(islice(range(following, job.max_attempts), SHOWN_DELAYS))

@@ -120,7 +120,7 @@ def read_job_types(limit: Any) -> list[Any]:
 
 
 def read_limit_waits(job: Any, using: str) -> tuple[LimitWait, ...]:
-    """Return the full keys of a pending or parked job, and the key that it is parked on."""
+    """Return the limits and sequences that have no room for a pending or parked job, and the one it is parked on."""
     if job.state != JobState.PENDING and not is_parked_on_key(job):
         return ()
     rows = find_job_limits(open_caller_gateway(using), job.pk)

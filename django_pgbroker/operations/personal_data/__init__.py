@@ -1,1 +1,1 @@
-"""Export, erasure and legal holds."""
+"""Export and erase the data of a tenant or a person, and place legal holds that prevent erasure."""

@@ -1,4 +1,4 @@
-"""Read arguments from rows, payload files and encrypted tokens, and keep track of those that can't be read."""
+"""Read and match job arguments for export and erasure, including encrypted ones and those in payload files."""
 
 import json
 from collections.abc import Iterator
@@ -25,15 +25,15 @@ class Problems:
         self.count = 0
         self.described: dict[str, str] = {}
 
-    def add(self, name: str, why: str) -> None:
+    def add(self, name: str, reason: str) -> None:
         if name not in self.described:
             self.count += 1
             if len(self.described) < MAX_NAMED:
-                self.described[name] = why
+                self.described[name] = reason
 
     def include(self, other: "Problems", prefix: str = "") -> None:
         self.count += other.count
-        self.described |= {prefix + name: why for name, why in other.described.items()}
+        self.described |= {prefix + name: reason for name, reason in other.described.items()}
 
     @contextmanager
     def catching(self, name: str) -> Iterator[None]:
@@ -43,11 +43,13 @@ class Problems:
         except Error:
             raise
         except Exception as error:
-            why = str(error) if isinstance(error, PgbrokerError) else f"PAYLOAD_STORAGE raised {type(error).__name__}."
-            self.add(name, why)
+            reason = (
+                str(error) if isinstance(error, PgbrokerError) else f"PAYLOAD_STORAGE raised {type(error).__name__}."
+            )
+            self.add(name, reason)
 
     def as_json(self) -> dict[str, Any]:
-        described = [{"object": name, "why": why} for name, why in self.described.items()]
+        described = [{"object": name, "why": reason} for name, reason in self.described.items()]
         return {"problem_count": self.count, "problems": described}
 
 
@@ -58,17 +60,17 @@ class ArgumentReader:
         self.problems = Problems()
         self._match = request.match
         tenants = Tenant.objects.using(request.gateway.alias)
-        self._name_tenant = lru_cache(4096)(lambda tenant_id: tenants.get(pk=tenant_id).name)
+        self._tenant_name = lru_cache(4096)(lambda tenant_id: tenants.get(pk=tenant_id).name)
 
     def is_match(self, name: str, stored: Any, tenant_id: int) -> bool:
-        """Return whether the arguments match. A file or token is only opened if it can contain the argument."""
+        """Return whether the arguments match. Only read a file or decrypt if that could reveal a match."""
         if self._match is None or self._match.is_in(stored):
             return True
         with self.problems.catching(name):
             if FILE_KEY in as_dict(stored) and self._match.names.isdisjoint(stored):
                 stored = _load(stored)
             if not self._match.names.isdisjoint(as_dict(as_dict(stored).get(ENCRYPTED_KEY))):
-                stored = decrypt_arguments(stored, self._name_tenant(tenant_id))
+                stored = decrypt_arguments(stored, self._tenant_name(tenant_id))
         return self._match.is_in(stored)
 
     def read(self, name: str, stored: Any, tenant_id: int, job_type: str | None, *, reveal: bool) -> Any:
@@ -76,7 +78,7 @@ class ArgumentReader:
         with self.problems.catching(name):
             stored = _load(stored)
             if reveal:
-                return decrypt_arguments(stored, self._name_tenant(tenant_id))
+                return decrypt_arguments(stored, self._tenant_name(tenant_id))
         return redact_arguments(stored, job_type)
 
 

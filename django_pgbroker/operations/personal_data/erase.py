@@ -1,4 +1,4 @@
-"""Erase a selection in short transactions, in one or more databases.
+"""Erase the data of a tenant or a person in short transactions, in one or more databases.
 
 No progress is stored. A row is only deleted after everything that is found through it, so running the same request
 again finishes an interrupted erasure. Files come last, because a file without a job needs no match to be deleted.
@@ -43,12 +43,12 @@ _ATTEMPTS = 5
 _LOCK_TIMEOUT_MILLISECONDS = 3_000
 
 _REMOVED_BY_CANCEL = ("job", "job_payload", "job_progress", "job_step")
-_ENDINGS = Table("parent_ending", Link.JOB, "job_id")
+_PENDING_UPDATES = Table("parent_ending", Link.JOB, "job_id")
 
 
 @dataclass
 class ErasureReport:
-    """The deleted or scrubbed rows by table, and everything that is left."""
+    """The number of deleted or scrubbed rows by table, and the data that could not be erased."""
 
     rows: Counter[str] = field(default_factory=Counter)
     remaining_jobs: int = 0
@@ -139,19 +139,19 @@ class Erasure:
             apply(name)
         if self._request.match:
             apply("run_group", lambda ids: {"run_group": scrubbing.scrub(self._gateway, "run_group", ids)})
-        self._count_errors()
+        self._aggregate_errors()
         self._report.remaining_jobs = 0
         for batch in selection.batches(TABLES["job"]):
             self._update_dependents(self._without_held(batch))
             self._commit(batch, self._delete_jobs)
             with rows.using_indexes(self._gateway):
                 self._report.remaining_jobs += len(find_existing(self._gateway, self._without_held(batch)))
-        self._count_errors()
+        self._aggregate_errors()
         if self._request.match is None and not self._report.remaining_jobs:
-            apply("run_group", partial(self._delete, _linked(Link.GROUP)))
+            apply("run_group", partial(self._delete, _tables_linked_to(Link.GROUP)))
             apply("limit_key", self._delete_limit_keys)
             apply("error_group_member", self._delete_error_members)
-            for table in _linked(Link.TENANT):
+            for table in _tables_linked_to(Link.TENANT):
                 apply(table.name)
         for file in find_files(selection):
             if not file.is_in_use:
@@ -211,7 +211,7 @@ class Erasure:
         scrubbed = [scrub_entry(entry, self._request.match) for entry in entries]
         return {"audit_entry": scrubbing.replace_audit_entries(self._gateway, scrubbed)}
 
-    def _count_errors(self) -> None:
+    def _aggregate_errors(self) -> None:
         """Bring the error groups up to date, which would otherwise wait for a worker."""
         while True:
             with rows.using_indexes(self._gateway):
@@ -232,7 +232,7 @@ class Erasure:
         scrubbing.pause_error_grouping(gateway)
         locked = scrubbing.try_lock_jobs(gateway, ids, are_finished=True)
         existing = lookup.find_jobs(gateway, ids)
-        has_pending_update = {row["job_id"] for row in rows.read(gateway, _ENDINGS, ids)}
+        has_pending_update = {row["job_id"] for row in rows.read(gateway, _PENDING_UPDATES, ids)}
         jobs = [
             job
             for job in locked
@@ -241,7 +241,7 @@ class Erasure:
         ]
         ids = [*(job.id for job in jobs), *(set(ids) - existing.keys())]
         shared = lookup.find_shared_rows(gateway, ids)
-        counts = dict(self._delete([table for table in _linked(Link.JOB) if table.key != "id"], ids))
+        counts = dict(self._delete([table for table in _tables_linked_to(Link.JOB) if table.key != "id"], ids))
         if dead := [job for job in jobs if job.state is JobState.DEAD]:
             job_changes.change(gateway, "discard_jobs", dead, actor=self._request.actor.name, reason=None)
         rows.delete(gateway, TABLES["archived_job"], ids)
@@ -250,7 +250,7 @@ class Erasure:
         return counts | {table: scrubbing.scrub(gateway, table, keys) for table, keys in shared.items() if keys}
 
     def _delete_limit_keys(self, ids: list[int]) -> Counts:
-        """Keys that tenants share stay. Keys that were scrubbed with their jobs have been counted."""
+        """Delete the tenant's own limit keys, not shared ones. Scrubbed keys were already counted with their jobs."""
         table = TABLES["limit_key"]
         own = [key for key in rows.read(self._gateway, table, ids) if key["tenant_id"] == self._request.tenant_id]
         rows.delete(self._gateway, table, (key["id"] for key in own))
@@ -265,7 +265,7 @@ class Erasure:
         return {table.name: rows.delete(self._gateway, table, keys) for table in tables}
 
 
-def _linked(link: Link) -> list[Table]:
+def _tables_linked_to(link: Link) -> list[Table]:
     return [table for table in TABLES.values() if table.link is link]
 
 

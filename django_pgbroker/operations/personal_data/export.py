@@ -1,4 +1,4 @@
-"""Write a selection as JSON Lines, from one snapshot of each database."""
+"""Export the data of a tenant or a person as JSON Lines, from one snapshot of each database."""
 
 import json
 from collections import Counter
@@ -41,7 +41,7 @@ def export_data(requests: list[Request], out: TextIO, *, reveal: bool) -> dict[s
     problems = Problems()
     for request in requests:
         require_autocommit(request.gateway)
-        # Committed first, so that no data leaves the database without an entry.
+        # The audit entry is committed first, so that no data leaves the database without one.
         request.audit(EXPORT, {"revealed": reveal})
         origin = {"database": request.gateway.alias} if get_settings().has_several_databases else {}
         with rows.snapshot(request.gateway):
@@ -57,6 +57,8 @@ def export_data(requests: list[Request], out: TextIO, *, reveal: bool) -> dict[s
 
 
 class _Records:
+    """Iterates over the table name and the exported form of each selected row."""
+
     def __init__(self, selection: Selection, *, reveal: bool) -> None:
         self._selection = selection
         self._gateway = selection.request.gateway
@@ -71,7 +73,7 @@ class _Records:
         for file in find_files(self._selection):
             if file.job and not file.is_in_use:
                 row = {"job_id": file.job_id, "arguments": {FILE_KEY: file.name}}
-                yield FILES, self._open(file.name, row, file.job.tenant_id, file.job.job_type)
+                yield FILES, self._with_full_arguments(file.name, row, file.job.tenant_id, file.job.job_type)
 
     def _read(self, table: Table, batch: Batch) -> Iterator[Record]:
         found = rows.read(self._gateway, table, batch)
@@ -80,7 +82,7 @@ class _Records:
             key = row[table.key]
             if "arguments" in row:
                 job_type = find_real_type(self._gateway, key, jobs[key].job_type) if key in jobs else None
-                yield self._open(f"job {key}", row, batch[key], job_type)
+                yield self._with_full_arguments(f"job {key}", row, batch[key], job_type)
             elif table.name == "audit_entry":
                 yield self._restrict_entry(row)
             elif table.name == "limit_key":
@@ -89,18 +91,18 @@ class _Records:
             else:
                 for plan in list_planned_jobs(row.get("definition")):
                     if self._selection.reader.is_match(f"schedule {key}", plan["arguments"], batch[key]):
-                        plan.update(self._open(f"schedule {key}", plan, batch[key], plan["job"]))
+                        plan.update(self._with_full_arguments(f"schedule {key}", plan, batch[key], plan["job"]))
                     else:
                         plan["arguments"] = None
                 yield row
 
-    def _open(self, name: str, row: Record, tenant_id: int, job_type: str | None) -> Record:
+    def _with_full_arguments(self, name: str, row: Record, tenant_id: int, job_type: str | None) -> Record:
         """Return a copy with the complete arguments, so that only one payload file is in memory at a time."""
         arguments = self._selection.reader.read(name, row["arguments"], tenant_id, job_type, reveal=self._reveal)
         return row | {"arguments": arguments}
 
     def _restrict_entry(self, entry: Record) -> Record:
-        """Leave out everything that can be about other people's jobs."""
+        """Return an audit entry without the parts that can be about other people's jobs."""
         ids = as_dict(entry["target"]).get("jobs", ())
         own = [job_id for job_id in ids if job_id in self._selection.jobs]
         match = self._selection.request.match

@@ -1,4 +1,4 @@
-"""Find the files in ``PAYLOAD_STORAGE`` that belong to a selection."""
+"""Find the files in ``PAYLOAD_STORAGE`` that an export or erasure covers."""
 
 from collections.abc import Iterator
 from itertools import batched
@@ -38,7 +38,7 @@ def find_files(selection: Selection) -> Iterator[FoundFile]:
         with reader.problems.catching("payload files"):
             files = list_files(find_folder(request.gateway)[0])
     for batch in batched(files, BATCH):
-        # In this order, so that a job that commits in between is not mistaken for a deleted one.
+        # Check the transactions first, so that a job that commits in between is not mistaken for a deleted one.
         finished = find_finished_transactions(request.gateway, (file.transaction for file in batch))
         jobs = find_jobs(request.gateway, (file.job_id for file in batch))
         for file in batch:

@@ -1,4 +1,4 @@
-"""Place, release and list legal holds."""
+"""Place, release and list legal holds, which keep a tenant's data from being erased."""
 
 from contextlib import suppress
 from dataclasses import replace

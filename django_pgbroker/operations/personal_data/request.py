@@ -19,7 +19,7 @@ from django_pgbroker.tenancy import is_limited
 
 @dataclass(frozen=True)
 class Request:
-    """A tenant, a match or both, and the actor. Without a match, the request is for the whole tenant."""
+    """An export or erasure in one database, for a tenant, an argument value (``match``) or both."""
 
     gateway: CallerGateway
     actor: Actor
@@ -82,7 +82,7 @@ def find_tenant_id(alias: str, tenant: str) -> int | None:
 
 
 def open_for_all_tenants(alias: str) -> CallerGateway:
-    """Open a gateway. Reject a connection with hidden rows, which would report that nothing is stored."""
+    """Open a gateway, or raise ``NotPermitted`` if row-level security would hide some of the data."""
     gateway = open_caller_gateway(alias)
     access = inspect_access(gateway)
     if is_limited() or not access.sees_all_tenants:

@@ -1,4 +1,4 @@
-"""Find the rows that belong to a request. Export, the dry run and erasure all use the same rules."""
+"""Find the rows of a tenant or a person. Export, erasure and its dry run all use the same rules."""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -92,15 +92,15 @@ class Selection:
         return rows.scan(self._gateway, TABLES[table], self.request.tenant_id, *columns)
 
     def _find(self, table: Table) -> Iterable[tuple[Any, int]]:
-        is_whole = self.request.match is None
+        is_whole_tenant = self.request.match is None
         if table.link is Link.JOB:
             return self.jobs
         if table.name in self._ids:
             return self._ids[table.name]
         if table.link is Link.GROUP:
-            return self._ids["run_group"] if is_whole else ()
+            return self._ids["run_group"] if is_whole_tenant else ()
         if table.link is Link.TENANT:
-            return ((row["id"], row["tenant_id"]) for row in self._scan(table.name)) if is_whole else ()
+            return ((row["id"], row["tenant_id"]) for row in self._scan(table.name)) if is_whole_tenant else ()
         find_owner = {
             "job_key": self._owner_of_key,
             "schedule_run": self._owner_of_run,

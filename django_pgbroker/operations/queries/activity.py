@@ -13,6 +13,9 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway, Row
 from django_pgbroker.store.statistics import read_activity_rows
 from django_pgbroker.tenancy import active_scope, is_limited
 
+#: The share of attempts that may wait longer than the objective.
+ERROR_BUDGET = 0.01
+
 
 @dataclass
 class Attempts:
@@ -55,10 +58,6 @@ def build_activity(rows: list[Row], resolution: Resolution) -> Activity:
             steps[starts_at].add(*counted)
             total.add(*counted)
     return Activity(step, steps, total, is_complete)
-
-
-#: The share of attempts that may wait longer than the objective.
-ERROR_BUDGET = 0.01
 
 
 @dataclass(frozen=True)

@@ -154,7 +154,7 @@ def find_payload(job: Any) -> Any:
 
 
 def find_job(job_id: int, database: str) -> Any:
-    """Check the live table twice, because a job can be archived and then redriven between the queries."""
+    """Return a live or archived job. The live table is read twice, because a job can be redriven in between."""
     for model in (Job, ArchivedJob, Job):
         rows = model._default_manager.using(database).filter(pk=job_id).annotate(read_at=Clock())
         if (job := with_job_names(rows).first()) is not None:

@@ -33,6 +33,9 @@ _NAMES: tuple[tuple[str, type[Model], type[PgbrokerError], str], ...] = (
     ("tenant", Tenant, InvalidOption, "tenant"),
 )
 
+#: The number of table pages that an estimate reads.
+SAMPLED_PAGES = 200
+
 
 def list_jobs(
     job_filter: JobFilter,
@@ -156,9 +159,6 @@ def _find_name(model: type[Model], name: str, error: type[PgbrokerError], noun: 
     if found is None:
         raise error(f"Unknown {noun} {name!r}. {suggest(name, names.values_list('name', flat=True))}".rstrip())
     return found
-
-
-SAMPLED_PAGES = 200
 
 
 def estimate_job_counts(using: str) -> dict[int, int]:

@@ -1,4 +1,4 @@
-"""The depth and the workers of each queue, also while no worker is running to sample them."""
+"""Count the jobs and workers of each queue, even if no worker is running to sample the counts."""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -22,7 +22,7 @@ DEPTH_STATES = (JobState.PENDING, JobState.RUNNING, JobState.SCHEDULED, JobState
 #: These states have no index by queue, so all queues share one limit on the jobs that are counted.
 _SHARED_LIMIT = (JobState.RUNNING, JobState.BLOCKED, JobState.PARKED)
 
-#: Workers sample every five seconds. After two missed samples, the reader counts for itself.
+#: Workers sample every five seconds. After two missed samples, the jobs are counted directly.
 SAMPLE_LIFETIME = timedelta(seconds=12)
 
 #: A sample counts prefetched jobs as running. They are counted separately if there are fewer claimed jobs than this.

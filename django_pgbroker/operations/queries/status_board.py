@@ -29,7 +29,7 @@ class Rate(NamedTuple):
 
 class DeadLetterSummary(NamedTuple):
     job_id: int
-    died_seconds_ago: float
+    failed_seconds_ago: float
     job_type: str
     error: str
 

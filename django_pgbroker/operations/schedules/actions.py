@@ -7,7 +7,7 @@ from typing import Any
 from django.db import IntegrityError
 
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.errors import InvalidOption, ScheduleExists, VerbRefused, show_value
+from django_pgbroker.domain.errors import ActionRefused, InvalidOption, ScheduleExists, show_value
 from django_pgbroker.domain.schedules.descriptions import describe_owner
 from django_pgbroker.domain.schedules.spec import read_schedule, read_schedule_name, read_stored
 from django_pgbroker.operations.actors import ActorLike, read_actor
@@ -131,7 +131,7 @@ def edit_schedule(
     action = actions.EDIT_SCHEDULE
     with locking_schedule(action, schedule, actor, reason, source, tenant, using) as (gateway, requester, locked):
         if locked.owner is not None:
-            raise VerbRefused(
+            raise ActionRefused(
                 f"Schedule {locked.name!r} is declared in {describe_owner(locked.owner)} and must be edited there. You "
                 "can still disable it."
             )
@@ -168,7 +168,7 @@ def enable_schedule(
         locked,
     ):
         if locked.removed_at is not None:
-            raise VerbRefused(
+            raise ActionRefused(
                 f"Schedule {locked.name!r} is no longer declared in the code of {locked.owner!r}. Declare it "
                 "again or create a schedule with a different name."
             )
@@ -235,7 +235,7 @@ def delete_schedule(
         locked,
     ):
         if locked.owner is not None and locked.removed_at is None:
-            raise VerbRefused(
+            raise ActionRefused(
                 f"Schedule {locked.name!r} is declared in {describe_owner(locked.owner)}. Remove it from the code "
                 "first, or disable it instead."
             )

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.errors import InvalidOption, VerbRefused
+from django_pgbroker.domain.errors import ActionRefused, InvalidOption
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.schedules.occurrence_states import Cause
 from django_pgbroker.domain.schedules.planning import DueSchedule, PlannedOccurrence
@@ -186,7 +186,7 @@ def _refuse_overlap(gateway: CallerGateway, locked: FoundSchedule, spec: Schedul
     if live:
         job_id, group_id = live[0]
         previous = f"run group {group_id}" if job_id is None else f"job {job_id}"
-        raise VerbRefused(
+        raise ActionRefused(
             f"Schedule {locked.name!r} has overlap='skip', and its previous run ({previous}) has not finished. "
             "Wait for it to finish or cancel it."
         )
@@ -209,11 +209,11 @@ def _create(
     if not is_plain(spec):
         created = create_linked(gateway, due, spec, planned)
         if created is None:
-            raise VerbRefused(f"Schedule {due.name!r} already has an occurrence at this exact time. Try again.")
+            raise ActionRefused(f"Schedule {due.name!r} already has an occurrence at this exact time. Try again.")
         return created
     jobs = _create_plain(gateway, due, spec, [planned])
     if not jobs:
-        raise VerbRefused(f"Schedule {due.name!r} already has an occurrence at this exact time. Try again.")
+        raise ActionRefused(f"Schedule {due.name!r} already has an occurrence at this exact time. Try again.")
     return jobs[0]
 
 

@@ -12,12 +12,12 @@ from typing import Any, NamedTuple
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import (
+    ActionRefused,
     GroupNotFound,
     InvalidOption,
     JobFinished,
     JobNotFound,
     PgbrokerError,
-    VerbRefused,
 )
 from django_pgbroker.domain.internal_headers import SCHEDULE_HEADER
 from django_pgbroker.domain.job_spec import NewJob
@@ -36,7 +36,7 @@ from django_pgbroker.operations.enqueue.api import enqueue_jobs
 from django_pgbroker.operations.enqueue.pipeline import store_jobs
 from django_pgbroker.operations.enqueue.prepare import prepare_job, resolve_options
 from django_pgbroker.operations.handles import JobHandle
-from django_pgbroker.operations.signatures import Signature, refuse_keys
+from django_pgbroker.operations.signatures import Signature, reject_deduplication
 from django_pgbroker.operations.workflows.group_actions import cancel_group
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.operations.workflows.run_groups import fill_group, read_callbacks, read_group, store_callback
@@ -93,7 +93,7 @@ def check_target(spec: ScheduleSpec, tenant: str, name: str) -> frozenset[str]:
     for plan in _plans_of(spec):
         signature = _build_signature(plan, tenant, name)
         if isinstance(spec.target, GroupTemplate):
-            refuse_keys(signature, "in a scheduled run group")
+            reject_deduplication(signature, "in a scheduled run group")
         dump_arguments(signature.job_type, signature.arguments, settings, None)
         queues.add(resolve_options(signature.job_type, signature.options, settings).queue)
     return frozenset(queues)
@@ -139,7 +139,7 @@ def prepare_occurrence(
     return NewOccurrence(build_record(schedule.id, planned), _prepare_single(alias, schedule, spec, planned, ()))
 
 
-def create_plain_if_named(
+def create_plain_if_names_exist(
     gateway: CallerGateway, new: Sequence[NewOccurrence]
 ) -> tuple[list[CreatedJob], list[NewOccurrence]]:
     """Store the occurrences whose queue, job type and tenant exist. Return their jobs and the other occurrences."""
@@ -156,7 +156,7 @@ def create_plain_if_named(
 
 
 def create_plain(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> list[CreatedJob]:
-    """Store occurrences and return their jobs. Missing names are created in the same transaction."""
+    """Store occurrences and return their jobs. Missing queues, job types and tenants are created with them."""
     if names := missing_names(gateway, [each.job.spec for each in new]):
         add_names(gateway, names)
     return _store_plain(gateway, new)
@@ -246,7 +246,7 @@ def _cancel(earlier: JobHandle | RunGroupHandle, schedule: DueSchedule) -> None:
         "source": "duty",
         "using": earlier.using,
     }
-    with suppress(JobFinished, JobNotFound, GroupNotFound, VerbRefused):
+    with suppress(JobFinished, JobNotFound, GroupNotFound, ActionRefused):
         if isinstance(earlier, JobHandle):
             cancel_job(earlier.id, **action_kwargs)
         else:
@@ -282,13 +282,15 @@ def _prepare(
 ) -> NewJob:
     job = _build_signature(plan, schedule.tenant, schedule.name, **overrides)
     headers = _occurrence_headers(schedule, planned)
-    new = prepare_job(job.job_type, job.arguments, job.options, alias, _link(job.options), own_headers=headers)
+    new = prepare_job(
+        job.job_type, job.arguments, job.options, alias, _read_dependencies(job.options), own_headers=headers
+    )
     require_local_queues([new.spec.queue], alias)
     return new
 
 
-def _link(options: JobOptions) -> Links:
-    """Wait until all members of an earlier group have finished. A group can complete while some still run."""
+def _read_dependencies(options: JobOptions) -> Links:
+    """Return a job's dependencies. They wait for all members of an earlier group, which can complete before that."""
     links = read_links(options) or NO_LINKS
     edges = (
         edge._replace(callback=Callback.ENDED) if edge.target.kind is TargetKind.GROUP else edge for edge in links.edges

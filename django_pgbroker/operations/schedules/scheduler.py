@@ -58,7 +58,7 @@ def create_due_occurrences(alias: str, batch: int) -> ScheduleTick | None:
 
 def retry_failed_schedules(alias: str, ids: Iterable[int]) -> ScheduleTick:
     """Try each schedule without waiting for its retry delay. Another failure changes nothing and is not counted."""
-    tick = _Tick(open_caller_gateway(alias), ends_delays=True)
+    tick = _Tick(open_caller_gateway(alias), skips_backoff=True)
     for schedule_id in ids:
         tick.process_batches([[schedule_id]])
     return tick.result
@@ -77,11 +77,11 @@ class _Remaining(NamedTuple):
 
 
 class _Tick:
-    """A tick in progress. With ``ends_delays``, failed schedules are due before their retry delay is over."""
+    """A tick in progress. With ``skips_backoff``, failed schedules are due before their retry delay is over."""
 
-    def __init__(self, gateway: CallerGateway, *, ends_delays: bool = False) -> None:
+    def __init__(self, gateway: CallerGateway, *, skips_backoff: bool = False) -> None:
         self._gateway = gateway
-        self._ends_delays = ends_delays
+        self._skips_backoff = skips_backoff
         self._lock_timeout_milliseconds = LOCK_TIMEOUT_MILLISECONDS
         self.result = ScheduleTick()
 
@@ -97,7 +97,7 @@ class _Tick:
                     return None
                 due = find_due_schedules(self._gateway, batch)
                 linked = work.add_all(due.plain)
-                plain = _split(work.store_named())
+                plain = _split(work.store_if_names_exist())
         except Exception as error:  # A payload storage can raise anything.
             if not due.plain:
                 raise
@@ -130,11 +130,11 @@ class _Tick:
         work = TickTransaction(self._gateway)
         try:
             with self._transaction():
-                if self._ends_delays:
+                if self._skips_backoff:
                     wake_failed_schedules(self._gateway, batch)
                 locked = lock_schedules_if_due(self._gateway, batch)
                 if len(batch) == 1:
-                    work.add_alone(locked)
+                    work.add_single(locked)
                 else:
                     work.add_all(locked)
                 work.store()

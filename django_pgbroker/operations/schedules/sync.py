@@ -86,7 +86,10 @@ def list_declared(database: str | None = None) -> list[DeclaredSchedule]:
 
 
 def _belongs_in(database: str, declared: DeclaredSchedule) -> bool:
-    """A schedule whose queue is unknown belongs everywhere, so that a sync refuses it and doesn't remove it."""
+    """Return whether a schedule belongs in a database.
+
+    A schedule whose queue is unknown belongs in all of them, so that a sync refuses it instead of removing it.
+    """
     queues = find_queues(declared.spec, declared.tenant)
     return not queues or any(get_settings().database_of(queue) == database for queue in queues)
 

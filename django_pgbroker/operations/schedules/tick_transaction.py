@@ -20,7 +20,7 @@ from django_pgbroker.operations.schedules.occurrences import (
     count_jobs,
     create_linked,
     create_plain,
-    create_plain_if_named,
+    create_plain_if_names_exist,
     is_plain,
     prepare_occurrence,
 )
@@ -31,6 +31,12 @@ from django_pgbroker.store.schedules.occurrences import (
     fail_schedules,
     record_occurrences,
 )
+
+#: The maximum number of occurrences in one transaction. The next tick creates the rest.
+MAX_PLAIN_OCCURRENCES = 1_000
+#: The maximum number of linked jobs, which are stored one by one, in one transaction. One occurrence can exceed it.
+MAX_LINKED_JOBS = 200
+_MAX_REASON_LENGTH = 1_000
 
 
 class FailedSchedule(NamedTuple):
@@ -69,15 +75,6 @@ class ScheduleTick:
     has_more: bool = False
 
 
-#: The maximum number of occurrences in one transaction. The next tick creates the rest.
-MAX_PLAIN_OCCURRENCES = 1_000
-
-#: The maximum number of linked jobs, which are stored one by one, in one transaction. One occurrence can exceed it.
-MAX_LINKED_JOBS = 200
-
-_MAX_REASON_LENGTH = 1_000
-
-
 class TickTransaction:
     """The writes of one transaction of a tick. Add schedules, call ``store()``, and report after the commit."""
 
@@ -111,7 +108,7 @@ class TickTransaction:
                 self.fail(schedule, error)
         return linked
 
-    def add_alone(self, schedules: Iterable[DueSchedule]) -> None:
+    def add_single(self, schedules: Iterable[DueSchedule]) -> None:
         """Add a plain schedule, or create the occurrences of a linked one. Errors are raised instead of recorded."""
         for schedule in schedules:
             plan = plan_schedule(schedule)
@@ -143,12 +140,12 @@ class TickTransaction:
         """Add a schedule's failure, to be recorded by ``store()``."""
         self._failures.append((schedule, describe_failure(error)))
 
-    def store_named(self) -> list[int]:
+    def store_if_names_exist(self) -> list[int]:
         """Like ``store()``, but skip schedules whose queue, job type or tenant has no row yet. Return their IDs.
 
         Another transaction may be creating those rows, and the other schedules must not wait for it.
         """
-        self._created, deferred = create_plain_if_named(self._gateway, self._new) if self._new else ([], [])
+        self._created, deferred = create_plain_if_names_exist(self._gateway, self._new) if self._new else ([], [])
         deferred_ids = dict.fromkeys(each.record.schedule_id for each in deferred)
         self._plans = [plan for plan in self._plans if plan.schedule.id not in deferred_ids]
         self._record()

@@ -22,7 +22,7 @@ from django_pgbroker.runtime.redaction import redacting
 
 _BATCH = 500
 _EXAMPLES = 5
-#: Per job type and level. A message can contain a value, so each job could have its own.
+#: The maximum number of distinct messages per job type and level. A message can contain a job's own values.
 _MAX_MESSAGES = 10
 
 

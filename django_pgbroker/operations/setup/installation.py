@@ -21,6 +21,8 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway
 from django_pgbroker.store.partitions import ensure_partitions
 from django_pgbroker.tenancy import all_tenants
 
+_APP_LABEL = "django_pgbroker"
+
 
 def is_installed(alias: str) -> bool:
     """Return whether the database has the tables of django_pgbroker."""
@@ -124,9 +126,6 @@ def _prepare_partitions(alias: str) -> None:
         )
 
 
-_LABEL = "django_pgbroker"
-
-
 @dataclass(frozen=True, slots=True)
 class MigrationState:
     """The difference between the migrations in the code and in the database.
@@ -140,16 +139,16 @@ class MigrationState:
 
     missing: tuple[str, ...] = ()
     unknown: tuple[str, ...] = ()
-    is_switched_off: bool = False
+    is_disabled: bool = False
     is_recorded: bool = True
 
 
 def read_migration_state(database: str) -> MigrationState:
     """Compare this code's migrations with ``database``. The role must be able to read ``django_migrations``."""
     loader = MigrationLoader(None, ignore_no_migrations=True)
-    if _LABEL in loader.unmigrated_apps:
-        return MigrationState(is_switched_off=True)
-    known = {name for label, name in loader.disk_migrations if label == _LABEL}
+    if _APP_LABEL in loader.unmigrated_apps:
+        return MigrationState(is_disabled=True)
+    known = {name for label, name in loader.disk_migrations if label == _APP_LABEL}
     recorder = MigrationRecorder(connections[database])
-    applied = {name for label, name in recorder.applied_migrations() if label == _LABEL}
+    applied = {name for label, name in recorder.applied_migrations() if label == _APP_LABEL}
     return MigrationState(tuple(sorted(known - applied)), tuple(sorted(applied - known)), is_recorded=bool(applied))

@@ -34,7 +34,7 @@ class RoleReport:
 def list_permissions(role: Role) -> frozenset[str]:
     """Return a role's permission codenames: all view permissions, and the actions of this role and lower ones."""
     views = {f"view_{model._meta.model_name}" for model in apps.get_app_config(_APP).get_models()}
-    return frozenset(views | {verb.permission for verb in ACTIONS if verb.role <= role})
+    return frozenset(views | {action.permission for action in ACTIONS if action.role <= role})
 
 
 def create_roles(*, dry_run: bool = False) -> list[RoleReport]:

@@ -18,7 +18,7 @@ from django_pgbroker.operations.enqueue.api import enqueue_jobs
 from django_pgbroker.operations.enqueue.prepare import prepare_job, resolve_options
 from django_pgbroker.operations.enqueue.routing import choose_workflow_connection
 from django_pgbroker.operations.handles import JobHandle
-from django_pgbroker.operations.signatures import Chainable, Signature, refuse_keys, show_step
+from django_pgbroker.operations.signatures import Chainable, Signature, reject_deduplication, show_step
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.operations.workflows.run_groups import fill_group, read_callbacks, read_group
 from django_pgbroker.tenancy import choose_tenant
@@ -186,8 +186,8 @@ def group(
         raise InvalidOption("group() and chord() do not accept using=. Pass it to enqueue() instead.")
     for option in options.keys() - {*_CALLBACKS, *_GROUP_OPTIONS}:
         raise InvalidOption(describe_unknown(option, ("name", "on_failure", *_CALLBACKS, *_GROUP_OPTIONS)))
-    read_callbacks(**_choose(options, _CALLBACKS))
-    read_group("group:" if name is None else name, **_choose(options, _GROUP_OPTIONS))
+    read_callbacks(**_pick_options(options, _CALLBACKS))
+    read_group("group:" if name is None else name, **_pick_options(options, _GROUP_OPTIONS))
     policy = None if on_failure is None else read_failure_policy(on_failure).label
     return Group(_read_steps("group", steps), name, policy, tuple(options.items()))
 
@@ -223,7 +223,7 @@ def chord(
     """
     if not isinstance(body, Signature):
         raise InvalidOption(f"The body of chord() must be a signature, such as handler.s(...), got {show_step(body)}.")
-    refuse_keys(body, "the body of chord()")
+    reject_deduplication(body, "the body of chord()")
     if not isinstance(header, Group) and not _is_step_list(header):
         raise InvalidOption(f"The header of chord() must be a group() or a list of steps, got {show_step(header)}.")
     steps = header if isinstance(header, Group) else group(header)
@@ -245,7 +245,7 @@ def join_steps(first: Step, then: Step) -> Chain:
     return chain(*steps, then, on_failure=first.on_failure if isinstance(first, Chain) else "cancel")
 
 
-def _choose(options: Mapping[str, Any], names: Iterable[str]) -> dict[str, Any]:
+def _pick_options(options: Mapping[str, Any], names: Iterable[str]) -> dict[str, Any]:
     return {name: options[name] for name in names if name in options}
 
 
@@ -261,7 +261,7 @@ def _read_steps(shape: str, values: Sequence[Any]) -> tuple[Step, ...]:
                 f"Each step of {shape}() must be a signature, such as handler.s(...), or a chain, group or chord, got "
                 f"{show_step(step)}."
             )
-        refuse_keys(step, f"a step of {shape}()")
+        reject_deduplication(step, f"a step of {shape}()")
         steps.append(step)
     return tuple(steps)
 
@@ -275,7 +275,7 @@ def _list_queues(step: Step, tenant: str | None) -> Iterator[str]:
     parts = (step.header, step.body) if isinstance(step, Chord) else step.steps
     if isinstance(step, Group):
         tenant = _tenant_of(step) or tenant
-        parts += tuple(filter(None, _choose(dict(step.options), _CALLBACKS).values()))
+        parts += tuple(filter(None, _pick_options(dict(step.options), _CALLBACKS).values()))
     for part in parts:
         yield from _list_queues(part, tenant)
 
@@ -365,8 +365,8 @@ class _WorkflowWriter:
         if step.on_failure is not None:
             after = tuple(replace(each, on_failure=step.on_failure) for each in after)
         name = f"group:{uuid4()}" if step.name is None else step.name
-        spec = read_group(name, **_choose(options, _GROUP_OPTIONS))
-        callbacks = read_callbacks(**_choose(options, _CALLBACKS))
+        spec = read_group(name, **_pick_options(options, _GROUP_OPTIONS))
+        callbacks = read_callbacks(**_pick_options(options, _CALLBACKS))
         with fill_group(spec, callbacks, self.alias, options.get("parent")) as handle:
             for part in _join_signatures(step.steps):
                 if isinstance(part, list):

@@ -34,6 +34,10 @@ MAX_NODES = 200
 MAX_NESTED = 50
 MAX_DEAD_PER_GROUP = 5
 SCANNED_MEMBERS = 500
+_NO_COUNTS: Mapping[int, GroupCounts] = {}
+_NO_MEMBERS: Mapping[int, int] = {}
+#: The maximum number of a job's edges that are read in each direction.
+SHOWN_EDGES = 50
 
 
 def read_group_graph(
@@ -81,10 +85,6 @@ def _find_dead(gateway: CallerGateway, group_ids: Iterable[int], limit: int) -> 
         dead = [job_id for job_id, label in labels.items() if label.state is JobState.DEAD]
         found |= dict.fromkeys(dead[: min(MAX_DEAD_PER_GROUP, limit - len(found))], group_id)
     return found
-
-
-_NO_COUNTS: Mapping[int, GroupCounts] = {}
-_NO_MEMBERS: Mapping[int, int] = {}
 
 
 class _Traversal:
@@ -185,10 +185,6 @@ def _describe_signal(dependents: Sequence[EdgeDetail]) -> str:
         return "sent"
     is_awaited = any(edge.status in {EdgeStatus.WAITING, EdgeStatus.HELD} for edge in dependents)
     return "awaited" if is_awaited else "not sent"
-
-
-#: The maximum number of a job's edges that are read in each direction.
-SHOWN_EDGES = 50
 
 
 @dataclass(frozen=True, slots=True)

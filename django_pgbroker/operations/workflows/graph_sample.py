@@ -15,7 +15,7 @@ from django_pgbroker.store.workflows import queries
 #: Up to this many members are read completely. Beyond it, the first, last and dead members of large groups are read.
 MAX_MEMBERS = 12_000
 MAX_GROUPS = 1_000
-#: The limit applies to each direction.
+#: The maximum number of edges in each direction.
 MAX_EDGES = 40_000
 #: Jobs outside the group are followed for this many steps, up to this many jobs per step and direction.
 MAX_STEPS, MAX_NEIGHBOURS = 3, 500
@@ -41,6 +41,8 @@ def _fair_share(sizes: Collection[int]) -> int:
 
 
 class _Sample:
+    """The jobs, groups and edges that have been read. ``is_partial`` is set when a limit is reached."""
+
     def __init__(self, gateway: CallerGateway) -> None:
         self.gateway = gateway
         self.group_ids: set[int] = set()
@@ -94,16 +96,20 @@ class _Sample:
         return set(new)
 
     def build_graph(self, prefetched: Collection[int]) -> Graph:
-        leaving = defaultdict(list)
+        edges_by_parent = defaultdict(list)
         for edge in self.edges.values():
             if {edge.job_id, edge.depends_on_job_id or edge.job_id} <= self.job_ids:
-                leaving[edge.parent].append(edge.with_job_state(self.jobs))
+                edges_by_parent[edge.parent].append(edge.with_job_state(self.jobs))
         awaited = {edge.depends_on_group_id for edge in self.edges.values() if edge.depends_on_group_id}
         groups = queries.describe_groups(self.gateway, self.group_ids | awaited)
-        keys = [*map(job_key, sorted(self.job_ids)), *map(group_key, sorted(self.group_ids)), *leaving]
-        nodes = {key: make_node(key, leaving.get(key, ()), self.jobs, groups, {}) for key in dict.fromkeys(keys)}
+        keys = [*map(job_key, sorted(self.job_ids)), *map(group_key, sorted(self.group_ids)), *edges_by_parent]
+        nodes = {
+            key: make_node(key, edges_by_parent.get(key, ()), self.jobs, groups, {}) for key in dict.fromkeys(keys)
+        }
         for pk in self.group_ids & groups.keys():
             nodes[group_key(pk)] = replace(nodes[group_key(pk)], run_group_id=groups[pk].parent_id)
         for key in map(job_key, prefetched):
             nodes[key] = replace(nodes[key], state="prefetched")
-        return Graph(tuple(nodes.values()), tuple(Link.of(edge) for edges in leaving.values() for edge in edges))
+        return Graph(
+            tuple(nodes.values()), tuple(Link.of(edge) for edges in edges_by_parent.values() for edge in edges)
+        )

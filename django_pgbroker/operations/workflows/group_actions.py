@@ -4,9 +4,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.action_report import VerbReport
+from django_pgbroker.domain.action_report import ActionReport
 from django_pgbroker.domain.action_types import Action
-from django_pgbroker.domain.errors import VerbRefused
+from django_pgbroker.domain.errors import ActionRefused
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.operations.actions.job_batch import JobChange
 from django_pgbroker.operations.actions.job_selection import MAX_FOREGROUND_JOBS
@@ -40,7 +40,7 @@ def cancel_group(
     using: str | None = None,
     tenant: str | None = None,
     in_background: bool | None = None,
-) -> VerbReport:
+) -> ActionReport:
     """Cancel a run group and its nested groups, and return an `ActionReport`.
 
     The groups are sealed, waiting members are cancelled and running members are asked to stop. Whatever its completion
@@ -81,7 +81,7 @@ def cancel_group(
         if not is_changed:
             _audit_members(change, group, report)
     if is_changed and not _has_effect(report):
-        return VerbReport(action.name, changed=1)
+        return ActionReport(action.name, changed=1)
     return _require_effect(report, f"Run group {group.name!r} is sealed and has no waiting or running members.")
 
 
@@ -95,7 +95,7 @@ def redrive_group(
     using: str | None = None,
     tenant: str | None = None,
     in_background: bool | None = None,
-) -> VerbReport:
+) -> ActionReport:
     """Redrive the dead, cancelled and expired members of a run group, and return an `ActionReport`.
 
     This includes nested groups. Members are redriven in ID order, so dependencies return first. A failed group reopens,
@@ -186,21 +186,21 @@ def _cancel_groups(gateway: CallerGateway, group: FoundGroup, requester: Actor) 
     """
     reason = ": ".join(filter(None, (f"cancelled by {requester.name}", requester.reason)))
 
-    def decide(group_ids: list[int], closed: set[int]) -> bool:
+    def record_cancellation(group_ids: list[int], closed: set[int]) -> bool:
         changes = {"sealed": sorted(closed), "need_all": require_all_members(gateway, group_ids)}
         if after := {change: ids for change, ids in changes.items() if ids}:
             _write_audit(gateway, actions.CANCEL_GROUP, group, requester, after)
         return bool(after)
 
-    announced, is_changed = set[int](), False
+    sealing, is_changed = set[int](), False
     if not gateway.is_in_transaction:
         with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
             group_ids = _find_group_ids(gateway, group.id)
-            announced = set(begin_seal(gateway, group_ids, reason=reason, is_cancel=True))
-            is_changed = decide(group_ids, announced)
+            sealing = set(begin_seal(gateway, group_ids, reason=reason, is_cancel=True))
+            is_changed = record_cancellation(group_ids, sealing)
     with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
         group_ids, sealed = _seal_all(gateway, group.id, reason)
-        is_changed |= decide(group_ids, set(sealed) - announced)
+        is_changed |= record_cancellation(group_ids, set(sealed) - sealing)
     return group_ids, is_changed
 
 
@@ -221,7 +221,7 @@ def _seal_all(gateway: CallerGateway, group_id: int, reason: str) -> tuple[list[
 def _find_group_ids(gateway: CallerGateway, group_id: int) -> list[int]:
     found = find_nested_groups(gateway, group_id, MAX_NESTED)
     if len(found) >= MAX_NESTED:
-        raise VerbRefused(
+        raise ActionRefused(
             f"The run group has more than {MAX_NESTED:,} nested groups. Apply the action to each nested group "
             "separately."
         )
@@ -244,7 +244,7 @@ def _write_audit(  # noqa: PLR0917
     ActionRun(action, requester, gateway).audit(_target(group), before, after, count=count, tenant=group.tenant)
 
 
-def _audit_members(change: JobChange, group: FoundGroup, report: VerbReport) -> None:
+def _audit_members(change: JobChange, group: FoundGroup, report: ActionReport) -> None:
     """Write the group's own audit entry. The batches before it are recorded as actions on jobs."""
     if not (report.changed or report.background_job_id):
         return
@@ -252,7 +252,7 @@ def _audit_members(change: JobChange, group: FoundGroup, report: VerbReport) -> 
     _write_audit(change.gateway, change.action, group, change.actor, after, max(report.changed, 1))
 
 
-def _change(change: JobChange, group: FoundGroup, group_ids: Sequence[int], in_background: bool | None) -> VerbReport:
+def _change(change: JobChange, group: FoundGroup, group_ids: Sequence[int], in_background: bool | None) -> ActionReport:
     if in_background is None:
         found, is_complete = estimate_members(change, group_ids)
         in_background = found > MAX_FOREGROUND_JOBS or not is_complete
@@ -261,11 +261,11 @@ def _change(change: JobChange, group: FoundGroup, group_ids: Sequence[int], in_b
     return change_members(change, group_ids)
 
 
-def _require_effect(report: VerbReport, message: str) -> VerbReport:
+def _require_effect(report: ActionReport, message: str) -> ActionReport:
     if not _has_effect(report):
-        raise VerbRefused(f"{message} Nothing was changed.")
+        raise ActionRefused(f"{message} Nothing was changed.")
     return report
 
 
-def _has_effect(report: VerbReport) -> bool:
+def _has_effect(report: ActionReport) -> bool:
     return bool(report.changed or report.requested or report.refused or report.background_job_id)

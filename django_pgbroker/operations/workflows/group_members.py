@@ -6,7 +6,7 @@ from datetime import datetime
 from itertools import batched
 from typing import Any
 
-from django_pgbroker.domain.action_report import RefusalKind, VerbReport
+from django_pgbroker.domain.action_report import ActionReport, RefusalKind
 from django_pgbroker.domain.actions import CANCEL_GROUP, CANCEL_JOB, REDRIVE_GROUP, REDRIVE_JOB, get_action
 from django_pgbroker.domain.directives import Cancel
 from django_pgbroker.domain.names import GROUP_JOB_TYPE
@@ -32,6 +32,8 @@ SCANNED_MEMBERS = 5_000
 
 #: The maximum number of unaggregated deltas that are added to each group's counts.
 _MAX_DELTAS = 10_000
+#: The maximum number of groups nested in one group, at any depth.
+MAX_NESTED = 10_000
 
 
 def change_members(
@@ -39,8 +41,8 @@ def change_members(
     group_ids: Sequence[int],
     *,
     finished_before: datetime | None = None,
-    on_step: Callable[[VerbReport], None] = lambda _report: None,
-) -> VerbReport:
+    on_step: Callable[[ActionReport], None] = lambda _report: None,
+) -> ActionReport:
     """Cancel the live members or redrive the failed members, in ID order within each group.
 
     After an error, earlier batches stay committed.
@@ -52,7 +54,7 @@ def change_members(
     """
     if change.action is not CANCEL_GROUP:
         return _redrive_members(change, group_ids, finished_before, on_step)
-    report = VerbReport(change.action.name)
+    report = ActionReport(change.action.name)
     for group_id in group_ids:
         for ids in _walk_live(change.gateway, group_id):
             on_step(report)
@@ -61,10 +63,13 @@ def change_members(
 
 
 def _redrive_members(
-    change: JobChange, group_ids: Sequence[int], finished_before: datetime | None, on_step: Callable[[VerbReport], None]
-) -> VerbReport:
+    change: JobChange,
+    group_ids: Sequence[int],
+    finished_before: datetime | None,
+    on_step: Callable[[ActionReport], None],
+) -> ActionReport:
     """Redrive in rounds, because a member that depends on another of the groups is refused until that reopens."""
-    report = VerbReport(change.action.name)
+    report = ActionReport(change.action.name)
     batches: Iterable[Sequence[int]] = (
         ids for group_id in group_ids for ids in _walk_failed(change.gateway, group_id, finished_before)
     )
@@ -110,17 +115,13 @@ def _walk_failed(gateway: CallerGateway, group_id: int, finished_before: datetim
         last_id = found.reached
 
 
-def _drop_stale_refusals(report: VerbReport) -> VerbReport:
+def _drop_stale_refusals(report: ActionReport) -> ActionReport:
     """Drop the refusals of members whose state changed between the query and the lock."""
     stale_kinds = {RefusalKind.FINISHED, RefusalKind.WRONG_STATE, RefusalKind.NOT_FOUND}
     refusals = tuple(refusal for refusal in report.refusals if refusal.kind not in stale_kinds)
-    return VerbReport(
-        report.verb, report.changed, report.requested, report.ids, refused=len(refusals), refusals=refusals
+    return ActionReport(
+        report.action, report.changed, report.requested, report.ids, refused=len(refusals), refusals=refusals
     )
-
-
-#: The maximum number of groups nested in one group, at any depth.
-MAX_NESTED = 10_000
 
 
 def change_group_in_background(
@@ -149,7 +150,7 @@ def change_group_in_background(
         group_ids = find_nested_groups(change.gateway, run_group, MAX_NESTED)
         total, _ = estimate_members(change, group_ids)
 
-        def report_progress(report: VerbReport) -> None:
+        def report_progress(report: ActionReport) -> None:
             ctx.raise_if_stopped()
             ctx.progress(report.changed, max(total, report.changed) or None, change.action.done)
 
@@ -160,7 +161,7 @@ def change_group_in_background(
     return {"changed": report.changed, "refused": report.refused}
 
 
-def enqueue_group_job(change: JobChange, run_group: int, origin: Mapping[str, Any]) -> VerbReport:
+def enqueue_group_job(change: JobChange, run_group: int, origin: Mapping[str, Any]) -> ActionReport:
     """Enqueue the built-in job that changes a run group's members, in the caller's transaction.
 
     ``origin`` has additional keys for the target of the audit entries.

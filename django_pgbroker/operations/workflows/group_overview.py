@@ -169,7 +169,7 @@ def read_group(group: Any, using: str | None = None) -> GroupDetail:
 
 
 def _is_callback(edge: EdgeDetail) -> bool:
-    """Exclude a schedule's next occurrence, which also waits for an outcome but is never cancelled by it."""
+    """Return whether an edge is a callback. A schedule's next occurrence waits like one, but is never cancelled."""
     return edge.callback is not None and edge.on_failure is OnFailure.CANCEL
 
 

@@ -29,7 +29,7 @@ from django_pgbroker.operations.databases import alias_for_tenant, is_same_datab
 from django_pgbroker.operations.enqueue.api import enqueue_jobs
 from django_pgbroker.operations.enqueue.prepare import NO_ARGUMENTS, prepare_job
 from django_pgbroker.operations.enqueue.routing import choose_workflow_connection
-from django_pgbroker.operations.signatures import Signature, refuse_keys, show_step
+from django_pgbroker.operations.signatures import Signature, reject_deduplication, show_step
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.runtime.names import create_missing_tenant
 from django_pgbroker.runtime.running_job import name_creator
@@ -220,7 +220,7 @@ def read_callbacks(
             continue
         if not isinstance(signature, Signature):
             raise InvalidOption(f"{option} must be a signature, such as handler.s(...), got {show_step(signature)}.")
-        refuse_keys(signature, f"the {option} callback")
+        reject_deduplication(signature, f"the {option} callback")
         if signature.options.group is not None:
             raise InvalidOption(
                 f"{option} is a callback and cannot be a member of a run group. Remove group= from its options."

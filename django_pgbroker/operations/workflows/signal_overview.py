@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from django_pgbroker.conf import current_database
-from django_pgbroker.domain.errors import InvalidOption, VerbRefused
+from django_pgbroker.domain.errors import ActionRefused, InvalidOption
 from django_pgbroker.domain.names import DEFAULT_TENANT, suggest
 from django_pgbroker.domain.validation import read_required_text
 from django_pgbroker.models import JobDependency, Signal, Tenant
@@ -76,13 +76,13 @@ def send_new_signal(name: str, *, tenant: str = DEFAULT_TENANT, using: str | Non
     """Call ``send_signal()`` for an operator.
 
     Raises:
-        VerbRefused: The signal was already sent. The message says when and by whom.
+        ActionRefused: The signal was already sent. The message says when and by whom.
     """
     if send_signal(name, tenant=tenant, using=using, **options):
         return
     signals = Signal.objects.using(using or current_database())
     sent = signals.defer("payload").filter(name=name, tenant__name=tenant).first()
     when = f" at {sent.sent_at.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC by {sent.sent_by or 'code'}" if sent else ""
-    raise VerbRefused(
+    raise ActionRefused(
         f"Signal {name!r} was already sent{when}. A signal can be sent only once, so its original payload was kept."
     )

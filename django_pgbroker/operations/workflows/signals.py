@@ -39,6 +39,8 @@ from django_pgbroker.tenancy import require_tenant
 MAX_SIGNAL_LOCKS = 32
 
 _RECHECK_BATCH = 1_000
+#: The number of jobs that sending unblocks immediately. A maintenance task unblocks the rest.
+_BATCH = 1_000
 
 
 def lock_signals(gateway: CallerGateway, tenant: str, names: Collection[str], *, is_sending: bool) -> None:
@@ -73,10 +75,6 @@ class _Recheck:
         if get_settings().listen:
             for queue in queues:
                 notify_on_commit(self._gateway.alias, queue, self._gateway.connection)
-
-
-#: The number of jobs that sending unblocks immediately. A maintenance task unblocks the rest.
-_BATCH = 1_000
 
 
 def send_signal(

@@ -1,4 +1,4 @@
-"""The interface of a sender."""
+"""The base classes of the senders that deliver outbox messages, and a dummy sender for tests."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence

@@ -36,11 +36,14 @@ class KafkaSender(Sender):
         self.cleanup.callback(self._producer.purge, blocking=False)
 
     def is_usable(self) -> bool:
-        """An idempotent producer doesn't recover from some errors."""
+        """Return ``False`` after a failure, because an idempotent producer doesn't recover from some errors."""
         return not self._has_failed
 
     def send(self, messages: Sequence[Message]) -> Iterator[Outcome]:
-        """A broker refuses a whole batch for one record, or for its total size, so each is then sent alone."""
+        """Send the batch, then each rejected message alone.
+
+        Kafka rejects a whole batch because of one record, or because of its total size.
+        """
         deadline = monotonic() + self.destination.timeout
         refused = []
         for message, error in self._produce(messages):

@@ -45,7 +45,7 @@ class RabbitSender(Sender):
         self._channel.confirm_select()
 
     def _tls_options(self) -> dict[str, Any] | None:
-        """py-amqp checks the host name if, and only if, it is given one."""
+        """Return the TLS options for py-amqp, which checks the host name if, and only if, it is given one."""
         if (tls := self.destination.tls) is None:
             return None
         if "version" in tls:
@@ -57,7 +57,7 @@ class RabbitSender(Sender):
         return tls
 
     def _ensure_queue(self) -> None:
-        """Redeclaring an existing queue would fail if it has arguments, as a quorum queue does."""
+        """Declare the queue if it is missing. Redeclaring fails if it has arguments, as a quorum queue does."""
         try:
             self._channel.queue_declare(self.destination.queue, passive=True)
         except NotFound:
@@ -74,7 +74,7 @@ class RabbitSender(Sender):
         return False
 
     def send(self, messages: Sequence[Message]) -> Iterator[Outcome]:
-        """An oversized message closes the channel, so the other unconfirmed messages are published again."""
+        """Publish the batch. An oversized message closes the channel, so other unconfirmed ones are published again."""
         sizes: dict[Message, int] = {}
         try:
             yield from self._publish(messages, sizes)
@@ -113,7 +113,7 @@ class RabbitSender(Sender):
                 raise DeliveryFailed(_UNCONFIRMED) from None
 
     def _on_return(self, _error: Exception, _exchange: str, _routing_key: str, returned: Any) -> None:
-        """RabbitMQ returns an unroutable message, and then confirms it."""
+        """Record an unroutable message. RabbitMQ returns it, and then confirms it."""
         self._returned.add(returned.properties["message_id"])
 
     def _on_confirm(self, problem: str | None, last: int, multiple: bool) -> None:

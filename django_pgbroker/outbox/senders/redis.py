@@ -21,7 +21,10 @@ class RedisSender(VirtualSender):
         return open_connection(destination, options, tls)
 
     def is_too_large(self, error: Exception, envelope: dict[str, Any]) -> bool:
-        """Redis closes the connection, so its reply is often lost. A hosted Redis may not allow CONFIG."""
+        """Compare with the server's limits, because Redis closes the connection and its reply is often lost.
+
+        A hosted Redis may not allow CONFIG.
+        """
         if (size := len(json.dumps(envelope))) > _SMALLEST_LIMIT_BYTES:
             with suppress(Exception), self.channel.conn_or_acquire() as client:
                 return any(size > int(limit) for name in _LIMITS for limit in client.config_get(name).values())

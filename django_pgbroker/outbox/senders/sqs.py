@@ -17,7 +17,7 @@ _MAX_MESSAGE_BYTES = 1024 * 1024
 
 
 class _Channel(SQS.Channel):  # type: ignore[misc]
-    """kombu 5.5 caches by queue name for the whole process, which mixes up regions and accounts."""
+    """A channel with its own caches. kombu 5.5 shares them by queue name, which mixes up regions and accounts."""
 
     @cached_property
     def _queue_cache(self) -> dict[str, str]:
@@ -45,7 +45,7 @@ class SqsSender(VirtualSender):
         return open_connection(self.destination, options, transport=_Transport)
 
     def is_too_large(self, error: Exception, envelope: dict[str, Any]) -> bool:
-        """The upload of a huge message can fail before SQS replies."""
+        """Check the size as well as the error, because the upload of a huge message can fail before SQS replies."""
         return bool(_TOO_LARGE.search(str(error))) or len(envelope["body"]) > _MAX_MESSAGE_BYTES
 
     def properties(self, message: Message) -> dict[str, str]:
@@ -58,6 +58,6 @@ class SqsSender(VirtualSender):
 
 
 def _find_region(address: str | None) -> dict[str, str]:
-    """kombu ignores the region in an AWS host name, and would send the message to its default region."""
+    """Return the region in an AWS host name. kombu ignores it, and would send to its default region."""
     found = _REGION.search(address or "")
     return {"region": found[1]} if found else {}

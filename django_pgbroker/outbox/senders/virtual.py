@@ -1,4 +1,4 @@
-"""The base of Redis and SQS, which use kombu's virtual transports. The reply to each request is its confirmation."""
+"""The base class of the Redis and SQS senders, which use kombu's virtual transports. Each reply confirms a message."""
 
 from abc import abstractmethod
 from typing import Any
