@@ -45,7 +45,7 @@ def can_access(request: HttpRequest, model: type[Model]) -> bool:
 def in_user_tenants[R](site: AdminSite, view: Callable[..., R]) -> Callable[..., R]:
     @wraps(view)
     def wrapper(request: HttpRequest, *args: Any, **kwargs: Any) -> R:
-        # The view itself redirects other users to the login page.
+        # The view itself redirects users without admin access to the login page.
         if not get_settings().tenancy or not site.has_permission(request):
             return view(request, *args, **kwargs)
         scope = scope_of_user(request.user)

@@ -41,6 +41,8 @@ _KINDS = {
 #: The target of an export, an erasure or a legal hold.
 _DATA_KINDS = {"tenant": gettext_lazy("tenant %(name)s"), "argument": gettext_lazy("argument %(name)s")}
 
+SHOWN_ENTRIES = 50
+
 
 class AuditChangeList(KeysetChangeList):
     """Reads the names of all error groups on the page with one query."""
@@ -140,9 +142,6 @@ def describe_target(target: Any) -> str:
     if len(jobs) == 1:
         return job_label(ids)
     return _("jobs %(ids)s") % {"ids": f"{ids} …" if len(jobs) > _NAMED_JOBS else ids}
-
-
-SHOWN_ENTRIES = 50
 
 
 def audit_sections(request: HttpRequest, query: AuditQuery) -> list[Section]:

@@ -42,6 +42,9 @@ UNIQUE_ID_MODELS = (ArchivedJob, Job, RunGroup)
 #: Stored text never matches, because its quotes are escaped.
 _URL_ATTRIBUTE = re.compile(r'( (?:href|action|formaction)=")(/[^"]*)')
 
+#: The filters that are kept when switching databases. Others can contain IDs, which differ between databases.
+_PORTABLE_FILTERS = ("q", "state", "since")
+
 
 def under_database(url: URLPattern) -> URLPattern | URLResolver:
     """Return a copy of a pattern that starts with the database."""
@@ -100,17 +103,13 @@ def _list_url(site: AdminSite, model: type[Model]) -> str:
     return reverse(f"admin:{model._meta.app_label}_{model._meta.model_name}_changelist", current_app=site.name)
 
 
-#: The switch drops other filters, because they can contain IDs that mean something else in another database.
-_PORTABLE_FILTERS = ("q", "state", "since")
-
-
 def in_selected_database(site: AdminSite, model: type[Model] | None, view: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap a view of ``model``, or the dashboard if it is ``None``."""
 
     @wraps(view)
     def wrapper(request: HttpRequest, *args: Any, **kwargs: Any) -> Any:
         settings, given = get_settings(), kwargs.pop(URL_ARGUMENT, None)
-        # The view itself redirects other users to the login page.
+        # The view itself redirects users without admin access to the login page.
         if not (given or settings.has_several_databases) or not site.has_permission(request):
             return view(request, *args, **kwargs)
         alias = (given if model else request.GET.get(PARAMETER)) or current_database()

@@ -28,7 +28,7 @@ _GROUPS: tuple[tuple[type[Model], ...], ...] = (
     (models.AuditEntry,),
 )
 
-#: These share one link, because the tabs of the job list lead to all of them.
+#: These models share one link, because the tabs of the job list lead to all of them.
 _JOB_MODELS = (models.Job, models.ArchivedJob, models.DeadLetter)
 
 _TITLES: dict[type[Model], Any] = {

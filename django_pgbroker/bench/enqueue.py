@@ -63,8 +63,10 @@ def measure_enqueue(
     with scratch_database(alias) as gateway:
         enqueue(JOB_TYPE, ARGUMENTS, using=alias)
         for number in range(1, runs + 1):
-            bare_seconds, own_seconds = (_compare_unique if unique else _compare_with_sql)(alias, jobs, batch, many)
-            baseline, rate = jobs / bare_seconds, jobs / own_seconds
+            baseline_seconds, measured_seconds = (_compare_unique if unique else _compare_with_sql)(
+                alias, jobs, batch, many
+            )
+            baseline, rate = jobs / baseline_seconds, jobs / measured_seconds
             pairs.append({"jobs_per_second": rate, "floor_jobs_per_second": baseline, "ratio": rate / baseline})
             log(f"run {number}: {rate:,.0f} jobs/s, baseline {baseline:,.0f}, ratio {rate / baseline:.2f}")
         environment = read_environment(gateway)
@@ -84,17 +86,17 @@ def _compare_with_sql(alias: str, jobs: int, batch: int, many: bool) -> tuple[fl
     recorded = {
         size: record_statements(alias, partial(_enqueue, alias, [ARGUMENTS] * size, many)) for size in set(sizes)
     }
-    bare_seconds = own_seconds = 0.0
+    baseline_seconds = measured_seconds = 0.0
     for size in sizes:
         started = perf_counter()
         with _commit(alias, size, many), connections[alias].cursor() as cursor:
             for text in recorded[size]:
                 cursor.execute(text)
-        ended = perf_counter()
+        finished = perf_counter()
         _enqueue(alias, [ARGUMENTS] * size, many)
-        bare_seconds += ended - started
-        own_seconds += perf_counter() - ended
-    return bare_seconds, own_seconds
+        baseline_seconds += finished - started
+        measured_seconds += perf_counter() - finished
+    return baseline_seconds, measured_seconds
 
 
 def _compare_unique(alias: str, jobs: int, batch: int, many: bool) -> tuple[float, float]:

@@ -5,6 +5,16 @@ from pathlib import Path
 
 from django_pgbroker.store.gateway import Gateway
 
+_SIZES = """
+select relname, pg_table_size(oid) from pg_class
+where oid in ('pgbroker.job'::regclass, 'pgbroker.job_payload'::regclass)
+    or oid in (select indexrelid from pg_index
+        where indrelid in ('pgbroker.job'::regclass, 'pgbroker.job_payload'::regclass))
+order by relname
+"""
+
+_DEAD = "select coalesce(sum(n_dead_tup), 0)::bigint from pg_stat_all_tables where relid = 'pgbroker.job'::regclass"
+
 
 def resident_mb(process_id: int) -> float | None:
     """Return a process's resident memory (VmRSS) in units of 1,000,000 bytes, or ``None`` without /proc."""
@@ -25,17 +35,6 @@ def cpu_seconds(process_id: int) -> float | None:
     # The second field, a name in parentheses, may contain spaces.
     after_name = text.rpartition(")")[2].split()
     return (int(after_name[11]) + int(after_name[12])) / os.sysconf("SC_CLK_TCK")
-
-
-_SIZES = """
-select relname, pg_table_size(oid) from pg_class
-where oid in ('pgbroker.job'::regclass, 'pgbroker.job_payload'::regclass)
-    or oid in (select indexrelid from pg_index
-        where indrelid in ('pgbroker.job'::regclass, 'pgbroker.job_payload'::regclass))
-order by relname
-"""
-
-_DEAD = "select coalesce(sum(n_dead_tup), 0)::bigint from pg_stat_all_tables where relid = 'pgbroker.job'::regclass"
 
 
 def read_sizes(gateway: Gateway) -> dict[str, int]:

@@ -140,12 +140,12 @@ def _start(config: WorkerConfig) -> WorkerProcess:
 
 def _require_connections(gateway: Gateway, config: WorkerConfig, processes: int) -> None:
     """Check that the server has connections for polling, heartbeats, listening, maintenance and ORM handlers."""
-    each = 2 + config.listens + config.runs_maintenance
-    each += config.concurrency if config.handler in ("orm", "atomic") else 0
+    per_process = 2 + config.listens + config.runs_maintenance
+    per_process += config.concurrency if config.handler in ("orm", "atomic") else 0
     [(available,)] = gateway.connection.execute(_FREE_CONNECTIONS, prepare=False).fetchall()
-    if processes * each > available:
+    if processes * per_process > available:
         raise BenchError(
-            f"The benchmark needs {processes * each} connections for "
+            f"The benchmark needs {processes * per_process} connections for "
             f"{counted(processes, 'worker process', 'worker processes')}, but the server has {available} left. "
             "Use fewer processes or increase max_connections."
         )

@@ -79,6 +79,17 @@ _BLOCK = (
     """,
 )
 
+_ACTOR = "pgbroker_bench"
+
+#: The time from the last member's acknowledgement to the claim of the job that waits for the group.
+_FAN_IN_DELAY = """
+select extract(epoch from (select leased_at from pgbroker.execution where job_id = edge.job_id) - (
+    select max(finished_at) from pgbroker.archived_job where run_group_id = edge.depends_on_group_id
+))::float8
+from pgbroker.job_dependency as edge
+where depends_on_group_id is not null
+"""
+
 
 def delete_workflows(gateway: Gateway) -> None:
     """Empty the tables of dependencies and run groups."""
@@ -127,18 +138,6 @@ def make_shape(gateway: Gateway, shape: str, jobs: int) -> None:
 def _run(gateway: Gateway, commands: tuple[str, ...], params: dict[str, object] | None = None) -> None:
     for command in commands:
         gateway.connection.execute(command, params, prepare=False)
-
-
-_ACTOR = "pgbroker_bench"
-
-#: The time from the last member's acknowledgement to the claim of the job that waits for the group.
-_FAN_IN_DELAY = """
-select extract(epoch from (select leased_at from pgbroker.execution where job_id = edge.job_id) - (
-    select max(finished_at) from pgbroker.archived_job where run_group_id = edge.depends_on_group_id
-))::float8
-from pgbroker.job_dependency as edge
-where depends_on_group_id is not null
-"""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -39,6 +39,11 @@ LOST_IN_OUTAGE = "worker lost during a database outage"
 WORKER_LOST = "django_pgbroker.WorkerLost"
 TIMED_OUT = "django_pgbroker.TimedOut"
 
+#: The longest delay that a handler can request. No backoff is longer, and adding it to a date can't overflow.
+_MAX_WAIT_SECONDS = 366 * 86_400.0
+
+_RETRY_STATES = (JobState.SCHEDULED, JobState.PENDING)
+
 
 def decide_after_return(
     claim: ClaimedJob, value: object, run_microseconds: int, limit: int, classes: KnownClasses | None = None
@@ -271,10 +276,6 @@ def _with_delay(result: AttemptResult, seconds: float) -> AttemptResult:
     return result._replace(next_state=JobState.SCHEDULED if seconds > 0 else JobState.PENDING, delay_seconds=seconds)
 
 
-#: One year. No backoff is longer, and adding it to a date can't overflow.
-_MAX_WAIT_SECONDS = 366 * 86_400.0
-
-
 def _as_seconds(value: object) -> float:
     """Convert any value from a handler to a delay that the database can add to a date."""
     try:
@@ -309,9 +310,6 @@ def _traceback_of(error: BaseException) -> str:
 def is_readable(record: ErrorRecord | None) -> bool:
     """Return whether the error's traceback was formatted successfully, so that other code can safely format it too."""
     return record is not None and record.traceback is not None and not record.traceback.startswith(_NO_TRACEBACK)
-
-
-_RETRY_STATES = (JobState.SCHEDULED, JobState.PENDING)
 
 
 def park_quarantined(result: AttemptResult, quarantined: Collection[int]) -> AttemptResult:

@@ -11,6 +11,8 @@ from django_pgbroker.domain.text import abridge, bounded_repr
 _MAX_MESSAGE_LENGTH = 3_000
 _ABRIDGED_MESSAGE = 400
 
+_OWN_FILES = (f"{Path(__file__).parents[1]}{os.sep}",)
+
 
 def shorten_message(message: str) -> str:
     """Return an error message, abridged if it quotes a huge value."""
@@ -455,9 +457,6 @@ class ScheduleExists(PgbrokerError):
     """The tenant already has a schedule with this name."""
 
     code = "schedule_exists"
-
-
-_OWN_FILES = (f"{Path(__file__).parents[1]}{os.sep}",)
 
 
 def warn_caller(message: str, category: type[Warning] = RuntimeWarning) -> None:

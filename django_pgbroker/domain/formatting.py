@@ -1,5 +1,9 @@
 """Format counts, durations and sizes in English, and mark strings that the admin translates."""
 
+_TIME_UNITS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
+
+_SIZE_UNITS = ("B", "kB", "MB", "GB", "TB")
+
 
 def counted(count: int, singular: str, plural: str = "") -> str:
     """Return the count followed by the matching form: ``1 job``, ``1,200 jobs``.
@@ -10,9 +14,6 @@ def counted(count: int, singular: str, plural: str = "") -> str:
         plural: The text that follows any other count. Defaults to ``singular`` with an "s".
     """
     return f"{count:,} {singular if count == 1 else plural or singular + 's'}"
-
-
-_TIME_UNITS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
 
 def describe_seconds(seconds: float) -> str:
@@ -53,9 +54,6 @@ def _describe_in_one_unit(seconds: float) -> str:
         if seconds >= 2 * size:
             return f"{int(seconds // size)} {unit}"
     return f"{int(seconds)} s"
-
-
-_SIZE_UNITS = ("B", "kB", "MB", "GB", "TB")
 
 
 def describe_bytes(size: int) -> str:

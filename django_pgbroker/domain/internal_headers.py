@@ -21,6 +21,7 @@ FORWARD_HEADER = "pgbroker.forward"
 UPCAST_HEADER = "pgbroker.upcast"
 
 #: The tenants that were active when a background action was requested. Without it, the job sees only its own tenant.
+#: The action's handler reads it from ``ctx.headers``, so it is not in ``INTERNAL_HEADERS``.
 SCOPE_HEADER = "pgbroker.tenants"
 
 INTERNAL_HEADERS = frozenset(

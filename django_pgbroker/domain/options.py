@@ -40,6 +40,9 @@ _OPTION_SYNONYMS = {
     "time_limit": "timeout",
 }
 
+LOWEST_PRIORITY = -100
+HIGHEST_PRIORITY = 100
+
 
 class EnqueueOptions(TypedDict, total=False):
     """The keyword arguments of `enqueue()` and `using()`. See `enqueue()` for their meaning.
@@ -138,10 +141,6 @@ def _check_after(name: str, limit: Any, start: Any) -> None:
         raise InvalidOption(
             f"{name} ({limit!r}) must be later than the job's earliest start ({start!r}), or the job could never run."
         )
-
-
-LOWEST_PRIORITY = -100
-HIGHEST_PRIORITY = 100
 
 
 def resolve_priority(priority: int | str, levels: Mapping[str, int]) -> int:

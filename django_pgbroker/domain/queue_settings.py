@@ -106,7 +106,8 @@ def _invalid(value: object, rule: str) -> ConfigurationError:
     return ConfigurationError(f"PGBROKER['QUEUES']{rule}, got {show_value(value)}.")
 
 
-#: Stored IDs depend on these two values. All ranges are below 2**53, so JavaScript can represent every ID.
+#: The size and number of the ID ranges of ``QUEUE_DATABASES``. Stored IDs depend on both values. All ranges are below
+#: 2**53, so JavaScript can represent every ID.
 IDS_PER_DATABASE = 10**13
 _ID_RANGES = 899
 

@@ -29,6 +29,10 @@ _CREDENTIAL = re.compile(
     re.IGNORECASE,
 )
 
+type Keys = tuple[str, ...]
+
+_FERNET_KEY = re.compile(r"[A-Za-z0-9_+/-]{43}=")
+
 
 class StoredArguments(NamedTuple):
     """The parts of stored arguments, each by argument name. In the preview of a payload file, tokens are ``None``."""
@@ -133,7 +137,7 @@ def list_texts(value: Any, levels: int = MAX_DEPTH) -> Iterator[str]:
     """Yield the text of each part of a value. Dict keys that look like field names are left out."""
     if value is None or isinstance(value, bool) or not levels:
         return
-    with suppress(Exception):  # From the value's own class. Its stored form is listed separately.
+    with suppress(Exception):  # The value's own methods can raise. Its stored form is listed separately.
         if is_record(type(value)) or is_pydantic(type(value)):
             value = dump_record(value) if is_record(type(value)) else dict(value)
         if isinstance(value, Mapping):
@@ -159,11 +163,6 @@ def hiding_invalid(names: Collection[str]) -> Iterator[None]:
                 error.hint = error.hint.replace(text, REDACTED)
             error.args, error.__cause__, error.__context__ = (error.path, error.hint), None, None
         raise
-
-
-type Keys = tuple[str, ...]
-
-_FERNET_KEY = re.compile(r"[A-Za-z0-9_+/-]{43}=")
 
 
 def read_keys_setting(value: object) -> Keys | str:

@@ -10,6 +10,15 @@ from typing import Any, NamedTuple
 
 from django_pgbroker.domain.errors import InvalidOption, InvalidSchedule, show_value
 
+type Duration = timedelta | float
+type TimeOrDuration = datetime | timedelta | float
+
+MAX_DELAY = timedelta(days=36_525)
+MAX_TEXT_LENGTH = 200
+
+#: The largest ID that the database can assign to a job, a worker or any other row.
+MAX_ID = 2**63 - 1
+
 
 def plain(value: Any) -> Any:
     """Return an instance of a ``str`` or ``int`` subclass as an exact ``str`` or ``int``.
@@ -42,16 +51,6 @@ def read_schedule_choice[Kind: StrEnum](name: str, value: object, kind: type[Kin
         return kind(value)
     known = ", ".join(repr(each.value) for each in kind)
     raise InvalidSchedule(name, f"Expected one of {known}, got {show_value(value)}.")
-
-
-type Duration = timedelta | float
-type TimeOrDuration = datetime | timedelta | float
-
-MAX_DELAY = timedelta(days=36_525)
-MAX_TEXT_LENGTH = 200
-
-#: The largest ID that the database can assign to a job, a worker or any other row.
-MAX_ID = 2**63 - 1
 
 
 class TimeSpec(NamedTuple):

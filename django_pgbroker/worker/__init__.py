@@ -10,15 +10,15 @@ One job passes through these modules. The main loop in ``worker`` drives all but
 5. The next poll cycle acknowledges the outcome. ``handlers.events`` sends its signals, ``breakers`` counts it, and
    ``run_groups`` updates its group.
 
-When something intervenes:
+These modules handle interruptions and failures:
 
 - ``control`` receives cancellations and operators' commands.
 - ``timeouts`` interrupts a handler that was cancelled or has timed out.
 - ``recovery`` handles a lost database connection.
-- ``suspects`` finds the job that crashes workers, by halving.
+- ``suspects`` finds the job that crashes workers, by bisection.
 - ``watchdog`` acts when leases cannot be renewed or the main loop is stuck.
 - ``shutdown`` drains and recycles the worker.
 
-Around the worker are ``options``, the connection ``budget``, the ``health`` endpoints, the ``supervisor`` of several
+Around the worker are ``options``, the ``connection_budget``, the ``health`` endpoints, the ``supervisor`` of several
 worker processes, and ``single_run``, which runs one job for debugging.
 """

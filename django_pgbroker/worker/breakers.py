@@ -22,18 +22,18 @@ from django_pgbroker.worker.claims import InFlightJobs, release_matching
 from django_pgbroker.worker.pools.base import Pools
 from django_pgbroker.worker.session import Session
 
-#: Successes wait for at most this fraction of the shortest window.
+#: Successes are saved after at most this fraction of the shortest breaker window.
 _MAX_DELAY_FRACTION = 0.25
 
 #: Retry delay when another session has locked the breaker.
 _COUNTS_RETRY_SECONDS = 0.05
 
 #: Retry delay when another session has locked the job type.
-_DEATHS_RETRY_SECONDS = 1.0
+_CRASHES_RETRY_SECONDS = 1.0
 
-#: How often breakers are declared again, and how soon when one seems to be missing.
+#: How often the worker declares its breakers again, and how soon it does so if one is locked or missing.
 _RENEWAL_SECONDS = 3600.0
-_SOON_SECONDS = 5.0
+_RENEWAL_RETRY_SECONDS = 5.0
 
 
 class BreakerState:
@@ -48,9 +48,9 @@ class BreakerState:
         #: The state in effect and the highest token that it applies to. One tuple, so that updates are atomic.
         self._adopted: tuple[Suspensions, int] = (Suspensions(), 0)
 
-    def note(self, gates: Suspensions) -> bool:
+    def note(self, suspensions: Suspensions) -> bool:
         """Store the state that a heartbeat returned. Return whether it differs from the state in effect."""
-        self._latest = gates
+        self._latest = suspensions
         return self.has_update
 
     @property
@@ -58,11 +58,11 @@ class BreakerState:
         return self._latest != self._adopted[0]
 
     def adopt(self, highest_token: int) -> None:
-        """Put the noted state into effect for claims with fencing tokens up to ``highest_token``."""
+        """Put the latest state into effect for claims with fencing tokens up to ``highest_token``."""
         self._adopted = (self._latest, highest_token)
 
     def mark_open(self, breakers: Iterable[StoredBreaker]) -> None:
-        """Note breakers that this worker just opened. They have no probe job yet."""
+        """Record breakers that this worker just opened. They have no probe job yet."""
         for breaker in breakers:
             queues = frozenset() if breaker.queue_id is None else frozenset({breaker.queue_id})
             self._latest = self._latest._replace(
@@ -72,11 +72,13 @@ class BreakerState:
             )
 
     def may_begin(self, claim: ClaimedJob) -> bool:
-        gates, highest_token = self._adopted
-        if not (gates.suspended_types or gates.suspended_queues) or claim.lease_token > highest_token:
+        suspensions, highest_token = self._adopted
+        if not (suspensions.suspended_types or suspensions.suspended_queues) or claim.lease_token > highest_token:
             return True
-        is_barred = claim.job_type_id in gates.suspended_types or claim.queue_id in gates.suspended_queues
-        return not is_barred or claim.id in gates.probes
+        is_suspended = (
+            claim.job_type_id in suspensions.suspended_types or claim.queue_id in suspensions.suspended_queues
+        )
+        return not is_suspended or claim.id in suspensions.probes
 
     def is_muted(self, fingerprint: int) -> bool:
         return fingerprint in self._latest.muted
@@ -99,7 +101,7 @@ def _park(
 
 
 class BreakerCounts:
-    """Successes and failures per breaker that are not saved yet. Failures are due at once. Main thread only."""
+    """Successes and failures per breaker that are not saved yet. A failure is due at once. Main thread only."""
 
     def __init__(self, breakers: Sequence[StoredBreaker]) -> None:
         self._breakers = {breaker.id: breaker for breaker in breakers}
@@ -121,11 +123,11 @@ class BreakerCounts:
     def is_due(self) -> bool:
         return bool(self._waiting) and time.monotonic() >= self._due_at
 
-    def count(self, ended: Iterable[tuple[AttemptResult, ClaimedJob]]) -> None:
+    def count(self, finished: Iterable[tuple[AttemptResult, ClaimedJob]]) -> None:
         """Count accepted outcomes. Released, snoozed and cancelled jobs are neither successes nor failures."""
         if not self._breakers:
             return
-        for result, claim in ended:
+        for result, claim in finished:
             is_failure = result.outcome in FAILURES
             if not (is_failure or result.outcome is Outcome.COMPLETED):
                 continue
@@ -133,7 +135,7 @@ class BreakerCounts:
                 if result.error and result.error.error_class in list_ignored_errors(self[breaker_id].name):
                     continue
                 self._add(breaker_id, Counts(int(is_failure), int(not is_failure)))
-                self._expect(0.0 if is_failure else self._max_delay)
+                self._save_within(0.0 if is_failure else self._max_delay)
 
     def take(self) -> dict[int, Counts]:
         taken, self._waiting, self._due_at = self._waiting, {}, float("inf")
@@ -142,13 +144,13 @@ class BreakerCounts:
     def put_back(self, counts: dict[int, Counts]) -> None:
         for breaker_id, each in counts.items():
             self._add(breaker_id, each)
-            self._expect(_COUNTS_RETRY_SECONDS)
+            self._save_within(_COUNTS_RETRY_SECONDS)
 
     def _add(self, breaker_id: int, more: Counts) -> None:
         failures, successes = self._waiting.get(breaker_id, (0, 0))
         self._waiting[breaker_id] = Counts(failures + more.failures, successes + more.successes)
 
-    def _expect(self, seconds: float) -> None:
+    def _save_within(self, seconds: float) -> None:
         self._due_at = min(self._due_at, time.monotonic() + seconds)
 
 
@@ -172,12 +174,12 @@ class BreakerReporter:
         self._counts = BreakerCounts(session.breakers)
         #: One job type name per crashed child process.
         self._deaths: list[str] = []
-        self._deaths_due_at = 0.0
+        self._crashes_due_at = 0.0
         self._renew_at = time.monotonic() + _RENEWAL_SECONDS
 
-    def note_ended(self, ended: Sequence[tuple[AttemptResult, ClaimedJob]], stale: frozenset[int]) -> None:
+    def note_ended(self, finished: Sequence[tuple[AttemptResult, ClaimedJob]], stale: frozenset[int]) -> None:
         """Count the outcomes of a poll cycle, except those of the ``stale`` jobs, which were refused."""
-        accepted = [(result, claim) for result, claim in ended if result.job_id not in stale] if stale else ended
+        accepted = [(result, claim) for result, claim in finished if result.job_id not in stale] if stale else finished
         self._counts.count(accepted)
         if self._settings.quarantine_type_after_deaths is not None:
             types = self._session.directory.job_types
@@ -189,8 +191,8 @@ class BreakerReporter:
             self._renew()
         if self._counts.is_due:
             self._flush_counts()
-        if self._deaths and time.monotonic() >= self._deaths_due_at:
-            self._flush_deaths()
+        if self._deaths and time.monotonic() >= self._crashes_due_at:
+            self._flush_crashes()
 
     def _renew(self) -> None:
         """Mark the declared breakers as in use, and recreate any that were deleted."""
@@ -201,7 +203,7 @@ class BreakerReporter:
         try:
             breakers = declare_breakers(self._session.gateway, declared)
         except psycopg.errors.LockNotAvailable:
-            self._renew_at = time.monotonic() + _SOON_SECONDS
+            self._renew_at = time.monotonic() + _RENEWAL_RETRY_SECONDS
             return
         if breakers != self._session.breakers:
             self._session.breakers = breakers
@@ -219,7 +221,7 @@ class BreakerReporter:
         if counts:
             # The breaker is locked or deleted. A renewal recreates deleted breakers.
             self._counts.put_back(counts)
-            self._renew_at = min(self._renew_at, time.monotonic() + _SOON_SECONDS)
+            self._renew_at = min(self._renew_at, time.monotonic() + _RENEWAL_RETRY_SECONDS)
         opened = [each for each in updated if each.is_opened]
         if opened:
             self._state.mark_open(self._counts[each.id] for each in opened)
@@ -227,17 +229,17 @@ class BreakerReporter:
                 telemetry.warning("breaker.opened", f"Circuit breaker opened: {each.reason}.", breaker=each.name)
             self._notify_change()
 
-    def _flush_deaths(self) -> None:
+    def _flush_crashes(self) -> None:
         """Run one statement per crash, so that simultaneous crashes all count."""
         threshold, window = self._settings.quarantine_type_after_deaths, self._settings.quarantine_window_seconds
-        assert threshold is not None, "deaths are only recorded if there is a threshold"
+        assert threshold is not None, "crashes are only recorded if there is a threshold"
         for job_type in tuple(self._deaths):
-            deaths = count_crashes(self._session.gateway, [job_type], threshold, window)
-            if job_type in deaths.skipped:
-                self._deaths_due_at = time.monotonic() + _DEATHS_RETRY_SECONDS
+            crashes = count_crashes(self._session.gateway, [job_type], threshold, window)
+            if job_type in crashes.skipped:
+                self._crashes_due_at = time.monotonic() + _CRASHES_RETRY_SECONDS
                 continue
             self._deaths.remove(job_type)
-            for each in deaths.quarantined:
+            for each in crashes.quarantined:
                 message = (
                     "Quarantined the job type after "
                     f"{counted(each.deaths, 'child process crash', 'child process crashes')}. Run `manage.py "

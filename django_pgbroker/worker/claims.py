@@ -14,7 +14,7 @@ from django_pgbroker.worker.pools.base import Pool, Pools
 class InFlightJobs:
     """The claims that a worker holds and renews, and the outcomes that wait for a poll cycle.
 
-    Only the main thread changes it, except that the lease keeper calls ``note_lost``.
+    Only the main thread changes this object, except that the lease keeper calls ``mark_lost``.
     """
 
     def __init__(self) -> None:
@@ -24,20 +24,20 @@ class InFlightJobs:
         self._in_cycle: list[AttemptResult] = []
         self._in_cycle_tokens: frozenset[int] = frozenset()
         #: The number of claims that were replaced while their outcome is in the current poll cycle.
-        self._replaced = 0
+        self._replaced_in_cycle = 0
         #: Atomic jobs acknowledge themselves, so the next poll cycle only counts them.
         self._recorded: list[tuple[AttemptResult, ClaimedJob]] = []
         self._lost: set[int] = set()
         self._has_interruptions = False
         self._has_held_keys = False
         #: Replaced claims whose handlers are still running.
-        self._given_up: dict[int, ClaimedJob] = {}
+        self._replaced_claims: dict[int, ClaimedJob] = {}
         #: Outcomes that were dropped without a poll cycle, kept for ``on_lost`` hooks.
         self._refused: list[tuple[AttemptResult, ClaimedJob]] = []
 
     def __len__(self) -> int:
         """Count the claims that are not being acknowledged by the current poll cycle."""
-        return len(self._claims) - len(self._in_cycle) + self._replaced
+        return len(self._claims) - len(self._in_cycle) + self._replaced_in_cycle
 
     @property
     def is_empty(self) -> bool:
@@ -57,11 +57,11 @@ class InFlightJobs:
         return recorded
 
     def key_holders(self, results: Iterable[AttemptResult]) -> list[ClaimedJob]:
-        """Return the claims with keys among those of ``results`` and of the atomic jobs that are not counted yet."""
+        """Return the finished claims that hold limit or sequence keys, including those of uncounted atomic jobs."""
         if not self._has_held_keys:
             return []
-        ended = [*(self._claims.get(result.job_id) for result in results), *(claim for _, claim in self._recorded)]
-        return [claim for claim in ended if claim and claim.key_ids]
+        claims = [*(self._claims.get(result.job_id) for result in results), *(claim for _, claim in self._recorded)]
+        return [claim for claim in claims if claim and claim.key_ids]
 
     def put_back_recorded(self, recorded: list[tuple[AttemptResult, ClaimedJob]]) -> None:
         self._recorded = recorded + self._recorded
@@ -81,7 +81,7 @@ class InFlightJobs:
 
     def identify(self, job_id: int, lease_token: int) -> JobIdentity:
         """Return the log fields of a claim, even if a newer claim has replaced it."""
-        claim = self._given_up.get(lease_token) or self._claims.get(job_id)
+        claim = self._replaced_claims.get(lease_token) or self._claims.get(job_id)
         return self.directory.identify(claim) if claim else JobIdentity.unknown(job_id, self.directory.worker_id)
 
     @property
@@ -94,21 +94,21 @@ class InFlightJobs:
         return [*self._waiting, *self._in_cycle]
 
     def add(self, claims: Iterable[ClaimedJob]) -> None:
-        """Hold new claims. A new claim of a job replaces its lost claim."""
+        """Track new claims. If the worker claims a job again after losing its lease, the new claim replaces the old."""
         for claim in claims:
             if lost := self._claims.get(claim.id):
-                self._give_up(lost)
+                self._replace_claim(lost)
             self._claims[claim.id] = claim
             if claim.key_ids:
                 self._has_held_keys = True
 
-    def _give_up(self, lost: ClaimedJob) -> None:
-        self._replaced += lost.lease_token in self._in_cycle_tokens
-        held = [result for result in self._waiting if result.job_id == lost.id]
-        self._given_up[lost.lease_token] = lost
-        if held:
+    def _replace_claim(self, lost: ClaimedJob) -> None:
+        self._replaced_in_cycle += lost.lease_token in self._in_cycle_tokens
+        outcomes = [result for result in self._waiting if result.job_id == lost.id]
+        self._replaced_claims[lost.lease_token] = lost
+        if outcomes:
             self._waiting = [result for result in self._waiting if result.job_id != lost.id]
-            self._refuse(held)
+            self._refuse(outcomes)
         else:
             self._lost.add(lost.lease_token)
 
@@ -122,7 +122,7 @@ class InFlightJobs:
             if result.outcome is not Outcome.RELEASED:
                 consequence = f"Its outcome ({result.outcome.label}) was not recorded."
                 self._log_lost(result.job_id, result.lease_token, consequence)
-            if claim := self._given_up.pop(result.lease_token, None):
+            if claim := self._replaced_claims.pop(result.lease_token, None):
                 self._refused.append((result, claim))
 
     def accept(self, results: Iterable[AttemptResult]) -> None:
@@ -168,7 +168,7 @@ class InFlightJobs:
         self._waiting = [*filter(self._is_current, results), *self._waiting]
 
     def _clear_cycle(self) -> None:
-        self._in_cycle, self._in_cycle_tokens, self._replaced = [], frozenset(), 0
+        self._in_cycle, self._in_cycle_tokens, self._replaced_in_cycle = [], frozenset(), 0
 
     def _is_current(self, result: AttemptResult) -> bool:
         claim = self._claims.get(result.job_id)
@@ -182,14 +182,14 @@ class InFlightJobs:
             self._retry([result for result in self._in_cycle if result.job_id in busy])
         if stale:
             self._refuse([result for result in done if result.job_id in stale])
-        ended = [(result, self._claims.pop(result.job_id)) for result in done if self._is_current(result)]
-        if self._given_up:
+        finished = [(result, self._claims.pop(result.job_id)) for result in done if self._is_current(result)]
+        if self._replaced_claims:
             for result in done:  # They were recorded after all.
-                self._given_up.pop(result.lease_token, None)
+                self._replaced_claims.pop(result.lease_token, None)
         if self._lost:
             self._lost.difference_update(result.lease_token for result in done)
         self._clear_cycle()
-        return ended
+        return finished
 
     def forget(self, job_ids: Collection[int]) -> None:
         """Drop claims whose outcomes are known to be recorded."""
@@ -201,7 +201,7 @@ class InFlightJobs:
     def clear(self) -> None:
         """Drop everything. The jobs are reclaimed when their leases expire."""
         self._claims.clear()
-        self._given_up.clear()
+        self._replaced_claims.clear()
         self._waiting = []
         self._recorded = []
 

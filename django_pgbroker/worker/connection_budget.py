@@ -12,8 +12,8 @@ from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.sessions import ConnectionLimit, find_connection_limits
 from django_pgbroker.worker.options import WorkerOptions
 
-#: Per process: poll cycles, heartbeats and notifications.
-_ALWAYS = 3
+#: Every worker process has one connection each for poll cycles, heartbeats and sending notifications.
+_BASE_CONNECTIONS = 3
 
 #: This many processes of a supervisor run maintenance tasks, so that the tasks survive one crash.
 MAINTENANCE_PROCESSES = 2
@@ -30,7 +30,7 @@ _HOW_TO_RAISE = {
 
 @dataclass(frozen=True)
 class Budget:
-    """The most connections that the workers can need, and the server's limits (empty if unknown)."""
+    """The maximum number of connections that the workers need, and the server's limits (empty if unknown)."""
 
     needed: int
     limits: Sequence[ConnectionLimit] = ()
@@ -94,14 +94,14 @@ def count_connections(
     has_maintenance: bool,
     pool: Mapping[str, Any] | bool | None = None,
 ) -> int:
-    """Return the most connections that ``processes`` workers open to the jobs database.
+    """Return the maximum number of connections that ``processes`` workers open to the jobs database.
 
     ``concurrency`` (threads that run handlers) and ``children`` are per worker. ``pool`` is the alias's
     ``OPTIONS["pool"]``.
     """
-    of_handlers = _count_of_handlers(concurrency, pool) + children * _count_of_handlers(1, pool)
-    of_one = _ALWAYS + has_listener + of_handlers
-    return processes * of_one + (min(processes, MAINTENANCE_PROCESSES) if has_maintenance else 0)
+    for_handlers = _count_handler_connections(concurrency, pool) + children * _count_handler_connections(1, pool)
+    per_process = _BASE_CONNECTIONS + has_listener + for_handlers
+    return processes * per_process + (min(processes, MAINTENANCE_PROCESSES) if has_maintenance else 0)
 
 
 def _count_slots(options: WorkerOptions) -> int:
@@ -112,7 +112,7 @@ def _count_slots(options: WorkerOptions) -> int:
     return threads + min(options.async_concurrency, options.settings.async_database_threads)
 
 
-def _count_of_handlers(concurrency: int, pool: Mapping[str, Any] | bool | None) -> int:
+def _count_handler_connections(concurrency: int, pool: Mapping[str, Any] | bool | None) -> int:
     if not pool or not concurrency:
         return concurrency
     sizes = pool if isinstance(pool, Mapping) else {}

@@ -20,7 +20,7 @@ from django_pgbroker.worker.timeouts import TimeoutMonitor
 _LEASE_LOST = Stop(StopKind.LOST, "lease lost")
 _STALLED = Stop(StopKind.TIMED_OUT, "heartbeat timeout exceeded")
 _DRAINING = Stop(StopKind.DRAINING, "worker stopped before the job finished")
-_UNSURE = Stop(StopKind.LOST, "lease could not be renewed")
+_RENEWAL_OVERDUE = Stop(StopKind.LOST, "lease could not be renewed")
 
 
 class Controller:
@@ -46,7 +46,7 @@ class Controller:
         self._pools = pools
         self._dispatcher = dispatcher
         self._timeouts = timeouts
-        self._wanted: tuple[int | None, frozenset[str]] = (None, frozenset())
+        self._requested: tuple[int | None, frozenset[str]] = (None, frozenset())
         self._size: int | None = None
         self._paused: frozenset[str] = frozenset()
         self._paused_ids: frozenset[int] = frozenset()
@@ -81,17 +81,17 @@ class Controller:
         if self._state.stops.add(lease_token, Stop(StopKind.CANCELLED, "cancelled while running")):
             self._timeouts.check_now()
 
-    def receive(self, orders: ControlCommands) -> None:
-        if orders.stop and not self._state.stopping.abort.is_set():
+    def receive(self, commands: ControlCommands) -> None:
+        if commands.stop and not self._state.stopping.abort.is_set():
             telemetry.info("worker.command_received", "Immediate stop requested by an operator.")
             self.is_stopped_by_operator = True
             self._state.stopping.request_abort()
-        elif orders.drain and not self._state.stopping.drain.is_set():
+        elif commands.drain and not self._state.stopping.drain.is_set():
             telemetry.info("worker.command_received", "Drain requested by an operator.")
             self.is_stopped_by_operator = True
             self._state.stopping.request_drain()
-        self._wanted = (orders.concurrency, orders.paused_queues)
-        if self._state.breakers.note(orders.suspensions) or self._wanted != (self._size, self._paused):
+        self._requested = (commands.concurrency, commands.paused_queues)
+        if self._state.breakers.note(commands.suspensions) or self._requested != (self._size, self._paused):
             self._state.inbox.wake()
 
     def may_begin(self, claim: ClaimedJob) -> bool:
@@ -99,7 +99,7 @@ class Controller:
 
     def apply_commands(self) -> None:
         """Apply the requested concurrency and queue pauses. Main thread only."""
-        size, paused = self._wanted
+        size, paused = self._requested
         if size != self._size:
             self._size = size
             if size is not None:
@@ -148,7 +148,7 @@ class WorkerLink:
         if self._state.heartbeats.is_stalled(lease_token):
             return _STALLED
         if self._keeper.is_renewal_overdue:
-            return _UNSURE
+            return _RENEWAL_OVERDUE
         return _DRAINING if self._state.stopping.drain.is_set() else None
 
     def deadline_of(self, claim: ClaimedJob, elapsed_seconds: float) -> datetime | None:

@@ -94,7 +94,7 @@ class PollResult:
 
     @cached_property
     def is_refused(self) -> bool:
-        """Whether other workers had all the claim permits."""
+        """Whether the poll got no claim permit, because other workers held all of them."""
         return self._permit is not None and self._permit.fetchall() == [(False,)]
 
     @cached_property
@@ -114,8 +114,8 @@ class PollResult:
 class CycleReport(NamedTuple):
     """The result of a poll cycle.
 
-    ``acknowledged`` and ``progressed`` list the jobs that were locked or stale. ``untold`` lists completed jobs with
-    dependents that could not be released yet.
+    ``acknowledged`` and ``progressed`` list the jobs that were locked or stale. ``found`` has the result of each poll.
+    ``untold`` lists completed jobs with dependents that could not be released yet.
     """
 
     acknowledged: AckReport

@@ -36,7 +36,7 @@ def json_response(status: HTTPStatus, body: Mapping[str, Any]) -> Response:
 
 
 class Health(Protocol):
-    """A process as its probes see it. A failure is the reason for a 503 response."""
+    """The health of a process, for its probes. Each ``*_failure`` method returns the reason for a 503, or ``None``."""
 
     def liveness_failure(self) -> str | None: ...
 

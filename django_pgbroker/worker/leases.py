@@ -30,7 +30,7 @@ LEASES_NOT_KEPT = 75
 
 
 class LeaseOwner(Protocol):
-    """The worker as ``LeaseKeeper`` sees it. Called in the keeper's thread."""
+    """The callbacks that ``LeaseKeeper`` needs from its worker. They are called in the keeper's thread."""
 
     @property
     def capacity(self) -> int: ...
@@ -42,15 +42,15 @@ class LeaseOwner(Protocol):
     def mark_cancelled(self, lease_token: int) -> None:
         """Called at every heartbeat until the cancelled job ends."""
 
-    def receive(self, orders: ControlCommands) -> None:
+    def receive(self, commands: ControlCommands) -> None:
         """Handle the control commands that a heartbeat returned."""
 
 
 class LeaseKeeper:
     """Renew all leases and update the worker's row at every heartbeat, in its own thread and connection.
 
-    A failed heartbeat is retried long before a lease can expire. ``on_beat`` receives the number of running handlers
-    and whether the worker is draining.
+    A failed heartbeat is retried long before a lease can expire. ``on_heartbeat`` receives the number of running
+    handlers and whether the worker is draining.
     """
 
     def __init__(
@@ -67,7 +67,7 @@ class LeaseKeeper:
         self.check_seconds = min(heartbeat / 8, 1.0)
         self.awake_clock = AwakeClock(max_step=2 * self.check_seconds)
         self._stopped = threading.Event()
-        self._called = threading.Event()
+        self._wakeup = threading.Event()
         self._gateway: Gateway | None = None
         self._failures = 0
         self._renewed_at = time.monotonic()
@@ -104,9 +104,9 @@ class LeaseKeeper:
         return self._renewed_at + self._lease_seconds - self._heartbeat_seconds / 8
 
     def should_give_up(self, *, is_running: bool) -> bool:
-        """Return ``True``, once, when the worker must exit because only its renewals keep failing. Main thread only.
+        """Return ``True``, once, if renewals keep failing although the database responds. The worker must then exit.
 
-        A worker waits out an outage instead: its ping raises ``psycopg.Error``.
+        During an outage, the ping raises ``psycopg.Error`` instead, and the worker waits. Main thread only.
         """
         if not self.is_renewal_overdue:
             self._refused_since = None
@@ -140,21 +140,21 @@ class LeaseKeeper:
 
     def stop(self) -> None:
         self._stopped.set()
-        self._called.set()
+        self._wakeup.set()
 
     def join(self, timeout_seconds: float) -> None:
         self._thread.join(timeout_seconds)
 
     def request_heartbeat(self) -> None:
         """Send a heartbeat without waiting for the interval."""
-        self._called.set()
+        self._wakeup.set()
 
     def _run(self, owner: LeaseOwner) -> None:
         wait = 0.0
         while True:
-            self._called.wait(wait)
-            # Cleared first, so that a call to beat_now() during a heartbeat causes another one.
-            self._called.clear()
+            self._wakeup.wait(wait)
+            # Cleared first, so that a call to request_heartbeat() during a heartbeat causes another one.
+            self._wakeup.clear()
             if self._stopped.is_set():
                 break
             started = time.monotonic()
@@ -179,7 +179,7 @@ class LeaseKeeper:
             self._gateway = open_gateway(alias, label, statement_timeout=timeout, lock_timeout=timeout)
         self._renew(self._gateway, owner)
         running, is_draining = len(owner.running_ids()), self._state.stopping.drain.is_set()
-        orders = record_heartbeat(
+        commands = record_heartbeat(
             self._gateway,
             self._session.worker_id,
             running_count=running,
@@ -190,9 +190,9 @@ class LeaseKeeper:
             claim_p99_seconds=self._state.claim_stats.recent_p99(time.monotonic()),
         )
         self._on_heartbeat(running, is_draining)
-        if orders is not None:
-            self._session.clock.learn(orders.epoch_seconds)
-            owner.receive(orders)
+        if commands is not None:
+            self._session.clock.learn(commands.epoch_seconds)
+            owner.receive(commands)
         elif not (is_draining or self._session.ensure_registered(self._gateway)):
             message = "The database was restored or replaced, and the IDs of queues or job types have changed. Exiting."
             telemetry.error("worker.database_replaced", message)

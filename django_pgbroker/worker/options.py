@@ -17,14 +17,14 @@ MAX_COROUTINES = 10_000
 MAX_CHILDREN = 64
 MAX_WEIGHT = 1000
 
-#: How many handlers a pool of each kind can run at once at most.
+#: The maximum number of handlers that a pool of each kind can run at once.
 MAX_CAPACITY = {
     ExecutorKind.THREAD: MAX_SLOTS,
     ExecutorKind.ASYNC: MAX_COROUTINES,
     ExecutorKind.PROCESS: MAX_CHILDREN,
 }
 
-_PLACES = {ExecutorKind.THREAD: "slots", ExecutorKind.ASYNC: "tasks", ExecutorKind.PROCESS: "child processes"}
+_CAPACITY_UNITS = {ExecutorKind.THREAD: "slots", ExecutorKind.ASYNC: "tasks", ExecutorKind.PROCESS: "child processes"}
 
 
 @dataclass(frozen=True)
@@ -47,7 +47,7 @@ class WorkerOptions:
     Args:
         queues: At least one queue.
         concurrency: The size of the thread pool.
-        async_concurrency: The most handlers on the event loop.
+        async_concurrency: The maximum number of handlers on the event loop.
         child_processes: The size of the process pool.
         database: The alias of the jobs database.
         until_empty: Exit when the queues have no jobs that this worker could run, now or later.
@@ -93,10 +93,10 @@ class WorkerOptions:
                 raise InvalidOption(f"{name} must be at least 1, got {limit}. Omit it for no limit.")
         if not self.queues:
             raise InvalidOption("A worker needs at least one queue, for example --queues default.")
-        if weighty := [share for share in self.queues if self.is_strict and share.weight != 1]:
+        if weighted := [share for share in self.queues if self.is_strict and share.weight != 1]:
             raise InvalidOption(
-                f"Queue weights can't be used with --strict. Remove ':{weighty[0].weight}' from "
-                f"{weighty[0].name!r}, or remove --strict."
+                f"Queue weights can't be used with --strict. Remove ':{weighted[0].weight}' from "
+                f"{weighted[0].name!r}, or remove --strict."
             )
         self.job_type_names()
 
@@ -119,12 +119,12 @@ class WorkerOptions:
 
     def describe_capacity(self) -> str:
         """Return text such as ``10 slots, 100 tasks, 2 child processes``."""
-        return ", ".join(f"{self.capacity_of(kind)} {_PLACES[kind]}" for kind in self.kinds)
+        return ", ".join(f"{self.capacity_of(kind)} {_CAPACITY_UNITS[kind]}" for kind in self.kinds)
 
     def kind_of(self, job_type: JobType, queue: str) -> ExecutorKind:
         declared = (self.settings.queues or {}).get(queue)
-        of_queue = declared.executor if declared else None
-        return choose_executor(job_type.executor, of_queue, is_async=job_type.is_async)
+        queue_executor = declared.executor if declared else None
+        return choose_executor(job_type.executor, queue_executor, is_async=job_type.is_async)
 
     def capacity_of(self, kind: ExecutorKind) -> int:
         match kind:
@@ -175,16 +175,18 @@ def choose_names(types: Sequence[str], exclude_types: Sequence[str]) -> list[str
     """
     known = registry.all()
     for pattern in (*types, *exclude_types):
-        if not any(_fits(job_type, pattern) for job_type in known):
+        if not any(_matches(job_type, pattern) for job_type in known):
             raise InvalidOption(f"No job type matches {pattern!r}. {suggest(pattern, registry.names())}".rstrip())
-    chosen = {
-        job_type for job_type in known if (not types or _fits(job_type, *types)) and not _fits(job_type, *exclude_types)
+    selected = {
+        job_type
+        for job_type in known
+        if (not types or _matches(job_type, *types)) and not _matches(job_type, *exclude_types)
     }
-    if exclude_types and not chosen:
+    if exclude_types and not selected:
         raise InvalidOption(f"No job types are left after excluding {', '.join(exclude_types)}.")
-    return [name for name in registry.names() if registry.get(name) in chosen]
+    return [name for name in registry.names() if registry.get(name) in selected]
 
 
-def _fits(job_type: JobType, *patterns: str) -> bool:
+def _matches(job_type: JobType, *patterns: str) -> bool:
     names = (job_type.name, *job_type.aliases)
     return any(fnmatchcase(name, pattern) for name in names for pattern in patterns)

@@ -39,11 +39,11 @@ class RunGroupUpdater:
         self._updated_at = 0.0
         self._tries = 0
 
-    def note(self, ended: Iterable[tuple[AttemptResult, ClaimedJob]], untold: Iterable[int] = ()) -> None:
+    def note(self, finished: Iterable[tuple[AttemptResult, ClaimedJob]], untold: Iterable[int] = ()) -> None:
         """Record a poll cycle's outcomes. ``untold`` are completed jobs whose dependents were locked."""
         was_empty = not (self._groups or self._jobs)
         self._jobs.update(untold)
-        for result, claim in ended:
+        for result, claim in finished:
             if result.next_state < JobState.COMPLETED:
                 continue
             if claim.run_group_id is not None:
@@ -101,13 +101,13 @@ def _update(gateway: Gateway, groups: set[int], jobs: set[int]) -> tuple[frozens
     for _ in range(_ROUNDS):
         with gateway.transaction():
             cancelled = update_dependents(gateway, _BATCH, 1, jobs)
-            folded = aggregate_groups(gateway, left | cancelled.group_ids)
-            updated = update_dependents(gateway, _BATCH, 1, group_ids=folded.decided)
+            aggregated = aggregate_groups(gateway, left | cancelled.group_ids)
+            updated = update_dependents(gateway, _BATCH, 1, group_ids=aggregated.decided)
             log_held = report_held(gateway, cancelled.holds + updated.holds)
         log_held()
         woken |= cancelled.woken_queues | updated.woken_queues
         jobs = set(cancelled.job_ids | updated.job_ids)
-        left = folded.busy | folded.unfinished | updated.group_ids
-        if not (jobs or folded.unfinished or updated.group_ids):
+        left = aggregated.busy | aggregated.unfinished | updated.group_ids
+        if not (jobs or aggregated.unfinished or updated.group_ids):
             break
     return woken, left, jobs

@@ -45,9 +45,9 @@ _STATEMENT_TIMEOUT = "10s"
 #: Releases the row locks of a process that froze during a poll cycle, on servers that have this setting.
 _TRANSACTION_TIMEOUT = "20s"
 
-_HURRIED_SECONDS = 3.0
+_EXIT_TIMEOUT_SECONDS = 3.0
 
-#: A new worker requeues this many jobs that were parked for lack of their type. Maintenance requeues the rest.
+#: A new worker requeues this many jobs that were parked because no worker knew their type. Maintenance does the rest.
 _WAKE_BATCH = 1000
 
 
@@ -109,8 +109,8 @@ class Session:
         self.gateway.connection.execute("select 1", prepare=False)
 
     def hurry(self) -> None:
-        """Limit how long the server may stay silent, because the worker is exiting. Safe in a signal handler."""
-        self.gateway.set_response_timeout(_HURRIED_SECONDS)
+        """Shorten the connection's response timeout, because the worker is exiting. Safe in a signal handler."""
+        self.gateway.set_response_timeout(_EXIT_TIMEOUT_SECONDS)
 
     def expect(self, queue_id: int, due_at: float) -> None:
         """Poll a queue at the monotonic time ``due_at``."""
@@ -140,7 +140,7 @@ class Session:
                 telemetry.warning("worker.left_jobs", message, queue=name, job_types=", ".join(job_types))
 
     def end(self, reason: str) -> None:
-        """Mark the worker's row as ended, and disconnect."""
+        """Mark the worker's row as stopped, and disconnect."""
         mark_worker_stopped(self.gateway, self.worker_id, reason, self.registration)
         self.close()
 

@@ -26,7 +26,7 @@ _LAST_SECONDS = 2.0
 #: The exit status of a worker that should be replaced at once.
 RECYCLED = 4
 
-#: The least time between two memory checks.
+#: The minimum time between two memory checks.
 _CHECK_SECONDS = 1.0
 
 #: There must be too many hung handlers for this long. The count includes threads that are still running a call
@@ -104,7 +104,7 @@ class Drain:
         )
 
     def leave_behind(self, reason: str) -> None:
-        """Drop all claims. The jobs are reclaimed when their leases expire."""
+        """Drop all claims without releasing them. The jobs are reclaimed when their leases expire."""
         self.has_left_something = self.has_left_something or bool(self._in_flight.claims)
         for claim in self._in_flight.claims:
             message = f"Could not release the job because {reason}. It will be reclaimed when its lease expires."
@@ -133,48 +133,50 @@ class Recycler:
         self._max_memory = None if max_memory_mb is None else max_memory_mb * _MEBIBYTE
         self._max_hung = max_hung
         self._lock = threading.Lock()
-        self._begun = 0
-        self._ended = 0
-        self._looked_at = 0.0
+        self._started = 0
+        self._finished = 0
+        self._memory_checked_at = 0.0
         #: Why the process is being replaced, once that is decided.
         self.reason: str | None = None
 
     @property
     def is_exhausted(self) -> bool:
         """Whether ``max_jobs`` handlers have started."""
-        return self._max_jobs is not None and self._begun >= self._max_jobs
+        return self._max_jobs is not None and self._started >= self._max_jobs
 
     def may_begin(self) -> bool:
         """Count a handler that is about to start. Return ``False`` if it would exceed ``max_jobs``."""
         if self._max_jobs is None:
             return True
         with self._lock:
-            if self._begun >= self._max_jobs:
+            if self._started >= self._max_jobs:
                 return False
-            self._begun += 1
+            self._started += 1
             return True
 
     def note_ended(self, count: int) -> None:
-        self._ended += count
+        self._finished += count
 
     def check(self, hung_count: int, *, holds_nothing: bool) -> bool:
         """Return ``True``, once, when a limit is reached."""
         if self.reason is not None:
             return False
-        if self._are_too_many(hung_count):
+        if self._has_too_many_hung(hung_count):
             message = "Too many abandoned handlers are still running. The worker must be restarted."
             telemetry.error("worker.too_many_hung", message, hung=hung_count)
             self.reason = counted(hung_count, "hung handler")
         elif self.is_exhausted and holds_nothing:
-            self.reason = f"{counted(self._begun, 'job')} run"
-        elif self._max_memory is not None and self._ended:
+            self.reason = f"{counted(self._started, 'job')} run"
+        elif self._max_memory is not None and self._finished:
             self.reason = self._check_memory()
         if self.reason is None:
             return False
-        telemetry.info("worker.recycled", f"Exiting so that a new process can start: {self.reason}.", jobs=self._ended)
+        telemetry.info(
+            "worker.recycled", f"Exiting so that a new process can start: {self.reason}.", jobs=self._finished
+        )
         return True
 
-    def _are_too_many(self, hung_count: int) -> bool:
+    def _has_too_many_hung(self, hung_count: int) -> bool:
         if hung_count < self._max_hung:
             self._too_many_since = None
             return False
@@ -184,11 +186,14 @@ class Recycler:
         return now - self._too_many_since >= HUNG_SECONDS
 
     def _check_memory(self) -> str | None:
-        """Only called after a job. Otherwise a limit below the idle size would restart the process forever."""
+        """Return a reason if memory exceeds the limit.
+
+        Only call this after a job has run. Otherwise a limit below the idle size would restart the process forever.
+        """
         now = self._clock()
-        if now - self._looked_at < _CHECK_SECONDS or self._max_memory is None:
+        if now - self._memory_checked_at < _CHECK_SECONDS or self._max_memory is None:
             return None
-        self._looked_at = now
+        self._memory_checked_at = now
         used = self._measure()
         return f"{used // _MEBIBYTE} MiB of memory used" if used > self._max_memory else None
 

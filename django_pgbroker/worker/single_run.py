@@ -82,9 +82,9 @@ class SingleRun:
         reason = "aborted"
         try:
             claim = self._claim(session)
-            ended = self._run_claimed(session, claim)
+            run_result = self._run_claimed(session, claim)
             reason = "stopped"
-            return ended
+            return run_result
         finally:
             with suppress(psycopg.Error):
                 session.end(reason)
@@ -166,22 +166,22 @@ class SingleRun:
         if self._state.stops.add(lease_token, stop):
             self._write(f"Stopping the job ({stop.kind.value}). ctx.should_stop() now returns True.")
 
-    def receive(self, orders: ControlCommands) -> None:
-        if (orders.stop or orders.drain) and not self._state.stopping.drain.is_set():
+    def receive(self, commands: ControlCommands) -> None:
+        if (commands.stop or commands.drain) and not self._state.stopping.drain.is_set():
             self._write("Stop requested by an operator. ctx.should_stop() now returns True.")
             self._state.stopping.request_drain()
 
     @contextmanager
     def _on_signals(self) -> Iterator[None]:
         numbers = (signal.SIGINT, signal.SIGTERM)
-        previous = {number: signal.signal(number, self._receive) for number in numbers}
+        previous = {number: signal.signal(number, self._on_signal) for number in numbers}
         try:
             yield
         finally:
             for number, handler in previous.items():
                 signal.signal(number, handler)
 
-    def _receive(self, _number: int, _frame: FrameType | None) -> None:
+    def _on_signal(self, _number: int, _frame: FrameType | None) -> None:
         """The first signal asks the handler to stop. The next one interrupts it."""
         if not self._state.stopping.drain.is_set():
             self._state.stopping.drain.set()

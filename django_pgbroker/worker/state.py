@@ -14,7 +14,7 @@ from django_pgbroker.worker.claims import InFlightJobs
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, StopRequests
 from django_pgbroker.worker.handlers.progress import ProgressBuffer
 
-#: The most outcomes that one poll cycle acknowledges.
+#: The maximum number of outcomes that one poll cycle acknowledges.
 CYCLE_LIMIT = 2000
 
 _UNFINISHED = (Outcome.RELEASED, Outcome.INTERRUPTED)
@@ -73,7 +73,7 @@ class Inbox:
 
 @dataclass(frozen=True)
 class WorkerState:
-    """Each field's class says which threads can use it."""
+    """The shared objects of one worker. The docstring of each field's class says which threads can use it."""
 
     stopping: Stopping
     inbox: Inbox = field(default_factory=Inbox)

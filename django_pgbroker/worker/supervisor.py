@@ -45,7 +45,7 @@ class WorkerSlot:
     started_at: float = 0.0
     due_at: float = 0.0
     status: int = 0
-    is_over: bool = False
+    is_finished: bool = False
     backoff: BackoffTimer = field(default_factory=lambda: BackoffTimer(_FIRST_WAIT_SECONDS, _MAX_WAIT_SECONDS))
 
 
@@ -82,12 +82,12 @@ class Supervisor:
 
     def _is_busy(self) -> bool:
         is_draining = self.stopping.drain.is_set()
-        return any(slot.process or not (slot.is_over or is_draining) for slot in self._slots)
+        return any(slot.process or not (slot.is_finished or is_draining) for slot in self._slots)
 
     def _vacant_slots(self) -> list[WorkerSlot]:
         if self.stopping.drain.is_set():
             return []
-        return [slot for slot in self._slots if not (slot.process or slot.is_over)]
+        return [slot for slot in self._slots if not (slot.process or slot.is_finished)]
 
     def _seconds_to_next_start(self) -> float | None:
         vacant = self._vacant_slots()
@@ -105,7 +105,7 @@ class Supervisor:
         try:
             reader, writer = os.pipe()
         except OSError as error:
-            self._start_again(slot, f"Could not start a worker process: {error}", status=1)
+            self._schedule_restart(slot, f"Could not start a worker process: {error}", status=1)
             return
         try:
             # A separate process group, so that Ctrl-C reaches only the supervisor.
@@ -115,18 +115,20 @@ class Supervisor:
             slot.control_pipe = writer
         except OSError as error:
             os.close(writer)
-            self._start_again(slot, f"Could not start a worker process: {error}", status=1)
+            self._schedule_restart(slot, f"Could not start a worker process: {error}", status=1)
         finally:
             os.close(reader)
 
-    def _start_again(self, slot: WorkerSlot, what: str, status: int) -> None:
+    def _schedule_restart(self, slot: WorkerSlot, message: str, status: int) -> None:
         now = time.monotonic()
         if now - slot.started_at >= _STABLE_SECONDS:
             slot.backoff.reset()
         wait = slot.backoff.next_seconds()
         slot.status, slot.due_at = status, now + wait
         level = logging.WARNING if status else logging.INFO
-        telemetry.emit(level, "supervisor.worker_restarted", f"{what}. Restarting in {wait:.1f}s.", process=slot.number)
+        telemetry.emit(
+            level, "supervisor.worker_restarted", f"{message}. Restarting in {wait:.1f}s.", process=slot.number
+        )
 
     # -------------------------------------------------------------------------------------------- stop and restart
 
@@ -148,19 +150,21 @@ class Supervisor:
 
     def _handle_exit(self, slot: WorkerSlot, code: int) -> None:
         if code == STOPPED_BY_OPERATOR:
-            slot.status, slot.is_over = 0, True
+            slot.status, slot.is_finished = 0, True
         elif code == RECYCLED:
             # Replace it at once, unless the supervisor is stopping.
-            slot.status, slot.due_at, slot.is_over = 0, 0.0, self.stopping.drain.is_set()
-            what = "A worker process reached its limit and exited." if slot.is_over else "Replacing a worker process."
-            telemetry.info("supervisor.worker_recycled", what, process=slot.number)
+            slot.status, slot.due_at, slot.is_finished = 0, 0.0, self.stopping.drain.is_set()
+            message = (
+                "A worker process reached its limit and exited." if slot.is_finished else "Replacing a worker process."
+            )
+            telemetry.info("supervisor.worker_recycled", message, process=slot.number)
         elif self.stopping.drain.is_set():
             # SIGTERM can arrive before the worker installs its handler, when it holds no jobs.
-            slot.status, slot.is_over = 0 if code == -signal.SIGTERM else _exit_status(code), True
+            slot.status, slot.is_finished = 0 if code == -signal.SIGTERM else _exit_status(code), True
         elif code == 0 and self._until_empty:
-            slot.status, slot.is_over = 0, True
+            slot.status, slot.is_finished = 0, True
         else:
-            self._start_again(slot, f"A worker process exited with status {code}", _exit_status(code))
+            self._schedule_restart(slot, f"A worker process exited with status {code}", _exit_status(code))
 
 
 def _exit_status(code: int) -> int:

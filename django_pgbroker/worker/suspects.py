@@ -1,4 +1,7 @@
-"""Find the job that crashes workers, by running half as many suspects together after each crash."""
+"""Find the job that crashes workers, by running half as many suspects together after each crash.
+
+A suspect is a job that was running when its worker crashed, and its suspicion is the number of such crashes.
+"""
 
 import time
 from collections import Counter
@@ -55,7 +58,8 @@ class Suspects:
         self._wait_seconds = _FIRST_WAIT_SECONDS
         #: The jobs that outlasted the last wait. No suspect can run alone here until they have finished.
         self._long_jobs: list[ClaimedJob] = []
-        #: Every poll needs these, and they rarely change. By capacity.
+        #: The free room of a pool without suspects, as an array literal, by capacity. Cached because every poll needs
+        #: it.
         self._full_rooms: dict[int, str] = {}
 
     @property
@@ -67,7 +71,7 @@ class Suspects:
         """Return the poll, limited to the suspects that there is room for."""
         if self._held or self._long_jobs:
             room = self._room(poll.poller)
-            return poll._replace(most_suspicion=self._most_suspicion(room), suspect_room=array_of_integers(room))
+            return poll._replace(most_suspicion=self._max_suspicion(room), suspect_room=array_of_integers(room))
         capacity = self._capacity(poll.poller)
         if capacity not in self._full_rooms:
             self._full_rooms[capacity] = array_of_integers(group_sizes(capacity))
@@ -83,12 +87,12 @@ class Suspects:
             each.suspicion for each in self._in_flight.open_claims if self._held.get(each.lease_token) == pool
         )
         free = (
-            max(size - sum(count for suspicion, count in held.items() if suspicion >= least), 0)
-            for least, size in enumerate(group_sizes(self._capacity(poller)), start=1)
+            max(size - sum(count for suspicion, count in held.items() if suspicion >= minimum), 0)
+            for minimum, size in enumerate(group_sizes(self._capacity(poller)), start=1)
         )
         return list(accumulate(free, min))
 
-    def _most_suspicion(self, room: list[int]) -> int:
+    def _max_suspicion(self, room: list[int]) -> int:
         if 0 in room:
             return room.index(0)
         return len(room) if self._long_jobs else ANY_SUSPICION
@@ -102,7 +106,7 @@ class Suspects:
         if not suspects:
             return claims
         room, suspicion = self._room(poller), suspects[0].suspicion
-        if self.is_exclusive or suspicion > self._most_suspicion(room):
+        if self.is_exclusive or suspicion > self._max_suspicion(room):
             kept = []
         elif suspicion > len(room):
             kept = suspects[:1]
@@ -152,7 +156,7 @@ class Suspects:
         self._in_flight.accept(release(claim) for claims in waiting for claim in claims)
 
     def make_room(self) -> bool:
-        """Forget the jobs that have finished. Return whether the worker can now claim more suspects."""
+        """Stop tracking the jobs that have finished. Return whether the worker can now claim more suspects."""
         if not (self._held or self._long_jobs):
             return False
         tokens = {claim.lease_token for claim in self._in_flight.claims}

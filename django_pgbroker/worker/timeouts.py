@@ -51,20 +51,20 @@ class TimeoutMonitor(threading.Thread):
         self._deliver = deliver
         self._identify = identify
         self._escalations: dict[int, _Escalation] = {}
-        self._called = threading.Event()
+        self._wakeup = threading.Event()
         self._is_stopped = False
 
     def stop(self) -> None:
         self._is_stopped = True
-        self._called.set()
+        self._wakeup.set()
 
     def check_now(self) -> None:
-        self._called.set()
+        self._wakeup.set()
 
     def run(self) -> None:
         while not self._is_stopped:
-            self._called.wait(_CHECK_SECONDS)
-            self._called.clear()
+            self._wakeup.wait(_CHECK_SECONDS)
+            self._wakeup.clear()
             try:
                 self._check(time.monotonic())
             except Exception as error:
@@ -113,12 +113,12 @@ class TimeoutMonitor(threading.Thread):
         elif now - escalation.since >= self._grace / 2:
             # Each half starts when its step is taken, so a stalled process cannot skip the interrupt.
             if escalation.is_last_call:
-                self._give_up(running, stop, now)
+                self._abandon(running, stop, now)
             else:
                 self._escalations[token] = escalation._replace(since=now, is_last_call=True)
                 self._pools.interrupt(token, stop, is_last_call=True)
 
-    def _give_up(self, running: Running, stop: Stop, now: float) -> None:
+    def _abandon(self, running: Running, stop: Stop, now: float) -> None:
         claim = running.claim
         if not self._pools.abandon(claim.lease_token):
             return

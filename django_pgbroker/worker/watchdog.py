@@ -1,4 +1,4 @@
-"""Protect jobs when the worker's main thread cannot: stop handlers before their leases expire, or end the process."""
+"""A thread that stops handlers before their leases expire, and exits the process if the main loop is stuck."""
 
 import threading
 import time

@@ -78,8 +78,8 @@ class BusyRowBackoff:
 class Worker:
     """Claim, run and acknowledge jobs until asked to stop.
 
-    After each heartbeat, ``on_beat`` receives the number of running handlers and whether the worker is draining.
-    ``on_expiry`` must end the process: it is stuck, or leases are expiring under running handlers. Both run in other
+    After each heartbeat, ``on_heartbeat`` receives the number of running handlers and whether the worker is draining.
+    ``on_expiry`` must end the process: it is stuck, or leases are expiring while handlers run. Both run in other
     threads.
     """
 
@@ -97,7 +97,7 @@ class Worker:
         #: Claims of the last poll cycle that are not dispatched yet.
         self._found: list[PollResult] = []
         self._outage = Outage()
-        self._cycled_at = time.monotonic()
+        self._last_cycle_at = time.monotonic()
         self._late_commits = LateCommitRecovery()
         self._busy_backoff = BusyRowBackoff()
         self._run_groups = RunGroupUpdater()
@@ -251,7 +251,7 @@ class Worker:
         try:
             # The drain comes first, because the next statements keep raising during an outage.
             if self.stopping.drain.is_set():
-                self._take_in()
+                self._dispatch_claims()
                 self._suspects.release_waiting()
                 self._drain.step(is_busy=self._busy_backoff.is_busy)
             if self._keeper.should_give_up(is_running=bool(self._pools.running_ids())):
@@ -262,7 +262,7 @@ class Worker:
             self._update_groups(session)
             self._check_recycling()
             if self._late_commits.is_due:
-                self._take_in()
+                self._dispatch_claims()
                 self._late_commits.check(session, self._state.in_flight.claims)
         except psycopg.Error as error:
             self._recover(session, error)
@@ -275,7 +275,7 @@ class Worker:
 
     def _collect_seconds(self, results: Sequence[AttemptResult]) -> float:
         """Return how long to wait for more outcomes. A poll cycle for each would cost as much as a short job."""
-        seconds = self._cycled_at + _COLLECT_SECONDS - time.monotonic()
+        seconds = self._last_cycle_at + _COLLECT_SECONDS - time.monotonic()
         if seconds <= 0 or not results:
             return 0.0
         is_busy = self._dispatcher.is_busy_for(2 * _COLLECT_SECONDS)
@@ -305,7 +305,7 @@ class Worker:
         recorded: list[tuple[AttemptResult, ClaimedJob]] = []
         try:
             if not results:
-                self._take_in()
+                self._dispatch_claims()
             holders = self._state.in_flight.key_holders(results)
             session.expect_limited_jobs({claim.queue_id for claim in holders}, time.monotonic())
             polls = self._plan_polls()
@@ -317,7 +317,7 @@ class Worker:
                 session,
                 results,
                 polls,
-                self._take_in,
+                self._dispatch_claims,
                 reports,
                 [result for result, _ in recorded],
                 {key_id for claim in holders for key_id in claim.key_ids or ()},
@@ -331,14 +331,14 @@ class Worker:
         self._state.progress.end_cycle(report.progressed, self._state.in_flight.identify)
         self._after_cycle(session, report, recorded)
         self._sync_breakers([*self._found, *report.found])
-        self._take_in()
+        self._dispatch_claims()
         self._found = report.found
         if not self._state.inbox.has_items:
-            self._take_in()
+            self._dispatch_claims()
 
     def _is_count_due(self) -> bool:
         """Return whether finished atomic jobs need a poll cycle of their own. Its commit competes with theirs."""
-        return self._state.in_flight.has_recorded and time.monotonic() - self._cycled_at > _COUNT_SECONDS
+        return self._state.in_flight.has_recorded and time.monotonic() - self._last_cycle_at > _COUNT_SECONDS
 
     def _plan_polls(self) -> list[Poll]:
         if not self._may_claim():
@@ -347,8 +347,8 @@ class Worker:
         return [self._suspects.restrict(poll) for poll in polls]
 
     def _may_claim(self) -> bool:
-        is_leaving = self.stopping.drain.is_set() or self._recycler.is_exhausted
-        return not (is_leaving or self._keeper.is_renewal_overdue or self._suspects.is_exclusive)
+        is_exiting = self.stopping.drain.is_set() or self._recycler.is_exhausted
+        return not (is_exiting or self._keeper.is_renewal_overdue or self._suspects.is_exclusive)
 
     def _advance_suspects(self, session: Session) -> None:
         """Start the suspects that can run. Poll again when some start or end, because the last poll skipped jobs."""
@@ -362,21 +362,21 @@ class Worker:
         self, session: Session, report: CycleReport, recorded: Sequence[tuple[AttemptResult, ClaimedJob]]
     ) -> None:
         self._outage.end()
-        self._cycled_at = time.monotonic()
+        self._last_cycle_at = time.monotonic()
         self.health.record_cycle()
         now = time.monotonic()
         self._busy_backoff.learn(bool(report.acknowledged.busy))
         woken = set(report.woken_queues)
-        ended = [*self._state.in_flight.end_cycle(report.acknowledged), *recorded]
-        self._breaker_monitor.note_ended(ended, report.acknowledged.stale)
+        finished = [*self._state.in_flight.end_cycle(report.acknowledged), *recorded]
+        self._breaker_monitor.note_ended(finished, report.acknowledged.stale)
         # The server is idle until the next cycle, so most of the steps below skip plain successes.
         completed = Outcome.COMPLETED
-        unusual = [(each, claim) for each, claim in ended if each.outcome is not completed or claim.run_group_id]
+        unusual = [(each, claim) for each, claim in finished if each.outcome is not completed or claim.run_group_id]
         self._run_groups.note(unusual, report.untold)
-        self._recycler.note_ended(len(ended) - sum(result.outcome is Outcome.RELEASED for result, _ in unusual))
-        send_outcome_signals(ended, session.directory, refused=report.acknowledged.stale, stops=self._state.stops)
+        self._recycler.note_ended(len(finished) - sum(result.outcome is Outcome.RELEASED for result, _ in unusual))
+        send_outcome_signals(finished, session.directory, refused=report.acknowledged.stale, stops=self._state.stops)
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
-        self._state.stops.forget_all(claim.lease_token for _, claim in ended)
+        self._state.stops.forget_all(claim.lease_token for _, claim in finished)
         for result, claim in unusual:
             if result.next_state < JobState.COMPLETED:
                 session.expect(claim.queue_id, now + result.delay_seconds)
@@ -396,8 +396,8 @@ class Worker:
             if self.options.settings.listen:
                 notify_workers(self.options.database, name)
 
-    def _take_in(self) -> None:
-        """Hold the claimed jobs and give them to their pools."""
+    def _dispatch_claims(self) -> None:
+        """Track the jobs of the last poll cycle as in flight, and give them to their pools."""
         now = time.monotonic()
         waiting, self._found = self._found, []
         for found in waiting:

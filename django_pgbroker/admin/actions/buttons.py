@@ -38,6 +38,8 @@ TOKEN = "_submission"  # noqa: S105 (the name of a form field)
 
 _REQUEST_ATTRIBUTE = "_pgbroker_submission"
 
+type View = Callable[..., HttpResponseBase]
+
 
 def token_input(request: HttpRequest | None = None) -> str:
     """Return the hidden input that identifies a form.
@@ -80,9 +82,6 @@ def _describe_repeat(site: AdminSite, submission: Submission) -> str:
     model, label = (Job, job_label) if submission.job_id else (RunGroup, run_group_label)
     text = _("This form was already submitted, so the action was not repeated. See {created}.")
     return format_html(text, created=link(site, model, pk, label(pk)))
-
-
-type View = Callable[..., HttpResponseBase]
 
 
 class PostButton(StandardButton):

@@ -17,7 +17,7 @@ from django_pgbroker.admin.actions.buttons import record_result, token_input
 from django_pgbroker.admin.actions.forms import ActionForm
 from django_pgbroker.admin.actions.selection import Selection, describe_more
 from django_pgbroker.admin.display import link
-from django_pgbroker.domain.action_report import RefusalKind, VerbReport
+from django_pgbroker.domain.action_report import ActionReport, RefusalKind
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import REDRIVE_JOB, RETRY_JOB
 from django_pgbroker.domain.errors import NotPermitted, PgbrokerError
@@ -29,15 +29,23 @@ from django_pgbroker.presenters.text import format_count, format_counted, job_la
 #: Further refusals are only counted.
 _NAMED_REFUSALS = 5
 
+#: The POST parameter that marks a confirmed form.
+CONFIRMED = "confirmed"
+
+#: A longer button label is replaced by the action's name.
+_MAX_BUTTON_LENGTH = 32
+
+TEMPLATE = "django_pgbroker/admin/confirmation.html"
+
 
 class _ResultHTML(ResultText):
     def __init__(self, site: AdminSite, action: Action, target: str) -> None:
         super().__init__(action, target)
         self.site = site
 
-    def describe_refusals(self, report: VerbReport) -> str:
+    def describe_refusals(self, report: ActionReport) -> str:
         count = report.refused
-        reasons = [f"{each.job_id}: {each.why.removesuffix('.')}" for each in report.refusals[:_NAMED_REFUSALS]]
+        reasons = [f"{each.job_id}: {each.reason.removesuffix('.')}" for each in report.refusals[:_NAMED_REFUSALS]]
         if count > _NAMED_REFUSALS:
             reasons.append(describe_more(count - _NAMED_REFUSALS))
         text = ngettext("%(items)s was not changed (%(reasons)s).", "%(items)s were not changed (%(reasons)s).", count)
@@ -61,15 +69,6 @@ def show_result(
     record_result(request, result)
     for text, is_warning in _ResultHTML(model_admin.admin_site, action, target).describe(result):
         model_admin.message_user(request, text, messages.WARNING if is_warning else messages.SUCCESS)
-
-
-#: The POST parameter that marks a confirmed form.
-CONFIRMED = "confirmed"
-
-#: A longer button label is replaced by the action's name.
-_MAX_BUTTON_LENGTH = 32
-
-TEMPLATE = "django_pgbroker/admin/confirmation.html"
 
 
 def confirm_or_perform(model_admin: Any, request: HttpRequest, action: Action, selection: Selection) -> HttpResponse:

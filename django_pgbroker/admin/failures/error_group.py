@@ -43,6 +43,9 @@ from django_pgbroker.presenters.values import Section
 #: The number of error groups that the dead letter filter offers. Others still work in a link.
 _MAX_CHOICES = 20
 
+#: No index serves a text search, so a page searches only this many groups.
+_SEARCHED_GROUPS = 10_000
+
 
 class DeadFilter(BooleanFilter):
     title = gettext_lazy("dead letters")
@@ -118,10 +121,6 @@ class FingerprintFilter(SimpleListFilter):
             return cast("ArchivedJobQuerySet", queryset).with_fingerprint(read_fingerprint(selected))
         except InvalidOption as error:
             raise IncorrectLookupParameters(str(error)) from None
-
-
-#: No index serves a text search, so a page searches only this many groups.
-_SEARCHED_GROUPS = 10_000
 
 
 class ErrorGroupChangeList(KeysetChangeList):

@@ -1,4 +1,7 @@
-"""The job list's ``ChangeList``. It pages one table by ID where that is fast, and otherwise pages a finder's batch."""
+"""The job list's ``ChangeList``.
+
+An unfiltered list paginates one table by ID. With a filter or a search, it paginates the results of ``JobFinder``.
+"""
 
 from collections.abc import Iterator
 from dataclasses import replace

@@ -53,6 +53,12 @@ _ACCEPTED_UNITS = {"": 1, "m": 60, "w": 604_800, **_UNITS}
 _PART = re.compile(r"(\d{1,9})\s*([a-z]*)")
 _DURATION = re.compile(rf"(?:{_PART.pattern}\s*)+")
 
+#: The ID of the ``<datalist>`` of time zones.
+ZONES_ID = "pgb-zones"
+
+_SECOND = timedelta(seconds=1)
+_MAX_JOB_DURATION = timedelta(seconds=MAX_JOB_SECONDS)
+
 
 class DurationField(forms.CharField):
     """A duration such as ``1 h 30 min``, between ``shortest`` and ``longest``. Cleans to seconds or ``None``."""
@@ -122,13 +128,6 @@ def format_time(when: datetime, zone: str) -> str:
     except InvalidSchedule:
         local = when.astimezone(UTC)
     return local.isoformat(sep=" ")
-
-
-#: The ID of the ``<datalist>`` of time zones.
-ZONES_ID = "pgb-zones"
-
-_SECOND = timedelta(seconds=1)
-_MAX_JOB_DURATION = timedelta(seconds=MAX_JOB_SECONDS)
 
 
 @dataclass(frozen=True)

@@ -19,25 +19,25 @@ _SHADES = 3
 _WEEKS_PER_LABEL = 3
 
 
-def draw_strip(strip: Heatmap) -> SafeString:
+def draw_strip(heatmap: Heatmap) -> SafeString:
     """Draw one column per week, with Monday at the top. Each cell also has a text description."""
-    max_count = max((_count(day) for day in strip.days), default=0)
+    max_count = max((_count(day) for day in heatmap.days), default=0)
     # Position the first cell in its weekday's row. The others follow it.
-    first = f" pgb-from-{strip.days[0].day.isoweekday()}"
-    dated = [day for day in strip.days if day.day.weekday() == 0][::_WEEKS_PER_LABEL]
+    first = f" pgb-from-{heatmap.days[0].day.isoweekday()}"
+    dated = [day for day in heatmap.days if day.day.weekday() == 0][::_WEEKS_PER_LABEL]
     cells = [
         (_draw_day(day, max_count, "" if number else first, is_dated=day in dated),)
-        for number, day in enumerate(strip.days)
+        for number, day in enumerate(heatmap.days)
     ]
-    used = {day.worst for day in strip.days}
+    used = {day.worst for day in heatmap.days}
     legend = format_html_join(
         "",
         '<li><span class="pgb-day pgb-day-{}" aria-hidden="true">{}</span> {}</li>',
         ((outcome, sign, state_label(outcome)) for outcome, sign in _SYMBOLS.items() if outcome in used),
     )
     label = _("Occurrences by day, from %(first)s to %(last)s") % {
-        "first": strip.days[0].day,
-        "last": strip.days[-1].day,
+        "first": heatmap.days[0].day,
+        "last": heatmap.days[-1].day,
     }
     # The stylesheet shows these beside the rows.
     weekdays = "\n".join(str(WEEKDAYS_ABBR[weekday]) for weekday in (0, 2, 4))

@@ -21,6 +21,22 @@ type _Slot = tuple[str, int]
 NODE_WIDTH = 184
 _COLUMN_GAP, _ROW_GAP, _MARGIN, _ARROWHEAD = 16, 44, 4, 8
 
+#: If a layer has more than this many similar nodes, they become a cluster.
+MAX_SIMILAR = 5
+#: A layer with more clusters than this is merged by a looser definition of similar.
+MAX_LAYER = 10
+#: After this many clusters, the rest of the graph becomes one cluster.
+MAX_CLUSTERS = 100
+
+#: The name of an unnamed chain or group.
+GENERATED_NAME = re.compile(r"(chain|group):[0-9a-f-]{36}")
+
+#: An arrow for several dependencies shows the status that comes last here.
+_SEVERITY = (
+    None, EdgeStatus.SATISFIED, EdgeStatus.RELEASED, EdgeStatus.NOT_MET,
+    EdgeStatus.WAITING, EdgeStatus.HELD, EdgeStatus.FAILED,
+)  # fmt: skip
+
 
 class Layout(NamedTuple):
     """The size of a drawing, the top left corner of each node in reading order, and the SVG path of each arrow."""
@@ -122,23 +138,6 @@ def _place_columns(rows: list[list[_Slot]], widths: Mapping[_Slot, int]) -> dict
         x.update({slot: x[slot] - centre for slot in row})
     shift = _MARGIN - min(x[slot] - widths[slot] // 2 for slot in x)
     return {slot: centre + shift for slot, centre in x.items()}
-
-
-#: More similar nodes than this in one layer become a cluster.
-MAX_SIMILAR = 5
-#: A layer with more clusters than this is merged by a looser definition of similar.
-MAX_LAYER = 10
-#: After this many clusters, the rest of the graph becomes one cluster.
-MAX_CLUSTERS = 100
-
-#: The name of an unnamed chain or group.
-GENERATED_NAME = re.compile(r"(chain|group):[0-9a-f-]{36}")
-
-#: An arrow for several dependencies shows the status that comes last here.
-_SEVERITY = (
-    None, EdgeStatus.SATISFIED, EdgeStatus.RELEASED, EdgeStatus.NOT_MET,
-    EdgeStatus.WAITING, EdgeStatus.HELD, EdgeStatus.FAILED,
-)  # fmt: skip
 
 
 class CollapsedGraph(NamedTuple):

@@ -136,7 +136,7 @@ class RunGroupAdmin(RestrictedColumns, ActionAdmin):
         """Report the group's progress."""
         [overview] = describe_groups([row])
         return _("Members: %(summary)s. Unfinished: %(count)s.") % {
-            "summary": overview.counts.sentence,
+            "summary": overview.counts.summary,
             "count": format_count(overview.counts.open),
         }
 
@@ -157,7 +157,7 @@ class RunGroupAdmin(RestrictedColumns, ActionAdmin):
 
     @admin.display(description=gettext_lazy("root cause"))
     def culprit(self, group: Any) -> SafeString | str:
-        return self.html(group, job_link(group.overview.counts.culprit_id))
+        return self.html(group, job_link(group.overview.counts.root_cause_id))
 
     @admin.display(description=gettext_lazy("created"))
     def created(self, group: Any) -> SafeString | str:

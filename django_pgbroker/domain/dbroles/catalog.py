@@ -1,4 +1,4 @@
-"""The roles, owners, grants and policies that a database has now."""
+"""The roles, owners, grants and policies that were read from a database, for comparison with the declaration."""
 
 from collections.abc import Sequence
 from typing import NamedTuple

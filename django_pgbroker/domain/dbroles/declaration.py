@@ -1,4 +1,4 @@
-"""The policy and the grants of every object in the schema. ``apply``, ``check`` and ``sql`` all work from this file."""
+"""The row-level security policy and the grants of every object in the schema, for ``pgbroker_dbroles``."""
 
 import re
 from collections.abc import Iterator, Sequence

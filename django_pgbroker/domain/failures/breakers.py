@@ -26,6 +26,8 @@ MAX_SECONDS = 86_400
 
 _RESOURCE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,99}")
 
+_REJECTIONS = frozenset(map(name_class, (Discard, DuplicateJob, IdempotencyKeyReused, InvalidPayload, MessageRejected)))
+
 
 @dataclass(frozen=True)
 class CircuitBreaker:
@@ -190,9 +192,6 @@ class BreakerState(IntEnum):
 
     def __str__(self) -> str:
         return self.label
-
-
-_REJECTIONS = frozenset(map(name_class, (Discard, DuplicateJob, IdempotencyKeyReused, InvalidPayload, MessageRejected)))
 
 
 def list_ignored_errors(breaker: str) -> frozenset[str]:

@@ -35,6 +35,25 @@ _VERSION_DIFFERENCES = (
     (r"\(most likely due to a circular import\) \(.*\)", "(most likely due to a circular import)"),
 )
 
+#: The number of innermost functions in a fingerprint. Outer frames only identify the caller.
+_MAX_FRAMES = 5
+
+#: The number of causes, and of members of an exception group, in a fingerprint.
+_MAX_CAUSES = 10
+_MAX_LEAVES = 100
+
+#: Frames from these packages are ignored, because they differ between threads, the event loop and processes.
+_IGNORED_PACKAGES = frozenset({"django_pgbroker", "asgiref", *sys.stdlib_module_names})
+
+#: The modules that call handlers. Frames above them, such as a project's middleware, are unrelated to the error.
+_CALLERS = (
+    "django_pgbroker.worker.handlers.executor",
+    "django_pgbroker.worker.handlers.middleware",
+    "django_pgbroker.worker.pools.thread",
+    "django_pgbroker.worker.pools.asyncio",
+    "django_pgbroker.worker.pools.sync_threads",
+)
+
 
 def _normalize_url(found: re.Match[str]) -> str:
     """Reduce a URL to its scheme, its host and the path segments that look like words."""
@@ -94,26 +113,6 @@ def _normalize(text: str) -> str:
         text = pattern.sub(replacement, text)
     first = next((line for line in text.splitlines() if line.strip()), "")
     return " ".join(first.split())[:_KEPT_CHARACTERS]
-
-
-#: The number of innermost functions that count. Outer frames only identify the caller.
-_MAX_FRAMES = 5
-
-#: The number of causes, and of members of an exception group, that count.
-_MAX_CAUSES = 10
-_MAX_LEAVES = 100
-
-#: Frames from these packages are ignored, because they differ between threads, the event loop and processes.
-_IGNORED_PACKAGES = frozenset({"django_pgbroker", "asgiref", *sys.stdlib_module_names})
-
-#: The modules that call handlers. Frames above them, such as a project's middleware, are unrelated to the error.
-_CALLERS = (
-    "django_pgbroker.worker.handlers.executor",
-    "django_pgbroker.worker.handlers.middleware",
-    "django_pgbroker.worker.pools.thread",
-    "django_pgbroker.worker.pools.asyncio",
-    "django_pgbroker.worker.pools.sync_threads",
-)
 
 
 def fingerprint_error(error: BaseException) -> int:

@@ -105,10 +105,10 @@ def describe_delays(delays: Iterable[DelayBounds]) -> str:
 
 
 def _describe_bounds(bounds: DelayBounds) -> str:
-    low, high = _duration(bounds.least_seconds), _duration(bounds.most_seconds)
+    low, high = _duration(bounds.min_seconds), _duration(bounds.max_seconds)
     if low == high:
         return high
-    return f"up to {high}" if bounds.least_seconds == 0 else f"{low} to {high}"
+    return f"up to {high}" if bounds.min_seconds == 0 else f"{low} to {high}"
 
 
 def _duration(seconds: float) -> str:

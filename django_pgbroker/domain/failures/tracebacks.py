@@ -11,11 +11,34 @@ from types import CodeType, TracebackType
 from django_pgbroker.domain.redaction import redact
 from django_pgbroker.domain.text import abridge, bounded_str, is_cheap_to_print, make_lines_printable, make_printable
 
-#: The number of distinct stacks to cache.
+#: The number of distinct stacks that a ``StackCache`` keeps.
 _MAX_CACHED_STACKS = 256
 
 #: A longer key is replaced by its hash, so that huge tracebacks don't fill the memory.
 _MAX_KEY_LENGTH = 4_000
+
+TRACEBACK_LIMIT = 20_000
+
+_HEAD = "Traceback (most recent call last):\n"
+_CAUSED = "\nThe above exception was the direct cause of the following exception:\n\n"
+_DURING = "\nDuring handling of the above exception, another exception occurred:\n\n"
+
+#: Longer chains of causes are formatted without the cache.
+_MAX_CHAIN_LENGTH = 20
+
+#: With more causes, group members and notes than this, an exception is summarized.
+_MAX_PARTS = 100
+
+#: An exception is also summarized above this many frames in total. A RecursionError at the default limit has fewer.
+_MAX_FRAMES = 2_000
+
+#: The limits of a summary.
+_SHOWN_FRAMES_PER_END = 20
+_SHOWN_EXCEPTIONS = 12
+_SHOWN_PER_LIST = 5
+_SHOWN_MESSAGE = 1_000
+_SHOWN_STACK = 6_000
+_FOLLOWED_CAUSES = 100_000
 
 
 class StackCache[T]:
@@ -53,30 +76,6 @@ class StackCache[T]:
             if len(self._cache) > _MAX_CACHED_STACKS:
                 self._cache.popitem(last=False)
         return value
-
-
-TRACEBACK_LIMIT = 20_000
-
-_HEAD = "Traceback (most recent call last):\n"
-_CAUSED = "\nThe above exception was the direct cause of the following exception:\n\n"
-_DURING = "\nDuring handling of the above exception, another exception occurred:\n\n"
-
-#: Longer chains of causes are formatted without the cache.
-_MAX_CHAIN_LENGTH = 20
-
-#: With more causes, group members and notes than this, an exception is summarized.
-_MAX_PARTS = 100
-
-#: An exception is also summarized above this many frames in total. A RecursionError at the default limit has fewer.
-_MAX_FRAMES = 2_000
-
-#: The limits of a summary.
-_SHOWN_FRAMES_PER_END = 20
-_SHOWN_EXCEPTIONS = 12
-_SHOWN_PER_LIST = 5
-_SHOWN_MESSAGE = 1_000
-_SHOWN_STACK = 6_000
-_FOLLOWED_CAUSES = 100_000
 
 
 _stacks = StackCache(lambda traceback: "".join(format_tb(traceback)))

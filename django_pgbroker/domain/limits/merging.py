@@ -53,9 +53,9 @@ class KeyHolder(NamedTuple):
 
 
 class Merge(Enum):
-    """The result for the newer call."""
+    """The action to take for the newer enqueue."""
 
-    #: It resolves to the existing job.
+    #: It returns the existing job.
     DUPLICATE = auto()
     #: The existing job gets its arguments and options.
     REPLACE = auto()

@@ -38,7 +38,7 @@ class Match:
             if (parsed := _try(parse, value)) is not None
         ]
         spellings = {value, *(str(parsed) for _, parsed in self._typed)}
-        self._word = re.compile(rf"(?<![^\W_])(?:{'|'.join(map(re.escape, spellings))})(?![^\W_])", re.IGNORECASE)
+        self._whole_word = re.compile(rf"(?<![^\W_])(?:{'|'.join(map(re.escape, spellings))})(?![^\W_])", re.IGNORECASE)
 
     def is_in(self, arguments: Any) -> bool:
         """Return whether unencrypted, stored arguments have the value under the key."""
@@ -49,10 +49,10 @@ class Match:
         """Return whether text, or any value in a JSON document, contains the value as a whole word."""
         if isinstance(value, dict | list):
             return any(map(self.is_mentioned, value.values() if isinstance(value, dict) else value))
-        return value is not None and self._word.search(str(value)) is not None
+        return value is not None and self._whole_word.search(str(value)) is not None
 
     def remove_from(self, text: str) -> str:
-        return self._word.sub(ERASED, text)
+        return self._whole_word.sub(ERASED, text)
 
     def _equals(self, found: Any) -> bool:
         if found is None or isinstance(found, bool):

@@ -199,17 +199,17 @@ def read_schedules_setting(given: object) -> tuple[DeclaredSchedule, ...]:
         raise ConfigurationError(
             f"PGBROKER['SCHEDULES'] must be a dict that maps names to definitions, got {show_value(given)}."
         )
-    return tuple(_read_one(plain(name), words) for name, words in given.items())
+    return tuple(_read_one(plain(name), options) for name, options in given.items())
 
 
 def _read_one(name: object, given: object) -> DeclaredSchedule:
     place = f"PGBROKER['SCHEDULES'][{show_value(name)}]"
     if not isinstance(given, Mapping):
         raise ConfigurationError(f"{place} must be a dict with keys such as 'job' and 'cron', got {show_value(given)}.")
-    words = dict(given)
-    tenant = words.pop("tenant", DEFAULT_TENANT)
+    options = dict(given)
+    tenant = options.pop("tenant", DEFAULT_TENANT)
     try:
         valid_name = read_schedule_name(name)
-        return DeclaredSchedule(valid_name, check_tenant_name(tenant), read_schedule(words), place)
+        return DeclaredSchedule(valid_name, check_tenant_name(tenant), read_schedule(options), place)
     except (InvalidSchedule, InvalidOption, InvalidName) as error:
         raise ConfigurationError(f"{place}: {error}") from None

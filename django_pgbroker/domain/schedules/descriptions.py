@@ -26,6 +26,37 @@ _MAX_TIMES = 6
 #: A step with up to this many values is written as a list.
 _MAX_NUMBERS = 6
 
+#: Display labels for the names from ``describe_policies``, which are JSON keys and cannot change.
+POLICY_LABELS = {
+    "a time that the clock jumps over": gettext_noop("if the time is skipped"),
+    "a time that comes twice": gettext_noop("if the time occurs twice"),
+    "when the clock changes": gettext_noop("clock changes"),
+    "missed occurrences": gettext_noop("missed occurrences"),
+    "while the one before runs": gettext_noop("overlap"),
+    "jitter": gettext_noop("jitter"),
+    "start": gettext_noop("start"),
+    "end": gettext_noop("end"),
+}
+
+#: The default owner of declared schedules.
+_DEFAULT_OWNER = "code"
+
+_MISSING = {
+    MissingTime.NEXT_VALID: "runs as soon as the clocks have gone forward",
+    MissingTime.SKIP: "does not run",
+}
+_REPEATED = {
+    RepeatedTime.FIRST: "the first time",
+    RepeatedTime.SECOND: "the second time",
+    RepeatedTime.BOTH: "both times",
+}
+_OVERLAP = {
+    Overlap.ALLOW: "runs anyway",
+    Overlap.SKIP: "is skipped",
+    Overlap.QUEUE_BEHIND: "waits for the previous run to finish",
+    Overlap.CANCEL_PREVIOUS: "cancels the previous run and waits for it to finish",
+}
+
 
 def describe_cron(expression: CronExpression) -> str:
     """Describe an expression in a sentence without a full stop or time zone: ``At 07:00 on Monday to Friday``."""
@@ -159,38 +190,6 @@ def _ordinal(number: int) -> str:
 
 def _join(items: list[str]) -> str:
     return items[0] if len(items) == 1 else f"{', '.join(items[:-1])} and {items[-1]}"
-
-
-#: Display labels for the names from ``describe_policies``, which are JSON keys and cannot change.
-POLICY_LABELS = {
-    "a time that the clock jumps over": gettext_noop("if the time is skipped"),
-    "a time that comes twice": gettext_noop("if the time occurs twice"),
-    "when the clock changes": gettext_noop("clock changes"),
-    "missed occurrences": gettext_noop("missed occurrences"),
-    "while the one before runs": gettext_noop("overlap"),
-    "jitter": gettext_noop("jitter"),
-    "start": gettext_noop("start"),
-    "end": gettext_noop("end"),
-}
-
-#: The default owner of declared schedules.
-_DEFAULT_OWNER = "code"
-
-_MISSING = {
-    MissingTime.NEXT_VALID: "runs as soon as the clocks have gone forward",
-    MissingTime.SKIP: "does not run",
-}
-_REPEATED = {
-    RepeatedTime.FIRST: "the first time",
-    RepeatedTime.SECOND: "the second time",
-    RepeatedTime.BOTH: "both times",
-}
-_OVERLAP = {
-    Overlap.ALLOW: "runs anyway",
-    Overlap.SKIP: "is skipped",
-    Overlap.QUEUE_BEHIND: "waits for the previous run to finish",
-    Overlap.CANCEL_PREVIOUS: "cancels the previous run and waits for it to finish",
-}
 
 
 def describe_timing(recurrence: Recurrence) -> str:

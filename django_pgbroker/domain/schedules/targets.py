@@ -26,6 +26,14 @@ _MAX_ARGUMENT_BYTES = 1_000_000
 MAX_JOB_SECONDS = 366 * 86_400
 MAX_ATTEMPTS = 1_000
 
+#: The maximum number of jobs in a run group template.
+MAX_JOBS = 200
+
+_GROUP_FIELD = "run_group"
+_GROUP_OPTIONS = ("jobs", "completion", "on_completed", "on_failed", "on_ended")
+_CALLBACKS = _GROUP_OPTIONS[2:]
+_MEMBER_OPTIONS = (*JOB_OPTIONS, "depends_on", "on_failure")
+
 
 @dataclass(frozen=True)
 class JobPlan:
@@ -109,15 +117,6 @@ def _read_arguments(given: object) -> dict[str, Any]:
     return stored
 
 
-#: The maximum number of jobs in a template.
-MAX_JOBS = 200
-
-_FIELD = "run_group"
-_GROUP_OPTIONS = ("jobs", "completion", "on_completed", "on_failed", "on_ended")
-_CALLBACKS = _GROUP_OPTIONS[2:]
-_MEMBER_OPTIONS = (*JOB_OPTIONS, "depends_on", "on_failure")
-
-
 @dataclass(frozen=True)
 class TemplateJob:
     """A member of a run group template.
@@ -165,11 +164,11 @@ def read_template(given: object) -> GroupTemplate:
     jobs = options.get("jobs")
     if not isinstance(jobs, Mapping) or not jobs:
         raise InvalidSchedule(
-            _FIELD, "The run group has no jobs. Set 'jobs' to a dict that maps names to job definitions."
+            _GROUP_FIELD, "The run group has no jobs. Set 'jobs' to a dict that maps names to job definitions."
         )
     if len(jobs) > MAX_JOBS:
         raise InvalidSchedule(
-            _FIELD,
+            _GROUP_FIELD,
             f"The run group has {len(jobs):,} jobs, but the limit is {MAX_JOBS}. Enqueue additional jobs from a "
             "handler.",
         )
@@ -185,19 +184,19 @@ def _read_member(name: object, given: object) -> TemplateJob:
     try:
         member = read_required_text("The job name", name)
     except PgbrokerError as error:
-        raise InvalidSchedule(_FIELD, str(error)) from None
+        raise InvalidSchedule(_GROUP_FIELD, str(error)) from None
     options = _read_options(f"Job {member!r}: ", given, _MEMBER_OPTIONS)
     depends_on = options.pop("depends_on", None) or ()
     parents = [depends_on] if isinstance(depends_on, str) else depends_on
     if not isinstance(parents, list | tuple) or not all(isinstance(each, str) for each in parents):
         raise InvalidSchedule(
-            _FIELD,
+            _GROUP_FIELD,
             f"Job {member!r}: depends_on must contain names of jobs in this run group, got {show_value(depends_on)}.",
         )
     try:
         on_failure = read_failure_policy(options.pop("on_failure", "cancel")).label
     except PgbrokerError as error:
-        raise InvalidSchedule(_FIELD, f"Job {member!r}: {error}") from None
+        raise InvalidSchedule(_GROUP_FIELD, f"Job {member!r}: {error}") from None
     return TemplateJob(member, _read_plan(member, options), tuple(dict.fromkeys(map(plain, parents))), on_failure)
 
 
@@ -206,16 +205,16 @@ def _read_plan(name: str, given: object) -> JobPlan:
     try:
         return read_job(options)
     except PgbrokerError as error:
-        raise InvalidSchedule(_FIELD, f"Job {name!r}: {error}") from None
+        raise InvalidSchedule(_GROUP_FIELD, f"Job {name!r}: {error}") from None
 
 
 def _read_options(place: str, given: object, known: tuple[str, ...]) -> dict[str, Any]:
     if not isinstance(given, Mapping):
-        raise InvalidSchedule(_FIELD, f"{place}Expected a dict, got {show_value(given)}.")
+        raise InvalidSchedule(_GROUP_FIELD, f"{place}Expected a dict, got {show_value(given)}.")
     for option in given:
         if option not in known:
             hint = suggest(show_value(option).strip("'"), known) or f"Choices are: {', '.join(map(repr, known))}."
-            raise InvalidSchedule(_FIELD, f"{place}Unknown option {show_value(option)}. {hint}")
+            raise InvalidSchedule(_GROUP_FIELD, f"{place}Unknown option {show_value(option)}. {hint}")
     return {option: plain(value) for option, value in given.items()}
 
 
@@ -225,7 +224,7 @@ def _sort_by_dependencies(members: Mapping[str, TemplateJob]) -> tuple[TemplateJ
             if other not in members:
                 hint = suggest(other[:MAX_TEXT_LENGTH], members)
                 raise InvalidSchedule(
-                    _FIELD,
+                    _GROUP_FIELD,
                     f"Job {each.name!r} depends on {show_value(other)}, which is not in this run group. "
                     f"{hint}".rstrip(),
                 )
@@ -235,7 +234,7 @@ def _sort_by_dependencies(members: Mapping[str, TemplateJob]) -> tuple[TemplateJ
     except CycleError as error:
         cycle = " -> ".join(error.args[1])
         raise InvalidSchedule(
-            _FIELD, f"The jobs have a circular dependency: {cycle}. Remove one of these dependencies."
+            _GROUP_FIELD, f"The jobs have a circular dependency: {cycle}. Remove one of these dependencies."
         ) from None
     return tuple(members[name] for name in order)
 
@@ -250,7 +249,7 @@ def _read_completion(given: object) -> Completion:
                 return share(part)
         return read_completion(given)
     except PgbrokerError as error:
-        raise InvalidSchedule(_FIELD, str(error)) from None
+        raise InvalidSchedule(_GROUP_FIELD, str(error)) from None
 
 
 def _write_completion(completion: Completion) -> object:

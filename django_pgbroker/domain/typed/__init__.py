@@ -1,1 +1,4 @@
-"""Arguments and results of types that JSON lacks. docs/reference/payload.md describes the stored format."""
+"""Store and restore arguments and results that aren't JSON types, such as decimals, dates and dataclasses.
+
+docs/reference/payload.md describes the stored format.
+"""

@@ -17,7 +17,10 @@ type Upcaster = Callable[[dict[str, Any]], Mapping[str, Any]]
 
 
 class HandlerTypes:
-    """Annotations are evaluated on first use, so they can name classes that are defined after the handler."""
+    """Check and convert a handler's arguments according to its annotations.
+
+    Annotations are evaluated on first use, so they can name classes that are defined after the handler.
+    """
 
     def __init__(
         self, handler: Callable[..., Any], signature: HandlerSignature, version: int, upcasters: Mapping[int, Upcaster]

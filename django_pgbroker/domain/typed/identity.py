@@ -29,7 +29,7 @@ class Distinguish(IntEnum):
     NOTHING = 0
     #: Instances of different dataclasses, named tuples, models and enums.
     CLASSES = 1
-    #: Also a UUID, a decimal or a date from its text, and a tuple from a list.
+    #: Like ``CLASSES``, and a UUID, decimal or date also differs from its text, and a tuple from a list.
     ALL_TYPES = 2
 
 

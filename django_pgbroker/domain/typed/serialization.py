@@ -134,7 +134,7 @@ def encode(value: object, root: str, limit: int = MAX_PAYLOAD_BYTES, classes: Kn
         return _encode_typed(value, root, limit, classes)
     except InvalidPayload:
         raise
-    except Exception as error:  # From the value's own class. A job that returned it must not run again.
+    except Exception as error:  # The value's own methods can raise. A job that returned it must not run again.
         raise InvalidPayload(root, f"Reading the value raised {type(error).__name__}. Use a dict instead.") from error
 
 

@@ -14,6 +14,9 @@ from typing import Any, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+_SECONDS = re.compile(r"(-?)(?:PT)?([\d.]+)S?")
+_DURATION = re.compile(r"(-?)P(?=.)(?:(\d+)W)?(?:(\d+)D)?(?:T(?=.)(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(?:\.(\d{1,6}))?S)?)?")
+
 
 def is_record(kind: type) -> bool:
     """Return whether a class is a dataclass or a named tuple."""
@@ -107,10 +110,6 @@ def _walk_models(value: Any, path: str) -> Iterator[tuple[str, Any]]:
     if isinstance(value, dict | list | tuple):
         for key, part in value.items() if isinstance(value, dict) else enumerate(value):
             yield from _walk_models(part, f"{path}{key}.")
-
-
-_SECONDS = re.compile(r"(-?)(?:PT)?([\d.]+)S?")
-_DURATION = re.compile(r"(-?)P(?=.)(?:(\d+)W)?(?:(\d+)D)?(?:T(?=.)(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(?:\.(\d{1,6}))?S)?)?")
 
 
 class Scalar(NamedTuple):

@@ -15,6 +15,8 @@ _POLICIES_BY_NAME = {
     "all_finished": CompletionPolicy.ALL_FINISHED,
 }
 
+_NEARLY_ONE = 1 - 1e-12
+
 
 @dataclass(frozen=True)
 class Completion:
@@ -58,9 +60,6 @@ def read_completion(given: Any) -> Completion:
         return Completion(_POLICIES_BY_NAME[given])
     choices = ", ".join(map(repr, _POLICIES_BY_NAME))
     raise InvalidOption(f"completion must be {choices}, at_least(count) or share(part), got {show_value(given)}.")
-
-
-_NEARLY_ONE = 1 - 1e-12
 
 
 class GroupCounters(NamedTuple):

@@ -1,4 +1,7 @@
-"""Decide how many jobs to claim from each queue, and hand the claimed jobs to their pools."""
+"""Decide how many jobs to claim from each queue, and hand the claimed jobs to their pools.
+
+A worker prefetches short jobs: it claims more than it has free slots for, and they wait in the pool's backlog.
+"""
 
 import math
 import random
@@ -27,7 +30,7 @@ _SHORT_FACTOR = 0.1
 #: Jobs that would wait longer than this are released, because another worker may have a free slot.
 _MAX_BACKLOG_SECONDS = 1.0
 
-#: Weight of the newest measurement in the mean. It rises with the number of calls, and this many replace the mean.
+#: The weight of the newest measurement in the mean. It rises with the number of calls, to 1 at ``_RELIABLE_CALLS``.
 _SMOOTHING = 0.3
 _RELIABLE_CALLS = 100
 
@@ -41,7 +44,7 @@ _STALL_SECONDS = 1.0
 class Fetcher:
     """Share the free capacity of one pool among its queues, by weight or in strict order.
 
-    ``prefetch_limit`` is the most jobs to claim beyond ``concurrency``.
+    ``prefetch_limit`` is the maximum number of jobs to claim beyond ``concurrency``.
     """
 
     def __init__(
@@ -106,7 +109,7 @@ class Fetcher:
         self._handler_seconds, self._last_sample = None, (0.0, 0.0)
 
     def has_room(self, held: int) -> bool:
-        """Return whether a claim is worth a statement: a slot is free, or a quarter of the target.
+        """Return whether a claim is worth a statement: a slot is free, or a quarter of the target is unfilled.
 
         Some jobs can only be claimed into a free slot. While a queue has such jobs, nothing is prefetched.
         """

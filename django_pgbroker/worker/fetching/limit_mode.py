@@ -10,7 +10,7 @@ from django_pgbroker.store.claim import FairTurn
 #: Polls admit jobs against their limits for this long after the last sign of such a job.
 _ADMIT_SECONDS = 1.0
 
-#: While polls park jobs, each looks at this many times as many jobs as the last one parked, up to a maximum.
+#: While polls park jobs, each scans this multiple of the number that the last poll parked, up to a maximum.
 _SCAN_GROWTH = 4
 _MAX_SCAN = 2_000
 
@@ -19,7 +19,7 @@ _PHASE_STEP = (math.sqrt(5) - 1) / 2
 
 
 class LimitMode:
-    """What the last polls of one queue found out about its limits. Times are monotonic seconds."""
+    """The state of one queue's limits and fairness, according to its last polls. Times are monotonic seconds."""
 
     def __init__(self, *, is_fair: bool) -> None:
         self._admits_until = -math.inf
@@ -44,7 +44,7 @@ class LimitMode:
         return self._is_fair or self.admits(now)
 
     def scan(self, batch: int) -> int:
-        """Return how many jobs to look at in order to claim ``batch``."""
+        """Return how many jobs to scan in order to claim ``batch``."""
         return max(batch, min(self._parked * _SCAN_GROWTH, _MAX_SCAN))
 
     def take_skipped_types(self) -> frozenset[int]:
@@ -53,7 +53,7 @@ class LimitMode:
         return skipped
 
     def next_turn(self) -> FairTurn | None:
-        """Return where the next claim starts, or ``None`` if the queue is not fair."""
+        """Return the tenant and phase at which the next fair claim starts, or ``None`` if the queue is not fair."""
         if not self._is_fair:
             return None
         self._turn = self._turn._replace(phase=(self._turn.phase + _PHASE_STEP) % 1)
@@ -61,11 +61,11 @@ class LimitMode:
 
     @property
     def is_parking(self) -> bool:
-        """Whether the last poll of the head parked jobs, so that there may be more behind them."""
+        """Whether the last poll that skipped no job types parked jobs, so that there may be more behind them."""
         return self._parked > 0
 
     def learn(self, status: PollStatus, claims: Sequence[ClaimedJob], now: float, *, has_skipped: bool) -> float:
-        """Record the result of a poll, and return when a token is due for one of the queue's jobs."""
+        """Record the result of a poll, and return when a rate limit lets another of the queue's jobs start."""
         self._is_fair = status.is_fair
         if not has_skipped:
             self._parked = status.parked

@@ -1,4 +1,8 @@
-"""Decide when to poll one queue next, and where in the claim index to start."""
+"""Decide when to poll one queue next, and where in the claim index to start.
+
+A poll normally scans from the head (the start) of the index. While an old transaction keeps vacuum from removing the
+dead entries there, most polls start at a lower bound on ``claim_order`` instead.
+"""
 
 import math
 import random
@@ -35,25 +39,27 @@ _SECONDS_PER_PREFETCHED_JOB = 0.000006
 #: This many polls of the head in a row must be slow. A single one may just have waited for a CPU.
 _SAMPLES = 3
 
-#: While the head is slow: the least time between polls of it, and the share of time that they may take.
+#: While the head is slow: the minimum time between polls of it, and the share of time that they may take.
 _HEAD_SECONDS = 1.0
 _HEAD_SHARE = 0.05
 
 #: On a busy queue, poll the head once in this many polls, but at least this often.
 _POLLS_PER_HEAD_POLL = 200
 _MAX_HEAD_SECONDS = 10.0
-_MANY_A_SECOND = 4
+_BUSY_POLLS_PER_SECOND = 4
 
 #: How far below the last claim a bounded poll starts. Urgent jobs and jobs that commit later than this
-#: are below the floor, and wait for a poll of the head.
+#: are below the bound, and wait for a poll of the head.
 _MARGIN_SECONDS = 0.25
 
-#: Claiming this many jobs from a backlog needs a permit. After each refusal, the delay doubles within this range.
+#: Claiming this many jobs from a backlog needs a permit, one of a few advisory locks that limit how many large claims
+#: run at once. After each refusal, the delay doubles within this range.
 _LARGE_BATCH = 100
 _FIRST_REFUSED_SECONDS = 0.05
 _MAX_REFUSED_SECONDS = 1.0
 
-#: A backlog gets a general claim this often, and only general claims for this long after a short prefetch.
+#: A backlog is claimed with ``claim_jobs`` instead of ``prefetch_jobs`` at least this often, and for this long after a
+#: prefetch that didn't fill its batch.
 _GENERAL_CLAIM_SECONDS = 1.0
 
 #: A poll that takes this long to read through another pool's backlog gets at most this share of the time.
@@ -95,7 +101,7 @@ class Poll(NamedTuple):
 
     @property
     def covers_queue(self) -> bool:
-        """Whether the poll can find any due job: it promotes scheduled jobs and claims without a floor."""
+        """Whether the poll can find any due job: it promotes scheduled jobs and claims without a lower bound."""
         return self.floor == NO_FLOOR and self.promote_floor is not None
 
 
@@ -187,13 +193,13 @@ class QueuePoller:
         admits, fair_turn, skipped = self.limits.admits(now), self.limits.next_turn(), self.limits.take_skipped_types()
         is_backlog = batch >= _LARGE_BATCH and not (admits or fair_turn or self._was_short)
         is_prefetch = is_backlog and begin == 0 and self._prefetch_from <= now < self._prefetch_until
-        # A poll that fills its batch has left no job to an admission.
+        # If the last poll filled its batch, it left no job for the admission statement, so the status can be skipped.
         needs_status = bool(admits or fair_turn or self._was_short or is_promotion_due or is_backlog)
         return Poll(
             self,
             batch,
             batch if begin is None else begin * self.chunk,
-            # Woken jobs, and the jobs of other tenants, are below the floor.
+            # Woken jobs, and the jobs of other tenants, are below the lower bound.
             NO_FLOOR if admits or fair_turn else floor,
             promote_floor,
             is_woken,
@@ -265,7 +271,7 @@ class QueuePoller:
         self.next_poll_at = min(self.next_poll_at, token_at)
         self.needs_free_slot = self.needs_free_slot or status.without_slot > 0
         is_wrong_poll = status.is_fair != bool(poll.fair_turn) or (status.limited and not poll.admits)
-        # A fair claim comes back short when a tenant has fewer jobs than its share.
+        # A fair claim doesn't fill its batch when a tenant has fewer jobs than its share.
         if is_wrong_poll or self.limits.is_parking or (status.is_fair and claims):
             self.next_poll_at = now
         elif status.busy_keys or status.without_slot:
@@ -320,7 +326,7 @@ class ClaimFloor:
     def choose(self, now: float, *, is_idle: bool, may_have_older_jobs: bool) -> float:
         """Return the lowest ``claim_order`` for the next poll, in epoch seconds.
 
-        ``is_idle`` means that the last poll found nothing, and ``may_have_older_jobs`` refers to jobs below the floor.
+        ``is_idle`` means that the last poll found nothing, and ``may_have_older_jobs`` refers to jobs below the bound.
         """
         if self._is_slow and not self._is_head_due(now, is_idle=is_idle, may_have_older_jobs=may_have_older_jobs):
             self._polls_since_head += 1
@@ -336,7 +342,7 @@ class ClaimFloor:
             return passed >= (min(fair_seconds, _HEAD_SECONDS) if may_have_older_jobs else _HEAD_SECONDS)
         if passed < max(_HEAD_SECONDS, fair_seconds):
             return passed >= _MAX_HEAD_SECONDS
-        is_rarely_claimed = self._polls_since_head < _MANY_A_SECOND * passed
+        is_rarely_claimed = self._polls_since_head < _BUSY_POLLS_PER_SECOND * passed
         return is_rarely_claimed or self._polls_since_head >= _POLLS_PER_HEAD_POLL or passed >= _MAX_HEAD_SECONDS
 
     def learn(self, poll: Poll, claims: list[ClaimedJob]) -> None:
@@ -344,7 +350,7 @@ class ClaimFloor:
         if poll.floor != NO_FLOOR:
             self._claimed_to = max(self._claimed_to, claims[-1].claim_order)
             return
-        # The floor can also move down: after a batch of urgent jobs, the next poll continues from them.
+        # The bound can also move down: after a batch of urgent jobs, the next poll continues from them.
         self._claimed_to = claims[-1].claim_order
         per_job = _SECONDS_PER_PREFETCHED_JOB if poll.is_prefetch else _SECONDS_PER_JOB
         self._costs.append(min(claim.claim_seconds for claim in claims) - len(claims) * per_job)

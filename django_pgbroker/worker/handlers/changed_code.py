@@ -41,7 +41,7 @@ class NotStarted(Exception):
 
 
 class ArgumentLoader:
-    """Checks the arguments that ``decode`` returns against the code of this worker."""
+    """Check the arguments that ``decode`` returns against the code of this worker."""
 
     def __init__(self, directory: Directory, decode: Callable[[JobType, ClaimedJob], dict[str, Any]]) -> None:
         self._directory = directory
@@ -56,8 +56,8 @@ class ArgumentLoader:
             if error._is_class_mismatch:
                 self._wait_for_deploy(job_type, claim, str(error))
             raise
-        if (misfit := job_type.signature.find_mismatch(arguments)) and not forwarding_target(job_type.name):
-            self._wait_for_deploy(job_type, claim, misfit)
+        if (mismatch := job_type.signature.find_mismatch(arguments)) and not forwarding_target(job_type.name):
+            self._wait_for_deploy(job_type, claim, mismatch)
         if may_have_old_limit_keys(job_type, claim):
             self._update_limit_keys(job_type, claim, arguments)
         return arguments
@@ -93,14 +93,17 @@ class ArgumentLoader:
         )
 
     def _update_limit_keys(self, job_type: JobType, claim: ClaimedJob, arguments: dict[str, Any]) -> None:
-        """A claim computes limit keys from the stored arguments. Repeat it if an upcaster has changed one of them."""
+        """Release the job to be claimed again if an upcaster changed an argument that its limit keys use.
+
+        A claim computes limit keys from the stored arguments, so the upcast values are saved in a header first.
+        """
         names = {name for each in job_type.limits for name in (*each.key_arguments, each.cost_argument) if name}
         defaults = {name: value for each in job_type.limits for name, value in (each.defaults or {}).items()}
         upcast = {name: arguments.get(name, defaults.get(name)) for name in names}
         wanted = json.loads(encode(upcast, "arguments"))
         saved = json.loads(claim.headers or "{}").get(UPCAST_HEADER, {})
         used = defaults | json.loads(claim.arguments or "{}") | saved.get(str(claim.version), {})
-        # With this, a job is released only once even if its upcaster returns different values each time.
+        # The hash ensures that a job is released only once, even if its upcaster returns different values each time.
         source = blake2b(repr((claim.arguments, job_type.version, sorted(names))).encode(), digest_size=8).hexdigest()
         if saved.get("source") == source or all(used.get(name) == wanted[name] for name in names):
             return

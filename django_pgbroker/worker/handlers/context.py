@@ -132,11 +132,11 @@ class JobContext:
             self.__dict__["signals"] = await sync_to_async(read_signals)(self._database, self.id)
         return self.signals
 
-    def _read[T](self, read: Callable[[str, int], T], twin: str) -> T:
+    def _read[T](self, read: Callable[[str, int], T], async_name: str) -> T:
         try:
             return read(self._database, self.id)
         except SynchronousOnlyOperation as error:
-            raise SynchronousOnlyOperation(f"{error} In an async handler, use `await ctx.{twin}()`.") from error
+            raise SynchronousOnlyOperation(f"{error} In an async handler, use `await ctx.{async_name}()`.") from error
 
     @property
     def idempotency_key(self) -> str:

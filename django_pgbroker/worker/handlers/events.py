@@ -34,7 +34,7 @@ from django_pgbroker.worker.handlers.context import JobContext
 from django_pgbroker.worker.handlers.job_log import job_log
 from django_pgbroker.worker.handlers.link import Directory, StopRequests
 
-_ENDINGS = {
+_SIGNALS_BY_STATE = {
     JobState.COMPLETED: job_succeeded,
     JobState.CANCELLED: job_cancelled,
     JobState.DEAD: job_dead,
@@ -44,7 +44,7 @@ _ENDINGS = {
 
 _FAILED = (Outcome.FAILED, Outcome.TIMED_OUT)
 
-_OF_CYCLES = (job_succeeded, job_cancelled, job_dead, job_failed, job_lost, job_retried)
+_OUTCOME_SIGNALS = (job_succeeded, job_cancelled, job_dead, job_failed, job_lost, job_retried)
 
 _PHRASES = {
     Outcome.TIMED_OUT: "timed out",
@@ -80,7 +80,7 @@ def _describe_running(ctx: JobContext) -> dict[str, Any]:
 
 
 def send_outcome_signals(
-    ended: Iterable[tuple[AttemptResult, ClaimedJob]],
+    finished: Iterable[tuple[AttemptResult, ClaimedJob]],
     directory: Directory,
     *,
     refused: Collection[int] = (),
@@ -91,9 +91,9 @@ def send_outcome_signals(
     ``refused`` are the IDs of jobs whose lease was lost. A job with a cancel request in ``stops`` is reported as
     cancelled, whatever its outcome.
     """
-    has_receivers = any(signal.receivers for signal in _OF_CYCLES)
+    has_receivers = any(signal.receivers for signal in _OUTCOME_SIGNALS)
     calls: list[SignalCall | HookCall] = []
-    for result, claim in ended:
+    for result, claim in finished:
         if result.job_id in refused:
             calls += _choose_lost_hook(result, claim, directory)
             continue
@@ -103,7 +103,7 @@ def send_outcome_signals(
         if job_log.is_enabled and result.outcome is Outcome.COMPLETED:
             job_log.returned(result, claim, directory, is_cancelled=is_cancelled)
         if has_receivers:
-            calls += _choose(result, claim, directory, is_cancelled=is_cancelled)
+            calls += _choose_signals(result, claim, directory, is_cancelled=is_cancelled)
         if not is_cancelled:
             calls += _choose_hooks(result, claim, directory)
     send_later(calls)
@@ -118,7 +118,7 @@ def _choose_lost_hook(result: AttemptResult, claim: ClaimedJob, directory: Direc
     hook = directory.job_types[claim.job_type_id].on_lost
     if hook is None or result.outcome is Outcome.RELEASED:
         return []
-    return [_call_of("on_lost", hook, result, claim, directory)]
+    return [_make_hook_call("on_lost", hook, result, claim, directory)]
 
 
 def _choose_hooks(result: AttemptResult, claim: ClaimedJob, directory: Directory) -> list[HookCall]:
@@ -128,21 +128,23 @@ def _choose_hooks(result: AttemptResult, claim: ClaimedJob, directory: Directory
     if on_failure is None and on_dead is None:
         return []
     hooks = (("on_failure", on_failure), ("on_dead", on_dead))
-    return [_call_of(option, hook, result, claim, directory) for option, hook in hooks if hook is not None]
+    return [_make_hook_call(option, hook, result, claim, directory) for option, hook in hooks if hook is not None]
 
 
-def _call_of(option: str, hook: Hook, result: AttemptResult, claim: ClaimedJob, directory: Directory) -> HookCall:
+def _make_hook_call(
+    option: str, hook: Hook, result: AttemptResult, claim: ClaimedJob, directory: Directory
+) -> HookCall:
     job_type = directory.job_types[claim.job_type_id]
     load = (
         None
         if claim.arguments is None
         else partial(load_arguments, job_type, claim.arguments, claim.version, claim.tenant_name)
     )
-    failure = _describe(result, claim, directory)
+    failure = _describe_failure(result, claim, directory)
     return HookCall(option, hook, failure, directory.identify(claim), load, has_secrets(job_type, claim.arguments))
 
 
-def _describe(result: AttemptResult, claim: ClaimedJob, directory: Directory) -> JobFailure:
+def _describe_failure(result: AttemptResult, claim: ClaimedJob, directory: Directory) -> JobFailure:
     job_type = directory.job_types[claim.job_type_id]
     return JobFailure(
         job_id=claim.id,
@@ -164,7 +166,9 @@ def _is_cancelled(stop: Stop | None) -> bool:
     return stop is not None and stop.kind is StopKind.CANCELLED
 
 
-def _choose(result: AttemptResult, claim: ClaimedJob, directory: Directory, *, is_cancelled: bool) -> list[SignalCall]:
+def _choose_signals(
+    result: AttemptResult, claim: ClaimedJob, directory: Directory, *, is_cancelled: bool
+) -> list[SignalCall]:
     signals: list[Signal] = []
     if result.outcome in _FAILED and not is_cancelled:
         signals.append(job_failed)
@@ -172,8 +176,10 @@ def _choose(result: AttemptResult, claim: ClaimedJob, directory: Directory, *, i
         signals.append(job_lost)
     if is_cancelled:
         signals.append(job_cancelled)
-    elif (result.outcome in _FAILED or result.next_state >= JobState.COMPLETED) and result.next_state in _ENDINGS:
-        signals.append(_ENDINGS[result.next_state])
+    elif (
+        result.outcome in _FAILED or result.next_state >= JobState.COMPLETED
+    ) and result.next_state in _SIGNALS_BY_STATE:
+        signals.append(_SIGNALS_BY_STATE[result.next_state])
     signals = [signal for signal in signals if signal.receivers]
     if not signals:
         return []
@@ -247,8 +253,8 @@ def _log(
 
 
 def _format_message(job_type: str | None, claim: ClaimedJob, result: AttemptResult, cause: str) -> str:
-    what = _PHRASES.get(result.outcome, result.outcome.label)
-    text = f"{job_type} {what} (attempt {claim.attempt} of {claim.max_attempts})"
+    phrase = _PHRASES.get(result.outcome, result.outcome.label)
+    text = f"{job_type} {phrase} (attempt {claim.attempt} of {claim.max_attempts})"
     text += f": {cause.rstrip('.')}." if cause else "."
     if result.next_state is JobState.DEAD:
         return f"{text} The job is now a dead letter."

@@ -183,7 +183,7 @@ class Executor:
         clean_up_after_asyncio_run()
         for job in jobs:
             send_started(job_type, partial(getattr, job, "ctx"))
-        with _limit(job_type):
+        with _limit_sessions(job_type):
             process_id = os.getpid()
             try:
                 # Pass a copy, because the handler may change the list.
@@ -221,7 +221,7 @@ class Executor:
             if may_have_old_limit_keys(job_type, claim):
                 copy_context().run(self._load_before_transaction, job_type, claim)
             # Outside the transaction, whose commit would keep the limits for the next job.
-            with _limit(job_type):
+            with _limit_sessions(job_type):
                 result = copy_context().run(run_atomic, claim, self._directory, call, make_result)
         finally:
             region.leave()
@@ -236,7 +236,7 @@ class Executor:
         return result
 
     def _load_before_transaction(self, job_type: JobType, claim: ClaimedJob) -> None:
-        """Inside the job's transaction, the new limit keys would be rolled back."""
+        """Load the arguments early, because the job's transaction would roll back any new limit keys."""
         enter_job(claim)
         self._arguments.load(job_type, claim)
 
@@ -251,13 +251,13 @@ class Executor:
         return result
 
     def _call(self, job_type: JobType, claim: ClaimedJob) -> Any:
-        """Runs in a copied context, so that context variables do not leak into the next job."""
+        """Call the handler. Run this in a copied context, so that context variables don't leak into the next job."""
         enter_job(claim)
         arguments = self._arguments.load(job_type, claim)
         get_context = self._prepare(job_type, claim, arguments)
         clean_up_after_asyncio_run()
         send_started(job_type, get_context)
-        with nullcontext() if job_type.is_atomic else _limit(job_type):
+        with nullcontext() if job_type.is_atomic else _limit_sessions(job_type):
             process_id = os.getpid()
             try:
                 if self._chain:
@@ -344,9 +344,9 @@ class Executor:
     def result_of_abandoned(self, claim: ClaimedJob, stop: Stop, run_microseconds: int) -> AttemptResult:
         """Return the outcome of a handler that did not stop when it was asked to."""
         job_type = self._directory.job_types[claim.job_type_id]
-        given_up = stop._replace(reason=f"{stop.reason}; handler did not stop and was abandoned")
+        abandoned = stop._replace(reason=f"{stop.reason}; handler did not stop and was abandoned")
         policy = choose_retry_policy(job_type, claim.headers)
-        result = decide_after_stop(claim, given_up, run_microseconds, policy, job_type=job_type.name)
+        result = decide_after_stop(claim, abandoned, run_microseconds, policy, job_type=job_type.name)
         self._log(claim, result)
         if self._tracer:
             self._tracer.end_unfinished(claim, self._directory.identify, result)
@@ -358,7 +358,7 @@ class Executor:
         return stop is not None and stop.is_forced
 
 
-def _limit(job_type: JobType) -> AbstractContextManager[None]:
+def _limit_sessions(job_type: JobType) -> AbstractContextManager[None]:
     return limit_sessions(job_type.session_limits) if job_type.session_limits else nullcontext()
 
 
@@ -400,7 +400,7 @@ def microseconds_since(started: float) -> int:
 
 
 class AsyncExecutor(Executor):
-    """An executor that can also await handlers. ``pools.sync_threads`` looks after their connections."""
+    """An executor that can also await handlers. ``pools.sync_threads`` manages their connections."""
 
     async def execute_async(self, claim: ClaimedJob) -> AttemptResult:
         """Run one job in the current task and return its outcome. Never raises."""
@@ -440,16 +440,18 @@ class AsyncExecutor(Executor):
                 end_fork(process_id)
             return self._result_of_value(job_type, claim, started, take_value(value))
         except BaseException as error:
-            return self._result_of_error(job_type, claim, self._explain(claim, error), microseconds_since(started))
+            return self._result_of_error(
+                job_type, claim, self._translate_cancellation(claim, error), microseconds_since(started)
+            )
 
-    def _explain(self, claim: ClaimedJob, error: BaseException) -> BaseException:
+    def _translate_cancellation(self, claim: ClaimedJob, error: BaseException) -> BaseException:
         """Treat a cancelled task as a stopped job if a stop was requested, and otherwise as a failure."""
-        if _is_end_of_tasks(error) and (stop := self._link.find_stop(claim.lease_token)):
+        if _is_task_cancellation(error) and (stop := self._link.find_stop(claim.lease_token)):
             return JobStopped(stop).with_traceback(error.__traceback__)
         return error
 
 
-def _is_end_of_tasks(error: BaseException) -> bool:
+def _is_task_cancellation(error: BaseException) -> bool:
     """Return whether the error, or every error in the group, is a task cancellation or a stop."""
     if isinstance(error, BaseExceptionGroup):
         return all(isinstance(each, CancelledError | JobStopped) for each in walk_leaves(error))

@@ -33,7 +33,7 @@ from django_pgbroker.runtime.django_connections import (
 _CANCEL_SECONDS = 2.0
 
 #: Connections that a fork inherited. Kept so that no destructor closes the parent's session.
-_forgotten: list[Any] = []
+_inherited: list[Any] = []
 
 
 class OpenTransaction(Exception):
@@ -62,16 +62,16 @@ def clean_up_connections(error: BaseException | None = None, *, closes_all: bool
         end_reads(wrapper)
         if has_open_transaction(wrapper):
             left_open.append(wrapper.alias)
-            _throw_away(wrapper)
+            _discard(wrapper)
         elif closes_all:
-            _throw_away(wrapper)
+            _discard(wrapper)
         elif wrapper.settings_dict.get("OPTIONS", {}).get("pool"):
             wrapper.close()
     return left_open
 
 
 def _is_dead(wrapper: BaseDatabaseWrapper) -> bool:
-    """Connections of other vendors are pinged."""
+    """Return whether a connection is broken. Only connections to other databases than PostgreSQL are pinged."""
     try:
         return not wrapper.is_usable() if transaction_status(wrapper) is None else _is_readable(wrapper.connection)
     except Exception:
@@ -79,7 +79,7 @@ def _is_dead(wrapper: BaseDatabaseWrapper) -> bool:
 
 
 def _is_readable(connection: psycopg.Connection[Any]) -> bool:
-    """An idle connection to PostgreSQL is only readable if the server has closed it."""
+    """Return whether the socket is readable, which for an idle connection means that the server has closed it."""
     poll = select.poll()
     poll.register(connection.fileno(), select.POLLIN)
     return bool(poll.poll(0))
@@ -110,7 +110,7 @@ def cancel_statement(wrapper: BaseDatabaseWrapper) -> None:
             wrapper.connection.cancel_safe(timeout=_CANCEL_SECONDS)
 
 
-def _throw_away(wrapper: BaseDatabaseWrapper) -> None:
+def _discard(wrapper: BaseDatabaseWrapper) -> None:
     """Close a connection and delete its wrapper, which would stay unusable after a close inside a transaction."""
     wrapper.run_on_commit = []
     cancel_statement(wrapper)
@@ -168,14 +168,14 @@ def replace_asyncio_thread(thread: ThreadPoolExecutor) -> Iterator[None]:
 @cache
 def protect_forks() -> None:
     """Make forked processes open their own connections. Using or closing an inherited one corrupts the parent's."""
-    os.register_at_fork(after_in_child=_forget_connections)
+    os.register_at_fork(after_in_child=_detach_inherited_connections)
 
 
-def _forget_connections() -> None:
+def _detach_inherited_connections() -> None:
     for wrapper in connections.all(initialized_only=True):
-        _forgotten.append(wrapper)
+        _inherited.append(wrapper)
         if pools := getattr(type(wrapper), "_connection_pools", None):
-            _forgotten.append(pools.copy())
+            _inherited.append(pools.copy())
             pools.clear()
         del connections[wrapper.alias]
 

@@ -21,7 +21,7 @@ _REENTRANT_LOCK = type(threading.RLock())
 
 
 class Region(Protocol):
-    """The span between ``enter`` and ``leave`` in which a handler runs. Interrupts are only raised inside it."""
+    """The code between ``enter`` and ``leave``, in which a handler runs. Interrupts are only raised inside it."""
 
     def enter(self) -> None: ...
 
@@ -111,12 +111,12 @@ class StatementCanceller:
         self._by_thread: dict[int, WeakSet[BaseDatabaseWrapper]] = {}
 
     def start(self) -> None:
-        connection_created.connect(self._note, dispatch_uid=self)
+        connection_created.connect(self._track, dispatch_uid=self)
 
     def stop(self) -> None:
         connection_created.disconnect(dispatch_uid=self)
 
-    def _note(self, connection: BaseDatabaseWrapper, **_: Any) -> None:
+    def _track(self, connection: BaseDatabaseWrapper, **_: Any) -> None:
         self._by_thread.setdefault(threading.get_ident(), WeakSet()).add(connection)
 
     def cancel_inside(self, region: Interruptible, is_due: Callable[[], bool]) -> None:

@@ -69,7 +69,7 @@ class StopRequests:
 class _Watch(NamedTuple):
     claim: ClaimedJob
     timeout_seconds: float
-    heard_at: float
+    heartbeat_at: float
 
 
 class HandlerHeartbeats:
@@ -86,7 +86,7 @@ class HandlerHeartbeats:
 
     def beat(self, lease_token: int) -> None:
         if watch := self._watched.get(lease_token):
-            self._watched[lease_token] = watch._replace(heard_at=self._clock())
+            self._watched[lease_token] = watch._replace(heartbeat_at=self._clock())
 
     def end(self, lease_token: int) -> None:
         self._watched.pop(lease_token, None)
@@ -94,7 +94,7 @@ class HandlerHeartbeats:
 
     def is_stalled(self, lease_token: int) -> bool:
         watch = self._watched.get(lease_token)
-        return watch is not None and self._clock() - watch.heard_at > watch.timeout_seconds
+        return watch is not None and self._clock() - watch.heartbeat_at > watch.timeout_seconds
 
     def leave_out_stalled(self, claims: list[ClaimedJob]) -> list[ClaimedJob]:
         """Return the claims to renew. The lease of a stalled handler is left to expire, which is logged once."""

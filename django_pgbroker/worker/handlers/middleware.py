@@ -62,7 +62,7 @@ class Chain:
                 raise ConfigurationError(
                     f"Could not initialize {path!r} in PGBROKER['MIDDLEWARE']: {type(error).__name__}: {error}"
                 ) from error
-            _check_ability(path, factory, job_type)
+            _check_capability(path, factory, job_type)
             _check_wrapped(path, wrapped, is_async=job_type.is_async)
             call = wrapped
         return call
@@ -73,7 +73,7 @@ def is_able(factory: object, *, is_async: bool) -> bool:
     return bool(getattr(factory, "async_capable", False) if is_async else getattr(factory, "sync_capable", True))
 
 
-def _check_ability(path: str, factory: object, job_type: JobType) -> None:
+def _check_capability(path: str, factory: object, job_type: JobType) -> None:
     if not is_able(factory, is_async=job_type.is_async):
         kind, mark = ("async", "async_capable") if job_type.is_async else ("sync", "sync_capable")
         raise ConfigurationError(
@@ -125,9 +125,9 @@ def require_middleware(job_type_names: Iterable[str]) -> None:
         chain.require(registry.get(name) for name in job_type_names)
 
 
-def _forget_chain(*, setting: str, **_: object) -> None:
+def _clear_chain_cache(*, setting: str, **_: object) -> None:
     if setting == "PGBROKER":
         load_chain.cache_clear()
 
 
-setting_changed.connect(_forget_chain)
+setting_changed.connect(_clear_chain_cache)

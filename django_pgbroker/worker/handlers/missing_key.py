@@ -21,7 +21,7 @@ class KeyMissing(Exception):
 
 
 class KeyWaits:
-    """Creates the outcomes of such jobs, and logs each problem at most once a minute."""
+    """Postpone the jobs whose encryption key is missing, and log each problem at most once a minute."""
 
     def __init__(self) -> None:
         self._logged_at: dict[tuple[str | None, str], float] = {}

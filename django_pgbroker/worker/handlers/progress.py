@@ -9,7 +9,7 @@ from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.progress import Progress, ProgressReport
 from django_pgbroker.domain.records import AckReport, AttemptResult
 
-#: The least time between two saves.
+#: The minimum time between two saves.
 INTERVAL_SECONDS = 1.0
 
 
@@ -45,8 +45,8 @@ class ProgressBuffer:
                 self._written_at = now
                 self._taken, self._reports = list(self._reports.values()), {}
             else:
-                ended = [result.lease_token for result in results if result.lease_token in self._reports]
-                self._taken = [self._reports.pop(token) for token in ended]
+                finished = [result.lease_token for result in results if result.lease_token in self._reports]
+                self._taken = [self._reports.pop(token) for token in finished]
         # A job can have a lost claim and a new one. The newer token wins.
         self._taken = list({report.job_id: report for report in sorted(self._taken)}.values())
         return self._taken

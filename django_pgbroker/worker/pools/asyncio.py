@@ -22,7 +22,7 @@ from django_pgbroker.worker.pools.base import Running, pop_all
 from django_pgbroker.worker.pools.sync_threads import SyncThreads, job_token
 
 #: How often a loop records that it is running.
-_BEAT_SECONDS = 0.25
+_HEARTBEAT_SECONDS = 0.25
 
 #: Yield to running tasks after starting this many jobs.
 _MAX_AT_ONCE = 50
@@ -40,7 +40,7 @@ class LoopThread:
         #: The context of every callback in the loop.
         self.context = Context()
         self.context.run(prepare)
-        self._beat_at = time.monotonic()
+        self._heartbeat_at = time.monotonic()
         self._is_closing = False
         self._thread = threading.Thread(target=self._run, name=f"pgbroker-loop-{number}", daemon=True)
 
@@ -50,7 +50,7 @@ class LoopThread:
     @property
     def silent_seconds(self) -> float:
         """The time since the loop last ran its timer. Normally under a second."""
-        return time.monotonic() - self._beat_at
+        return time.monotonic() - self._heartbeat_at
 
     @property
     def current_task(self) -> asyncio.Task[Any] | None:
@@ -78,7 +78,7 @@ class LoopThread:
             self.loop.stop()
 
     def _run(self) -> None:
-        self._beat()
+        self._heartbeat()
         while True:
             try:
                 self.loop.run_forever()
@@ -91,20 +91,20 @@ class LoopThread:
             if self._is_closing:
                 return
 
-    def _beat(self) -> None:
-        self._beat_at = time.monotonic()
-        self.loop.call_later(_BEAT_SECONDS, self._beat)
+    def _heartbeat(self) -> None:
+        self._heartbeat_at = time.monotonic()
+        self.loop.call_later(_HEARTBEAT_SECONDS, self._heartbeat)
 
 
 class _Entry:
     """A running job, its task and the loop that the task runs on."""
 
-    __slots__ = ("begun_at", "claim", "home", "task")
+    __slots__ = ("begun_at", "claim", "loop_thread", "task")
 
-    def __init__(self, claim: ClaimedJob, home: LoopThread) -> None:
+    def __init__(self, claim: ClaimedJob, loop_thread: LoopThread) -> None:
         self.claim = claim
         self.begun_at = time.monotonic()
-        self.home = home
+        self.loop_thread = loop_thread
         self.task: asyncio.Task[Any] | None = None
 
 
@@ -129,7 +129,7 @@ class AsyncioPool:
         self._deliver = deliver
         self._identify = identify
         self._backlog: deque[ClaimedJob] = deque()
-        #: By token. Whoever removes an entry (its task, or ``abandon``) delivers the outcome.
+        #: By fencing token. The code that removes an entry (its task, or ``abandon``) is responsible for the outcome.
         self._running: dict[int, _Entry] = {}
         self._hung: dict[int, _Entry] = {}
         self._statements = StatementCanceller()
@@ -138,13 +138,13 @@ class AsyncioPool:
         SyncToAsync.context_to_thread_executor[self._sensitive_context] = self._threads.sensitive
         self._loops: list[LoopThread] = []
         self._home = self._make_loop()
-        self._is_beginning = False
+        self._is_starting_jobs = False
         self._has_logged_block = False
 
     def _make_loop(self) -> LoopThread:
-        home = LoopThread(len(self._loops), self._prepare_context, self._threads.loose)
-        self._loops.append(home)
-        return home
+        loop_thread = LoopThread(len(self._loops), self._prepare_context, self._threads.loose)
+        self._loops.append(loop_thread)
+        return loop_thread
 
     def _prepare_context(self) -> None:
         """Send thread-sensitive ``sync_to_async`` calls to this pool's threads."""
@@ -165,7 +165,7 @@ class AsyncioPool:
         self._schedule_start()
 
     def _schedule_start(self) -> None:
-        self._home.call(self._begin, self._home)
+        self._home.call(self._start_jobs, self._home)
 
     def take_back(self) -> list[ClaimedJob]:
         return pop_all(self._backlog)
@@ -195,7 +195,7 @@ class AsyncioPool:
         if is_last_call:
             self._threads.throw(lease_token, stop)
         self._threads.cancel_statements(lease_token)
-        entry.home.call(self._cancel, entry)
+        entry.loop_thread.call(self._cancel, entry)
 
     def _cancel(self, entry: _Entry) -> None:
         if entry.task and self._running.get(entry.claim.lease_token) is entry:
@@ -211,12 +211,12 @@ class AsyncioPool:
 
     def _check_loop(self) -> None:
         """Warn once about a handler that blocks the loop, and replace the loop if that handler was abandoned."""
-        home = self._home
-        seconds = home.silent_seconds
+        loop_thread = self._home
+        seconds = loop_thread.silent_seconds
         if seconds < _BLOCKED_SECONDS:
             self._has_logged_block = False
             return
-        task = home.current_task
+        task = loop_thread.current_task
         entries = [*self._running.copy().values(), *self._hung.copy().values()]
         if (entry := next((each for each in entries if each.task is task), None)) is None:
             return
@@ -231,24 +231,24 @@ class AsyncioPool:
             )
         if entry.claim.lease_token in self._hung:
             self._home = self._make_loop()
-            self._is_beginning = self._has_logged_block = False
+            self._is_starting_jobs = self._has_logged_block = False
             self._home.start()
             self._schedule_start()
 
     def close(self, timeout_seconds: float) -> None:
         until = time.monotonic() + timeout_seconds
-        for home in self._loops:
-            home.close(max(until - time.monotonic(), 0.0))
+        for loop_thread in self._loops:
+            loop_thread.close(max(until - time.monotonic(), 0.0))
         self._threads.close(max(until - time.monotonic(), 0.0))
         self._statements.stop()
 
     # -------------------------------------------------------------------------------------------- in the loop
 
-    def _begin(self, home: LoopThread) -> None:
+    def _start_jobs(self, loop_thread: LoopThread) -> None:
         """Start as many jobs as fit. Tasks start eagerly, so a handler that never waits finishes in this call."""
-        if home is not self._home:
+        if loop_thread is not self._home:
             return
-        self._is_beginning = True
+        self._is_starting_jobs = True
         for _ in range(_MAX_AT_ONCE):
             if len(self._running) >= self.capacity:
                 break
@@ -256,12 +256,12 @@ class AsyncioPool:
                 claim = self._backlog.popleft()
             except IndexError:
                 break
-            entry = self._running[claim.lease_token] = _Entry(claim, home)
-            asyncio.Task(self._work(entry), loop=home.loop, context=home.context.copy(), eager_start=True)
+            entry = self._running[claim.lease_token] = _Entry(claim, loop_thread)
+            asyncio.Task(self._work(entry), loop=loop_thread.loop, context=loop_thread.context.copy(), eager_start=True)
         else:
-            home.loop.call_soon(self._begin, home, context=home.context)
+            loop_thread.loop.call_soon(self._start_jobs, loop_thread, context=loop_thread.context)
             return
-        self._is_beginning = False
+        self._is_starting_jobs = False
 
     async def _work(self, entry: _Entry) -> None:
         entry.task = asyncio.current_task()
@@ -274,6 +274,6 @@ class AsyncioPool:
             self._hung.pop(token, None)
         else:
             self._deliver(result)
-        if not self._is_beginning:
-            self._is_beginning = True
+        if not self._is_starting_jobs:
+            self._is_starting_jobs = True
             self._schedule_start()

@@ -29,7 +29,7 @@ class Pool(Protocol):
 
     @property
     def capacity(self) -> int:
-        """The most handlers that run at once."""
+        """The maximum number of handlers that run at once."""
 
     @property
     def backlog_size(self) -> int:
@@ -72,7 +72,7 @@ class Pool(Protocol):
 
 
 class Pools:
-    """All pools of a worker, by kind. The methods apply those of ``Pool`` to each."""
+    """All pools of a worker, by kind. Each method calls the ``Pool`` method of the same name on every pool."""
 
     def __init__(self, pools: Mapping[ExecutorKind, Pool]) -> None:
         self._pools = pools

@@ -1,4 +1,4 @@
-"""Run handlers in threads."""
+"""The default pool, which runs handlers in the threads of the worker process."""
 
 import threading
 import time
@@ -26,10 +26,10 @@ class _Slot:
         self.number = number
         self.region = Interruptible()
         #: Whether this slot was abandoned and replaced.
-        self.is_left = False
+        self.is_abandoned = False
 
 
-class _Bundle(list[ClaimedJob]):
+class _Chunk(list[ClaimedJob]):
     """Claims for one call of a chunked handler."""
 
 
@@ -56,9 +56,9 @@ class ThreadPool:
         self._deliver = deliver
         self._execute_chunk = execute_chunk
         self._chunks = chunks
-        self._backlog: deque[ClaimedJob | _Bundle] = deque()
-        self._bell: SimpleQueue[bool] = SimpleQueue()
-        #: By token. Whoever removes an entry (its thread, or ``abandon``) delivers the outcome.
+        self._backlog: deque[ClaimedJob | _Chunk] = deque()
+        self._wakeups: SimpleQueue[bool] = SimpleQueue()
+        #: By fencing token. The code that removes an entry (its thread, or ``abandon``) is responsible for the outcome.
         self._running: dict[int, tuple[ClaimedJob, float, _Slot]] = {}
         #: By slot number.
         self._threads = {number: self._make_thread(number) for number in range(capacity)}
@@ -87,13 +87,13 @@ class ThreadPool:
             fresh = {number: self._make_thread(number) for number in sorted(numbers)[: max(change - kept, 0)]}
             self._threads |= fresh
             # One wake-up per surplus thread, so that none uses up a wake-up meant for a claim.
-            bells = self._surplus
+            wakeups = self._surplus
         for thread in fresh.values():
             thread.start()
-        for _ in range(bells):
-            self._bell.put(True)
+        for _ in range(wakeups):
+            self._wakeups.put(True)
 
-    def _may_leave(self, number: int) -> bool:
+    def _should_exit(self, number: int) -> bool:
         """Return whether this thread is surplus, in which case it must exit."""
         with self._sizing:
             if not self._surplus:
@@ -103,29 +103,29 @@ class ThreadPool:
             return True
 
     def give(self, claims: Sequence[ClaimedJob]) -> None:
-        items = list(self._bundle(claims)) if self._chunks else claims
+        items = list(self._group_into_chunks(claims)) if self._chunks else claims
         self._backlog.extend(items)
         # Busy threads check the backlog themselves. An extra wake-up is harmless.
         for _ in range(min(len(items), len(self._threads))):
-            self._bell.put(True)
+            self._wakeups.put(True)
 
-    def _bundle(self, claims: Sequence[ClaimedJob]) -> Iterator[ClaimedJob | _Bundle]:
+    def _group_into_chunks(self, claims: Sequence[ClaimedJob]) -> Iterator[ClaimedJob | _Chunk]:
         for type_id, group in groupby(claims, key=attrgetter("job_type_id")):
             if size := self._chunks.get(type_id):
                 for part in split_by_tenant(group):
-                    yield from map(_Bundle, batched(part, size))
+                    yield from map(_Chunk, batched(part, size))
             else:
                 yield from group
 
     def take_back(self) -> list[ClaimedJob]:
         claims: list[ClaimedJob] = []
         for item in pop_all(self._backlog):
-            claims += reversed(item) if isinstance(item, _Bundle) else [item]
+            claims += reversed(item) if isinstance(item, _Chunk) else [item]
         return claims
 
     @property
     def backlog_size(self) -> int:
-        """A chunk counts as one."""
+        """The number of waiting claims. A chunk counts as one."""
         return len(self._backlog)
 
     @property
@@ -157,9 +157,9 @@ class ThreadPool:
         if (entry := self._running.pop(lease_token, None)) is None:
             return False
         slot = entry[2]
-        if slot.is_left:
+        if slot.is_abandoned:
             return True
-        slot.is_left = True
+        slot.is_abandoned = True
         number = slot.number
         self._abandoned.append(self._threads[number])
         self._threads[number] = self._make_thread(number)
@@ -170,22 +170,22 @@ class ThreadPool:
         until = time.monotonic() + timeout_seconds
         threads = list(self._threads.values())
         for _ in threads:
-            self._bell.put(False)
+            self._wakeups.put(False)
         for thread in threads:
             thread.join(max(until - time.monotonic(), 0.0))
         self._statements.stop()
 
     def _work(self, slot: _Slot) -> None:
         backlog, running, region = self._backlog, self._running, slot.region
-        while not (self._surplus and self._may_leave(slot.number)):
+        while not (self._surplus and self._should_exit(slot.number)):
             try:
                 claim = backlog.popleft()
             except IndexError:
-                if self._bell.get():
+                if self._wakeups.get():
                     continue
                 break
-            if isinstance(claim, _Bundle):
-                if not self._run_bundle(claim, slot):
+            if isinstance(claim, _Chunk):
+                if not self._run_chunk(claim, slot):
                     break
                 continue
             token = claim.lease_token
@@ -196,32 +196,32 @@ class ThreadPool:
             self._deliver(result)
         connections.close_all()
 
-    def _run_bundle(self, bundle: _Bundle, slot: _Slot) -> bool:
+    def _run_chunk(self, chunk: _Chunk, slot: _Slot) -> bool:
         """Run one chunk. Return ``False`` if this thread was abandoned meanwhile."""
-        self._fill(bundle)
+        self._fill(chunk)
         began_at = time.monotonic()
-        self._running.update({claim.lease_token: (claim, began_at, slot) for claim in bundle})
-        results = self._execute_chunk(bundle, slot.region)
+        self._running.update({claim.lease_token: (claim, began_at, slot) for claim in chunk})
+        results = self._execute_chunk(chunk, slot.region)
         own = [result for result in results if self._running.pop(result.lease_token, None) is not None]
         for result in own:
             self._deliver(result)
         return len(own) == len(results)
 
-    def _fill(self, bundle: _Bundle) -> None:
+    def _fill(self, chunk: _Chunk) -> None:
         """Add the following claims of the backlog to the chunk while they fit."""
-        type_id = bundle[0].job_type_id
-        while len(bundle) < self._chunks[type_id]:
+        type_id = chunk[0].job_type_id
+        while len(chunk) < self._chunks[type_id]:
             try:
                 following = self._backlog.popleft()
             except IndexError:
                 return
-            room = self._chunks[type_id] - len(bundle)
+            room = self._chunks[type_id] - len(chunk)
             if (
-                not isinstance(following, _Bundle)
+                not isinstance(following, _Chunk)
                 or following[0].job_type_id != type_id
                 or len(following) > room
-                or len(split_by_tenant([bundle[0], following[0]])) > 1
+                or len(split_by_tenant([chunk[0], following[0]])) > 1
             ):
                 self._backlog.appendleft(following)
                 return
-            bundle += following
+            chunk += following

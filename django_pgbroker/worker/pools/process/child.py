@@ -60,7 +60,7 @@ except ImportError:  # Windows
 
 _READ_BYTES = 262_144
 
-#: The least memory that the limit must leave for jobs.
+#: The minimum amount of memory that the limit must leave for jobs.
 _MIN_FREE_BYTES = 16 * 1_048_576
 
 #: The time that a child has to close its connections and exit.
@@ -116,7 +116,7 @@ class MainRegion:
         self._statements = statements
         self._token = 0
         self._is_inside = False
-        self._handled_calls = 0
+        self._handled_interrupts = 0
         self._was_interrupted = False
 
     def prepare(self, token: int) -> None:
@@ -138,11 +138,11 @@ class MainRegion:
     def on_signal(self, _number: int, _frame: FrameType | None) -> None:
         """Handle the signal: raise ``JobStopped`` in the intended handler, once per request."""
         calls = self._page.calls
-        if not self._is_inside or calls == self._handled_calls:
+        if not self._is_inside or calls == self._handled_interrupts:
             return
         if (stop := self._page.find_stop(self._token)) is None:
             return
-        self._handled_calls = calls
+        self._handled_interrupts = calls
         self._was_interrupted = True
         self._statements.cancel(threading.get_ident())
         if self._is_inside:
@@ -155,7 +155,7 @@ class Child:
         self._page = page
         self._frames = FrameReader()
         self._waiting: deque[ClaimedJob] = deque()
-        self._bell: SimpleQueue[bool] = SimpleQueue()
+        self._wakeups: SimpleQueue[bool] = SimpleQueue()
         self._configs: SimpleQueue[ChildConfig] = SimpleQueue()
         self._sending = threading.Lock()
         self._statements = StatementCanceller()
@@ -182,7 +182,7 @@ class Child:
             self._work(config)
         connections.close_all()
         if self._flush_seconds:
-            # Let the worker start the replacement now, in case the collector is slow.
+            # Let the worker start the replacement now, in case exporting the trace spans is slow.
             with suppress(OSError):
                 self._connection.shutdown(socket.SHUT_WR)
             flush_spans()
@@ -195,9 +195,9 @@ class Child:
             os.environ["PYTHONPATH"] = config.python_path
         os.environ[ENVIRONMENT_VARIABLE] = config.settings_module
         django.setup()
-        for alias, places in config.databases.items():
+        for alias, overrides in config.databases.items():
             if alias in connections.settings:
-                connections.settings[alias].update(places)
+                connections.settings[alias].update(overrides)
         check_pooled_connections()
         discover()
         self._statements.start()
@@ -223,7 +223,7 @@ class Child:
             try:
                 claim = self._waiting.popleft()
             except IndexError:
-                if self._bell.get():
+                if self._wakeups.get():
                     continue
                 return
             result = self._perform(claim)
@@ -265,21 +265,21 @@ class Child:
         with suppress(OSError):
             while data := self._connection.recv(_READ_BYTES):
                 for frame, content in self._frames.feed(data):
-                    self._obey(frame, content)
-        self._bell.put(False)
+                    self._handle_frame(frame, content)
+        self._wakeups.put(False)
         if self._page.current_job:
             os.killpg(0, signal.SIGKILL)  # Also kill the processes that the handler started.
         threading.Event().wait(_EXIT_SECONDS + self._flush_seconds)
         os._exit(0)
 
-    def _obey(self, frame: Frame, content: bytes) -> None:
+    def _handle_frame(self, frame: Frame, content: bytes) -> None:
         match frame:
             case Frame.CONFIG:
                 self._configs.put(unpack_object(content))
             case Frame.CLAIMS:
                 self._directory.worker_id = self._page.worker_id
                 self._waiting.extend(unpack_claims(content))
-                self._bell.put(True)
+                self._wakeups.put(True)
             case Frame.RECALL:
                 tokens = [claim.lease_token for claim in pop_all(self._waiting)]
                 self._send(pack_object(Frame.RECALL, (content, tokens)))
@@ -332,7 +332,7 @@ def _finds_job_type(name: str, module: str) -> bool:
 
 
 def _is_out_of_memory(result: AttemptResult) -> bool:
-    """After a ``MemoryError``, the heap may be too full for another job."""
+    """Return whether the job raised ``MemoryError``. The heap may then be too full for another job."""
     return "MemoryError" in (result.error.error_class if result.error else result.reason or "")
 
 

@@ -1,4 +1,4 @@
-"""Run handlers in child processes. A crash costs only the running job an attempt."""
+"""Run handlers in child processes. If a child crashes, only its running job loses an attempt."""
 
 import selectors
 import socket
@@ -37,7 +37,7 @@ _WORK_SECONDS = 0.02
 _MAX_HELD = 64
 _MIN_SECONDS = 0.0001
 
-#: Weight of the newest job in the mean.
+#: The weight of the newest job in the mean handler time.
 _SMOOTHING = 0.1
 
 #: How long the worker waits for its first child before it claims jobs.
@@ -80,9 +80,9 @@ class ProcessPool:
         self._spawner = ProcessSpawner(capacity, pack_object(Frame.CONFIG, config), self._register)
         self._children = self._spawner.children
         self._selector = selectors.DefaultSelector()
-        self._bell, self._bell_end = socket.socketpair()
-        self._is_rung = False
-        self._is_wanted_back = False
+        self._wakeup_writer, self._wakeup_reader = socket.socketpair()
+        self._is_woken = False
+        self._should_recall = False
         self._until: float | None = None
         self._handler_seconds = _WORK_SECONDS
         self._heartbeat_at: dict[int, float] = {}
@@ -92,26 +92,26 @@ class ProcessPool:
 
     def start(self) -> None:
         """Start the children, and wait until the first is ready or has failed."""
-        for end in (self._bell, self._bell_end):
+        for end in (self._wakeup_writer, self._wakeup_reader):
             end.setblocking(False)
-        self._selector.register(self._bell_end, selectors.EVENT_READ, None)
+        self._selector.register(self._wakeup_reader, selectors.EVENT_READ, None)
         self._thread.start()
         self._spawner.is_first_over.wait(_START_SECONDS)
 
     def resize(self, capacity: int) -> None:
         self.capacity = self._spawner.capacity = capacity
-        self._ring()
+        self._wake()
 
     def give(self, claims: Sequence[ClaimedJob]) -> None:
         self._backlog.extend(claims)
-        self._ring()
+        self._wake()
 
     def take_back(self) -> list[ClaimedJob]:
         """Empty the backlog. Claims that wait inside a child are recalled, and delivered as released later."""
         claims = pop_all(self._backlog)
         if any(len(child.held) > 1 for child in list(self._children)):
-            self._is_wanted_back = True
-            self._ring()
+            self._should_recall = True
+            self._wake()
         return claims
 
     @property
@@ -151,15 +151,15 @@ class ProcessPool:
         """Disconnect the children, and kill those that have not exited after most of the timeout."""
         flush_seconds = exit_delay()
         self._until = time.monotonic() + timeout_seconds * 0.8 + flush_seconds
-        self._ring()
+        self._wake()
         if self._thread.is_alive():
             self._thread.join(timeout_seconds + flush_seconds + _CHECK_SECONDS)
 
-    def _ring(self) -> None:
-        if not self._is_rung:
-            self._is_rung = True
+    def _wake(self) -> None:
+        if not self._is_woken:
+            self._is_woken = True
             with suppress(OSError):
-                self._bell.send(b"!")
+                self._wakeup_writer.send(b"!")
 
     # -------------------------------------------------------------------------------------------- the thread
 
@@ -178,21 +178,21 @@ class ProcessPool:
                 )
                 time.sleep(_CHECK_SECONDS)
         self._spawner.dismiss(self._until)
-        for end in (self._bell, self._bell_end):
+        for end in (self._wakeup_writer, self._wakeup_reader):
             end.close()
         self._selector.close()
 
     def _listen(self, timeout: float) -> None:
         for key, _ in self._selector.select(max(timeout, 0.0)):
             if (child := key.data) is None:
-                self._is_rung = False
+                self._is_woken = False
                 with suppress(OSError):
-                    self._bell_end.recv(64)
+                    self._wakeup_reader.recv(64)
                 continue
             child.flush()
             self._read_frames(child)
-        if self._is_wanted_back:
-            self._is_wanted_back = False
+        if self._should_recall:
+            self._should_recall = False
             for child in self._children:
                 if len(child.held) > 1 and not child.is_recalled:
                     child.recall(_TO_QUEUE)
@@ -204,16 +204,16 @@ class ProcessPool:
     def _read_frames(self, child: ChildProcess) -> None:
         try:
             for frame, content in child.read():
-                self._take_in(child, frame, content)
+                self._handle_frame(child, frame, content)
         except EOFError:
             self._reap(child)
 
-    def _take_in(self, child: ChildProcess, frame: Frame, content: bytes) -> None:
+    def _handle_frame(self, child: ChildProcess, frame: Frame, content: bytes) -> None:
         match frame:
             case Frame.COMPLETED:
-                self._end(child, unpack_completed(content))
+                self._handle_result(child, unpack_completed(content))
             case Frame.VERDICT:
-                self._end(child, unpack_object(content))
+                self._handle_result(child, unpack_object(content))
             case Frame.RECALL:
                 self._take_recalled(child, *unpack_object(content))
             case Frame.READY:
@@ -227,12 +227,12 @@ class ProcessPool:
             case Frame.FAILED:
                 child.failure = content.decode(errors="replace")
 
-    def _end(self, child: ChildProcess, result: AttemptResult) -> None:
+    def _handle_result(self, child: ChildProcess, result: AttemptResult) -> None:
         token = result.lease_token
         self._spawner.record_result(child)
         seconds = max(result.run_microseconds / 1_000_000, _MIN_SECONDS)
         self._handler_seconds += _SMOOTHING * (seconds - self._handler_seconds)
-        self._forget_heartbeat(token)
+        self._stop_watching_heartbeat(token)
         if child.held.pop(token, None) is not None:
             self._deliver(result)
 
@@ -245,7 +245,7 @@ class ProcessPool:
         else:
             self._backlog.extendleft(claims)  # They arrive newest first.
 
-    def _forget_heartbeat(self, token: int) -> None:
+    def _stop_watching_heartbeat(self, token: int) -> None:
         if self._heartbeat_at.pop(token, None) is not None:
             self._heartbeats.end(token)
 
@@ -287,10 +287,10 @@ class ProcessPool:
             if child.process.poll() is not None:
                 self._read_frames(child)
                 self._reap(child)  # One of its subprocesses may be keeping the socket open.
-        self._dismiss_surplus()
+        self._retire_surplus()
         self._spawner.replenish()
 
-    def _dismiss_surplus(self) -> None:
+    def _retire_surplus(self) -> None:
         """After a resize, let the extra children exit once their running job finishes."""
         for child in self._children[self.capacity :]:
             if not child.held:
@@ -333,7 +333,7 @@ class ProcessPool:
         self._spawner.remove(child)
         job = self._directory.identify(child.running[0]) if child.running else None
         if child.killed_for is not None:
-            self._forget_heartbeat(child.killed_for)
+            self._stop_watching_heartbeat(child.killed_for)
         self._handle_death(child)
         self._backlog.extendleft(reversed(child.held.values()))
         child.held.clear()
@@ -344,7 +344,7 @@ class ProcessPool:
         if (running := child.running) is None or child.held.pop(running[1].token, None) is None:
             return
         claim, (token, begun_at) = running
-        self._forget_heartbeat(token)
+        self._stop_watching_heartbeat(token)
         if child.killed_for is not None:
             # This job had just started when the child was killed because of the previous one.
             self._deliver(interrupt(claim, "child process killed because of another job"))

@@ -43,7 +43,7 @@ _MAX_PAUSE_SECONDS = 30.0
 _DEATH_SECONDS = 1.0
 
 #: Connection settings that can differ from the settings module, for example in tests.
-_PLACES = ("NAME", "USER", "PASSWORD", "HOST", "PORT")
+_CONNECTION_SETTINGS = ("NAME", "USER", "PASSWORD", "HOST", "PORT")
 
 
 class ChildProcess:
@@ -53,7 +53,7 @@ class ChildProcess:
     """
 
     def __init__(self, config: bytes) -> None:
-        #: Unfinished claims in start order. Whoever removes one delivers its outcome.
+        #: Unfinished claims in start order. The code that removes one is responsible for its outcome.
         self.held: dict[int, ClaimedJob] = {}
         self.is_ready = False
         self.is_retired = False
@@ -65,15 +65,15 @@ class ChildProcess:
         self.failure: str | None = None
         self._frames = FrameReader()
         self._outgoing = bytearray(config)
-        self._telling = threading.Lock()
-        self.connection, its_end = socket.socketpair()
+        self._stop_lock = threading.Lock()
+        self.connection, child_end = socket.socketpair()
         page_file = make_page_file()
         try:
             self.page = SharedPage(page_file)
             self.process = subprocess.Popen(  # noqa: S603 - our own program
-                [sys.executable, "-m", _PROGRAM, str(its_end.fileno()), str(page_file)],
+                [sys.executable, "-m", _PROGRAM, str(child_end.fileno()), str(page_file)],
                 stdin=subprocess.DEVNULL,
-                pass_fds=(its_end.fileno(), page_file),
+                pass_fds=(child_end.fileno(), page_file),
                 start_new_session=True,
                 env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},
             )
@@ -81,7 +81,7 @@ class ChildProcess:
             self.connection.close()
             raise
         finally:
-            its_end.close()
+            child_end.close()
             os.close(page_file)
         self.connection.setblocking(False)
 
@@ -132,12 +132,12 @@ class ChildProcess:
 
     def request_stop(self, token: int, stop: Stop) -> None:
         """Ask a handler to stop without interrupting it."""
-        with self._telling:
+        with self._stop_lock:
             self.page.request_stop(token, stop)
 
     def interrupt(self, token: int, stop: Stop) -> None:
         """Interrupt a handler with a signal. If another handler is running by then, it is not affected."""
-        with self._telling:
+        with self._stop_lock:
             self.page.request_stop(token, stop)
             self.page.call()
         with suppress(OSError):
@@ -260,8 +260,8 @@ def make_child_config(directory: Directory, settings: Settings) -> ChildConfig:
         sys_path=sys.path.copy(),
         python_path=os.environ.get("PYTHONPATH"),
         databases={
-            alias: {key: places[key] for key in _PLACES if key in places}
-            for alias, places in ((alias, connections.settings[alias]) for alias in connections.settings)
+            alias: {key: options[key] for key in _CONNECTION_SETTINGS if key in options}
+            for alias, options in ((alias, connections.settings[alias]) for alias in connections.settings)
         },
         job_types={
             type_id: (job_type.name, job_type.handler.__module__) for type_id, job_type in directory.job_types.items()
