@@ -24,7 +24,7 @@ from django_pgbroker.plugins import import_middleware, load_function
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.discovery import find_undiscovered
 from django_pgbroker.runtime.encryption import import_fernet
-from django_pgbroker.worker.handlers.middleware import is_able, load_chain
+from django_pgbroker.worker.handlers.middleware import load_chain, supports_handler
 
 #: Connection options that leave state on a server connection, which a pooler then gives to other clients.
 _SESSION_OPTIONS = {
@@ -133,7 +133,7 @@ def _check_middleware(paths: Sequence[str]) -> list[CheckMessage]:
         if chain is None or not users:
             continue
         try:
-            unfit = [path for path in paths if not is_able(import_middleware(path), is_async=is_async)]
+            unfit = [path for path in paths if not supports_handler(import_middleware(path), is_async=is_async)]
             if not unfit:
                 chain.require(users)
         except ConfigurationError as error:

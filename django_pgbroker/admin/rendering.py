@@ -31,7 +31,7 @@ from django_pgbroker.admin.display import (
     shorten,
 )
 from django_pgbroker.admin.failures.error_names import name_errors
-from django_pgbroker.admin.schedules.heatmap import draw_strip
+from django_pgbroker.admin.schedules.heatmap import draw_heatmap
 from django_pgbroker.admin.workflows.signal_links import send_button
 from django_pgbroker.domain.failures.tracebacks import TRACEBACK_LIMIT
 from django_pgbroker.domain.formatting import describe_bytes, describe_seconds
@@ -193,7 +193,7 @@ class HtmlRenderer:
                 shown = filter(None, map(self.value, parts))
                 return format_html_join(conditional_escape(separator), "{}", [(part,) for part in shown])
             case Heatmap():
-                return draw_strip(value)
+                return draw_heatmap(value)
         return value if isinstance(value, str) else str(value)
 
     def _field(self, value: Any) -> str:

@@ -37,7 +37,7 @@ from django_pgbroker.models.jobs import PREFETCHED, PREFETCHED_HELP
 from django_pgbroker.operations.queries.audit_log import AuditQuery
 from django_pgbroker.operations.queries.overview import liveness_of
 from django_pgbroker.presenters.text import format_count
-from django_pgbroker.presenters.values import ListLink, Section, Table, first_rows, job_link, joined, name
+from django_pgbroker.presenters.values import ListLink, Section, Table, job_link, joined, limit_remark, name
 
 _SHOWN_JOBS = 100
 #: The list names this many running jobs per worker, and reads this many claimed jobs in total.
@@ -213,8 +213,8 @@ class WorkerAdmin(RestrictedColumns, ActionAdmin):
         running = _job_table(claimed.exclude(PREFETCHED), _("Running for"), worker.read_at)
         prefetched = _job_table(claimed.filter(PREFETCHED), _("Claimed for"), worker.read_at)
         everything = ListLink("job", {"state": JobState.RUNNING.value, "worker": worker.pk}, _("View all claimed jobs"))
-        remark = joined(" ", [first_rows(running.rows, _SHOWN_JOBS), everything])
-        explanation = joined(" ", [first_rows(prefetched.rows, _SHOWN_JOBS), str(PREFETCHED_HELP)])
+        remark = joined(" ", [limit_remark(running.rows, _SHOWN_JOBS), everything])
+        explanation = joined(" ", [limit_remark(prefetched.rows, _SHOWN_JOBS), str(PREFETCHED_HELP)])
         return [
             Section(_("Running jobs"), table=running, remark=remark if running.rows else _("No jobs are running.")),
             Section(_("Prefetched jobs"), table=prefetched, remark=explanation if prefetched.rows else ""),

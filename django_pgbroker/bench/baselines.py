@@ -12,7 +12,7 @@ from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.handlers import ARGUMENTS, Handler
 from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE, seed
 from django_pgbroker.store.arrays import array_of_integers
-from django_pgbroker.store.claim import NO_FLOOR
+from django_pgbroker.store.claim import NO_LOWER_BOUND
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.names import find_job_type_ids, find_queue_ids
 from django_pgbroker.store.statement import statement
@@ -30,7 +30,7 @@ def drain_by_statements(gateway: Gateway, jobs: int) -> float:
     claim = {
         "queue_id": find_queue_ids(gateway, [QUEUE])[QUEUE],
         "job_type_ids": array_of_integers(find_job_type_ids(gateway, [JOB_TYPE]).values()),
-        "floor": NO_FLOOR,
+        "floor": NO_LOWER_BOUND,
         "batch": _BATCH,
         "scan": _BATCH,
         "begin": 0,

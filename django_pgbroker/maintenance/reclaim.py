@@ -26,7 +26,7 @@ from django_pgbroker.store.leases import expire_extended_leases, find_overdue_jo
 _OVERDUE_MARGIN_SECONDS = 30.0
 
 
-class EndedClaim(NamedTuple):
+class RevokedClaim(NamedTuple):
     """A job that was taken from its worker because of an expired lease or a timeout, and its new state."""
 
     id: int
@@ -42,11 +42,11 @@ class EndedClaim(NamedTuple):
     delay_seconds: float = 0.0
 
 
-def identify(job: EndedClaim | ReclaimedJob | OverdueJob) -> JobIdentity:
+def identify(job: RevokedClaim | ReclaimedJob | OverdueJob) -> JobIdentity:
     return JobIdentity(job.id, job.job_type, job.queue, job.tenant, job.attempt, job.worker_id, job.correlation_id)
 
 
-def report_ended_claim(job: EndedClaim) -> list[Callable[[], None]]:
+def report_revoked_claim(job: RevokedClaim) -> list[Callable[[], None]]:
     """Return the callbacks to run after the commit. They send signals, call hooks and log a dead or parked job."""
     reports: list[Callable[[], None]] = [partial(_send_signals_and_hooks, job)]
     if job.next_state is JobState.DEAD:
@@ -57,12 +57,12 @@ def report_ended_claim(job: EndedClaim) -> list[Callable[[], None]]:
     return reports
 
 
-def _send_signals_and_hooks(job: EndedClaim) -> None:
+def _send_signals_and_hooks(job: RevokedClaim) -> None:
     job_type = registry.find(job.job_type)
     send_later([*_choose_signals(job, job_type), *_choose_hooks(job, job_type)])
 
 
-def _choose_signals(job: EndedClaim, job_type: JobType | None) -> list[SignalCall]:
+def _choose_signals(job: RevokedClaim, job_type: JobType | None) -> list[SignalCall]:
     common = {
         "job_id": job.id,
         "job_type": job.job_type,
@@ -83,7 +83,7 @@ def _choose_signals(job: EndedClaim, job_type: JobType | None) -> list[SignalCal
     return [SignalCall(signal, job_type, kwargs) for signal, kwargs in signals if signal.receivers]
 
 
-def _choose_hooks(job: EndedClaim, job_type: JobType | None) -> list[HookCall]:
+def _choose_hooks(job: RevokedClaim, job_type: JobType | None) -> list[HookCall]:
     if job_type is None:
         return []
     on_failure = None if job.outcome is Outcome.LOST else job_type.on_failure
@@ -92,7 +92,7 @@ def _choose_hooks(job: EndedClaim, job_type: JobType | None) -> list[HookCall]:
     return [HookCall(option, hook, _describe_failure(job), identify(job)) for option, hook in hooks if hook is not None]
 
 
-def _describe_failure(job: EndedClaim) -> JobFailure:
+def _describe_failure(job: RevokedClaim) -> JobFailure:
     return JobFailure(
         job_id=job.id,
         job_type=job.job_type,
@@ -165,11 +165,11 @@ def _report_expired(job: ReclaimedJob) -> list[Callable[[], None]]:
         about=identify(job),
         next_state=job.next_state.label,
     )
-    return [log_expiry, *report_ended_claim(_describe_expired(job))]
+    return [log_expiry, *report_revoked_claim(_describe_expired(job))]
 
 
-def _describe_expired(job: ReclaimedJob) -> EndedClaim:
-    return EndedClaim(
+def _describe_expired(job: ReclaimedJob) -> RevokedClaim:
+    return RevokedClaim(
         job.id,
         job.job_type,
         job.queue,
@@ -226,7 +226,7 @@ class OverdueJobMonitor(OnDemandTask):
             callbacks = [
                 callback
                 for job in reclaimed
-                for callback in report_ended_claim(_describe_overdue(job, results[job.id]))
+                for callback in report_revoked_claim(_describe_overdue(job, results[job.id]))
             ]
             return TickResult(len(results), has_more=len(results) >= batch, reports=(*reports, *callbacks))
         new = [job for job in overdue if job.lease_token not in self._logged_tokens]
@@ -243,8 +243,8 @@ def _report_overdue(job: OverdueJob, message: str) -> partial[None]:
     )
 
 
-def _describe_overdue(job: OverdueJob, result: AttemptResult) -> EndedClaim:
-    return EndedClaim(
+def _describe_overdue(job: OverdueJob, result: AttemptResult) -> RevokedClaim:
+    return RevokedClaim(
         job.id,
         job.job_type,
         job.queue,

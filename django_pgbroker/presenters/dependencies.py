@@ -7,7 +7,7 @@ from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
 from django_pgbroker.domain.workflows.dependency_states import GroupState
-from django_pgbroker.domain.workflows.graph import EdgeDetail, EdgeStatus, JobLabel, describe_wanted
+from django_pgbroker.domain.workflows.graph import EdgeDetail, EdgeStatus, JobLabel, describe_deferred_target
 from django_pgbroker.operations.workflows.dependency_graph import SHOWN_EDGES, JobDependencies
 from django_pgbroker.presenters.text import format_count, job_label, run_group_label
 from django_pgbroker.presenters.values import (
@@ -18,8 +18,8 @@ from django_pgbroker.presenters.values import (
     Section,
     SendSignal,
     Table,
-    first_rows,
     joined,
+    limit_remark,
     name,
 )
 
@@ -44,8 +44,8 @@ def dependency_sections(found: JobDependencies, tenant: str) -> list[Section]:
         "job,type,state,status,on_failure,reason",
     )
     return [
-        Section(_("Dependencies"), table=parents, remark=first_rows(parents.rows, SHOWN_EDGES)),
-        Section(_("Dependent jobs"), table=children, remark=first_rows(children.rows, SHOWN_EDGES)),
+        Section(_("Dependencies"), table=parents, remark=limit_remark(parents.rows, SHOWN_EDGES)),
+        Section(_("Dependent jobs"), table=children, remark=limit_remark(children.rows, SHOWN_EDGES)),
     ]
 
 
@@ -91,7 +91,7 @@ def _parent(edge: EdgeDetail, found: JobDependencies, tenant: str | None = None)
         callback = None if edge.callback is None else Label(edge.callback.name.lower())
         return joined(", ", [link, callback]), group_badge(group.state) if group else _("gone")
     if edge.signal is None:
-        return describe_wanted(edge.wanted or {}), _("not enqueued")
+        return describe_deferred_target(edge.wanted or {}), _("not enqueued")
     signal = _("signal %(name)s") % {"name": edge.signal}
     if edge.sent_at:
         return signal, Badge("sent", "completed")

@@ -20,9 +20,9 @@ from django_pgbroker.presenters.values import (
     Section,
     Table,
     error_excerpt,
-    first_rows,
     job_link,
     joined,
+    limit_remark,
     name,
     named_link,
     optional,
@@ -44,11 +44,11 @@ def run_group_sections(detail: GroupDetail) -> list[Section]:
         ListLink("job", {"run_group": group.pk}, _("View waiting and running jobs")),
         ListLink("archivedjob", {"run_group": group.pk}, _("View finished jobs")),
     ]
-    remark = first_rows(unfinished, SHOWN_ROWS) if unfinished else _("There are no unfinished jobs.")
+    remark = limit_remark(unfinished, SHOWN_ROWS) if unfinished else _("There are no unfinished jobs.")
     return [
         Section(_("Run group"), _fields(detail)),
         Section(_("Timing"), times),
-        _members(_("Dead letters"), dead, first_rows(dead, SHOWN_ROWS), "view_deadletter"),
+        _members(_("Dead letters"), dead, limit_remark(dead, SHOWN_ROWS), "view_deadletter"),
         _members(_("Unfinished jobs"), unfinished, joined(" ", [remark, Joined(" · ", lists)]), "view_job"),
         _dependents(_("Callbacks"), detail.callbacks, detail),
         _dependents(_("Dependent jobs"), detail.waiting, detail),
@@ -106,7 +106,7 @@ def _dependents(title: str, edges: Sequence[EdgeDetail], detail: GroupDetail) ->
     job = (_("Job"), _("Job type"), _("State"))
     headings = (*job, _("Runs when group is"), _("Dependency status"), _("On failure"), _("Deadline"), _("Reason"))
     table = Table(headings, rows, "job,type,state,runs_when,status,on_failure,deadline,reason")
-    return Section(title, table=table, remark=first_rows(rows, SHOWN_ROWS), permission="view_job")
+    return Section(title, table=table, remark=limit_remark(rows, SHOWN_ROWS), permission="view_job")
 
 
 def _nested(groups: Sequence[GroupOverview]) -> Section:
@@ -127,4 +127,4 @@ def _nested(groups: Sequence[GroupOverview]) -> Section:
     group = (_("ID"), _("Run group"), _("Tenant"), _("State"))
     headings = (*group, _("Progress"), _("Members"), _("Created"), _("Flags"), _("Root cause"))
     table = Table(headings, rows, "id,group,tenant,state,done,members,created,marks,culprit")
-    return Section(_("Nested groups"), table=table, remark=first_rows(rows, SHOWN_ROWS))
+    return Section(_("Nested groups"), table=table, remark=limit_remark(rows, SHOWN_ROWS))

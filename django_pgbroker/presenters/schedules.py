@@ -98,11 +98,11 @@ def created_link(occurrence: RunOverview) -> Link | None:
     return job_link(occurrence.run.job_id)
 
 
-def delay_of(occurrence: RunOverview) -> timedelta | None:
+def creation_delay(occurrence: RunOverview) -> timedelta | None:
     return occurrence.latency if created_link(occurrence) else None
 
 
-def missed_by(occurrence: RunOverview) -> str | None:
+def describe_missed_occurrences(occurrence: RunOverview) -> str | None:
     return None if occurrence.missed is None else str(occurrence.missed)
 
 
@@ -205,11 +205,11 @@ def _history(detail: ScheduleDetail, zone: str) -> Section:
     rows = [
         (
             ExactTime(each.run.scheduled_for, find_zone(zone)),
-            delay_of(each),
+            creation_delay(each),
             Label(each.cause.label),
             schedule_badge(each.outcome),
             created_link(each),
-            missed_by(each),
+            describe_missed_occurrences(each),
         )
         for each in detail.runs
     ]

@@ -160,6 +160,6 @@ def operator_decision(
     return Section(title, [(_("Since"), when), (_("By"), actor), (_("Reason"), reason)] if when else (), tone=tone)
 
 
-def first_rows(rows: Sequence[Any], limit: int) -> str:
+def limit_remark(rows: Sequence[Any], limit: int) -> str:
     """Return the remark for a table that has reached its row limit, or an empty string."""
     return _("Showing the first %(count)s.") % {"count": limit} if len(rows) == limit else ""

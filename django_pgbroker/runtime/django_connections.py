@@ -35,7 +35,7 @@ def has_open_transaction(wrapper: BaseDatabaseWrapper) -> bool:
     return transaction_status(wrapper) not in (None, TransactionStatus.IDLE, TransactionStatus.UNKNOWN)
 
 
-def end_reads(wrapper: BaseDatabaseWrapper) -> None:
+def roll_back_read_transaction(wrapper: BaseDatabaseWrapper) -> None:
     """With ``AUTOCOMMIT = False``, any query starts a transaction. Roll it back, unless it is known to have written."""
     if wrapper.settings_dict["AUTOCOMMIT"] or wrapper.in_atomic_block:
         return
@@ -52,7 +52,7 @@ def end_reads(wrapper: BaseDatabaseWrapper) -> None:
 
 def reset_session(wrapper: BaseDatabaseWrapper) -> None:
     """Give a PostgreSQL connection the settings of a new one. Does nothing if a transaction is open."""
-    end_reads(wrapper)
+    roll_back_read_transaction(wrapper)
     if has_open_transaction(wrapper):
         return
     with autocommit(wrapper):

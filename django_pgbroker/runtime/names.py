@@ -20,7 +20,7 @@ from django_pgbroker.store.names import Names, add_names, add_names_separately, 
 from django_pgbroker.tenancy import Scoped, active_scope
 
 #: The longest wait for a second connection. A full pooler can keep clients waiting for minutes.
-LIMIT_SECONDS = 5.0
+TIMEOUT_SECONDS = 5.0
 
 #: The aliases whose current transaction is a dry run.
 _dry_run_aliases: ContextVar[tuple[str, ...]] = ContextVar("pgbroker_trial", default=())
@@ -120,9 +120,9 @@ def _add_in_thread(alias: str, names: Names, lock_timeout_milliseconds: int) -> 
 
     thread = threading.Thread(target=add, name="pgbroker-new-names", daemon=True)
     thread.start()
-    thread.join(LIMIT_SECONDS)
+    thread.join(TIMEOUT_SECONDS)
     if thread.is_alive():
-        raise BrokerUnavailable(_explain(names, f"timed out after {LIMIT_SECONDS:.0f} seconds"))
+        raise BrokerUnavailable(_explain(names, f"timed out after {TIMEOUT_SECONDS:.0f} seconds"))
     if failures:
         [failure] = failures
         if not isinstance(failure, DatabaseError | InterfaceError):

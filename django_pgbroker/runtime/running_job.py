@@ -19,7 +19,7 @@ def enter_job(claim: ClaimedJob) -> None:
         active_scope.set(scope_of_job(claim.tenant_name))
 
 
-def name_creator(given: str | None) -> str | None:
+def resolve_created_by(given: str | None) -> str | None:
     """Return the ``created_by`` of a new job or run group."""
     parent = running_claim.get()
     return f"job {parent.id}" if given is None and parent else given
@@ -32,5 +32,5 @@ def inherit(spec: JobSpec) -> JobSpec:
     if (parent := running_claim.get()) is None:
         return spec
     return spec._replace(
-        correlation_id=spec.correlation_id or parent.correlation_id, created_by=name_creator(spec.created_by)
+        correlation_id=spec.correlation_id or parent.correlation_id, created_by=resolve_created_by(spec.created_by)
     )

@@ -13,7 +13,7 @@ from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.limits.admission import send_admit_jobs
 
 #: No lower bound: scan the claim index from its start.
-NO_FLOOR = float("-inf")
+NO_LOWER_BOUND = float("-inf")
 
 #: The highest possible ``Job.suspicion``, so that a claim skips no job for its worker crashes.
 ANY_SUSPICION = 32_767
@@ -47,10 +47,10 @@ def send_claim_jobs(
     begin: int,
     lease_seconds: float,
     worker_id: int,
-    floor: float = NO_FLOOR,
+    lower_bound: float = NO_LOWER_BOUND,
     registration: str | None = None,
     versions: str = "{}",
-    most_suspicion: int = ANY_SUSPICION,
+    max_suspicion: int = ANY_SUSPICION,
     suspect_room: str = "{}",
     scan: int = 0,
     fair_turn: FairTurn | None = None,
@@ -68,13 +68,13 @@ def send_claim_jobs(
         "worker_id": worker_id,
         "registration": registration,
         "versions": versions,
-        "most_suspicion": most_suspicion,
+        "most_suspicion": max_suspicion,
     }
     if not is_prefetch:
         params["suspect_room"] = suspect_room
     if fair_turn is None:
         name = "prefetch_jobs" if is_prefetch else "claim_jobs"
-        return gateway.send(name, {**params, "floor": floor, "needs_permit": needs_permit})
+        return gateway.send(name, {**params, "floor": lower_bound, "needs_permit": needs_permit})
     return gateway.send("claim_fair_jobs", {**params, **fair_turn._asdict(), "default_weight": DEFAULT_WEIGHT})
 
 
@@ -94,7 +94,7 @@ def claim_jobs(
     lease_seconds: float,
     worker_id: int,
     begin: int | None = None,
-    floor: float = NO_FLOOR,
+    lower_bound: float = NO_LOWER_BOUND,
 ) -> list[ClaimedJob]:
     """Claim up to ``batch`` pending jobs from a queue, unless it is paused.
 
@@ -102,7 +102,7 @@ def claim_jobs(
 
     Args:
         begin: How many jobs start immediately, by default all. The others lose no attempt if the worker dies.
-        floor: The lowest ``claim_order`` to scan, in epoch seconds.
+        lower_bound: The lowest ``claim_order`` to scan, in epoch seconds.
     """
     type_ids = "{" + ",".join(map(str, job_type_ids)) + "}"
     return read_claimed_jobs(
@@ -114,7 +114,7 @@ def claim_jobs(
             begin=batch if begin is None else begin,
             lease_seconds=lease_seconds,
             worker_id=worker_id,
-            floor=floor,
+            lower_bound=lower_bound,
         )
     )
 

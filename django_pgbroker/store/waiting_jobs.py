@@ -8,7 +8,7 @@ from django_pgbroker.domain.records import Promotion
 from django_pgbroker.store.gateway import Gateway
 
 #: No lower bound: scan all scheduled jobs of the queue.
-NO_FLOOR = float("-inf")
+NO_LOWER_BOUND = float("-inf")
 
 
 #: No retry budget: promote retries like any other job.
@@ -19,14 +19,14 @@ def send_promote_jobs(
     gateway: Gateway,
     queue_id: int,
     batch: int,
-    floor: float = NO_FLOOR,
+    lower_bound: float = NO_LOWER_BOUND,
     retry_share: float = NO_BUDGET,
     *,
-    claim_floor: float = NO_FLOOR,
+    claim_lower_bound: float = NO_LOWER_BOUND,
 ) -> psycopg.Cursor[Any]:
     """Send ``promote_jobs`` without waiting. Read the result with ``read_promotion()``."""
-    params = {"queue_id": queue_id, "batch": batch, "floor": floor, "retry_share": retry_share}
-    return gateway.send("promote_jobs", {**params, "claim_floor": claim_floor})
+    params = {"queue_id": queue_id, "batch": batch, "floor": lower_bound, "retry_share": retry_share}
+    return gateway.send("promote_jobs", {**params, "claim_floor": claim_lower_bound})
 
 
 def read_promotion(cursor: psycopg.Cursor[Any]) -> Promotion:
@@ -35,16 +35,16 @@ def read_promotion(cursor: psycopg.Cursor[Any]) -> Promotion:
 
 
 def promote_jobs(
-    gateway: Gateway, queue_id: int, batch: int, floor: float = NO_FLOOR, retry_share: float = NO_BUDGET
+    gateway: Gateway, queue_id: int, batch: int, lower_bound: float = NO_LOWER_BOUND, retry_share: float = NO_BUDGET
 ) -> Promotion:
     """Move up to ``batch`` due jobs of one queue from scheduled to pending.
 
     Args:
-        floor: The lowest ``available_at`` to scan, in epoch seconds.
+        lower_bound: The lowest ``available_at`` to scan, in epoch seconds.
         retry_share: The share of the batch, from 0 to 1, that can be retries while new jobs are waiting. The other
             retries are postponed by up to 15 seconds.
     """
-    return read_promotion(send_promote_jobs(gateway, queue_id, batch, floor, retry_share))
+    return read_promotion(send_promote_jobs(gateway, queue_id, batch, lower_bound, retry_share))
 
 
 class DueQueue(NamedTuple):

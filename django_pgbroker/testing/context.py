@@ -14,12 +14,12 @@ from django_pgbroker.domain.workflows.parent_results import ParentResult, Parent
 from django_pgbroker.store.progress import CURSOR
 from django_pgbroker.testing.link import RecordingLink
 from django_pgbroker.worker.handlers.context import JobContext, running_job
-from django_pgbroker.worker.handlers.steps import JobMemory
+from django_pgbroker.worker.handlers.steps import StepStore
 
 _ids = count(1)
 
 
-class _Memory(JobMemory):
+class _Memory(StepStore):
     """Keep steps in memory, as an atomic job does."""
 
     def __init__(self, link: RecordingLink, saved: Mapping[str, Any]) -> None:
@@ -77,7 +77,7 @@ class FakeJobContext(JobContext):
         )
         self._recorder = link = RecordingLink(time.time)
         self._saved = _Memory(link, {**(steps or {}), CURSOR: cursor})
-        super().__init__(claim, job_type, queue, tenant, link=link, make_memory=lambda _: self._saved, database="")
+        super().__init__(claim, job_type, queue, tenant, link=link, make_step_store=lambda _: self._saved, database="")
         self.headers = dict(headers or {})
         self.signals = dict(signals or {})
         self.occurrence = occurrence

@@ -32,5 +32,5 @@ class RecordingLink:
         self.reports.append(progress)
         self.buffer.report(job_id, lease_token, progress)
 
-    def mark_memory(self, job_id: int, lease_token: int) -> None:
+    def mark_has_steps(self, job_id: int, lease_token: int) -> None:
         self.buffer.mark(job_id, lease_token)

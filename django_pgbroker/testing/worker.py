@@ -15,7 +15,7 @@ from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.clocks import DatabaseClock
 from django_pgbroker.runtime.signal_sender import HookCall, SignalCall, captured
 from django_pgbroker.store.arrays import array_of_integers
-from django_pgbroker.store.claim import NO_FLOOR, lease_again
+from django_pgbroker.store.claim import NO_LOWER_BOUND, lease_again
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.names import find_job_type_ids
 from django_pgbroker.testing.isolation import worker_environment
@@ -157,8 +157,8 @@ class InlineWorker:
                 poller,
                 batch=poller.chunk,
                 begin=poller.chunk,
-                floor=NO_FLOOR,
-                promote_floor=None,
+                lower_bound=NO_LOWER_BOUND,
+                promote_lower_bound=None,
                 is_woken=False,
                 admits=True,
                 fair_turn=poller.limits.next_turn(),
@@ -190,7 +190,7 @@ class InlineWorker:
             freed_keys={key for claim in claims for key in claim.key_ids or ()},
         )
         groups = RunGroupUpdater()
-        groups.note(finished, report.untold)
+        groups.record(finished, report.parents_to_retry)
         groups.update(self._session.gateway, is_idle=True)
         self._send_signals(finished, report.acknowledged.stale)
         return [

@@ -39,7 +39,7 @@ _RENEWAL_RETRY_SECONDS = 5.0
 class BreakerState:
     """The queues, job types and errors that are blocked, as of this worker's last heartbeat.
 
-    The lease keeper calls ``note``, the main thread calls ``adopt``, and any thread can read. The claim statement
+    The lease keeper calls ``record``, the main thread calls ``adopt``, and any thread can read. The claim statement
     checks the breakers itself, so only claims made before an update are held back.
     """
 
@@ -48,7 +48,7 @@ class BreakerState:
         #: The state in effect and the highest token that it applies to. One tuple, so that updates are atomic.
         self._adopted: tuple[Suspensions, int] = (Suspensions(), 0)
 
-    def note(self, suspensions: Suspensions) -> bool:
+    def record(self, suspensions: Suspensions) -> bool:
         """Store the state that a heartbeat returned. Return whether it differs from the state in effect."""
         self._latest = suspensions
         return self.has_update
@@ -173,17 +173,17 @@ class BreakerReporter:
         self._request_heartbeat = request_heartbeat
         self._counts = BreakerCounts(session.breakers)
         #: One job type name per crashed child process.
-        self._deaths: list[str] = []
+        self._crashes: list[str] = []
         self._crashes_due_at = 0.0
         self._renew_at = time.monotonic() + _RENEWAL_SECONDS
 
-    def note_ended(self, finished: Sequence[tuple[AttemptResult, ClaimedJob]], stale: frozenset[int]) -> None:
+    def record_finished(self, finished: Sequence[tuple[AttemptResult, ClaimedJob]], stale: frozenset[int]) -> None:
         """Count the outcomes of a poll cycle, except those of the ``stale`` jobs, which were refused."""
         accepted = [(result, claim) for result, claim in finished if result.job_id not in stale] if stale else finished
         self._counts.count(accepted)
         if self._settings.quarantine_type_after_deaths is not None:
             types = self._session.directory.job_types
-            self._deaths += [types[claim.job_type_id].name for each, claim in accepted if each.outcome is Outcome.LOST]
+            self._crashes += [types[claim.job_type_id].name for each, claim in accepted if each.outcome is Outcome.LOST]
 
     def flush(self) -> None:
         """Save the counts that are due. After a ``psycopg.Error`` they are kept for the next call."""
@@ -191,7 +191,7 @@ class BreakerReporter:
             self._renew()
         if self._counts.is_due:
             self._flush_counts()
-        if self._deaths and time.monotonic() >= self._crashes_due_at:
+        if self._crashes and time.monotonic() >= self._crashes_due_at:
             self._flush_crashes()
 
     def _renew(self) -> None:
@@ -233,12 +233,12 @@ class BreakerReporter:
         """Run one statement per crash, so that simultaneous crashes all count."""
         threshold, window = self._settings.quarantine_type_after_deaths, self._settings.quarantine_window_seconds
         assert threshold is not None, "crashes are only recorded if there is a threshold"
-        for job_type in tuple(self._deaths):
+        for job_type in tuple(self._crashes):
             crashes = count_crashes(self._session.gateway, [job_type], threshold, window)
             if job_type in crashes.skipped:
                 self._crashes_due_at = time.monotonic() + _CRASHES_RETRY_SECONDS
                 continue
-            self._deaths.remove(job_type)
+            self._crashes.remove(job_type)
             for each in crashes.quarantined:
                 message = (
                     "Quarantined the job type after "

@@ -229,12 +229,12 @@ class InFlightJobs:
 
 def release_waiting(pools: Pools | Pool, in_flight: InFlightJobs) -> None:
     """Release the claims that have not started."""
-    in_flight.accept([release(claim) for claim in pools.take_back()])
+    in_flight.accept([release(claim) for claim in pools.take_backlog()])
 
 
 def release_matching(pools: Pools, in_flight: InFlightJobs, matches: Callable[[ClaimedJob], bool]) -> None:
     """Release the matching claims that have not started. The others keep their order."""
     for pool in pools:
-        waiting = pool.take_back()
+        waiting = pool.take_backlog()
         in_flight.accept([release(claim) for claim in waiting if matches(claim)])
         pool.give([claim for claim in reversed(waiting) if not matches(claim)])

@@ -91,7 +91,7 @@ class Controller:
             self.is_stopped_by_operator = True
             self._state.stopping.request_drain()
         self._requested = (commands.concurrency, commands.paused_queues)
-        if self._state.breakers.note(commands.suspensions) or self._requested != (self._size, self._paused):
+        if self._state.breakers.record(commands.suspensions) or self._requested != (self._size, self._paused):
             self._state.inbox.wake()
 
     def may_begin(self, claim: ClaimedJob) -> bool:
@@ -160,5 +160,5 @@ class WorkerLink:
     def report_progress(self, job_id: int, lease_token: int, progress: Progress) -> None:
         self._state.progress.report(job_id, lease_token, progress)
 
-    def mark_memory(self, job_id: int, lease_token: int) -> None:
+    def mark_has_steps(self, job_id: int, lease_token: int) -> None:
         self._state.progress.mark(job_id, lease_token)

@@ -46,9 +46,14 @@ class PollResult:
         self.poll = poll
         self._pollers = session.pollers
         self._promotion = None
-        if poll.promote_floor is not None:
+        if poll.promote_lower_bound is not None:
             self._promotion = send_promote_jobs(
-                gateway, poller.queue_id, poll.batch, poll.promote_floor, poller.retry_share, claim_floor=poll.floor
+                gateway,
+                poller.queue_id,
+                poll.batch,
+                poll.promote_lower_bound,
+                poller.retry_share,
+                claim_lower_bound=poll.lower_bound,
             )
         self._permit = None
         if poll.needs_permit:
@@ -61,10 +66,10 @@ class PollResult:
             begin=poll.begin,
             lease_seconds=lease_seconds,
             worker_id=session.worker_id,
-            floor=poll.floor,
+            lower_bound=poll.lower_bound,
             registration=session.registration,
             versions=poller.versions,
-            most_suspicion=poll.most_suspicion,
+            max_suspicion=poll.max_suspicion,
             suspect_room=poll.suspect_room,
             scan=poll.scan,
             fair_turn=poll.fair_turn,
@@ -115,14 +120,14 @@ class CycleReport(NamedTuple):
     """The result of a poll cycle.
 
     ``acknowledged`` and ``progressed`` list the jobs that were locked or stale. ``found`` has the result of each poll.
-    ``untold`` lists completed jobs with dependents that could not be released yet.
+    ``parents_to_retry`` lists completed jobs with dependents that could not be released yet.
     """
 
     acknowledged: AckReport
     found: list[PollResult]
     woken_queues: list[str]
     progressed: AckReport = _NOTHING
-    untold: tuple[int, ...] = ()
+    parents_to_retry: tuple[int, ...] = ()
 
 
 def run_cycle(  # noqa: PLR0917
@@ -180,7 +185,7 @@ def run_cycle(  # noqa: PLR0917
         found=found,
         woken_queues=[*released_jobs.queues, *(read_woken(woken, partial(_claimed_ids, found)) if woken else ())],
         progressed=read_ack_report(progressed) if progressed else _NOTHING,
-        untold=tuple(released_jobs.unfinished_parents),
+        parents_to_retry=tuple(released_jobs.unfinished_parents),
     )
 
 
@@ -242,5 +247,5 @@ def _join(first: CycleReport, second: CycleReport) -> CycleReport:
         [*first.found, *second.found],
         [*first.woken_queues, *second.woken_queues],
         first.progressed,
-        (*first.untold, *second.untold),
+        (*first.parents_to_retry, *second.parents_to_retry),
     )

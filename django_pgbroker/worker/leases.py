@@ -74,7 +74,7 @@ class LeaseKeeper:
         self._tried_since: float | None = None
         self._refused_since: float | None = None
         self._outage_at = -math.inf
-        self.is_given_up = False
+        self.has_given_up = False
 
     @property
     def is_renewal_overdue(self) -> bool:
@@ -110,14 +110,14 @@ class LeaseKeeper:
         """
         if not self.is_renewal_overdue:
             self._refused_since = None
-        if self.is_given_up or not self.has_failed_for_too_long:
+        if self.has_given_up or not self.has_failed_for_too_long:
             return False
         self._session.ping()
         # Just after an outage, the renewal may simply not have been retried yet.
         is_urgent = is_running and self._outage_at < self._renewed_at
         if not (is_urgent or self._is_refused()):
             return False
-        self.is_given_up = True
+        self.has_given_up = True
         telemetry.error("worker.gave_up", "Could not renew leases. Stopping all jobs and exiting.")
         return True
 
@@ -196,7 +196,7 @@ class LeaseKeeper:
         elif not (is_draining or self._session.ensure_registered(self._gateway)):
             message = "The database was restored or replaced, and the IDs of queues or job types have changed. Exiting."
             telemetry.error("worker.database_replaced", message)
-            self.is_given_up = True
+            self.has_given_up = True
             self._state.stopping.request_drain()
 
     def _renew(self, gateway: Gateway, owner: LeaseOwner) -> None:

@@ -24,27 +24,27 @@ _LATE_SECONDS = (1, 5, 15, 30, 60, 125)
 
 
 class Outage:
-    """Backoff and logging from the first database error until a poll cycle succeeds. Any thread can read ``is_on``."""
+    """Backoff and logging from the first database error until a poll cycle succeeds. Any thread can read it."""
 
     def __init__(self) -> None:
-        self.is_on = False
+        self.is_active = False
         self._backoff = BackoffTimer()
         self._logged_at = 0.0
 
-    def note(self, error: Exception) -> None:
+    def record(self, error: Exception) -> None:
         now = time.monotonic()
-        if not self.is_on or now - self._logged_at >= _REPEAT_SECONDS:
+        if not self.is_active or now - self._logged_at >= _REPEAT_SECONDS:
             self._logged_at = now
             _log(error)
-        self.is_on = True
+        self.is_active = True
 
     def next_wait_seconds(self) -> float:
         return self._backoff.next_seconds()
 
     def end(self) -> None:
-        if self.is_on:
+        if self.is_active:
             telemetry.info("worker.database_back", "Database connection restored.")
-            self.is_on = False
+            self.is_active = False
         self._backoff.reset()
 
 

@@ -39,10 +39,12 @@ class RunGroupUpdater:
         self._updated_at = 0.0
         self._tries = 0
 
-    def note(self, finished: Iterable[tuple[AttemptResult, ClaimedJob]], untold: Iterable[int] = ()) -> None:
-        """Record a poll cycle's outcomes. ``untold`` are completed jobs whose dependents were locked."""
+    def record(
+        self, finished: Iterable[tuple[AttemptResult, ClaimedJob]], parents_to_retry: Iterable[int] = ()
+    ) -> None:
+        """Record a poll cycle's outcomes. ``parents_to_retry`` are completed jobs whose dependents were locked."""
         was_empty = not (self._groups or self._jobs)
-        self._jobs.update(untold)
+        self._jobs.update(parents_to_retry)
         for result, claim in finished:
             if result.next_state < JobState.COMPLETED:
                 continue

@@ -108,7 +108,7 @@ class Session:
     def ping(self) -> None:
         self.gateway.connection.execute("select 1", prepare=False)
 
-    def hurry(self) -> None:
+    def shorten_timeout(self) -> None:
         """Shorten the connection's response timeout, because the worker is exiting. Safe in a signal handler."""
         self.gateway.set_response_timeout(_EXIT_TIMEOUT_SECONDS)
 

@@ -49,7 +49,7 @@ class Drain:
         self._job_types = session.directory.job_types
         self._until: float | None = None
         #: Whether jobs were left for their leases to expire.
-        self.has_left_something = False
+        self.has_unreleased_jobs = False
 
     @property
     def seconds_left(self) -> float | None:
@@ -68,7 +68,7 @@ class Drain:
 
     def step(self, *, is_busy: bool) -> None:
         """Advance the drain. ``is_busy`` says whether the last poll cycle found a locked row."""
-        until = self._keeper.stop_deadline if self._keeper.is_given_up else None
+        until = self._keeper.stop_deadline if self._keeper.has_given_up else None
         if self._until is None:
             self._begin(until)
         release_waiting(self._pools, self._in_flight)
@@ -80,7 +80,7 @@ class Drain:
         elif now >= self._until:
             self._interrupt_running("worker stopped before the job finished")
         if is_busy and self.is_long_over:
-            self.leave_behind("its row is locked")
+            self.abandon_claims("its row is locked")
 
     def _begin(self, until: float | None) -> None:
         now = time.monotonic()
@@ -103,9 +103,9 @@ class Drain:
             [interrupt(claim, reason, self._job_types[claim.job_type_id].max_interruptions) for claim in running]
         )
 
-    def leave_behind(self, reason: str) -> None:
+    def abandon_claims(self, reason: str) -> None:
         """Drop all claims without releasing them. The jobs are reclaimed when their leases expire."""
-        self.has_left_something = self.has_left_something or bool(self._in_flight.claims)
+        self.has_unreleased_jobs = self.has_unreleased_jobs or bool(self._in_flight.claims)
         for claim in self._in_flight.claims:
             message = f"Could not release the job because {reason}. It will be reclaimed when its lease expires."
             telemetry.warning("job.left_behind", message, about=self._identify(claim), token=claim.lease_token)
@@ -154,10 +154,10 @@ class Recycler:
             self._started += 1
             return True
 
-    def note_ended(self, count: int) -> None:
+    def record_finished(self, count: int) -> None:
         self._finished += count
 
-    def check(self, hung_count: int, *, holds_nothing: bool) -> bool:
+    def check(self, hung_count: int, *, is_idle: bool) -> bool:
         """Return ``True``, once, when a limit is reached."""
         if self.reason is not None:
             return False
@@ -165,7 +165,7 @@ class Recycler:
             message = "Too many abandoned handlers are still running. The worker must be restarted."
             telemetry.error("worker.too_many_hung", message, hung=hung_count)
             self.reason = counted(hung_count, "hung handler")
-        elif self.is_exhausted and holds_nothing:
+        elif self.is_exhausted and is_idle:
             self.reason = f"{counted(self._started, 'job')} run"
         elif self._max_memory is not None and self._finished:
             self.reason = self._check_memory()

@@ -48,7 +48,7 @@ class CannotClaim(PgbrokerError):
     code = "cannot_claim"
 
 
-class Ended(NamedTuple):
+class SingleRunResult(NamedTuple):
     """The job's outcome, whether it was recorded, and the job's state afterwards."""
 
     result: AttemptResult
@@ -73,7 +73,7 @@ class SingleRun:
         # The clock is frozen so that a handler that is paused in a debugger never counts as stalled.
         self._state = WorkerState(Stopping(), heartbeats=HandlerHeartbeats(clock=lambda: 0.0))
 
-    def run(self) -> Ended:
+    def run(self) -> SingleRunResult:
         """Run the job. Call this in the main thread. If it raises ``CannotClaim``, nothing has changed."""
         status = self._check_job()
         options = replace(self._options, queues=(QueueShare(status.queue),), types=(status.job_type,))
@@ -129,7 +129,7 @@ class SingleRun:
         self._state.in_flight.add([claim])
         return claim
 
-    def _run_claimed(self, session: Session, claim: ClaimedJob) -> Ended:
+    def _run_claimed(self, session: Session, claim: ClaimedJob) -> SingleRunResult:
         self._state.attach(session.directory)
         keeper = LeaseKeeper(session, self._state)
         link = WorkerLink(session, self._state, keeper)
@@ -149,7 +149,7 @@ class SingleRun:
             keeper.stop()
             keeper.join(5.0)
         flush_signals(5.0)
-        return Ended(result, is_recorded, self._find_state(session))
+        return SingleRunResult(result, is_recorded, self._find_state(session))
 
     # -------------------------------------------------------------------------------------------- LeaseOwner, signals
 

@@ -71,7 +71,7 @@ class Suspects:
         """Return the poll, limited to the suspects that there is room for."""
         if self._held or self._long_jobs:
             room = self._room(poll.poller)
-            return poll._replace(most_suspicion=self._max_suspicion(room), suspect_room=array_of_integers(room))
+            return poll._replace(max_suspicion=self._max_suspicion(room), suspect_room=array_of_integers(room))
         capacity = self._capacity(poll.poller)
         if capacity not in self._full_rooms:
             self._full_rooms[capacity] = array_of_integers(group_sizes(capacity))

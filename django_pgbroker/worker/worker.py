@@ -105,7 +105,7 @@ class Worker:
             options.max_jobs, options.max_memory_mb, options.max_hung or max(1, options.concurrency // 2)
         )
         self.health = HealthState(
-            options.name, self.stopping.drain.is_set, lambda: self._outage.is_on, self._state.has_unsaved_results
+            options.name, self.stopping.drain.is_set, lambda: self._outage.is_active, self._state.has_unsaved_results
         )
         self.claim_stats = self._state.claim_stats
         self._session: Session | None = None
@@ -136,9 +136,9 @@ class Worker:
                     self._work_once(session)
             finally:
                 self._finish(session)
-        if self._keeper.is_given_up:
+        if self._keeper.has_given_up:
             return LEASES_NOT_KEPT
-        if self.stopping.abort.is_set() or self._drain.has_left_something:
+        if self.stopping.abort.is_set() or self._drain.has_unreleased_jobs:
             return 1
         return RECYCLED if self._recycler.reason else 0
 
@@ -179,7 +179,7 @@ class Worker:
         self._controller = Controller(
             session, state, keeper, pools=pools, dispatcher=self._dispatcher, timeouts=self._timeouts
         )
-        self._breaker_monitor = BreakerReporter(
+        self._breaker_reporter = BreakerReporter(
             session, state.breakers, pools, state.in_flight, keeper.request_heartbeat
         )
         self._watchdog = Watchdog(keeper, pools, state, self.health, self._on_expiry)
@@ -197,7 +197,7 @@ class Worker:
 
     def _finish(self, session: Session) -> None:
         self.health.record_iteration()
-        timeout = 1.0 if self._outage.is_on else 5.0
+        timeout = 1.0 if self._outage.is_active else 5.0
         self._keeper.stop()
         if self._listener:
             self._listener.stop()
@@ -368,12 +368,12 @@ class Worker:
         self._busy_backoff.learn(bool(report.acknowledged.busy))
         woken = set(report.woken_queues)
         finished = [*self._state.in_flight.end_cycle(report.acknowledged), *recorded]
-        self._breaker_monitor.note_ended(finished, report.acknowledged.stale)
+        self._breaker_reporter.record_finished(finished, report.acknowledged.stale)
         # The server is idle until the next cycle, so most of the steps below skip plain successes.
         completed = Outcome.COMPLETED
         unusual = [(each, claim) for each, claim in finished if each.outcome is not completed or claim.run_group_id]
-        self._run_groups.note(unusual, report.untold)
-        self._recycler.note_ended(len(finished) - sum(result.outcome is Outcome.RELEASED for result, _ in unusual))
+        self._run_groups.record(unusual, report.parents_to_retry)
+        self._recycler.record_finished(len(finished) - sum(result.outcome is Outcome.RELEASED for result, _ in unusual))
         send_outcome_signals(finished, session.directory, refused=report.acknowledged.stale, stops=self._state.stops)
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         self._state.stops.forget_all(claim.lease_token for _, claim in finished)
@@ -408,7 +408,11 @@ class Worker:
 
     def _may_begin(self, claim: ClaimedJob) -> bool:
         """Return whether a job may start. Called by the pools, from their threads, just before each handler."""
-        if self._outage.is_on or self._keeper.is_renewal_overdue or self._state.in_flight.is_lost(claim.lease_token):
+        if (
+            self._outage.is_active
+            or self._keeper.is_renewal_overdue
+            or self._state.in_flight.is_lost(claim.lease_token)
+        ):
             return False
         return (
             self._controller.may_begin(claim) and self._state.breakers.may_begin(claim) and self._recycler.may_begin()
@@ -416,9 +420,9 @@ class Worker:
 
     def _sync_breakers(self, found: Sequence[PollResult]) -> None:
         """Save failures and apply breaker changes before the claims in ``found`` can start."""
-        self._breaker_monitor.flush()
+        self._breaker_reporter.flush()
         if self._state.breakers.has_update:
-            self._breaker_monitor.adopt([claim for each in found for claim in each.claims])
+            self._breaker_reporter.adopt([claim for each in found for claim in each.claims])
 
     def _wake(self, session: Session, wake: Wake, skip: Container[QueuePoller] = ()) -> None:
         now = time.monotonic()
@@ -429,7 +433,7 @@ class Worker:
     def _check_stopping(self) -> None:
         """Keep a hanging poll cycle from outlasting the drain. Called in a signal handler or by the lease keeper."""
         if self._session:
-            self._session.hurry()
+            self._session.shorten_timeout()
         self._state.inbox.wake()
 
     # -------------------------------------------------------------------------------------------- recovery
@@ -437,9 +441,7 @@ class Worker:
     def _check_recycling(self) -> None:
         if self._recycler.is_exhausted:
             release_waiting(self._pools, self._state.in_flight)
-        if self._recycler.check(
-            self._pools.hung_count, holds_nothing=self._state.in_flight.is_empty and not self._found
-        ):
+        if self._recycler.check(self._pools.hung_count, is_idle=self._state.in_flight.is_empty and not self._found):
             self.stopping.request_drain()
 
     def _recover(self, session: Session, error: Exception) -> None:
@@ -448,24 +450,24 @@ class Worker:
         self._wait_for_database(error)
         self._wake(session, Wake())  # Notifications were discarded during the wait.
         if self._drain.is_long_over:
-            self._drain.leave_behind("database queries are failing")
+            self._drain.abandon_claims("database queries are failing")
             return
         try:
             with self._watchdog.ignoring_loop():
                 session.reconnect()
             if self.stopping.drain.is_set():
-                session.hurry()
+                session.shorten_timeout()
             self._state.in_flight.forget(
                 recover_commit(session, self._state.in_flight.claims, self._state.in_flight.results)
             )
             self._late_commits.expect(session)
         except psycopg.Error as again:
-            self._outage.note(again)
+            self._outage.record(again)
             if self._drain.is_over:
-                self._drain.leave_behind("the database is unavailable")
+                self._drain.abandon_claims("the database is unavailable")
 
     def _wait_for_database(self, error: Exception) -> None:
         """Back off, but keep accepting outcomes and wake on a signal."""
-        self._outage.note(error)
+        self._outage.record(error)
         self.health.record_iteration()
         self._read_inbox(self._outage.next_wait_seconds())

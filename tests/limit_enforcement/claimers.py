@@ -27,7 +27,7 @@ class Claimer:
     def poll(self, batch=10, *, free=None, results=(), keys=()):
         """Run one poll cycle and return its claims."""
         self.poller.limits.expect_limited_jobs(0.0)
-        poll = self.poller.poll(batch, 0.0, free)._replace(promote_floor=float("-inf"))
+        poll = self.poller.poll(batch, 0.0, free)._replace(promote_lower_bound=float("-inf"))
         report = run_cycle(self.session, results, [poll], freed_keys=keys)
         [found], self.busy = report.found, report.acknowledged.busy
         self.poller.learn(poll, found.claims, found.promotion, 0.0, found.status)

@@ -65,9 +65,9 @@ def test_status_counts_match_schedule_list(one_of_each):
     health = read_schedule_health()
     assert health.standings == dict.fromkeys([each.value for each in ScheduleStatus], 1)
     assert health.count == 6
-    for standing in ScheduleStatus:
-        [found] = list_schedules(ScheduleFilter(standing=standing)).rows
-        assert (found.schedule.name, found.status) == (standing.value, standing)
+    for status in ScheduleStatus:
+        [found] = list_schedules(ScheduleFilter(status=status)).rows
+        assert (found.schedule.name, found.status) == (status.value, status)
 
 
 def test_late_seconds_covers_enabled_schedules_including_failing_ones(schedules, one_of_each):

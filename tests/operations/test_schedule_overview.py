@@ -65,7 +65,7 @@ def missed(count, first, last):
 @pytest.fixture
 def one_of_each(schedules):
     """Create one schedule for each status, and return their IDs by status."""
-    made = {standing: schedules.add(standing.value, cron="0 * * * *") for standing in ScheduleStatus}
+    made = {status: schedules.add(status.value, cron="0 * * * *") for status in ScheduleStatus}
     rows = Schedule.objects.filter
     rows(pk=made[ScheduleStatus.REMOVED]).update(removed_at=NOON, owner="code", is_enabled=False, failures=1)
     rows(pk=made[ScheduleStatus.DISABLED]).update(is_enabled=False, failures=1, next_run_at=NOON - DAY)
@@ -76,11 +76,11 @@ def one_of_each(schedules):
     return made
 
 
-@pytest.mark.parametrize("standing", ScheduleStatus)
-def test_sql_and_python_agree_on_schedule_status(one_of_each, standing):
-    assert overview(one_of_each[standing]).status is standing
-    assert [row.name for row in filter_by_status(Schedule.objects.all(), standing)] == [standing.value]
-    assert names(list_schedules(ScheduleFilter(standing=standing))) == [standing.value]
+@pytest.mark.parametrize("status", ScheduleStatus)
+def test_sql_and_python_agree_on_schedule_status(one_of_each, status):
+    assert overview(one_of_each[status]).status is status
+    assert [row.name for row in filter_by_status(Schedule.objects.all(), status)] == [status.value]
+    assert names(list_schedules(ScheduleFilter(status=status))) == [status.value]
 
 
 def test_lateness_is_zero_for_disabled_and_ended_schedules(one_of_each):
@@ -102,7 +102,7 @@ def test_list_filters_by_tenant_job_type_and_name_substring(schedules):
     with pytest.raises(InvalidOption, match=mentioning("acne", "acme")):
         list_schedules(ScheduleFilter(tenant="acne"))
     with pytest.raises(InvalidOption, match=mentioning("lazy", "disabled")):
-        ScheduleFilter(standing="lazy")
+        ScheduleFilter(status="lazy")
 
 
 def test_pagination_orders_by_name_then_id(schedules):

@@ -60,7 +60,7 @@ def interrupt_cycle(session, rows):
                 run_cycle(
                     session,
                     [result],
-                    [Poll(session.pollers[0], 10, 0, float("-inf"), promote_floor=None, is_woken=False)],
+                    [Poll(session.pollers[0], 10, 0, float("-inf"), promote_lower_bound=None, is_woken=False)],
                     meanwhile=sent.set,
                 )
             except psycopg.Error as error:

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from django_pgbroker.runtime.connections import open_gateway
-from django_pgbroker.store.claim import NO_FLOOR
+from django_pgbroker.store.claim import NO_LOWER_BOUND
 from django_pgbroker.worker.fetching.poller import Poll, QueuePoller
 from tests.maintenance.rows import Rows
 
@@ -22,7 +22,7 @@ def record_claims(monkeypatch: Any) -> list[bool]:
 
     def learn_and_record(poller: QueuePoller, poll: Poll, claims: Any, *rest: Any) -> None:
         if claims:
-            from_head.append(poll.floor == NO_FLOOR)
+            from_head.append(poll.lower_bound == NO_LOWER_BOUND)
         learn(poller, poll, claims, *rest)
 
     monkeypatch.setattr(QueuePoller, "learn", learn_and_record)

@@ -113,7 +113,7 @@ def test_name_locked_by_open_transaction_raises_conflict_after_timeout(other, mo
 
 
 def test_error_suggests_declaring_name_if_second_connection_fails(other, monkeypatch):
-    monkeypatch.setattr(new_names, "LIMIT_SECONDS", 0.1)
+    monkeypatch.setattr(new_names, "TIMEOUT_SECONDS", 0.1)
 
     with transaction.atomic():
         with no_more_connections(), pytest.raises(BrokerUnavailable, match=mentioning("QUEUES")):

@@ -29,7 +29,7 @@ from django_pgbroker.operations.actions import jobs
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.leases import find_claims_of_worker, reclaim_jobs, renew_leases
 from django_pgbroker.store.queues import pause_queue, resume_queue
-from django_pgbroker.store.waiting_jobs import NO_FLOOR, expire_jobs, promote_jobs
+from django_pgbroker.store.waiting_jobs import NO_LOWER_BOUND, expire_jobs, promote_jobs
 from django_pgbroker.worker.cycle import PollResult, run_cycle
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from tests.factories import insert_job
@@ -180,7 +180,7 @@ class Histories(RuleBasedStateMachine):
         asked = [
             self._make_poller(name, job_type_ids)
             .poll(batch, 1.0, begin)
-            ._replace(promote_floor=NO_FLOOR if promotes else None)
+            ._replace(promote_lower_bound=NO_LOWER_BOUND if promotes else None)
             for name, batch, begin, promotes in looks
         ]
 

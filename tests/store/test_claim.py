@@ -77,8 +77,8 @@ def test_job_without_payload_is_still_claimed(gateway, job_rows):
 
 def test_lower_bound_skips_earlier_jobs(gateway, job_rows):
     old, new = job_rows.job(due_in=-100), job_rows.job(due_in=-10)
-    floor = job_rows.rows.one("select extract(epoch from now() - interval '50 s')::float8")
-    assert [claim.id for claim in job_rows.claim(gateway, floor=floor)] == [new]
+    lower_bound = job_rows.rows.one("select extract(epoch from now() - interval '50 s')::float8")
+    assert [claim.id for claim in job_rows.claim(gateway, lower_bound=lower_bound)] == [new]
     assert [claim.id for claim in job_rows.claim(gateway)] == [old]
 
 

@@ -9,7 +9,7 @@ from django.db import connection
 
 import django_pgbroker as broker
 from django_pgbroker import WrongTenant, current_tenant, tenant
-from django_pgbroker.maintenance.reclaim import _describe_expired, report_ended_claim
+from django_pgbroker.maintenance.reclaim import _describe_expired, report_revoked_claim
 from django_pgbroker.models import ArchivedJob, Job, RunGroup, Schedule, Signal
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.signals import job_dead
@@ -153,7 +153,7 @@ def test_hooks_and_receivers_run_in_the_jobs_tenant(declare, run_until_empty, re
         gateway = SharedGateway("default")
         InlineWorker(gateway, []).claim()
         connection.cursor().execute("update pgbroker.job set lease_expires_at = now() - interval '1 hour'")
-        for report in report_ended_claim(_describe_expired(*reclaim_jobs(gateway, 1))):
+        for report in report_revoked_claim(_describe_expired(*reclaim_jobs(gateway, 1))):
             report()
     else:
         run_until_empty()

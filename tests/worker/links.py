@@ -8,7 +8,7 @@ from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.worker.handlers.context import JobContext
 from django_pgbroker.worker.handlers.link import JobLink
-from django_pgbroker.worker.handlers.steps import JobMemory
+from django_pgbroker.worker.handlers.steps import StepStore
 
 DRAINING = Stop(StopKind.DRAINING, "the test ends")
 
@@ -34,7 +34,7 @@ class FakeLink(JobLink):
     def report_progress(self, job_id: int, lease_token: int, progress: Progress) -> None:
         self.reports.append(ProgressReport(job_id, lease_token, progress))
 
-    def mark_memory(self, job_id: int, lease_token: int) -> None:
+    def mark_has_steps(self, job_id: int, lease_token: int) -> None:
         self.reports.append(ProgressReport(job_id, lease_token, None))
 
 
@@ -42,7 +42,9 @@ def make_fake_context(claim: ClaimedJob) -> JobContext:
     """Return the context that the claim's handler would receive."""
     link = FakeLink()
 
-    def make_memory(claim: ClaimedJob) -> JobMemory:
-        return JobMemory(claim.id, claim.lease_token, link, "default", 65_536)
+    def make_step_store(claim: ClaimedJob) -> StepStore:
+        return StepStore(claim.id, claim.lease_token, link, "default", 65_536)
 
-    return JobContext(claim, "tests.fetch", "default", "acme", link=link, make_memory=make_memory, database="default")
+    return JobContext(
+        claim, "tests.fetch", "default", "acme", link=link, make_step_store=make_step_store, database="default"
+    )

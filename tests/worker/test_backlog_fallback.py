@@ -39,8 +39,8 @@ def test_short_prefetch_falls_back_to_general_claims_immediately(poller, found):
 
 
 def test_slow_prefetches_skip_the_head_of_the_index(poller):
-    floors = [poll(poller, 10.1, claim_seconds=0.004, claim_order=50).floor for _ in range(4)]
-    assert [floor > 0 for floor in floors] == [False, False, False, True]
+    floors = [poll(poller, 10.1, claim_seconds=0.004, claim_order=50).lower_bound for _ in range(4)]
+    assert [lower_bound > 0 for lower_bound in floors] == [False, False, False, True]
 
 
 @pytest.fixture

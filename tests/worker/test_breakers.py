@@ -240,7 +240,7 @@ def test_crash_is_counted_later_if_job_type_row_is_locked(declare, start, rows):
     with rows.gateway.transaction():
         rows.run(held)
         # Simulate a child process that dies while running a handler.
-        worker.worker._breaker_monitor._deaths.append("tests.work")
+        worker.worker._breaker_reporter._crashes.append("tests.work")
         handles = [work.enqueue() for _ in range(20)]
         wait_until(lambda: all(handle.status() is JobState.COMPLETED for handle in handles), "all are done")
         assert JobType.objects.get(name="tests.work").death_count == 0

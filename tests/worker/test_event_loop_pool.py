@@ -60,10 +60,10 @@ def test_take_back_returns_waiting_jobs_but_not_running_ones(make_harness):
     wait_until(lambda: len(harness.pool.running_ids()) == 2, "two run")
     assert harness.pool.backlog_size == 8
 
-    assert sorted(claim.id for claim in harness.pool.take_back()) == list(range(3, 11))
+    assert sorted(claim.id for claim in harness.pool.take_backlog()) == list(range(3, 11))
 
     assert harness.pool.running_ids() == {1, 2}
-    harness.pool._home.call(event.set)
+    harness.pool._current_loop.call(event.set)
     assert sorted(result.job_id for result in harness.take(2)) == [1, 2]
 
 

@@ -216,29 +216,29 @@ def test_strict_order_does_not_poll_until_a_queue_is_due():
 
 
 def test_stall_is_measured_from_when_backlog_was_last_empty(monkeypatch):
-    clock, pool = ManualClock(), Mock(backlog_size=0, take_back=Mock(return_value=[]))
+    clock, pool = ManualClock(), Mock(backlog_size=0, take_backlog=Mock(return_value=[]))
     monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher.time", Mock(monotonic=clock))
     feeder = PoolFeeder(pool, make_fetcher())
     clock.now += 60
     feeder.measure([], Mock())
     pool.backlog_size = 1
     feeder.measure([], Mock())
-    pool.take_back.assert_not_called()
+    pool.take_backlog.assert_not_called()
     clock.now += 2
     feeder.measure([], Mock())
-    pool.take_back.assert_called_once()
+    pool.take_backlog.assert_called_once()
 
 
 @pytest.mark.parametrize("already_waiting", [0, 1])
 def test_slow_poll_is_a_stall_only_for_jobs_already_waiting(monkeypatch, already_waiting):
-    clock, pool = ManualClock(), Mock(backlog_size=already_waiting, take_back=Mock(return_value=[]))
+    clock, pool = ManualClock(), Mock(backlog_size=already_waiting, take_backlog=Mock(return_value=[]))
     monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher.time", Mock(monotonic=clock))
     feeder = PoolFeeder(pool, make_fetcher())
     clock.now += 2
     feeder.give([make_claim()])
     pool.backlog_size += 1
     feeder.measure([], Mock())
-    assert pool.take_back.call_count == already_waiting
+    assert pool.take_backlog.call_count == already_waiting
 
 
 @pytest.mark.parametrize(("concurrency", "prefetch_limit", "batch"), [(10, 1000, 505), (900, 100, 900)])

@@ -5,7 +5,7 @@ import math
 import pytest
 
 from django_pgbroker.domain.records import ClaimedJob, Promotion
-from django_pgbroker.store.claim import NO_FLOOR
+from django_pgbroker.store.claim import NO_LOWER_BOUND
 from django_pgbroker.worker.fetching.poller import QueuePoller
 
 POLL_MIN, POLL_MAX = 0.01, 5.0
@@ -78,7 +78,7 @@ def test_a_wake_during_a_poll_causes_another_poll(poller, found, promotion):
     assert poller.next_poll_at <= 100.0
 
     following = poll(poller, 100.0, promotion=Promotion(0, None))
-    assert following.promote_floor is not None
+    assert following.promote_lower_bound is not None
     assert poller.next_poll_at > 100.0
 
 
@@ -97,7 +97,7 @@ def test_expected_due_time_shortens_wait(poller):
         poll(poller, 100.0, promotion=Promotion(0, None))
     poller.expect(100.3)
     assert poller.next_poll_at == 100.3
-    assert poller.poll(10, 100.3).promote_floor is not None
+    assert poller.poll(10, 100.3).promote_lower_bound is not None
 
 
 def test_next_due_time_from_promotion_shortens_wait(poller):
@@ -107,42 +107,42 @@ def test_next_due_time_from_promotion_shortens_wait(poller):
 
 
 def test_promotion_runs_every_second_without_known_due_jobs(poller):
-    assert poller.poll(10, 100.0).promote_floor is not None
+    assert poller.poll(10, 100.0).promote_lower_bound is not None
     poll(poller, 100.0, promotion=Promotion(0, None))
-    assert poller.poll(10, 100.5).promote_floor is None
-    assert poller.poll(10, 101.0).promote_floor is not None
+    assert poller.poll(10, 100.5).promote_lower_bound is None
+    assert poller.poll(10, 101.0).promote_lower_bound is not None
 
 
 def test_full_promotion_batch_promotes_again_on_next_poll(poller):
     poll(poller, 100.0, found=10, batch=10, promotion=Promotion(10, None))
-    assert poller.poll(10, 100.0).promote_floor is not None
+    assert poller.poll(10, 100.0).promote_lower_bound is not None
 
 
 def test_fast_claims_use_no_lower_bound(poller):
     poll(poller, 100.0, found=10, claim_order=5000.0)
-    assert poller.poll(10, 100.001).floor == NO_FLOOR
+    assert poller.poll(10, 100.001).lower_bound == NO_LOWER_BOUND
 
 
 def test_lower_bound_is_used_after_three_slow_claims(poller):
     for now in (100.0, 100.1):
         poll(poller, now, found=10, claim_order=5000.0, claim_seconds=0.05)
-        assert poller.poll(10, now).floor == NO_FLOOR
+        assert poller.poll(10, now).lower_bound == NO_LOWER_BOUND
     poll(poller, 100.2, found=10, claim_order=5000.0, claim_seconds=0.05)
-    assert poller.poll(10, 100.3).floor != NO_FLOOR
+    assert poller.poll(10, 100.3).lower_bound != NO_LOWER_BOUND
 
 
 def test_slow_claims_resume_near_last_claim_with_full_scan_each_second(poller):
     make_claims_slow(poller)
-    assert poller.poll(10, 100.1).floor == 4999.75
-    assert poll(poller, 100.9, found=10, claim_order=5001.0).floor == 4999.75
-    assert poller.poll(10, 100.95).floor == 5000.75
-    assert poller.poll(10, 101.0).floor == NO_FLOOR
+    assert poller.poll(10, 100.1).lower_bound == 4999.75
+    assert poll(poller, 100.9, found=10, claim_order=5001.0).lower_bound == 4999.75
+    assert poller.poll(10, 100.95).lower_bound == 5000.75
+    assert poller.poll(10, 101.0).lower_bound == NO_LOWER_BOUND
 
 
 def full_scan_times(poller, times, **columns):
     """Make claims slow, poll at the given times, and return the times of the polls without a lower bound."""
     make_claims_slow(poller)
-    return [now for now in times if poll(poller, now, found=10, **columns).floor == NO_FLOOR]
+    return [now for now in times if poll(poller, now, found=10, **columns).lower_bound == NO_LOWER_BOUND]
 
 
 def test_frequent_claims_do_full_scan_less_than_once_in_100(poller):
@@ -165,35 +165,35 @@ def test_waking_busy_poller_does_not_trigger_full_scan(poller):
     make_claims_slow(poller)
     for step in range(1, 100):
         poller.wake(100 + step / 100)
-        assert poll(poller, 100 + step / 100, found=10).floor != NO_FLOOR
+        assert poll(poller, 100 + step / 100, found=10).lower_bound != NO_LOWER_BOUND
         assert poller.next_poll_at <= 100 + step / 100
 
 
 def test_lower_bound_moves_back_to_urgent_jobs_found_by_full_scan(poller):
     make_claims_slow(poller)
-    assert poll(poller, 101.0, found=10, claim_order=2000.0, claim_seconds=0.02).floor == NO_FLOOR
-    assert poller.poll(10, 101.1).floor == 1999.75
+    assert poll(poller, 101.0, found=10, claim_order=2000.0, claim_seconds=0.02).lower_bound == NO_LOWER_BOUND
+    assert poller.poll(10, 101.1).lower_bound == 1999.75
 
 
 def test_slow_claim_threshold_grows_with_batch_size(poller):
     for _ in range(3):
         poll(poller, 100.0, found=1000, batch=1000, claim_seconds=0.015)
-    assert poller.poll(10, 100.1).floor == NO_FLOOR
+    assert poller.poll(10, 100.1).lower_bound == NO_LOWER_BOUND
 
 
 def test_fast_full_scan_removes_lower_bound(poller):
     make_claims_slow(poller, 0.05)
-    assert poll(poller, 101.5, found=10, claim_seconds=0.001).floor == NO_FLOOR
-    assert poller.poll(10, 101.6).floor == NO_FLOOR
+    assert poll(poller, 101.5, found=10, claim_seconds=0.001).lower_bound == NO_LOWER_BOUND
+    assert poller.poll(10, 101.6).lower_bound == NO_LOWER_BOUND
 
 
 @pytest.mark.parametrize("promotion", [None, Promotion(1, None)], ids=["woken", "promoted"])
 def test_wake_or_promotion_triggers_full_scan_when_idle(poller, promotion):
     make_claims_slow(poller)
-    assert poll(poller, 100.1, promotion=promotion).floor != NO_FLOOR
+    assert poll(poller, 100.1, promotion=promotion).lower_bound != NO_LOWER_BOUND
     if promotion is None:
         poller.wake(100.4)
-    assert poller.poll(10, 100.41).floor == NO_FLOOR
+    assert poller.poll(10, 100.41).lower_bound == NO_LOWER_BOUND
 
 
 def test_full_scans_from_repeated_wakes_are_rate_limited(poller):
@@ -201,7 +201,7 @@ def test_full_scans_from_repeated_wakes_are_rate_limited(poller):
     full_scans = 0
     for step in range(1, 101):
         poller.wake(100 + step / 100)
-        full_scans += poll(poller, 100 + step / 100).floor == NO_FLOOR
+        full_scans += poll(poller, 100 + step / 100).lower_bound == NO_LOWER_BOUND
     assert full_scans == 2
 
 
@@ -274,10 +274,10 @@ def test_repeated_wakes_do_not_move_poll_earlier(poller):
 
 
 def test_promotion_resumes_near_last_one_with_full_scan_every_ten_seconds(poller):
-    assert poll(poller, 100.0, promotion=Promotion(3, 0.5, 7000.0)).promote_floor == NO_FLOOR
-    assert poll(poller, 100.5, promotion=Promotion(2, 0.5, 7001.0)).promote_floor == 6999.0
-    assert poll(poller, 109.9, promotion=Promotion(0, None)).promote_floor == 7000.0
-    assert poller.poll(10, 110.9).promote_floor == NO_FLOOR
+    assert poll(poller, 100.0, promotion=Promotion(3, 0.5, 7000.0)).promote_lower_bound == NO_LOWER_BOUND
+    assert poll(poller, 100.5, promotion=Promotion(2, 0.5, 7001.0)).promote_lower_bound == 6999.0
+    assert poll(poller, 109.9, promotion=Promotion(0, None)).promote_lower_bound == 7000.0
+    assert poller.poll(10, 110.9).promote_lower_bound == NO_LOWER_BOUND
 
 
 def test_only_a_large_claim_from_a_backlog_needs_a_permit(poller):

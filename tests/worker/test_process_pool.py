@@ -102,7 +102,7 @@ def test_take_back_releases_unstarted_jobs_from_pool_and_child(harness, tmp_path
     harness.wait_until_begun(1)
     assert harness.pool.backlog_size == 99
 
-    back = {claim.id for claim in harness.pool.take_back()}
+    back = {claim.id for claim in harness.pool.take_backlog()}
     released = harness.take(99 - len(back))
 
     assert released, "some were in the child"
@@ -225,7 +225,7 @@ def test_child_startup_failure_is_logged_and_retried(make_harness, caplog):
     wait_until(lambda: caplog.text.count("child.failed_to_start") >= 2, "it is tried again", seconds=30)
 
     assert "No module named 'tests.no_such_settings'" in caplog.text
-    assert len(harness.pool.take_back()) == 2, "nothing has begun"
+    assert len(harness.pool.take_backlog()) == 2, "nothing has begun"
     assert harness.pool.backlog_size == 0
 
 
@@ -236,7 +236,7 @@ def test_too_low_memory_limit_is_a_startup_failure(make_harness, caplog):
     wait_until(lambda: "child.failed_to_start" in caplog.text, "the event is logged")
 
     assert "CHILD_MEMORY_LIMIT_MB" in caplog.text
-    assert [claim.id for claim in harness.pool.take_back()] == [1]
+    assert [claim.id for claim in harness.pool.take_backlog()] == [1]
 
 
 @pytest.mark.extended

@@ -14,7 +14,7 @@ from django_pgbroker.models import ArchivedJob, Execution, JobProgress
 from django_pgbroker.worker.claims import InFlightJobs
 from django_pgbroker.worker.handlers.context import JobContext
 from django_pgbroker.worker.handlers.progress import INTERVAL_SECONDS, ProgressBuffer
-from django_pgbroker.worker.handlers.steps import JobMemory
+from django_pgbroker.worker.handlers.steps import StepStore
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentions
 from tests.worker.claims import make_claim
@@ -196,10 +196,12 @@ def test_progress_of_lost_claim_is_rejected_and_logged_once(declare, start, gate
 def context(link):
     claim = make_claim()
 
-    def make_memory(claim):
-        return JobMemory(claim.id, claim.lease_token, link, "default", 1000)
+    def make_step_store(claim):
+        return StepStore(claim.id, claim.lease_token, link, "default", 1000)
 
-    return JobContext(claim, "tests.any", "default", "acme", link=link, make_memory=make_memory, database="default")
+    return JobContext(
+        claim, "tests.any", "default", "acme", link=link, make_step_store=make_step_store, database="default"
+    )
 
 
 def test_progress_is_a_heartbeat_and_runs_no_sql():

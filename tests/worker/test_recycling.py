@@ -21,33 +21,33 @@ MEBIBYTE = 1_048_576
 def test_worker_without_limits_is_not_recycled():
     recycling = Recycler(None, None, most_hung=5)
     assert all(recycling.may_begin() for _ in range(1000))
-    recycling.note_ended(1000)
+    recycling.record_finished(1000)
     assert not recycling.is_exhausted
-    assert not recycling.check(4, holds_nothing=True)
+    assert not recycling.check(4, is_idle=True)
 
 
 def test_max_jobs_limits_starts_and_recycles_once_all_are_recorded():
     recycling = Recycler(2, None, most_hung=5)
     assert [recycling.may_begin() for _ in range(3)] == [True, True, False]
     assert recycling.is_exhausted
-    assert not recycling.check(0, holds_nothing=False)
-    assert recycling.check(0, holds_nothing=True)
+    assert not recycling.check(0, is_idle=False)
+    assert recycling.check(0, is_idle=True)
     assert set(numbers_in(recycling.reason)) == {2}
-    assert not recycling.check(0, holds_nothing=True)
+    assert not recycling.check(0, is_idle=True)
 
 
 def test_memory_limit_applies_only_after_first_job():
     recycling = Recycler(None, 100, most_hung=5, measure=lambda: 101 * MEBIBYTE)
-    assert not recycling.check(0, holds_nothing=True)
-    recycling.note_ended(1)
-    assert recycling.check(0, holds_nothing=False)
+    assert not recycling.check(0, is_idle=True)
+    recycling.record_finished(1)
+    assert recycling.check(0, is_idle=False)
     assert 101 in numbers_in(recycling.reason)
 
 
 def test_memory_below_limit_does_not_recycle():
     recycling = Recycler(None, 100, most_hung=5, measure=lambda: 99 * MEBIBYTE)
-    recycling.note_ended(1)
-    assert not recycling.check(0, holds_nothing=True)
+    recycling.record_finished(1)
+    assert not recycling.check(0, is_idle=True)
 
 
 def test_measure_resident_bytes_reflects_allocation():
@@ -60,15 +60,15 @@ def test_measure_resident_bytes_reflects_allocation():
 def test_too_many_hung_handlers_recycle_after_a_delay(caplog):
     now = 100.0
     recycling = Recycler(None, None, most_hung=2, clock=lambda: now)
-    assert not recycling.check(1, holds_nothing=True)
-    assert not recycling.check(2, holds_nothing=False), "they may be about to end"
+    assert not recycling.check(1, is_idle=True)
+    assert not recycling.check(2, is_idle=False), "they may be about to end"
     now += HUNG_SECONDS - 0.1
-    assert not recycling.check(3, holds_nothing=False)
-    assert not recycling.check(1, holds_nothing=False), "they have"
+    assert not recycling.check(3, is_idle=False)
+    assert not recycling.check(1, is_idle=False), "they have"
     now += 1
-    assert not recycling.check(2, holds_nothing=False), "counted from now"
+    assert not recycling.check(2, is_idle=False), "counted from now"
     now += HUNG_SECONDS
-    assert recycling.check(2, holds_nothing=False)
+    assert recycling.check(2, is_idle=False)
     assert "worker.too_many_hung" in caplog.text
 
 

@@ -46,14 +46,14 @@ def finish_job(flow, gateway, state=JobState.COMPLETED):
 def test_completed_job_without_group_needs_no_update(gateway, flow):
     flow.job()
     updater = RunGroupUpdater()
-    updater.note([finish_job(flow, gateway)])
+    updater.record([finish_job(flow, gateway)])
     assert updater.seconds_left is None
 
 
 def test_retried_member_needs_no_update(gateway, flow):
     flow.member(flow.group())
     updater = RunGroupUpdater()
-    updater.note([finish_job(flow, gateway, JobState.SCHEDULED)])
+    updater.record([finish_job(flow, gateway, JobState.SCHEDULED)])
     assert updater.seconds_left is None
 
 
@@ -62,15 +62,15 @@ def test_idle_worker_updates_immediately_and_busy_worker_waits(gateway, flow, cl
     for _ in range(3):
         flow.member(group)
     updater = RunGroupUpdater()
-    updater.note([finish_job(flow, gateway)])
+    updater.record([finish_job(flow, gateway)])
     assert updater.seconds_left > 0, "a busy worker handles failures first"
     updater.update(gateway, is_idle=False)
     assert flow.group_row(group)["completed_count"] == 0
-    updater.note([finish_job(flow, gateway)])
+    updater.record([finish_job(flow, gateway)])
     updater.update(gateway, is_idle=True)
     assert flow.group_row(group)["completed_count"] == 2
     assert updater.seconds_left is None
-    updater.note([finish_job(flow, gateway)])
+    updater.record([finish_job(flow, gateway)])
     clock.now += updater.seconds_left
     updater.update(gateway, is_idle=False)
     assert flow.group_state(group) is GroupState.COMPLETED
@@ -80,7 +80,7 @@ def test_locked_group_is_retried_with_backoff_then_left_to_maintenance(gateway, 
     group = flow.group()
     flow.member(group)
     updater = RunGroupUpdater()
-    updater.note([finish_job(flow, gateway)])
+    updater.record([finish_job(flow, gateway)])
     waits = []
     with other_gateway.transaction():
         other_gateway.connection.execute("select 1 from pgbroker.run_group for share")
@@ -96,7 +96,7 @@ def test_locked_group_is_retried_with_backoff_then_left_to_maintenance(gateway, 
 def test_database_error_is_logged_and_connection_stays_usable(gateway, other_gateway, flow, caplog):
     flow.member(flow.group())
     updater = RunGroupUpdater()
-    updater.note([finish_job(flow, gateway)])
+    updater.record([finish_job(flow, gateway)])
     gateway.connection.execute("set lock_timeout = '50ms'")
     with other_gateway.transaction():
         other_gateway.connection.execute("lock table pgbroker.run_group in access exclusive mode")
@@ -112,7 +112,7 @@ def test_failure_propagates_along_chain_over_several_updates(gateway, flow):
     for _ in range(10):
         chain.append(flow.child(chain[-1]))
     updater = RunGroupUpdater()
-    updater.note([finish_job(flow, gateway, JobState.DEAD)])
+    updater.record([finish_job(flow, gateway, JobState.DEAD)])
     updates = 0
     while updater.seconds_left is not None:
         updater.update(gateway, is_idle=True)

@@ -11,7 +11,7 @@ from django_pgbroker.domain.errors import InvalidName, InvalidOption
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.models import ArchivedJob, Execution, Job, JobStep
-from django_pgbroker.worker.handlers.steps import JobMemory, Step
+from django_pgbroker.worker.handlers.steps import Step, StepStore
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentioning, mentions
 from tests.worker.links import FakeLink
@@ -381,14 +381,14 @@ def test_result_of_finished_step_cannot_be_set(declare, run_until_empty):
 
 @pytest.mark.parametrize("name", ["", "x" * 201, "a\nb", "a\x00b", "\ud800", 7, None])
 def test_a_step_needs_a_printable_name(name):
-    memory = JobMemory(7, 70, FakeLink(), "default", 1000)
+    memory = StepStore(7, 70, FakeLink(), "default", 1000)
     with pytest.raises(InvalidName, match=mentioning("step", 200)):
         Step(memory, name)
 
 
 @pytest.mark.parametrize("kind", list(StopKind))
 def test_entering_step_raises_if_job_should_stop(kind):
-    memory = JobMemory(7, 70, FakeLink([70], Stop(kind, "because")), "default", 1000)
+    memory = StepStore(7, 70, FakeLink([70], Stop(kind, "because")), "default", 1000)
     with pytest.raises(JobStopped) as caught:
         memory.enter("download")
     assert caught.value.kind is kind

@@ -132,7 +132,7 @@ class SteppedWorker:
         started = []
         while not self.suspects.is_exclusive and (free := self.slots - len(self.in_flight)):
             poll = self.suspects.restrict(self.poller.poll(1, 0))
-            limits = {"most_suspicion": poll.most_suspicion, "suspect_room": poll.suspect_room}
+            limits = {"max_suspicion": poll.max_suspicion, "suspect_room": poll.suspect_room}
             if not (claims := claim(self.gateway, self.job_rows, free, self.id, **limits)):
                 break
             self.in_flight.add(claims)

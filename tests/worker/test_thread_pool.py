@@ -87,7 +87,7 @@ def test_take_back_returns_waiting_jobs_but_not_running_ones(make_harness, gate)
     gate.wait_until_arrived(2)
     assert harness.slots.backlog_size == 8
 
-    back = harness.slots.take_back()
+    back = harness.slots.take_backlog()
 
     assert sorted(claim.id for claim in back) == list(range(2, 10))
     assert harness.slots.running_ids() == {0, 1}
@@ -101,7 +101,7 @@ def test_claim_is_either_taken_back_or_run_exactly_once(make_harness):
     back = []
     for start in range(0, 4000, 40):
         harness.slots.give([make_claim(number) for number in range(start, start + 40)])
-        back += [claim.id for claim in harness.slots.take_back()]
+        back += [claim.id for claim in harness.slots.take_backlog()]
     ran = harness.take(4000 - len(back))
     assert sorted(ran + back) == list(range(4000))
 
@@ -109,7 +109,7 @@ def test_claim_is_either_taken_back_or_run_exactly_once(make_harness):
 def test_pool_keeps_working_after_take_back(make_harness):
     harness = make_harness(3)
     harness.slots.give([make_claim(number) for number in range(50)])
-    harness.take(50 - len(harness.slots.take_back()))
+    harness.take(50 - len(harness.slots.take_backlog()))
     harness.slots.give([make_claim(99)])
     assert harness.take(1) == [99]
 

@@ -19,7 +19,7 @@ _SHADES = 3
 _WEEKS_PER_LABEL = 3
 
 
-def draw_strip(heatmap: Heatmap) -> SafeString:
+def draw_heatmap(heatmap: Heatmap) -> SafeString:
     """Draw one column per week, with Monday at the top. Each cell also has a text description."""
     max_count = max((_count(day) for day in heatmap.days), default=0)
     # Position the first cell in its weekday's row. The others follow it.

@@ -17,7 +17,12 @@ from django_pgbroker.admin.schedules.filters import CauseFilter, OccurrenceState
 from django_pgbroker.models import Job, Schedule, ScheduleRun
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.schedules.history import describe_runs
-from django_pgbroker.presenters.schedules import created_link, delay_of, missed_by, schedule_badge
+from django_pgbroker.presenters.schedules import (
+    created_link,
+    creation_delay,
+    describe_missed_occurrences,
+    schedule_badge,
+)
 from django_pgbroker.presenters.values import Section, named_link
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -108,11 +113,11 @@ class ScheduleRunAdmin(RestrictedColumns, ReadOnlyAdmin):
 
     @admin.display(description=gettext_lazy("delay"))
     def lateness(self, run: Any) -> str:
-        return self.html(run, delay_of(run.overview))
+        return self.html(run, creation_delay(run.overview))
 
     @admin.display(description=gettext_lazy("missed"))
     def missed(self, run: Any) -> str:
-        return self.html(run, missed_by(run.overview))
+        return self.html(run, describe_missed_occurrences(run.overview))
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
         [overview] = describe_runs([obj])
@@ -123,8 +128,8 @@ class ScheduleRunAdmin(RestrictedColumns, ReadOnlyAdmin):
             (_("Cause"), state_label(overview.cause.label)),
             (_("Job or run group"), created_link(overview)),
             (_("Recorded"), obj.created_at),
-            (_("Delay"), delay_of(overview)),
-            (_("Missed"), missed_by(overview)),
+            (_("Delay"), creation_delay(overview)),
+            (_("Missed"), describe_missed_occurrences(overview)),
         ]
         return [Section(_("Occurrence"), facts)]
 

@@ -21,15 +21,15 @@ class ScheduleStatus(StrEnum):
 class ScheduleFilter:
     """Selects the schedules that match every condition. ``text`` is a case-insensitive part of the name."""
 
-    standing: str | None = None
+    status: str | None = None
     tenant: str | None = None
     job_type: str | None = None
     text: str | None = None
 
     def __post_init__(self) -> None:
-        if self.standing is not None and self.standing not in list(ScheduleStatus):
+        if self.status is not None and self.status not in list(ScheduleStatus):
             known = ", ".join(repr(each.value) for each in ScheduleStatus)
-            raise InvalidOption(f"Unknown schedule status {show_value(self.standing)}. Choices are: {known}.")
+            raise InvalidOption(f"Unknown schedule status {show_value(self.status)}. Choices are: {known}.")
 
 
 EVERY_SCHEDULE = ScheduleFilter()

@@ -114,7 +114,7 @@ def group_key(group_id: int) -> str:
     return f"group:{group_id}"
 
 
-def describe_wanted(wanted: Mapping[str, Any]) -> str:
+def describe_deferred_target(wanted: Mapping[str, Any]) -> str:
     """Describe a deferred reference: ``job 'load' of group 'daily'``, ``group 'daily'``."""
     name = wanted.get("name")
     if wanted.get("kind") == "group":

@@ -16,7 +16,7 @@ from django_pgbroker.management.base import DatabaseCommand, add_database_option
 from django_pgbroker.management.startup.checks import check_database
 from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
-from django_pgbroker.worker.single_run import CannotClaim, Ended, SingleRun
+from django_pgbroker.worker.single_run import CannotClaim, SingleRun, SingleRunResult
 
 #: The exit status when the job could not be claimed.
 NOT_CLAIMED = 2
@@ -53,7 +53,7 @@ class Command(DatabaseCommand):
     def _write_status(self, line: str) -> None:
         self.stderr.write(make_printable(line))
 
-    def _show(self, job_id: int, run: Ended) -> None:
+    def _show(self, job_id: int, run: SingleRunResult) -> None:
         attempt = run.result
         seconds = attempt.run_microseconds / 1_000_000
         if attempt.error and attempt.error.traceback:

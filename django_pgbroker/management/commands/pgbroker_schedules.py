@@ -188,7 +188,7 @@ manage.py pgbroker_schedules sync
 
     def list_matching(self, options: Namespace) -> None:
         schedule_filter = ScheduleFilter(
-            standing=options.standing, tenant=options.tenant, job_type=options.type, text=options.text
+            status=options.standing, tenant=options.tenant, job_type=options.type, text=options.text
         )
         page = list_schedules(schedule_filter, after=options.after, limit=options.limit, using=options.database)
         if options.json:

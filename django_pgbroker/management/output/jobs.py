@@ -9,7 +9,7 @@ from django.core.management.base import OutputWrapper
 
 from django_pgbroker.domain.limits.rules import LimitKind
 from django_pgbroker.domain.states import JobState, Outcome, ParkedReason
-from django_pgbroker.domain.workflows.graph import EdgeDetail, EdgeStatus, describe_wanted
+from django_pgbroker.domain.workflows.graph import EdgeDetail, EdgeStatus, describe_deferred_target
 from django_pgbroker.management.output.audit import encode_entry
 from django_pgbroker.management.output.rendering import write_page
 from django_pgbroker.management.output.text import format_time
@@ -133,7 +133,7 @@ def name_parent(edge: EdgeDetail, found: JobDependencies) -> str:
         group = found.groups.get(edge.depends_on_group_id)
         name = f"group {group.name} (#{group.id})" if group else f"group #{edge.depends_on_group_id}"
         return name if edge.callback is None else f"{name}, {edge.callback.name.lower()}"
-    return f"signal {edge.signal}" if edge.signal is not None else describe_wanted(edge.wanted or {})
+    return f"signal {edge.signal}" if edge.signal is not None else describe_deferred_target(edge.wanted or {})
 
 
 def next_dependency_step(edge: EdgeDetail, found: JobDependencies) -> str | None:
@@ -180,7 +180,7 @@ def _encode_parent(edge: EdgeDetail, found: JobDependencies) -> dict[str, Any]:
         "job": edge.depends_on_job_id,
         "group": edge.depends_on_group_id,
         "signal": edge.signal,
-        "reference": describe_wanted(edge.wanted) if edge.wanted is not None else None,
+        "reference": describe_deferred_target(edge.wanted) if edge.wanted is not None else None,
         "name": name_parent(edge, found),
         "state": _state_of_parent(edge, found),
         "callback": edge.callback.name.lower() if edge.callback else None,

@@ -31,7 +31,7 @@ from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Target
 from django_pgbroker.domain.workflows.dependency_states import OnFailure
 from django_pgbroker.runtime.key_holders import has_key, is_same_request, lock_and_find_holders
 from django_pgbroker.runtime.names import create_missing_names
-from django_pgbroker.runtime.running_job import name_creator
+from django_pgbroker.runtime.running_job import resolve_created_by
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits import deduplication
 from django_pgbroker.store.limits.deduplication import Holder, take_keys
@@ -86,7 +86,7 @@ def report_other_creator(job: NewJob, requested: MergeOptions, status: KeyHolder
 
 def is_self_enqueue(job: NewJob, holder_id: int | None) -> bool:
     """Return whether the holder's own handler enqueued the job. For a forwarded job, only ``created_by`` shows that."""
-    return f"job {holder_id}" in (name_creator(None), job.spec.created_by)
+    return f"job {holder_id}" in (resolve_created_by(None), job.spec.created_by)
 
 
 def _describe_holder(holder_id: int | None) -> str:

@@ -209,8 +209,8 @@ def status_condition(status: ScheduleStatus) -> Q:
 
 
 def _apply_filter(schedules: QuerySet[Any, Any], schedule_filter: ScheduleFilter, database: str) -> QuerySet[Any, Any]:
-    if schedule_filter.standing is not None:
-        schedules = filter_by_status(schedules, schedule_filter.standing)
+    if schedule_filter.status is not None:
+        schedules = filter_by_status(schedules, schedule_filter.status)
     if schedule_filter.tenant is not None:
         schedules = schedules.filter(tenant_id=find_tenant(schedule_filter.tenant, database))
     if schedule_filter.job_type is not None:

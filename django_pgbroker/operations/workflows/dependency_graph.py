@@ -16,7 +16,7 @@ from django_pgbroker.domain.workflows.graph import (
     Link,
     Node,
     NodeKind,
-    describe_wanted,
+    describe_deferred_target,
     group_key,
     job_key,
 )
@@ -171,7 +171,7 @@ def make_node(
         return Node(key, NodeKind.GROUP, group.id, group.name, _count(counts, group.id), group.state.label)
     if kind == NodeKind.SIGNAL:
         return Node(key, NodeKind.SIGNAL, None, rest, "signal", _describe_signal(dependents))
-    wanted = describe_wanted(dependents[0].wanted) if dependents and dependents[0].wanted is not None else rest
+    wanted = describe_deferred_target(dependents[0].wanted) if dependents and dependents[0].wanted is not None else rest
     return Node(key, NodeKind.DEFERRED, None, wanted, "not yet enqueued", "awaited")
 
 

@@ -32,7 +32,7 @@ from django_pgbroker.operations.enqueue.routing import choose_workflow_connectio
 from django_pgbroker.operations.signatures import Signature, reject_deduplication, show_step
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.runtime.names import create_missing_tenant
-from django_pgbroker.runtime.running_job import name_creator
+from django_pgbroker.runtime.running_job import resolve_created_by
 from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict, find_constraint, wrap_database_error
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.dependencies import lock_parents
@@ -195,7 +195,7 @@ def read_group(  # noqa: PLR0917
         completion=read_completion(completion),
         fails_when_empty=bool(fails_when_empty),
         parent_id=read_handle_id("Run group", parent.id) if parent else None,
-        created_by=name_creator(read_text("created_by", created_by)),
+        created_by=resolve_created_by(read_text("created_by", created_by)),
     )
 
 

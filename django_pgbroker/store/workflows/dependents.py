@@ -22,7 +22,7 @@ from django_pgbroker.domain.workflows.edge_rules import (
     describe_missing_group,
     fail_edge,
 )
-from django_pgbroker.domain.workflows.graph import LATE_AFTER_END, describe_wanted
+from django_pgbroker.domain.workflows.graph import LATE_AFTER_END, describe_deferred_target
 from django_pgbroker.store.arrays import array_of_booleans, array_of_integers
 from django_pgbroker.store.gateway import CallerGateway, Gateway, Params, Row
 from django_pgbroker.store.workflows.edge_changes import ChangeResult, apply_changes
@@ -159,7 +159,7 @@ def _fail_overdue(row: Row) -> EdgeChange:
     if signal is not None:
         return fail_edge(edge, f"signal {signal!r} did not arrive by the deadline")
     if wanted is not None:
-        return fail_edge(edge, f"{describe_wanted(json.loads(wanted))} was not enqueued by the deadline")
+        return fail_edge(edge, f"{describe_deferred_target(json.loads(wanted))} was not enqueued by the deadline")
     return fail_edge(edge, f"{f'job {job_id}' if job_id else f'run group {group_id}'} did not complete by the deadline")
 
 

@@ -17,7 +17,7 @@ class FailedParent(NamedTuple):
 
     job_id: int
     parent_id: int | None
-    why: str
+    reason: str
 
 
 def lock_open_parents(gateway: CallerGateway, ids: Collection[int]) -> list[FailedParent]:
@@ -93,7 +93,7 @@ def find_unredrivable(ids: Iterable[int], failures: Collection[FailedParent]) ->
     remaining, refused = set(ids), dict[int, str]()
     while True:
         found = {
-            each.job_id: each.why
+            each.job_id: each.reason
             for each in failures
             if each.job_id in remaining and (each.parent_id is None or each.parent_id not in remaining)
         }

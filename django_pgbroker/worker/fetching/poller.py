@@ -14,7 +14,7 @@ from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import ClaimedJob, PollStatus, Promotion
 from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.store.arrays import array_of_integers
-from django_pgbroker.store.claim import ANY_SUSPICION, NO_FLOOR, FairTurn
+from django_pgbroker.store.claim import ANY_SUSPICION, NO_LOWER_BOUND, FairTurn
 from django_pgbroker.store.waiting_jobs import NO_BUDGET
 from django_pgbroker.worker.fetching.limit_mode import LimitMode
 
@@ -70,18 +70,18 @@ _SEARCH_SHARE = 0.1
 class Poll(NamedTuple):
     """One claim statement: claim ``batch`` jobs, of which ``begin`` start at once.
 
-    ``floor`` and ``promote_floor`` are the lower bounds of the claim and the promotion, in epoch seconds. Nothing is
-    promoted if ``promote_floor`` is ``None``. Jobs that are subject to a limit are claimed only if the poll ``admits``.
+    The lower bounds of the claim and the promotion are in epoch seconds. Nothing is promoted if
+    ``promote_lower_bound`` is ``None``. Jobs that are subject to a limit are claimed only if the poll ``admits``.
     With ``is_prefetch``, the poll uses the cheaper ``prefetch_jobs``, which claims only ordinary jobs.
     """
 
     poller: "QueuePoller"
     batch: int
     begin: int
-    floor: float
-    promote_floor: float | None
+    lower_bound: float
+    promote_lower_bound: float | None
     is_woken: bool
-    most_suspicion: int = ANY_SUSPICION
+    max_suspicion: int = ANY_SUSPICION
     suspect_room: str = "{}"
     admits: bool = False
     scan: int = 0
@@ -102,7 +102,7 @@ class Poll(NamedTuple):
     @property
     def covers_queue(self) -> bool:
         """Whether the poll can find any due job: it promotes scheduled jobs and claims without a lower bound."""
-        return self.floor == NO_FLOOR and self.promote_floor is not None
+        return self.lower_bound == NO_LOWER_BOUND and self.promote_lower_bound is not None
 
 
 class QueuePoller:
@@ -146,7 +146,7 @@ class QueuePoller:
         self._poll_min = poll_min_seconds
         self._poll_max = poll_max_seconds
         self._pause = poll_min_seconds
-        self._claim_floor = ClaimFloor()
+        self._claim_bound = ClaimLowerBound()
         self._is_idle = True
         self._is_woken = False
         self._may_have_older_jobs = False
@@ -157,7 +157,7 @@ class QueuePoller:
         #: The earliest due time announced since the last poll began. That poll's result may not include it.
         self._expected_at = math.inf
         self._promoted_at = 0.0
-        self._promoted_to = NO_FLOOR
+        self._promoted_to = NO_LOWER_BOUND
         self._promote_head_at = -math.inf
 
     def wake(self, now: float) -> None:
@@ -187,9 +187,9 @@ class QueuePoller:
         is_woken, may_have_older_jobs = self._is_woken, self._may_have_older_jobs
         self._is_woken = self._may_have_older_jobs = False
         self._expected_at = math.inf
-        floor = self._claim_floor.choose(now, is_idle=self._is_idle, may_have_older_jobs=may_have_older_jobs)
+        lower_bound = self._claim_bound.choose(now, is_idle=self._is_idle, may_have_older_jobs=may_have_older_jobs)
         is_promotion_due = now >= min(self._next_due_at, self._promoted_at + _PROMOTE_SECONDS)
-        promote_floor = self._choose_promote_floor(now) if is_promotion_due else None
+        promote_lower_bound = self._choose_promote_bound(now) if is_promotion_due else None
         admits, fair_turn, skipped = self.limits.admits(now), self.limits.next_turn(), self.limits.take_skipped_types()
         is_backlog = batch >= _LARGE_BATCH and not (admits or fair_turn or self._was_short)
         is_prefetch = is_backlog and begin == 0 and self._prefetch_from <= now < self._prefetch_until
@@ -200,8 +200,8 @@ class QueuePoller:
             batch,
             batch if begin is None else begin * self.chunk,
             # Woken jobs, and the jobs of other tenants, are below the lower bound.
-            NO_FLOOR if admits or fair_turn else floor,
-            promote_floor,
+            NO_LOWER_BOUND if admits or fair_turn else lower_bound,
+            promote_lower_bound,
             is_woken,
             admits=admits,
             scan=batch if skipped else self.limits.scan(batch),
@@ -212,11 +212,11 @@ class QueuePoller:
             is_prefetch=is_prefetch,
         )
 
-    def _choose_promote_floor(self, now: float) -> float:
+    def _choose_promote_bound(self, now: float) -> float:
         if now - self._promote_head_at < _PROMOTE_HEAD_SECONDS:
             return self._promoted_to - _PROMOTE_MARGIN_SECONDS
         self._promote_head_at = now
-        return NO_FLOOR
+        return NO_LOWER_BOUND
 
     def learn(
         self,
@@ -234,12 +234,12 @@ class QueuePoller:
             self._learn_promotion(poll, promotion, now)
             found_nothing = found_nothing and not promotion.moved
         if claims:
-            self._claim_floor.learn(poll, claims)
+            self._claim_bound.learn(poll, claims)
             self.needs_free_slot = claims[0].left_behind > 0
         if poll.is_woken and self._is_idle:
             self._spread = self._next_spread(found_nothing=found_nothing)
         self._is_idle = not claims
-        self.is_empty = not claims and poll.floor == NO_FLOOR
+        self.is_empty = not claims and poll.lower_bound == NO_LOWER_BOUND
         self._plan_next_poll(poll, len(claims), now)
         self._was_short = len(claims) < poll.batch
         if poll.is_prefetch and self._was_short:
@@ -286,7 +286,7 @@ class QueuePoller:
         )
         if promotion.moved:
             self._may_have_older_jobs = True
-            self._promoted_to = max(self._promoted_to, promotion.promoted_to or NO_FLOOR)
+            self._promoted_to = max(self._promoted_to, promotion.promoted_to or NO_LOWER_BOUND)
 
     def _next_spread(self, *, found_nothing: bool) -> float:
         if found_nothing:
@@ -302,15 +302,15 @@ class QueuePoller:
         jitter = 0.75 + random.random() / 2  # noqa: S311 - against herds, not a secret
         self.next_poll_at = min(now + self._pause * jitter, self._next_due_at)
         self._pause = min(self._pause * 2, self._poll_max)
-        if poll.floor != NO_FLOOR:
-            self.next_poll_at = min(self.next_poll_at, self._claim_floor.next_head_at)
+        if poll.lower_bound != NO_LOWER_BOUND:
+            self.next_poll_at = min(self.next_poll_at, self._claim_bound.next_head_at)
 
 
-class ClaimFloor:
+class ClaimLowerBound:
     """Skip the head of the claim index while an old transaction fills it with dead entries."""
 
     def __init__(self) -> None:
-        self._claimed_to = NO_FLOOR
+        self._claimed_to = NO_LOWER_BOUND
         self._costs: deque[float] = deque(maxlen=_SAMPLES)
         self._head_at = 0.0
         self._polls_since_head = 0
@@ -333,7 +333,7 @@ class ClaimFloor:
             return self._claimed_to - _MARGIN_SECONDS
         self._polls_since_head = 0
         self._head_at = now
-        return NO_FLOOR
+        return NO_LOWER_BOUND
 
     def _is_head_due(self, now: float, *, is_idle: bool, may_have_older_jobs: bool) -> bool:
         passed = now - self._head_at
@@ -347,7 +347,7 @@ class ClaimFloor:
 
     def learn(self, poll: Poll, claims: list[ClaimedJob]) -> None:
         """Record a poll that claimed at least one job."""
-        if poll.floor != NO_FLOOR:
+        if poll.lower_bound != NO_LOWER_BOUND:
             self._claimed_to = max(self._claimed_to, claims[-1].claim_order)
             return
         # The bound can also move down: after a batch of urgent jobs, the next poll continues from them.

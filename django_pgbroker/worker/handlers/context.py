@@ -25,7 +25,7 @@ from django_pgbroker.domain.workflows.parent_results import ParentResults
 from django_pgbroker.runtime.redaction import redact_fields, redacting
 from django_pgbroker.worker.handlers.link import JobLink
 from django_pgbroker.worker.handlers.parent_results import read_parent_results, read_signals
-from django_pgbroker.worker.handlers.steps import JobMemory, Step
+from django_pgbroker.worker.handlers.steps import Step, StepStore
 
 LOGGER_PREFIX = "django_pgbroker.jobs."
 
@@ -60,7 +60,7 @@ class JobContext:
         tenant: str,
         *,
         link: JobLink,
-        make_memory: Callable[[ClaimedJob], JobMemory],
+        make_step_store: Callable[[ClaimedJob], StepStore],
         database: str,
         worker_id: int | None = None,
     ) -> None:
@@ -74,7 +74,7 @@ class JobContext:
         self.correlation_id = claim.correlation_id
         self._claim = claim
         self._link = link
-        self._make_memory = make_memory
+        self._make_step_store = make_step_store
         self._database = database
         self._worker_id = worker_id
         self._begun_at = time.monotonic()
@@ -102,8 +102,8 @@ class JobContext:
         return read_occurrence(self._claim.headers)
 
     @cached_property
-    def _memory(self) -> JobMemory:
-        return self._make_memory(self._claim)
+    def _step_store(self) -> StepStore:
+        return self._make_step_store(self._claim)
 
     @cached_property
     def results(self) -> ParentResults:
@@ -227,7 +227,7 @@ class JobContext:
             convert(step.result)
             ```
         """
-        return Step(self._memory, name)
+        return Step(self._step_store, name)
 
     def run_step[**P, T](self, name: str, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Call `function(*args, **kwargs)` as a `step()` and return its result.
@@ -251,13 +251,13 @@ class JobContext:
     @property
     def cursor(self) -> Any:
         """The last value passed to `save_cursor()` in any attempt, or `None`."""
-        self._memory.read()
-        return self._memory.cursor
+        self._step_store.read()
+        return self._step_store.cursor
 
     async def acursor(self) -> Any:
         """Return `cursor` in an async handler."""
-        await self._memory.aread()
-        return self._memory.cursor
+        await self._step_store.aread()
+        return self._step_store.cursor
 
     def save_cursor(self, value: Any) -> None:
         """Save the position of a long loop so that the next attempt can resume from it.
@@ -272,11 +272,11 @@ class JobContext:
             InvalidPayload: The value is not JSON-serializable.
             JobStopped: The handler should stop. Raised after the cursor is saved.
         """
-        self._memory.save_cursor(value)
+        self._step_store.save_cursor(value)
 
     async def asave_cursor(self, value: Any) -> None:
         """Asynchronous version of `save_cursor()`."""
-        await sync_to_async(self._memory.save_cursor)(value)
+        await sync_to_async(self._step_store.save_cursor)(value)
 
 
 #: Holds a function, so that a context is only created for jobs that use it.

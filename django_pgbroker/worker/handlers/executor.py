@@ -52,7 +52,7 @@ from django_pgbroker.worker.handlers.interruption import Region
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, JobLink
 from django_pgbroker.worker.handlers.middleware import load_chain
 from django_pgbroker.worker.handlers.missing_key import KeyMissing, KeyWaits
-from django_pgbroker.worker.handlers.steps import JobMemory
+from django_pgbroker.worker.handlers.steps import StepStore
 
 
 class PayloadMissing(Exception):
@@ -279,13 +279,13 @@ class Executor:
         queue = self._directory.queues[claim.queue_id]
         link = cast("JobLink", AtomicLink(self._link)) if job_type.is_atomic else self._link
         return JobContext(
-            claim, job_type.name, queue, claim.tenant_name, link=link, make_memory=self._make_memory,
+            claim, job_type.name, queue, claim.tenant_name, link=link, make_step_store=self._make_step_store,
             database=self._directory.database, worker_id=self._directory.worker_id,
         )  # fmt: skip
 
-    def _make_memory(self, claim: ClaimedJob) -> JobMemory:
+    def _make_step_store(self, claim: ClaimedJob) -> StepStore:
         alias, is_atomic = self._directory.database, self._directory.job_types[claim.job_type_id].is_atomic
-        return JobMemory(claim.id, claim.lease_token, self._link, alias, self._result_limit, is_atomic=is_atomic)
+        return StepStore(claim.id, claim.lease_token, self._link, alias, self._result_limit, is_atomic=is_atomic)
 
     def _result_of_error(
         self, job_type: JobType, claim: ClaimedJob, error: BaseException, run_microseconds: int

@@ -22,10 +22,10 @@ from psycopg.pq import TransactionStatus
 from django_pgbroker.domain.failures.tracebacks import summarize_traceback
 from django_pgbroker.runtime.django_connections import (
     drain_pool,
-    end_reads,
     has_open_transaction,
     leave_standby,
     leave_tenant_schema,
+    roll_back_read_transaction,
     transaction_status,
 )
 
@@ -59,7 +59,7 @@ def clean_up_connections(error: BaseException | None = None, *, closes_all: bool
         leave_tenant_schema(wrapper)
         if wrapper.connection is None and not wrapper.in_atomic_block:
             continue
-        end_reads(wrapper)
+        roll_back_read_transaction(wrapper)
         if has_open_transaction(wrapper):
             left_open.append(wrapper.alias)
             _discard(wrapper)

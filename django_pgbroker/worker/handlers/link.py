@@ -32,7 +32,7 @@ class JobLink(Protocol):
     def report_progress(self, job_id: int, lease_token: int, progress: Progress) -> None:
         """Record the job's progress. Only the latest report is saved."""
 
-    def mark_memory(self, job_id: int, lease_token: int) -> None:
+    def mark_has_steps(self, job_id: int, lease_token: int) -> None:
         """Record that the job uses steps or a cursor. Called once per attempt, before the first write."""
 
 

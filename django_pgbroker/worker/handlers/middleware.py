@@ -68,13 +68,13 @@ class Chain:
         return call
 
 
-def is_able(factory: object, *, is_async: bool) -> bool:
+def supports_handler(factory: object, *, is_async: bool) -> bool:
     """Return whether a middleware supports this kind of handler. It uses the same attributes as in Django."""
     return bool(getattr(factory, "async_capable", False) if is_async else getattr(factory, "sync_capable", True))
 
 
 def _check_capability(path: str, factory: object, job_type: JobType) -> None:
-    if not is_able(factory, is_async=job_type.is_async):
+    if not supports_handler(factory, is_async=job_type.is_async):
         kind, mark = ("async", "async_capable") if job_type.is_async else ("sync", "sync_capable")
         raise ConfigurationError(
             f"{path!r} in PGBROKER['MIDDLEWARE'] has {mark} = False, but job type {job_type.name!r} has "

@@ -18,7 +18,7 @@ NAME_LIMIT = 200
 _LOST = Stop(StopKind.LOST, "lease lost; step or cursor not saved")
 
 
-class JobMemory:
+class StepStore:
     """The saved steps of one job. Loaded on first use, and written as each step finishes.
 
     It uses the handler's Django connection, so inside ``transaction.atomic()`` a step commits with its writes. An
@@ -42,7 +42,7 @@ class JobMemory:
     def read(self) -> None:
         if not self._is_read:
             # The worker marks the job, because the handler's transaction would lock its row for too long.
-            self._link.mark_memory(self._job_id, self._lease_token)
+            self._link.mark_has_steps(self._job_id, self._lease_token)
             gateway = CallerGateway(self._database)
             with autocommit(gateway.connection):
                 found = find_steps(gateway, self._job_id)
@@ -113,12 +113,12 @@ class Step:
         is_new (bool): Whether the step still has to run. False if an earlier attempt finished it.
     """
 
-    def __init__(self, memory: JobMemory, name: str) -> None:
+    def __init__(self, step_store: StepStore, name: str) -> None:
         if not (isinstance(name, str) and 0 < len(name) <= NAME_LIMIT and name.isprintable()):
             raise InvalidName(
                 f"A step name must be a string of 1 to {NAME_LIMIT} printable characters, got {show_value(name)}."
             )
-        self._memory = memory
+        self._step_store = step_store
         self.name = name
         self.is_new = True
         self._result: Any = None
@@ -138,7 +138,7 @@ class Step:
 
     def __enter__(self) -> "Step":
         try:
-            self._memory.read()
+            self._step_store.read()
         except SynchronousOnlyOperation as error:
             raise SynchronousOnlyOperation(
                 f"{error} In an async handler, use `async with ctx.step({self.name!r})`."
@@ -147,12 +147,12 @@ class Step:
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
         if error is not None:
-            self._memory.forget(self.name)
+            self._step_store.forget(self.name)
         elif self.is_new:
-            self._memory.store(self.name, self._result)
+            self._step_store.store(self.name, self._result)
 
     async def __aenter__(self) -> "Step":
-        await self._memory.aread()
+        await self._step_store.aread()
         return self._enter()
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
@@ -162,7 +162,7 @@ class Step:
             self.__exit__(kind, error, traceback)
 
     def _enter(self) -> "Step":
-        self.is_new = self._memory.enter(self.name)
+        self.is_new = self._step_store.enter(self.name)
         if not self.is_new:
-            self._result = self._memory.recall(self.name)
+            self._result = self._step_store.recall(self.name)
         return self

@@ -137,12 +137,12 @@ class AsyncioPool:
         self._sensitive_context = ThreadSensitiveContext()
         SyncToAsync.context_to_thread_executor[self._sensitive_context] = self._threads.sensitive
         self._loops: list[LoopThread] = []
-        self._home = self._make_loop()
+        self._current_loop = self._make_loop()
         self._is_starting_jobs = False
         self._has_logged_block = False
 
     def _make_loop(self) -> LoopThread:
-        loop_thread = LoopThread(len(self._loops), self._prepare_context, self._threads.loose)
+        loop_thread = LoopThread(len(self._loops), self._prepare_context, self._threads.default_executor)
         self._loops.append(loop_thread)
         return loop_thread
 
@@ -152,7 +152,7 @@ class AsyncioPool:
 
     def start(self) -> None:
         self._statements.start()
-        self._home.start()
+        self._current_loop.start()
 
     def resize(self, capacity: int) -> None:
         self.capacity = capacity
@@ -165,9 +165,9 @@ class AsyncioPool:
         self._schedule_start()
 
     def _schedule_start(self) -> None:
-        self._home.call(self._start_jobs, self._home)
+        self._current_loop.call(self._start_jobs, self._current_loop)
 
-    def take_back(self) -> list[ClaimedJob]:
+    def take_backlog(self) -> list[ClaimedJob]:
         return pop_all(self._backlog)
 
     @property
@@ -211,7 +211,7 @@ class AsyncioPool:
 
     def _check_loop(self) -> None:
         """Warn once about a handler that blocks the loop, and replace the loop if that handler was abandoned."""
-        loop_thread = self._home
+        loop_thread = self._current_loop
         seconds = loop_thread.silent_seconds
         if seconds < _BLOCKED_SECONDS:
             self._has_logged_block = False
@@ -230,9 +230,9 @@ class AsyncioPool:
                 "async.blocked", message, about=self._identify(entry.claim), token=entry.claim.lease_token
             )
         if entry.claim.lease_token in self._hung:
-            self._home = self._make_loop()
+            self._current_loop = self._make_loop()
             self._is_starting_jobs = self._has_logged_block = False
-            self._home.start()
+            self._current_loop.start()
             self._schedule_start()
 
     def close(self, timeout_seconds: float) -> None:
@@ -246,7 +246,7 @@ class AsyncioPool:
 
     def _start_jobs(self, loop_thread: LoopThread) -> None:
         """Start as many jobs as fit. Tasks start eagerly, so a handler that never waits finishes in this call."""
-        if loop_thread is not self._home:
+        if loop_thread is not self._current_loop:
             return
         self._is_starting_jobs = True
         for _ in range(_MAX_AT_ONCE):

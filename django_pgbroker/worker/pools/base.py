@@ -47,7 +47,7 @@ class Pool(Protocol):
     def give(self, claims: Sequence[ClaimedJob]) -> None:
         """Add claims to the backlog. They start in this order."""
 
-    def take_back(self) -> list[ClaimedJob]:
+    def take_backlog(self) -> list[ClaimedJob]:
         """Empty the backlog and return its claims, newest first."""
 
     def running(self) -> list[Running]: ...
@@ -87,8 +87,8 @@ class Pools:
         for pool in self:
             pool.start()
 
-    def take_back(self) -> list[ClaimedJob]:
-        return [claim for pool in self for claim in pool.take_back()]
+    def take_backlog(self) -> list[ClaimedJob]:
+        return [claim for pool in self for claim in pool.take_backlog()]
 
     def running(self) -> list[Running]:
         return [running for pool in self for running in pool.running()]

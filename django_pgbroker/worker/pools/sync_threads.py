@@ -147,7 +147,7 @@ class SyncThreads:
         #: For thread-sensitive calls.
         self.sensitive: Executor = _ThreadSensitiveExecutor(self)
         #: For all other calls.
-        self.loose: ThreadPoolExecutor = _DefaultExecutor(self)
+        self.default_executor: ThreadPoolExecutor = _DefaultExecutor(self)
 
     def call_in_pinned_thread(self, function: Callable[[], Any]) -> Future[Any]:
         """Run a function in the current job's thread, which is assigned on its first call."""

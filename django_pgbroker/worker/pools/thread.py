@@ -117,7 +117,7 @@ class ThreadPool:
             else:
                 yield from group
 
-    def take_back(self) -> list[ClaimedJob]:
+    def take_backlog(self) -> list[ClaimedJob]:
         claims: list[ClaimedJob] = []
         for item in pop_all(self._backlog):
             claims += reversed(item) if isinstance(item, _Chunk) else [item]

@@ -104,8 +104,8 @@ class ChildLink:
         if frame is not None:
             self._send(frame)
 
-    def mark_memory(self, job_id: int, lease_token: int) -> None:
-        self._send(pack_object(Frame.MEMORY, (job_id, lease_token)))
+    def mark_has_steps(self, job_id: int, lease_token: int) -> None:
+        self._send(pack_object(Frame.HAS_STEPS, (job_id, lease_token)))
 
 
 class MainRegion:
@@ -137,12 +137,12 @@ class MainRegion:
 
     def on_signal(self, _number: int, _frame: FrameType | None) -> None:
         """Handle the signal: raise ``JobStopped`` in the intended handler, once per request."""
-        calls = self._page.calls
-        if not self._is_inside or calls == self._handled_interrupts:
+        interrupts = self._page.interrupts
+        if not self._is_inside or interrupts == self._handled_interrupts:
             return
         if (stop := self._page.find_stop(self._token)) is None:
             return
-        self._handled_interrupts = calls
+        self._handled_interrupts = interrupts
         self._was_interrupted = True
         self._statements.cancel(threading.get_ident())
         if self._is_inside:

@@ -96,7 +96,7 @@ class ProcessPool:
             end.setblocking(False)
         self._selector.register(self._wakeup_reader, selectors.EVENT_READ, None)
         self._thread.start()
-        self._spawner.is_first_over.wait(_START_SECONDS)
+        self._spawner.first_start_finished.wait(_START_SECONDS)
 
     def resize(self, capacity: int) -> None:
         self.capacity = self._spawner.capacity = capacity
@@ -106,7 +106,7 @@ class ProcessPool:
         self._backlog.extend(claims)
         self._wake()
 
-    def take_back(self) -> list[ClaimedJob]:
+    def take_backlog(self) -> list[ClaimedJob]:
         """Empty the backlog. Claims that wait inside a child are recalled, and delivered as released later."""
         claims = pop_all(self._backlog)
         if any(len(child.held) > 1 for child in list(self._children)):
@@ -177,7 +177,7 @@ class ProcessPool:
                     "children.failed", "Unexpected error while managing child processes. Retrying.", exc_info=error
                 )
                 time.sleep(_CHECK_SECONDS)
-        self._spawner.dismiss(self._until)
+        self._spawner.stop_all(self._until)
         for end in (self._wakeup_writer, self._wakeup_reader):
             end.close()
         self._selector.close()
@@ -212,7 +212,7 @@ class ProcessPool:
         match frame:
             case Frame.COMPLETED:
                 self._handle_result(child, unpack_completed(content))
-            case Frame.VERDICT:
+            case Frame.RESULT:
                 self._handle_result(child, unpack_object(content))
             case Frame.RECALL:
                 self._take_recalled(child, *unpack_object(content))
@@ -222,8 +222,8 @@ class ProcessPool:
                 child.is_retired = True
             case Frame.PROGRESS:
                 self._link.report_progress(*unpack_object(content))
-            case Frame.MEMORY:
-                self._link.mark_memory(*unpack_object(content))
+            case Frame.HAS_STEPS:
+                self._link.mark_has_steps(*unpack_object(content))
             case Frame.FAILED:
                 child.failure = content.decode(errors="replace")
 
@@ -296,7 +296,7 @@ class ProcessPool:
             if not child.held:
                 if child.is_ready:
                     child.is_retired = True
-                    child.hang_up()
+                    child.disconnect()
             elif len(child.held) > 1 and not child.is_recalled:
                 child.recall(_TO_OTHERS)
 
@@ -315,15 +315,15 @@ class ProcessPool:
             child.recall(_TO_OTHERS)
         job_type = self._directory.job_types.get(claim.job_type_id)
         if job_type and job_type.heartbeat_timeout_seconds is not None:
-            self._pass_heartbeat(claim, job_type.heartbeat_timeout_seconds, child.page.heard_at)
+            self._pass_heartbeat(claim, job_type.heartbeat_timeout_seconds, child.page.heartbeat_at)
 
-    def _pass_heartbeat(self, claim: ClaimedJob, timeout_seconds: float, heard_at: float) -> None:
+    def _pass_heartbeat(self, claim: ClaimedJob, timeout_seconds: float, heartbeat_at: float) -> None:
         token = claim.lease_token
         if token not in self._heartbeat_at:
             self._heartbeats.begin(claim, timeout_seconds)
-        elif self._heartbeat_at[token] != heard_at:
+        elif self._heartbeat_at[token] != heartbeat_at:
             self._heartbeats.beat(token)
-        self._heartbeat_at[token] = heard_at
+        self._heartbeat_at[token] = heartbeat_at
 
     def _reap(self, child: ChildProcess) -> None:
         """Record the outcome of a dead child's running job, and return its other claims to the backlog."""
@@ -337,7 +337,7 @@ class ProcessPool:
         self._handle_death(child)
         self._backlog.extendleft(reversed(child.held.values()))
         child.held.clear()
-        self._spawner.explain(child, job)
+        self._spawner.log_exit(child, job)
         self._spawner.replenish()
 
     def _handle_death(self, child: ChildProcess) -> None:
@@ -353,7 +353,7 @@ class ProcessPool:
         job_type = self._directory.job_types[claim.job_type_id]
         result = decide_after_child_death(
             claim,
-            child.describe_end(),
+            child.describe_exit(),
             ran,
             choose_retry_policy(job_type, claim.headers),
             job_type=job_type.name,

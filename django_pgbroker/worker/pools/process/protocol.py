@@ -23,8 +23,8 @@ _REASON = slice(128, 640)
 _KINDS = list(StopKind)
 
 #: Indexes of the integers (bytes 0 to 63) and of the times (bytes 64 to 127).
-_RUNNING, _STOPPED, _KIND, _CALLS, _REASON_SIZE, _WORKER_ID = range(6)
-_BEGUN_AT, _HEARD_AT, _CLOCK_OFFSET = range(3)
+_RUNNING, _STOPPED, _KIND, _INTERRUPTS, _REASON_SIZE, _WORKER_ID = range(6)
+_BEGUN_AT, _HEARTBEAT_AT, _CLOCK_OFFSET = range(3)
 
 
 class Frame(Enum):
@@ -36,10 +36,10 @@ class Frame(Enum):
     READY = b"y"
     FAILED = b"f"
     COMPLETED = b"d"
-    VERDICT = b"v"
+    RESULT = b"v"
     RETIRED = b"e"
     PROGRESS = b"p"
-    MEMORY = b"m"
+    HAS_STEPS = b"m"
 
 
 class ChildConfig(NamedTuple):
@@ -87,7 +87,7 @@ def pack_result(result: AttemptResult) -> bytes:
     job_id, token, outcome, _, _, ran, value, _, reason, is_recorded = result
     if outcome is Outcome.COMPLETED and value is None and reason is None and not is_recorded:
         return pack(Frame.COMPLETED, _COMPLETED.pack(job_id, token, ran))
-    return pack_object(Frame.VERDICT, result)
+    return pack_object(Frame.RESULT, result)
 
 
 def unpack_completed(content: bytes) -> AttemptResult:
@@ -149,7 +149,7 @@ class SharedPage:
     # -------------------------------------------------------------------------------------------- by the child
 
     def begin(self, token: int) -> None:
-        self._times[_BEGUN_AT] = self._times[_HEARD_AT] = time.monotonic()
+        self._times[_BEGUN_AT] = self._times[_HEARTBEAT_AT] = time.monotonic()
         self._numbers[_RUNNING] = token
 
     def end(self) -> None:
@@ -157,7 +157,7 @@ class SharedPage:
         self._numbers[_RUNNING] = 0
 
     def beat(self) -> None:
-        self._times[_HEARD_AT] = time.monotonic()
+        self._times[_HEARTBEAT_AT] = time.monotonic()
 
     def find_stop(self, token: int) -> Stop | None:
         if self._numbers[_STOPPED] != token:
@@ -166,9 +166,9 @@ class SharedPage:
         return Stop(_KINDS[self._numbers[_KIND]], reason.decode(errors="replace"))
 
     @property
-    def calls(self) -> int:
+    def interrupts(self) -> int:
         """The total number of interrupts that the worker has requested."""
-        return self._numbers[_CALLS]
+        return self._numbers[_INTERRUPTS]
 
     @property
     def worker_id(self) -> int | None:
@@ -188,8 +188,8 @@ class SharedPage:
         return CurrentJob(token, self._times[_BEGUN_AT]) if token else None
 
     @property
-    def heard_at(self) -> float:
-        return self._times[_HEARD_AT]
+    def heartbeat_at(self) -> float:
+        return self._times[_HEARTBEAT_AT]
 
     def request_stop(self, token: int, stop: Stop) -> None:
         """Store a stop request for the handler to read."""
@@ -199,9 +199,9 @@ class SharedPage:
         self._numbers[_KIND] = _KINDS.index(stop.kind)
         self._numbers[_STOPPED] = token
 
-    def call(self) -> None:
+    def count_interrupt(self) -> None:
         """Count an interrupt request. The signal follows."""
-        self._numbers[_CALLS] += 1
+        self._numbers[_INTERRUPTS] += 1
 
     def set_worker_id(self, worker_id: int | None) -> None:
         self._numbers[_WORKER_ID] = worker_id or 0

@@ -139,11 +139,11 @@ class ChildProcess:
         """Interrupt a handler with a signal. If another handler is running by then, it is not affected."""
         with self._stop_lock:
             self.page.request_stop(token, stop)
-            self.page.call()
+            self.page.count_interrupt()
         with suppress(OSError):
             self.process.send_signal(signal.SIGUSR1)
 
-    def hang_up(self) -> None:
+    def disconnect(self) -> None:
         """Close the socket, which makes the child exit even during a handler."""
         with suppress(OSError):
             self.connection.shutdown(socket.SHUT_RDWR)
@@ -154,7 +154,7 @@ class ChildProcess:
             with suppress(OSError):
                 os.killpg(self.process.pid, signal.SIGKILL)
 
-    def describe_end(self) -> str:
+    def describe_exit(self) -> str:
         """Return text such as ``on signal 9 (SIGKILL)`` or ``with status 1``."""
         status = self.process.returncode
         if status is None:
@@ -179,7 +179,7 @@ class ProcessSpawner:
         self._start_at = 0.0
         self.children: list[ChildProcess] = []
         #: Set when the first child is ready or has failed.
-        self.is_first_over = threading.Event()
+        self.first_start_finished = threading.Event()
 
     def replenish(self) -> None:
         while len(self.children) < self.capacity and time.monotonic() >= self._start_at:
@@ -194,7 +194,7 @@ class ProcessSpawner:
 
     def mark_ready(self, child: ChildProcess) -> None:
         child.is_ready = True
-        self.is_first_over.set()
+        self.first_start_finished.set()
 
     def record_result(self, child: ChildProcess) -> None:
         if not child.has_run:
@@ -212,14 +212,14 @@ class ProcessSpawner:
         with suppress(subprocess.TimeoutExpired):
             child.process.wait(_DEATH_SECONDS)
 
-    def explain(self, child: ChildProcess, job: JobIdentity | None) -> None:
+    def log_exit(self, child: ChildProcess, job: JobIdentity | None) -> None:
         """Log why a child died while running ``job``, and delay the next start if no job caused it."""
         if not child.is_ready:
-            self._record_failure(child.failure or f"It exited {child.describe_end()} during startup.")
+            self._record_failure(child.failure or f"It exited {child.describe_exit()} during startup.")
         elif not child.is_retired and child.killed_for is None:
             if job is None and not child.has_run:
                 self._start_at = time.monotonic() + self._pause.next_seconds()
-            message = f"A child process exited {child.describe_end()}. Starting a replacement."
+            message = f"A child process exited {child.describe_exit()}. Starting a replacement."
             telemetry.warning("child.died", message, about=job, pid=child.process.pid)
 
     def _record_failure(self, reason: str) -> None:
@@ -230,12 +230,12 @@ class ProcessSpawner:
             f"Error: {reason}"
         )
         telemetry.error("child.failed_to_start", message)
-        self.is_first_over.set()
+        self.first_start_finished.set()
 
-    def dismiss(self, until: float) -> None:
+    def stop_all(self, until: float) -> None:
         """Disconnect all children, and kill those that are still alive at the monotonic time ``until``."""
         for child in self.children:
-            child.hang_up()
+            child.disconnect()
         for child in self.children:
             try:
                 child.process.wait(max(until - time.monotonic(), 0.0))
