@@ -42,7 +42,7 @@ def check_partitions(context: CheckContext) -> Finding:
             Level.ALARM if min_days < 1 else Level.WARNING,
             summary,
             "Partitions are not being created. Run `manage.py pgbroker_reaper --once` and check for errors. Its "
-            "login must have the worker role of pgbroker_dbroles, or own the tables. See also the `duties` check.",
+            "login must have the worker role of pgbroker_dbroles, or own the tables. See also the `maintenance` check.",
             figures,
         )
     if max_count > _MANY_PARTITIONS:
@@ -94,7 +94,7 @@ def check_retention(context: CheckContext) -> Finding:
             f"{counted(len(overdue), 'partition')} ({describe_bytes(sum(each.bytes for each in overdue))}) should "
             f"have been {'detached' if policy.detach else 'dropped'}. The oldest is {overdue[0].name}.",
             "Run `manage.py pgbroker_retention` to see the cause, such as a long query, a dependent view or a missing "
-            "privilege. See also the `duties` check.",
+            "privilege. See also the `maintenance` check.",
             figures,
         )
     if policy.audit_days and _has_older_audit_entry(context, policy.audit_days + _OVERDUE_DAYS):

@@ -68,7 +68,7 @@ def evaluate_notify_queue(server: ServerStats) -> Finding:
         ""
         if level is Level.OK
         else (
-            "A listening session is in a long transaction. Find it with the `horizon` check and terminate it. Until "
+            "A listening session is in a long transaction. Find it with the `old_snapshots` check and terminate it. Until "
             "then, you can set PGBROKER['LISTEN'] to False; workers still find jobs by polling."
         ),
         {"usage": usage},

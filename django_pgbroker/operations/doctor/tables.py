@@ -51,7 +51,7 @@ def check_dead_rows(context: CheckContext) -> Finding:
         ""
         if level is Level.OK
         else (
-            "See the `horizon` check first: vacuum cannot remove rows that an old transaction can still see. Then "
+            "See the `old_snapshots` check first: vacuum cannot remove rows that an old transaction can still see. Then "
             f"run `VACUUM (ANALYZE) pgbroker.{worst.name};` as the owner. "
             "If the problem returns, raise autovacuum_max_workers or "
             "lower autovacuum_naptime."
@@ -86,7 +86,7 @@ def check_sizes(context: CheckContext) -> Finding:
         level,
         f"{summary}. Table {worst.name} is bloated: {describe_bytes(worst.size_bytes)} for "
         f"{counted(worst.live_rows, 'row')}.",
-        f"See the `horizon` check, then run `VACUUM (ANALYZE) pgbroker.{worst.name};` as the owner, so that new rows "
+        f"See the `old_snapshots` check, then run `VACUUM (ANALYZE) pgbroker.{worst.name};` as the owner, so that new rows "
         'reuse the space. To shrink the table, use pg_repack. See "Tune vacuum and remove bloat" in the documentation.',
         figures,
     )
@@ -163,7 +163,7 @@ def evaluate_wraparound(server: ServerStats, oldest: TableStats) -> Finding:
         ""
         if level is Level.OK
         else (
-            "The anti-wraparound vacuum is not completing. Use the `horizon` check to find and end the blocking "
+            "The anti-wraparound vacuum is not completing. Use the `old_snapshots` check to find and end the blocking "
             "transaction, then run VACUUM (FREEZE) on the oldest tables. To list them, run `SELECT oid::regclass, "
             "age(relfrozenxid) FROM pg_class WHERE relkind IN ('r', 't', 'm') ORDER BY 2 DESC LIMIT 10;`."
         ),
