@@ -6,8 +6,6 @@ You can import every name in this package before Django's app registry is ready.
 from typing import TYPE_CHECKING
 
 # Programs use these as attributes of the package, and ``conf`` gives schedules their default time zone.
-from django_pgbroker import conf as conf
-from django_pgbroker import signals as signals
 from django_pgbroker.domain.directives import Cancel, Discard, Retry, Snooze
 from django_pgbroker.domain.errors import (
     ActionRefused,

@@ -67,7 +67,7 @@ HOOKS = ("on_failure", "on_dead", "on_lost")
 MAX_CHUNK = 1_000
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(frozen=True, eq=False, repr=False)
 class JobType:
     """A handler under a stable name, with the defaults for its jobs. Invalid options raise ``ConfigurationError``.
 

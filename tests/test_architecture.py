@@ -63,6 +63,7 @@ LATE_IMPORTS = {
     "django_pgbroker.admin.dashboard.charts": "every process imports the admin, and only the dashboard needs pygal",
     "django_pgbroker.outbox.senders.kombu_client": "only a Celery destination needs celery",
     "django_pgbroker.apps": "only migrate needs the code that adds permissions",
+    "django_pgbroker.domain.celery_hints": "only an error message needs fractions",
     "django_pgbroker.operations.handles": "enqueueing must not load the operator actions",
     "django_pgbroker.operations.declared_job": "every process declares job types, but not every process enqueues",
 }

@@ -1,7 +1,6 @@
 """Error message hints that give the equivalents of Celery's options."""
 
 import re
-from fractions import Fraction
 
 _BACKOFF = "Use retry=Exponential(base_seconds=..., cap_seconds=..., jitter=...). Exponential backoff is the default."
 _ATTEMPTS = (
@@ -66,6 +65,8 @@ _SECONDS = {"s": 1, "m": 60, "h": 3_600}
 def suggest_rate_limit(value: object) -> str:
     """Return a sentence with the ``RateLimit`` for a rate such as ``"10/m"``, or an empty string for other values."""
     match = _RATE.fullmatch(value) if isinstance(value, str) else None
+    from fractions import Fraction  # noqa: PLC0415
+
     if match is None or not (rate := Fraction(match[1])):
         return ""
     per = _SECONDS[match[2] or "s"] * rate.denominator

@@ -34,11 +34,11 @@ from django_pgbroker.domain.typed.handler_types import Upcaster
 from django_pgbroker.domain.validation import Duration, plain, read_integer, read_seconds
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.operations.declared_job import DeclaredJob, Producer
-from django_pgbroker.operations.job_typing import JobDecorator
 from django_pgbroker.registry import ErrorNames, Hook, JobType, registry
 
 if TYPE_CHECKING:
     from django_pgbroker.domain.schedules.declared import JobSchedule
+    from django_pgbroker.operations.job_typing import JobDecorator
 
 _read_schedules = lazy_function("django_pgbroker.domain.schedules.declared.read_job_schedules")
 
@@ -51,7 +51,7 @@ type RetryFunction = Callable[..., float | timedelta]
 _MIN_SQL_TIMEOUT_SECONDS = 0.001
 
 
-def _with_default_name[**Options](decorator: Callable[Options, Any]) -> JobDecorator[Options]:
+def _with_default_name[**Options](decorator: Callable[Options, Any]) -> "JobDecorator[Options]":
     """Allow ``@job`` and ``@job(...)`` without a name, and pass all options as plain values."""
     named: Callable[..., Any] = decorator
 

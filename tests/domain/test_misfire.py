@@ -7,7 +7,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from django_pgbroker.domain.errors import InvalidSchedule
-from django_pgbroker.domain.schedules.misfire import MAX_DUE, Due, MisfirePolicy, MisfireRule, Missed, decide
+from django_pgbroker.domain.schedules.misfire import MAX_DUE, Due, MisfirePolicy, MisfireRule, decide
+from django_pgbroker.domain.schedules.occurrence_header import Missed
 from django_pgbroker.domain.schedules.recurrence import Recurrence
 from tests.messages import mentions
 

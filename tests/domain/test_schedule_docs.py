@@ -9,7 +9,8 @@ import pytest
 from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.cron import ALIASES, DayRule, parse_cron
 from django_pgbroker.domain.schedules.descriptions import describe_cron
-from django_pgbroker.domain.schedules.misfire import MAX_DUE, MisfirePolicy, MisfireRule, Missed, decide
+from django_pgbroker.domain.schedules.misfire import MAX_DUE, MisfirePolicy, MisfireRule, decide
+from django_pgbroker.domain.schedules.occurrence_header import Missed
 from django_pgbroker.domain.schedules.recurrence import Recurrence
 from django_pgbroker.domain.schedules.spec import SCHEDULE_OPTIONS, read_schedule
 from django_pgbroker.domain.schedules.targets import read_template

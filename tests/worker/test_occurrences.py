@@ -2,7 +2,7 @@
 
 from datetime import timedelta
 
-from django_pgbroker.domain.schedules.misfire import Missed
+from django_pgbroker.domain.schedules.occurrence_header import Missed
 
 MINUTE = timedelta(minutes=1)
 

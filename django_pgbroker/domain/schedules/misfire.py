@@ -10,6 +10,7 @@ from itertools import islice, takewhile
 from typing import NamedTuple
 
 from django_pgbroker.domain.errors import InvalidSchedule, show_value
+from django_pgbroker.domain.schedules.occurrence_header import Missed
 from django_pgbroker.domain.schedules.recurrence import MAX_LISTED, Recurrence
 from django_pgbroker.domain.validation import read_schedule_choice
 
@@ -57,29 +58,6 @@ class MisfireRule:
             raise InvalidSchedule(
                 "count", f"Expected an integer between 1 and {MAX_LISTED:,}, got {show_value(self.count)}."
             )
-
-
-@dataclass(frozen=True)
-class Missed:
-    """A range of missed occurrences.
-
-    Args:
-        is_exact: If false, ``count`` is a lower bound. Cron expressions are not counted beyond 1,000.
-    """
-
-    count: int
-    is_exact: bool
-    first: datetime
-    last: datetime
-
-    def __str__(self) -> str:
-        if self.count == 1:
-            return f"1 occurrence was missed, at {self.first:%Y-%m-%d %H:%M:%S} UTC"
-        prefix = "" if self.is_exact else "at least "
-        return (
-            f"{prefix}{self.count} occurrences were missed, "
-            f"from {self.first:%Y-%m-%d %H:%M:%S} to {self.last:%Y-%m-%d %H:%M:%S} UTC"
-        )
 
 
 class Due(NamedTuple):

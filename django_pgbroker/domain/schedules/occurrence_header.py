@@ -6,8 +6,30 @@ from datetime import UTC, datetime
 from typing import Any
 
 from django_pgbroker.domain.internal_headers import SCHEDULE_HEADER
-from django_pgbroker.domain.schedules.misfire import Missed
 from django_pgbroker.domain.schedules.occurrence_states import Cause
+
+
+@dataclass(frozen=True)
+class Missed:
+    """A range of missed occurrences.
+
+    Args:
+        is_exact: If false, ``count`` is a lower bound. Cron expressions are not counted beyond 1,000.
+    """
+
+    count: int
+    is_exact: bool
+    first: datetime
+    last: datetime
+
+    def __str__(self) -> str:
+        if self.count == 1:
+            return f"1 occurrence was missed, at {self.first:%Y-%m-%d %H:%M:%S} UTC"
+        prefix = "" if self.is_exact else "at least "
+        return (
+            f"{prefix}{self.count} occurrences were missed, "
+            f"from {self.first:%Y-%m-%d %H:%M:%S} to {self.last:%Y-%m-%d %H:%M:%S} UTC"
+        )
 
 
 @dataclass(frozen=True)

@@ -4,7 +4,8 @@ from datetime import datetime, timedelta
 from functools import lru_cache
 from typing import NamedTuple
 
-from django_pgbroker.domain.schedules.misfire import Due, Missed, decide
+from django_pgbroker.domain.schedules.misfire import Due, decide
+from django_pgbroker.domain.schedules.occurrence_header import Missed
 from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
 from django_pgbroker.domain.schedules.spec import Overlap, ScheduleSpec, read_stored
 

@@ -108,7 +108,7 @@ def encode_job(job: Any) -> dict[str, Any]:
 
 def _read_error(job: ArchivedJob) -> str | None:
     """Return the error message, or only its start if the job was read for a list."""
-    start: str | None = getattr(job, "error_start", job.error_message)
+    start: str | None = job.error_start if hasattr(job, "error_start") else job.error_message
     return start
 
 

@@ -10,8 +10,7 @@ from zoneinfo import ZoneInfo
 from django.db.models import QuerySet
 
 from django_pgbroker.conf import current_database
-from django_pgbroker.domain.schedules.misfire import Missed
-from django_pgbroker.domain.schedules.occurrence_header import read_missed
+from django_pgbroker.domain.schedules.occurrence_header import Missed, read_missed
 from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
 from django_pgbroker.domain.schedules.time_zones import find_zone
 from django_pgbroker.domain.states import JobState

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.payload import sanitise_text
-from django_pgbroker.domain.schedules.misfire import Missed
+from django_pgbroker.domain.schedules.occurrence_header import Missed
 from django_pgbroker.domain.schedules.occurrence_states import OccurrenceState
 from django_pgbroker.domain.schedules.planning import DueSchedule, SchedulePlan, plan_schedule
 from django_pgbroker.operations.enqueue.pipeline import send_job_enqueued
