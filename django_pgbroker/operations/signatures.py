@@ -14,12 +14,16 @@ from django_pgbroker.operations.enqueue.api import store_job
 from django_pgbroker.operations.handles import JobHandle, Result_co
 from django_pgbroker.registry import JobType
 
+# A dotted path, because that module imports this one.
+_join_steps = lazy_function("django_pgbroker.operations.workflows.canvas.join_steps")
+
 
 class Chainable:
     """A step of a workflow: ``a | b`` is ``chain(a, b)``."""
 
-    #: A dotted path, because that module imports this one.
-    make_chain = staticmethod(lazy_function("django_pgbroker.operations.workflows.canvas.join_steps"))
+    @staticmethod
+    def make_chain(first: Any, then: Any) -> Any:
+        return _join_steps(first, then)
 
     def __or__(self, other: object) -> Any:
         """Return a `Chain` of this step and the next one. `a | b` is the same as `chain(a, b)`."""

@@ -52,12 +52,13 @@ class TableStats(NamedTuple):
 class HorizonHolder(NamedTuple):
     """A session, standby, prepared transaction or replication slot that keeps vacuum from removing dead rows.
 
-    The durations are ``None`` if the server doesn't report them.
+    The durations are ``None`` if the server doesn't report them. ``who`` is the application name. The field names are
+    keys in the doctor's JSON.
     """
 
     kind: str
     holder: str
-    application: str
+    who: str
     state: str | None
     transaction_age: int
     open_seconds: float | None
@@ -77,11 +78,14 @@ class LockWait(NamedTuple):
 
 
 class ConnectionStats(NamedTuple):
-    """Connections in use and allowed; ``allowed_here`` is the limit of this database, if it has one."""
+    """The connections in use and allowed. The field names are keys in the doctor's JSON.
+
+    ``*_here`` is for this database only, and ``of_broker`` counts the connections of django_pgbroker.
+    """
 
     used: int
     used_here: int
-    used_by_pgbroker: int
+    of_broker: int
     allowed: int
     reserved: int
     allowed_here: int | None

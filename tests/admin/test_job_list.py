@@ -36,7 +36,7 @@ KEY = UUID("0b5c9a3e-6f1d-4c57-9a41-7d2f8e1b3c60")
 class UrgentFilter(BooleanFilter):
     title = parameter_name = "urgent"
     condition = Q(priority__gt=0)
-    words = ("yes", "no")
+    labels = ("yes", "no")
 
 
 def ago(**duration):

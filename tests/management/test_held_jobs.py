@@ -97,7 +97,7 @@ def test_worker_logs_the_jobs_it_puts_on_hold(flow, rows, caplog):
     held = flow.child(parent, on_failure=OnFailure.HOLD)
     updater = RunGroupUpdater()
     updater.record([], [flow.kill(parent)])
-    updater.settle(rows.gateway, is_idle=True)
+    updater.update(rows.gateway, is_idle=True)
     assert [line.fields for line in caplog.records] == [{**FIELDS, "job": held, "jobs": 1}]
 
 

@@ -55,16 +55,16 @@ def test_statements_leave_no_session_state(gateway, bouncer):
 
 def test_flush_after_pipeline_does_not_pin_server_connection(gateway, bouncer, monkeypatch):
     """Always send the extra flush request that psycopg only sends occasionally."""
-    let_go = gateway._let_go
+    let_go = gateway._release_server_connection
 
-    def flush_and_let_go():
+    def flush_and_release_server_connection():
         gateway.connection.pgconn.enter_pipeline_mode()
         gateway.connection.pgconn.send_flush_request()
         gateway.connection.pgconn.flush()
         gateway.connection.pgconn.exit_pipeline_mode()
         let_go()
 
-    monkeypatch.setattr(gateway, "_let_go", flush_and_let_go)
+    monkeypatch.setattr(gateway, "_release_server_connection", flush_and_release_server_connection)
     assert gateway.fetch_one("is_installed") == (True,)
     with bouncer.connect() as other:
         assert other.execute("select 1").fetchone() == (1,)

@@ -9,7 +9,7 @@ from operations.jobs import add
 from django_pgbroker import enqueue_many, open_group, send_signal
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance.workflows import SignalSweeper
-from django_pgbroker.operations.workflows.signals import MAX_SIGNAL_LOCKS
+from django_pgbroker.operations.workflows.signal_locks import MAX_SIGNAL_LOCKS
 from django_pgbroker.store.workflows.dependencies import try_lock_dependencies_of_tenant
 from django_pgbroker.store.workflows.dependents import fail_overdue_edges
 from tests.operations.test_signals import approval

@@ -19,7 +19,7 @@ MEBIBYTE = 1_048_576
 
 
 def test_worker_without_limits_is_not_recycled():
-    recycling = Recycler(None, None, most_hung=5)
+    recycling = Recycler(None, None, max_hung=5)
     assert all(recycling.may_begin() for _ in range(1000))
     recycling.record_finished(1000)
     assert not recycling.is_exhausted
@@ -27,7 +27,7 @@ def test_worker_without_limits_is_not_recycled():
 
 
 def test_max_jobs_limits_starts_and_recycles_once_all_are_recorded():
-    recycling = Recycler(2, None, most_hung=5)
+    recycling = Recycler(2, None, max_hung=5)
     assert [recycling.may_begin() for _ in range(3)] == [True, True, False]
     assert recycling.is_exhausted
     assert not recycling.check(0, is_idle=False)
@@ -37,7 +37,7 @@ def test_max_jobs_limits_starts_and_recycles_once_all_are_recorded():
 
 
 def test_memory_limit_applies_only_after_first_job():
-    recycling = Recycler(None, 100, most_hung=5, measure=lambda: 101 * MEBIBYTE)
+    recycling = Recycler(None, 100, max_hung=5, measure=lambda: 101 * MEBIBYTE)
     assert not recycling.check(0, is_idle=True)
     recycling.record_finished(1)
     assert recycling.check(0, is_idle=False)
@@ -45,7 +45,7 @@ def test_memory_limit_applies_only_after_first_job():
 
 
 def test_memory_below_limit_does_not_recycle():
-    recycling = Recycler(None, 100, most_hung=5, measure=lambda: 99 * MEBIBYTE)
+    recycling = Recycler(None, 100, max_hung=5, measure=lambda: 99 * MEBIBYTE)
     recycling.record_finished(1)
     assert not recycling.check(0, is_idle=True)
 
@@ -59,7 +59,7 @@ def test_measure_resident_bytes_reflects_allocation():
 
 def test_too_many_hung_handlers_recycle_after_a_delay(caplog):
     now = 100.0
-    recycling = Recycler(None, None, most_hung=2, clock=lambda: now)
+    recycling = Recycler(None, None, max_hung=2, clock=lambda: now)
     assert not recycling.check(1, is_idle=True)
     assert not recycling.check(2, is_idle=False), "they may be about to end"
     now += HUNG_SECONDS - 0.1

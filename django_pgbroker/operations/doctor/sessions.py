@@ -35,7 +35,7 @@ def check_old_snapshots(context: CheckContext) -> Finding:
     state = f", {worst.state}" if worst.state else ""
     return Finding(
         level,
-        f"The oldest snapshot is held by {worst.kind} {worst.holder} ({worst.application}{state}),{since} "
+        f"The oldest snapshot is held by {worst.kind} {worst.holder} ({worst.who}{state}),{since} "
         f"{counted(worst.transaction_age, 'transaction')} old.",
         "" if level is Level.OK else _REMEDIES[worst.kind].format(holder=worst.holder),
         figures,
@@ -76,7 +76,7 @@ def check_connections(context: CheckContext) -> Finding:
     here = f" ({found.used_here} of {found.allowed_here} in this database)" if found.allowed_here else ""
     return Finding(
         level,
-        f"{found.used} of {usable} connections are in use{here}, {found.used_by_pgbroker} by pgbroker.",
+        f"{found.used} of {usable} connections are in use{here}, {found.of_broker} by pgbroker.",
         ""
         if level is Level.OK
         else (

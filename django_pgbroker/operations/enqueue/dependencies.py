@@ -18,7 +18,7 @@ from django_pgbroker.domain.errors import (
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Links, Target, TargetKind, deduplicate_edges
 from django_pgbroker.operations.databases import is_same_database
-from django_pgbroker.operations.workflows.signals import lock_signals
+from django_pgbroker.operations.workflows.signal_locks import lock_signals
 from django_pgbroker.store.errors import EnqueueConflict
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.dependencies import (

@@ -1,17 +1,7 @@
-"""Send workflow signals, and lock them so that a sender and a new waiter don't miss each other.
-
-PostgreSQL's lock table has room for only a few thousand locks. Signals beyond a limit are therefore not locked, and a
-concurrent sender and waiter can miss each other. A check after the commit sees every transaction that committed
-earlier, and ``SignalSweeper`` finds the rest.
-"""
-
-from collections import defaultdict
-from collections.abc import Collection
-from contextlib import suppress
-from itertools import batched
+"""Send workflow signals, which unblock the jobs that wait for them."""
 
 from asgiref.sync import sync_to_async
-from django.db import DatabaseError, Error, InterfaceError, transaction
+from django.db import DatabaseError, InterfaceError
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
@@ -22,59 +12,20 @@ from django_pgbroker.operations.actions.runner import ActionRun
 from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
 from django_pgbroker.operations.databases import alias_for_tenant, open_caller_gateway
 from django_pgbroker.operations.enqueue.routing import choose_workflow_connection
+from django_pgbroker.operations.workflows.signal_locks import lock_signals
 from django_pgbroker.runtime.names import create_missing_tenant
 from django_pgbroker.runtime.notifier import notify_on_commit
 from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict, wrap_database_error
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.signals import (
     add_signal,
-    find_edges_of_sent_signals,
     find_signal_edges,
     satisfy_edges,
-    take_signal_locks,
 )
 from django_pgbroker.tenancy import require_tenant
 
-#: Half of PostgreSQL's default ``max_locks_per_transaction``.
-MAX_SIGNAL_LOCKS = 32
-
-_RECHECK_BATCH = 1_000
 #: The number of jobs that sending unblocks immediately. A maintenance task unblocks the rest.
 _BATCH = 1_000
-
-
-def lock_signals(gateway: CallerGateway, tenant: str, names: Collection[str], *, is_sending: bool) -> None:
-    """Lock distinct signals until the caller's transaction ends, to send them or to wait for them."""
-    locked = take_signal_locks(gateway, tenant, names, is_sending=is_sending, limit=MAX_SIGNAL_LOCKS)
-    if locked == len(names) or not gateway.connection.in_atomic_block:
-        return
-    hooks = (entry[1] for entry in gateway.connection.run_on_commit)
-    recheck = next((hook for hook in hooks if isinstance(hook, _Recheck)), None)
-    if recheck is None:
-        recheck = _Recheck(gateway)
-        transaction.on_commit(recheck, using=gateway.alias)
-    recheck.names[tenant].update(names)
-
-
-class _Recheck:
-    """A transaction's commit hook, which unblocks the jobs that wait for a signal that has been sent."""
-
-    def __init__(self, gateway: CallerGateway) -> None:
-        self._gateway = gateway
-        self.names: defaultdict[str, set[str]] = defaultdict(set)
-
-    def __call__(self) -> None:
-        # The caller's transaction has committed, so an error must not reach it. Maintenance does the same work later.
-        with suppress(Error):
-            for tenant, names in self.names.items():
-                for batch in batched(names, _RECHECK_BATCH):
-                    self._unblock(find_edges_of_sent_signals(self._gateway, tenant, batch, _RECHECK_BATCH))
-
-    def _unblock(self, edge_ids: list[int]) -> None:
-        queues = satisfy_edges(self._gateway, edge_ids).queues if edge_ids else ()
-        if get_settings().listen:
-            for queue in queues:
-                notify_on_commit(self._gateway.alias, queue, self._gateway.connection)
 
 
 def send_signal(
