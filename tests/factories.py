@@ -126,7 +126,7 @@ class JobFactory(DjangoModelFactory):
             leased_at=_ago(seconds=1),
             lease_expires_at=_ago(seconds=-59),
         )
-        lapsed = factory.Trait(running=True, leased_at=_ago(seconds=90), lease_expires_at=_ago(seconds=30))
+        lease_expired = factory.Trait(running=True, leased_at=_ago(seconds=90), lease_expires_at=_ago(seconds=30))
         scheduled = factory.Trait(state=JobState.SCHEDULED, available_at=_ago(hours=-1))
         due = factory.Trait(state=JobState.SCHEDULED, available_at=_ago(seconds=1))
         expired = factory.Trait(expires_at=_ago(seconds=1))

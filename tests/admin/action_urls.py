@@ -7,8 +7,8 @@ from django.apps import apps
 from django.contrib import admin
 from django.urls import reverse
 
+from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.verbs import Verb
 from django_pgbroker.models import Queue
 from tests import factories
 
@@ -47,12 +47,12 @@ class ActionURL:
     """The URL of an action on one model, either for a single row or for the list."""
 
     model: str
-    verb: Verb
+    action: Action
     url_name: str
     is_for_row: bool
 
     def __str__(self) -> str:
-        return f"{self.model}-{self.verb.name}-{'one' if self.is_for_row else 'list'}"
+        return f"{self.model}-{self.action.name}-{'one' if self.is_for_row else 'list'}"
 
     def of(self, row: Any) -> str:
         """Return the URL. ``row`` is ignored for an action on the list."""
@@ -66,47 +66,47 @@ class ActionURL:
             factories.JobTypeFactory(name="pgbroker.reorder_queue")
             factories.JobFactory(queue=factories.QueueFactory(name="mail"))
             paused = {"paused_at": factories.timezone.now(), "paused_by": "ada"}
-            Queue.objects.filter(name="mail").update(**(paused if self.verb.name == "queue.resume" else {}))
+            Queue.objects.filter(name="mail").update(**(paused if self.action.name == "queue.resume" else {}))
             return Queue.objects.get(name="mail")
         if self.model == "breaker":
-            return factories.BreakerFactory(state=1 if self.verb.name == "breaker.close" else 0)
+            return factories.BreakerFactory(state=1 if self.action.name == "breaker.close" else 0)
         if self.model == "jobtype":
-            when = factories.timezone.now() if self.verb.name == "job_type.release" else None
+            when = factories.timezone.now() if self.action.name == "job_type.release" else None
             return factories.JobTypeFactory(name="shop.charge", quarantined_at=when)
         if self.model == "worker":
             return factories.WorkerFactory(queues={"default": 1, "away": 1}, paused_queues=["away"])
         if self.model in {"signal", "limit", "schedule"}:
-            return make_signal_limit_or_schedule(self.verb)
+            return make_signal_limit_or_schedule(self.action)
         if self.model == "rungroup":
-            return make_group(self.verb)
+            return make_group(self.action)
         if self.model == "errorgroup":
-            return make_error(self.verb)
-        return make_job(self.model, self.verb.states or frozenset(JobState))
+            return make_error(self.action)
+        return make_job(self.model, self.action.states or frozenset(JobState))
 
 
-def make_signal_limit_or_schedule(verb: Verb) -> Any:
+def make_signal_limit_or_schedule(action: Action) -> Any:
     """Create a signal, a limit or a schedule. The schedule is disabled if the action enables it."""
-    if verb.name == "signal.send":
+    if action.name == "signal.send":
         return factories.SignalFactory()
-    if verb.subject == "limit":
+    if action.subject == "limit":
         return factories.LimitFactory()
-    return factories.ScheduleFactory(is_enabled=verb.name != "schedule.enable")
+    return factories.ScheduleFactory(is_enabled=action.name != "schedule.enable")
 
 
-def make_group(verb: Verb) -> Any:
+def make_group(action: Action) -> Any:
     """Create an open run group with one member that can be cancelled and one that can be redriven."""
     group = factories.RunGroupFactory(
-        sealed_at=None if verb.name == "run_group.seal" else factories.timezone.now(), member_count=2, failed_count=1
+        sealed_at=None if action.name == "run_group.seal" else factories.timezone.now(), member_count=2, failed_count=1
     )
     factories.JobFactory(run_group=group)
     factories.ArchivedJobFactory(dead=True, run_group=group)
     return group
 
 
-def make_error(verb: Verb) -> Any:
+def make_error(action: Action) -> Any:
     """Create an error group with a dead letter, muted or quarantined if the action requires it."""
     factories.ArchivedJobFactory(dead=True)
-    column = {"error.unmute": "muted_at", "error.release": "quarantined_at"}.get(verb.name)
+    column = {"error.unmute": "muted_at", "error.release": "quarantined_at"}.get(action.name)
     given = {column: factories.timezone.now()} if column else {}
     return factories.ErrorGroupFactory(fingerprint=42, dead_count=1, **given)
 
@@ -141,7 +141,7 @@ ACTION_URLS = find_action_urls()
 BULK_ACTION_URLS = [
     each
     for each in ACTION_URLS
-    if not each.is_for_row and each.verb.name not in {"job.enqueue", "schedule.create", "signal.send", "limit.set"}
+    if not each.is_for_row and each.action.name not in {"job.enqueue", "schedule.create", "signal.send", "limit.set"}
 ]
 
 

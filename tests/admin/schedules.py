@@ -42,6 +42,6 @@ def text_of(browser: Client, address: str) -> str:
     return browser.get(address).content.decode()
 
 
-def act(browser: Client, schedule: Schedule, verb: str, **given: str) -> str:
-    address = f"{list_url('schedule')}{schedule.pk}/{verb}/"
+def act(browser: Client, schedule: Schedule, action: str, **given: str) -> str:
+    address = f"{list_url('schedule')}{schedule.pk}/{action}/"
     return browser.post(address, {"confirmed": "1", **given}, follow=True).content.decode()

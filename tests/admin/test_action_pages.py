@@ -29,8 +29,8 @@ from tests.messages import mentions, numbers_in
 pytestmark = [pytest.mark.django_db, pytest.mark.slow, pytest.mark.oldest]
 
 
-def action_url(model: str, row: Any, verb: str) -> str:
-    return f"{list_url(model)}{row.pk}/{verb}/"
+def action_url(model: str, row: Any, action: str) -> str:
+    return f"{list_url(model)}{row.pk}/{action}/"
 
 
 def messages_of(page: Any) -> list[str]:

@@ -10,8 +10,7 @@ from django.test import Client
 from django.urls import reverse
 
 from django_pgbroker import job
-from django_pgbroker.domain.actions import REENCRYPT_JOB, REVEAL_JOB
-from django_pgbroker.domain.verbs import SYNC_SCHEDULE, VERBS
+from django_pgbroker.domain.actions import ACTIONS, REENCRYPT_JOB, REVEAL_JOB, SYNC_SCHEDULE
 from django_pgbroker.models import AuditEntry
 from django_pgbroker.registry import registry
 from tests.admin.action_urls import ACTION_URLS, APP, BULK_ACTION_URLS, VALUES, ActionURL, snapshot_rows
@@ -26,7 +25,7 @@ each_action = pytest.mark.parametrize("address", BULK_ACTION_URLS, ids=str)
 @pytest.fixture
 def receipts(receipts, address):
     """Only a job with sensitive arguments can be revealed."""
-    if address.verb is REVEAL_JOB:
+    if address.action is REVEAL_JOB:
         declared = registry.get("shop.send_receipt")
         registry.forget(declared.name)
         job(declared.name, sensitive=["order_id"])(declared.handler)
@@ -34,7 +33,7 @@ def receipts(receipts, address):
 
 def confirmation_data(address: ActionURL) -> dict[str, Any]:
     """Return the POST data that confirms the action."""
-    return {"confirmed": "1", "reason": "a good one", **VALUES.get(address.verb.name, {})}
+    return {"confirmed": "1", "reason": "a good one", **VALUES.get(address.action.name, {})}
 
 
 def filter_for(address: ActionURL, row: Any) -> str:
@@ -44,12 +43,12 @@ def filter_for(address: ActionURL, row: Any) -> str:
 
 def bulk_action_data(address: ActionURL, row: Any) -> dict[str, Any]:
     """Return the POST data that confirms the action for a selected row."""
-    name = address.verb.name.partition(".")[2]
+    name = address.action.name.partition(".")[2]
     return {"action": name, "index": "0", "_selected_action": [row.pk], **confirmation_data(address)}
 
 
 def test_every_action_has_an_admin_url():
-    assert {address.verb for address in ACTION_URLS} == set(VERBS) - {SYNC_SCHEDULE, REENCRYPT_JOB}
+    assert {address.action for address in ACTION_URLS} == set(ACTIONS) - {SYNC_SCHEDULE, REENCRYPT_JOB}
 
 
 @pytest.mark.extended(
@@ -95,12 +94,12 @@ def test_only_a_post_by_staff_with_a_csrf_token_changes_anything(operator: Clien
 @each_address
 def test_other_permissions_do_not_allow_the_action(staff_with: Callable[..., Client], address: ActionURL):
     row = address.make_row()
-    others = {verb.permission for verb in VERBS} - {address.verb.permission}
+    others = {action.permission for action in ACTIONS} - {address.action.permission}
     browser = staff_with(f"view_{address.model}", *others)
     before = snapshot_rows()
     for sent in (confirmation_data(address), {}):
         assert browser.post(address.of(row), sent).status_code == 403
-    without_view_permission = staff_with(address.verb.permission)
+    without_view_permission = staff_with(address.action.permission)
     assert without_view_permission.post(address.of(row), confirmation_data(address)).status_code == 403
     assert snapshot_rows() == before
 
@@ -115,15 +114,15 @@ def test_view_and_action_permissions_suffice_and_the_user_is_audited(
     staff_with: Callable[..., Client], address: ActionURL
 ):
     row = address.make_row()
-    permissions = (f"view_{address.model}", address.verb.permission)
+    permissions = (f"view_{address.model}", address.action.permission)
     browser = staff_with(*permissions)
 
     response = browser.post(f"{address.of(row)}{filter_for(address, row)}", confirmation_data(address))
 
-    assert response.status_code == (200 if address.verb is REVEAL_JOB else 302), response.context["form"].errors
+    assert response.status_code == (200 if address.action is REVEAL_JOB else 302), response.context["form"].errors
     entry = AuditEntry.objects.order_by("-pk").first()
     assert entry is not None
-    assert (entry.action, entry.source, entry.reason) == (address.verb.name, "ui", "a good one")
+    assert (entry.action, entry.source, entry.reason) == (address.action.name, "ui", "a good one")
     assert entry.actor == f"staff-{'-'.join(permissions)}"
 
 
@@ -136,7 +135,7 @@ def test_button_is_shown_only_with_permission(staff_with: Callable[..., Client],
     target = f'action="{address.of(row)}'
 
     allowed = (
-        staff_with(f"view_{address.model}", address.verb.permission)
+        staff_with(f"view_{address.model}", address.action.permission)
         .get(page + filter_for(address, row))
         .content.decode()
     )
@@ -160,12 +159,12 @@ def test_bulk_action_by_view_only_staff_changes_nothing(staff_with: Callable[...
 @each_action
 def test_bulk_action_succeeds_with_its_permission(staff_with: Callable[..., Client], address: ActionURL):
     row = address.make_row()
-    browser = staff_with(f"view_{address.model}", address.verb.permission)
+    browser = staff_with(f"view_{address.model}", address.action.permission)
 
     response = browser.post(list_url(address.model), bulk_action_data(address, row))
 
     assert response.status_code == 302
-    assert AuditEntry.objects.filter(action=address.verb.name, target__jobs=[row.pk]).count() == 1
+    assert AuditEntry.objects.filter(action=address.action.name, target__jobs=[row.pk]).count() == 1
 
 
 @each_action

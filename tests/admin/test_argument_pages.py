@@ -132,8 +132,8 @@ def test_job_of_an_unregistered_type_cannot_be_edited(operator: Client):
 def test_internal_jobs_cannot_be_edited_or_cloned(operator: Client):
     own = factories.JobFactory(job_type=factories.JobTypeFactory(name="pgbroker.change_jobs"))
     before = JobPayload.objects.values().get()
-    for verb in ("edit", "clone"):
-        page = operator.post(f"{list_url('job')}{own.pk}/{verb}/", {"confirmed": "1"}, follow=True)
+    for action in ("edit", "clone"):
+        page = operator.post(f"{list_url('job')}{own.pk}/{action}/", {"confirmed": "1"}, follow=True)
         assert mentions(notices_in(page.content.decode(), "error"), "pgbroker.change_jobs")
     assert JobPayload.objects.values().get() == before
     assert Job.objects.count() == 1
@@ -149,7 +149,7 @@ def test_arguments_are_escaped_in_form_fields(operator: Client, text: str):
     assert "<img src=x" not in page
 
 
-def refuse_mail(user: Any, verb: str, *, queue: str | None, tenant: str | None) -> bool:
+def refuse_mail(user: Any, action: str, *, queue: str | None, tenant: str | None) -> bool:
     return queue != "mail"
 
 

@@ -185,8 +185,8 @@ def test_worker_badge_shows_its_liveness(operator: Client):
         "stopped": factories.WorkerFactory(heartbeat_at=now, stopped_at=now, stop_reason="drained"),
     }
 
-    for presence, worker in workers.items():
-        assert f'<span class="pgb-badge pgb-{presence}">{presence}</span>' in read(operator, "worker", worker)
+    for status, worker in workers.items():
+        assert f'<span class="pgb-badge pgb-{status}">{status}</span>' in read(operator, "worker", worker)
 
 
 def test_worker_lists_its_in_flight_jobs(operator: Client):

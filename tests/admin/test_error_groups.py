@@ -18,17 +18,17 @@ from tests.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db
 
-LARGEST = 2**63 - 1
-HEX = f"{LARGEST:016x}"
+MAX_BIGINT = 2**63 - 1
+HEX = f"{MAX_BIGINT:016x}"
 
 
-def make(number: int = LARGEST, **fields: Any) -> Any:
+def make(number: int = MAX_BIGINT, **fields: Any) -> Any:
     group = factories.ErrorGroupFactory(fingerprint=number, **fields)
     factories.ErrorGroupMemberFactory(fingerprint=number)
     return group
 
 
-def make_dead(number: int = LARGEST, **fields: Any) -> Any:
+def make_dead(number: int = MAX_BIGINT, **fields: Any) -> Any:
     return factories.ArchivedJobFactory(dead=True, fingerprint=number, **fields)
 
 
@@ -106,10 +106,10 @@ def test_error_page_links_to_dead_letters_and_latest_job(operator: Client):
 def test_failures_link_to_their_error_group(operator: Client):
     make()
     dead = make_dead()
-    execution = factories.ExecutionFactory(failed=True, fingerprint=LARGEST, job_id=dead.pk)
+    execution = factories.ExecutionFactory(failed=True, fingerprint=MAX_BIGINT, job_id=dead.pk)
     rows = {"deadletter": dead, "archivedjob": dead, "execution": execution}
     for model, row in rows.items():
-        assert detail_url("errorgroup", LARGEST) in operator.get(url_of(model, row)).content.decode(), model
+        assert detail_url("errorgroup", MAX_BIGINT) in operator.get(url_of(model, row)).content.decode(), model
 
 
 def test_dead_letters_are_hidden_without_view_permission(staff_with: Callable[..., Client]):
@@ -119,15 +119,15 @@ def test_dead_letters_are_hidden_without_view_permission(staff_with: Callable[..
     assert f"job {dead.pk}" not in page
 
 
-def press(browser: Client, verb: str, **sent: str) -> Any:
-    url = f"{list_url('errorgroup')}{LARGEST}/{verb}/"
+def press(browser: Client, action: str, **sent: str) -> Any:
+    url = f"{list_url('errorgroup')}{MAX_BIGINT}/{action}/"
     return browser.post(url, {"confirmed": "1", **sent}, follow=True)
 
 
 def test_redrive_and_discard_affect_only_this_errors_dead_letters(operator: Client):
     make(dead_count=2)
     mine, other = make_dead(), make_dead(42)
-    asked = operator.post(f"{list_url('errorgroup')}{LARGEST}/redrive/")
+    asked = operator.post(f"{list_url('errorgroup')}{MAX_BIGINT}/redrive/")
     assert numbers_in(asked.context["choice"].remark)[0] == 2
 
     assert numbers_in(notices_in(press(operator, "redrive", reason="fixed").content.decode(), "success")) == [mine.pk]
@@ -154,19 +154,19 @@ def test_mute_unmute_and_note(operator: Client):
     press(operator, "mute", reason="known")
     assert ErrorGroup.objects.get().mute_reason == "known"
     page = operator.get(url_of("errorgroup", group)).content.decode()
-    assert f"{LARGEST}/unmute/" in page
-    assert f"{LARGEST}/mute/" not in page
+    assert f"{MAX_BIGINT}/unmute/" in page
+    assert f"{MAX_BIGINT}/mute/" not in page
     press(operator, "unmute")
     press(operator, "note", note="see the runbook\nchapter 4")
     group.refresh_from_db()
     assert (group.muted_at, group.note, group.noted_by) == (None, "see the runbook\nchapter 4", "root")
-    assert "chapter 4" in operator.post(f"{list_url('errorgroup')}{LARGEST}/note/").content.decode()
+    assert "chapter 4" in operator.post(f"{list_url('errorgroup')}{MAX_BIGINT}/note/").content.decode()
 
 
 def test_redrive_and_discard_are_hidden_without_dead_letters(operator: Client):
     page = operator.get(url_of("errorgroup", make())).content.decode()
-    assert f"{LARGEST}/redrive/" not in page
-    assert f"{LARGEST}/discard/" not in page
+    assert f"{MAX_BIGINT}/redrive/" not in page
+    assert f"{MAX_BIGINT}/discard/" not in page
 
 
 def test_fingerprint_filter_applies_to_a_bulk_redrive(operator: Client):
@@ -186,7 +186,7 @@ def test_query_count_is_independent_of_the_number_of_dead_letters(operator: Clie
     for _ in range(60):
         make_dead()
     for n in range(60):
-        factories.ErrorGroupMemberFactory(fingerprint=LARGEST, tenant__name=f"tenant-{n}")
+        factories.ErrorGroupMemberFactory(fingerprint=MAX_BIGINT, tenant__name=f"tenant-{n}")
     with CaptureQueriesContext(connection) as with_many:
         page = operator.get(url_of("errorgroup", group)).content.decode()
     assert len(with_many) == len(with_one) <= 12

@@ -29,8 +29,8 @@ MALICIOUS_TEXTS = [
 CONFIRMATION_PAGES = {
     f"question of {each}"
     for each in ACTION_URLS
-    if each.verb.needs_reason
-    or each.verb.name
+    if each.action.needs_reason
+    or each.action.name
     in {
         "queue.set",
         "limit.set",
@@ -43,7 +43,7 @@ CONFIRMATION_PAGES = {
         "schedule.edit",
         "schedule.backfill",
     }
-    or (each.model, each.verb.name) == ("errorgroup", "job.redrive")
+    or (each.model, each.action.name) == ("errorgroup", "job.redrive")
 }
 
 

@@ -52,7 +52,7 @@ def test_view_permission_grants_list_and_detail_pages(staff_with: Callable[..., 
 @pytest.mark.extended
 @pytest.mark.parametrize("model", MODELS)
 def test_model_permissions_do_not_allow_direct_writes(staff_with: Callable[..., Client], model: str):
-    browser = staff_with(*[f"{verb}_{model}" for verb in ("view", "add", "change", "delete")])
+    browser = staff_with(*[f"{action}_{model}" for action in ("view", "add", "change", "delete")])
     assert_writes_are_refused(browser, model)
 
 

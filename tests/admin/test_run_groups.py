@@ -241,16 +241,16 @@ def test_redrive_and_seal_work_and_buttons_follow_the_group_state(operator: Clie
     group = factories.RunGroupFactory(name="daily", unsealed=True, failed_count=1, member_count=1)
     factories.ArchivedJobFactory(run_group=group, dead=True)
     page = detail_url("rungroup", group.pk)
-    for verb in ("seal", "redrive", "cancel"):
-        assert page.replace("change/", f"{verb}/") in read(operator, page)
+    for action in ("seal", "redrive", "cancel"):
+        assert page.replace("change/", f"{action}/") in read(operator, page)
 
     operator.post(page.replace("change/", "redrive/"), {"confirmed": "1"})
     operator.post(page.replace("change/", "seal/"), {"confirmed": "1"})
     RunGroup.objects.update(failed_count=0, ended_at=timezone.now())
 
     assert Job.objects.get().run_group_id == group.pk
-    for verb in ("seal", "redrive", "cancel"):
-        assert page.replace("change/", f"{verb}/") not in read(operator, page)
+    for action in ("seal", "redrive", "cancel"):
+        assert page.replace("change/", f"{action}/") not in read(operator, page)
 
 
 def test_group_page_hides_jobs_without_view_permission(staff_with, group):

@@ -52,7 +52,7 @@ def test_preview_explains_daylight_saving_changes(operator: Client):
 
 
 @pytest.mark.parametrize(
-    ("changes", "field", "words"),
+    ("changes", "field", "expected_text"),
     [
         ({"cron": "61 * * * *"}, "cron", "61"),
         ({"cron": "*/30 * * * * *"}, "cron", "seconds"),
@@ -91,12 +91,12 @@ def test_preview_explains_daylight_saving_changes(operator: Client):
     ],
 )  # fmt: skip
 def test_invalid_input_is_a_field_error_and_saves_nothing(
-    operator: Client, changes: dict[str, str], field: str, words: str
+    operator: Client, changes: dict[str, str], field: str, expected_text: str
 ):
     wrong = form_errors(send(operator, **changes))
 
     assert list(wrong) == [field]
-    assert words in wrong[field][0]
+    assert expected_text in wrong[field][0]
     assert not Schedule.objects.exists()
     assert not AuditEntry.objects.exists()
 
@@ -121,13 +121,13 @@ def test_times_are_interpreted_in_the_schedules_time_zone(operator: Client):
 
 
 def test_resubmitting_the_prefilled_edit_form_changes_nothing(operator: Client):
-    words = {
+    expected_text = {
         "cron": None, "every": timedelta(hours=30), "anchor": datetime(2026, 10, 25, 1, 30, 0, 5, tzinfo=UTC),
         "end": datetime(2099, 1, 1, tzinfo=UTC), "misfire": "catch_up", "grace": 90, "catch_up_count": 3,
         "catch_up_window": 7_200, "overlap": "cancel_previous", "priority": -3, "timeout": 61, "repeated": "both",
         "max_attempts": 2, "jitter": 3_661,
     }  # fmt: skip
-    schedule = make(**words)
+    schedule = make(**expected_text)
     asked = operator.post(f"{list_url('schedule')}{schedule.pk}/edit/")
     form = asked.context["form"]
     begun = {name: form[name].value() for name in form.fields}

@@ -90,7 +90,7 @@ def test_backfill_can_be_previewed_before_it_runs(operator: Client):
 
 
 @pytest.mark.parametrize(
-    ("first", "last", "words"),
+    ("first", "last", "expected_text"),
     [
         ("2026-03-29 02:30", "2026-04-01", "Europe/Berlin"),
         ("2026-03-01", "2026-02-01", "2026-01-31 23:00:00"),
@@ -99,10 +99,10 @@ def test_backfill_can_be_previewed_before_it_runs(operator: Client):
         ("yesterday", "2026-01-01", "2026-05-05 12:00"),
     ],
 )
-def test_a_range_that_cannot_be_backfilled_is_refused(operator: Client, first: str, last: str, words: str):
+def test_a_range_that_cannot_be_backfilled_is_refused(operator: Client, first: str, last: str, expected_text: str):
     sent = {"confirmed": "1", "first": first, "last": last}
     form = operator.post(f"{list_url('schedule')}{make().pk}/backfill/", sent).context["form"]
-    assert words in form.errors.as_text()
+    assert expected_text in form.errors.as_text()
     assert not ScheduleRun.objects.exists()
 
 

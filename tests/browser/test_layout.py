@@ -35,9 +35,9 @@ def make_jobs() -> None:
         failed_count=1_234, completion_policy=CompletionPolicy.SHARE, threshold=0.875, culprit_id=4_711, unsealed=True,
         seal_by=factories.timezone.now(),
     )  # fmt: skip
-    words = {"job": kind.name, "cron": "30 2 1,15,L * *", "tz": "America/New_York"}
+    options = {"job": kind.name, "cron": "30 2 1,15,L * *", "tz": "America/New_York"}
     schedule = factories.ScheduleFactory(
-        name="monthly report of all subsidiaries", definition=read_schedule(words).as_json(), owner="example_project"
+        name="monthly report of all subsidiaries", definition=read_schedule(options).as_json(), owner="example_project"
     )
     factories.ScheduleRunFactory(schedule=schedule, job_id=2_000_000_000)
     factories.LimitFactory(name=f"{kind.name}:{{account_id}}", kind=2, maximum=1_000, per_seconds=60, burst=100)

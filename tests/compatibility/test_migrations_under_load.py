@@ -23,7 +23,7 @@ def test_concurrent_migrations_by_an_unprivileged_owner_do_not_disturb_workers(o
 
     run_migrates_at_once(owner_crew, 2)
 
-    assert producer.lives, "the migrates ran under load"
+    assert producer.is_alive, "the migrates ran under load"
     owner_crew.run("insert into gate values ('migrated')")
     assert producer.wait(60) == 0, producer.output
     owner_crew.job_ids += [int(line.split()[1]) for line in producer.lines if line.startswith("job ")]

@@ -79,13 +79,13 @@ def check_comparison_finds_every_falsified_row(folder: Path) -> None:
         "attempts: 1": lambda: ArchivedJob.objects.filter(pk=entry.job_id).update(attempt=1),
         "not listed": lambda: CatalogueEntry.objects.filter(pk=entry.pk).update(listed_at=None),
     }
-    for words, falsify in falsifications.items():
+    for expected_text, falsify in falsifications.items():
         with transaction.atomic():
             falsify()
             found = compare(batch, paths)
             transaction.set_rollback(True)
-        assert any(words in mismatch for mismatch in found.mismatches), (words, found.mismatches)
-        if words == "not in the archive":
+        assert any(expected_text in mismatch for mismatch in found.mismatches), (expected_text, found.mismatches)
+        if expected_text == "not in the archive":
             assert (found.completed, found.dead, found.lost) == (11, 4, 1)
     assert compare(batch, paths) == whole
 

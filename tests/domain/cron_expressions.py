@@ -34,8 +34,8 @@ def spans(lowest: int, highest: int) -> st.SearchStrategy[str]:
     return span()
 
 
-def lists(*items: st.SearchStrategy[str], most: int = 3) -> st.SearchStrategy[str]:
-    return st.lists(st.one_of(*items), min_size=1, max_size=most).map(",".join)
+def lists(*items: st.SearchStrategy[str], max_items: int = 3) -> st.SearchStrategy[str]:
+    return st.lists(st.one_of(*items), min_size=1, max_size=max_items).map(",".join)
 
 
 steps_of_all = st.sampled_from(["*/2", "*/5", "*/7", "*/11"])

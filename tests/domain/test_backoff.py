@@ -123,7 +123,7 @@ def test_listed_delays_are_used_in_order_and_last_one_repeats():
 
 
 @pytest.mark.parametrize(
-    ("policy", "attempt", "least", "most"),
+    ("policy", "attempt", "min_delay", "max_delay"),
     [
         (Constant(100), 1, 100, 120),
         (Constant(100, jitter=1), 9, 100, 200),
@@ -134,10 +134,10 @@ def test_listed_delays_are_used_in_order_and_last_one_repeats():
         (Constant(MAX_DELAY_SECONDS), 1, MAX_DELAY_SECONDS / 1.2, MAX_DELAY_SECONDS),
     ],
 )
-def test_jitter_lengthens_fixed_delays_without_exceeding_cap(policy, attempt, least, most):
-    assert policy.delay_seconds(attempt, always(0.0)) == pytest.approx(least)
-    assert policy.delay_seconds(attempt, always(1 - 1e-12)) == pytest.approx(most)
-    assert policy.delay_seconds(attempt, always(1 - 1e-12)) <= most
+def test_jitter_lengthens_fixed_delays_without_exceeding_cap(policy, attempt, min_delay, max_delay):
+    assert policy.delay_seconds(attempt, always(0.0)) == pytest.approx(min_delay)
+    assert policy.delay_seconds(attempt, always(1 - 1e-12)) == pytest.approx(max_delay)
+    assert policy.delay_seconds(attempt, always(1 - 1e-12)) <= max_delay
 
 
 def test_decorrelated_delay_is_between_base_and_three_times_previous():
@@ -167,26 +167,26 @@ POLICIES = st.one_of(
 
 @given(POLICIES, st.integers(1, 10**6), st.randoms(use_true_random=False))
 def test_every_delay_is_within_policy_bounds_and_at_most_a_year(policy, attempt, random):
-    least = policy.delay_seconds(attempt, always(0.0))
-    most = policy.delay_seconds(attempt, always(1 - 2**-53))
+    min_delay = policy.delay_seconds(attempt, always(0.0))
+    max_delay = policy.delay_seconds(attempt, always(1 - 2**-53))
     wait = policy.delay_seconds(attempt, random.random)
 
-    assert 0 <= least <= wait <= most <= getattr(policy, "cap_seconds", MAX_DELAY_SECONDS)
+    assert 0 <= min_delay <= wait <= max_delay <= getattr(policy, "cap_seconds", MAX_DELAY_SECONDS)
 
 
 @pytest.mark.parametrize(
-    ("policy", "least", "most"),
+    ("policy", "min_delay", "max_delay"),
     [(Exponential(cap_seconds=100), 0, 100), (Constant(50, jitter=1), 50, 100), (Linear(10), 200, 240)],
 )
-def test_jitter_is_uniformly_distributed(policy, least, most):
+def test_jitter_is_uniformly_distributed(policy, min_delay, max_delay):
     """The mean and quartiles of 10,000 draws match a uniform distribution to within 2% of its width."""
     random = Random(7)
     waits = sorted(policy.delay_seconds(20, random.random) for _ in range(10_000))
-    width = most - least
+    width = max_delay - min_delay
 
-    assert mean(waits) == pytest.approx(least + width / 2, abs=width / 50)
+    assert mean(waits) == pytest.approx(min_delay + width / 2, abs=width / 50)
     for part in (0.25, 0.5, 0.75):
-        assert waits[int(10_000 * part)] == pytest.approx(least + width * part, abs=width / 50)
+        assert waits[int(10_000 * part)] == pytest.approx(min_delay + width * part, abs=width / 50)
 
 
 def test_decorrelated_delays_cover_their_whole_range():

@@ -144,7 +144,7 @@ def test_links_take_tenant_and_database_from_group():
 
 
 @pytest.mark.parametrize(
-    ("options", "words"),
+    ("options", "mentioned"),
     [
         ({"name": "n"}, ["group=", "key="]),
         ({"group": 7}, ["group", 7]),
@@ -154,8 +154,8 @@ def test_links_take_tenant_and_database_from_group():
         ({"depends_on": {"kind": "job", "name": "n"}}, ["depends_on", "group="]),
     ],
 )
-def test_invalid_link_options_are_rejected(options, words):
-    with pytest.raises(InvalidOption, match=mentioning(*words)):
+def test_invalid_link_options_are_rejected(options, mentioned):
+    with pytest.raises(InvalidOption, match=mentioning(*mentioned)):
         read_links(JobOptions(**options))
 
 

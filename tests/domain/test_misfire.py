@@ -162,7 +162,7 @@ def test_stored_time_that_no_longer_matches_is_not_run():
     assert decision[:3] == ((), None, at("2026-05-05T10:30Z"))
 
 
-MOMENTS = st.datetimes(datetime(2026, 3, 20), datetime(2026, 4, 10), timezones=st.just(UTC))
+TIMES = st.datetimes(datetime(2026, 3, 20), datetime(2026, 4, 10), timezones=st.just(UTC))
 RULES = st.builds(
     MisfireRule,
     policy=st.sampled_from(MisfirePolicy),
@@ -176,7 +176,7 @@ RULES = st.builds(
 @given(
     expression=st.sampled_from(["*/20 * * * *", "0 7 * * *", "30 2 * * *", "0 0 * * mon"]),
     rule=RULES,
-    since=MOMENTS,
+    since=TIMES,
     outage=st.timedeltas(timedelta(0), timedelta(days=9)),
 )
 def test_every_occurrence_is_run_or_reported_exactly_once(expression, rule, since, outage):

@@ -94,7 +94,7 @@ def test_timeout_accepts_timedelta_or_whole_seconds():
 
 
 @pytest.mark.parametrize(
-    ("word", "meant"),
+    ("option", "meant"),
     [
         ("timeout_seconds", "timeout"),
         ("database", "using"),
@@ -103,9 +103,9 @@ def test_timeout_accepts_timedelta_or_whole_seconds():
         ("proirity", "priority"),
     ],
 )
-def test_unknown_option_error_suggests_closest_option(word, meant):
-    message = describe_unknown(word, OPTION_NAMES)
-    assert repr(word) in message
+def test_unknown_option_error_suggests_closest_option(option, meant):
+    message = describe_unknown(option, OPTION_NAMES)
+    assert repr(option) in message
     assert [name for name in OPTION_NAMES if repr(name) in message] == [meant]
 
 

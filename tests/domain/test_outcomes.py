@@ -258,9 +258,11 @@ def test_released_or_interrupted_job_is_pending_again():
     )  # fmt: skip
 
 
-@pytest.mark.parametrize(("times", "most", "next_state"), [(2, None, "PENDING"), (1, 2, "PENDING"), (2, 2, "DEAD")])
-def test_exceeding_interruption_limit_makes_dead_letter(times, most, next_state):
-    result = interrupt(claim(interruptions=times), "deploy", most)
+@pytest.mark.parametrize(
+    ("times", "max_interruptions", "next_state"), [(2, None, "PENDING"), (1, 2, "PENDING"), (2, 2, "DEAD")]
+)
+def test_exceeding_interruption_limit_makes_dead_letter(times, max_interruptions, next_state):
+    result = interrupt(claim(interruptions=times), "deploy", max_interruptions)
     assert (result.outcome, result.next_state) == (Outcome.INTERRUPTED, JobState[next_state])
     assert "deploy" in result.reason
 

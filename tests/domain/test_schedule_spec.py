@@ -109,10 +109,10 @@ odd = (
         timedelta.max, timedelta.min, timedelta(microseconds=1), "9" * 5000, set(), [[[]]], "* * * * *", "UTC",
     ])
 )  # fmt: skip
-words = st.sampled_from(SCHEDULE_OPTIONS) | names | st.integers() | st.none()
+option_names = st.sampled_from(SCHEDULE_OPTIONS) | names | st.integers() | st.none()
 
 
-@given(st.dictionaries(words, odd, max_size=8))
+@given(st.dictionaries(option_names, odd, max_size=8))
 def test_arbitrary_definition_raises_only_invalid_schedule(given):
     assert_rejected_or_storable(given)
 
@@ -259,7 +259,7 @@ def test_omitted_option_defers_to_job_type():
 
 
 @pytest.mark.parametrize(
-    "words",
+    "option_names",
     [
         {"arguments": {10**5000: 1}},
         {10**5000: 1},
@@ -271,9 +271,9 @@ def test_omitted_option_defers_to_job_type():
         {"job": None, "run_group": {"jobs": {"a": {"job": "a.b", "depends_on": ["\udc00" * 5000]}}}},
     ],
 )
-def test_error_for_unprintable_or_huge_key_is_short_and_encodable(words):
+def test_error_for_unprintable_or_huge_key_is_short_and_encodable(option_names):
     with pytest.raises(InvalidSchedule) as refused:
-        read_schedule({"job": "a.b", "cron": "0 7 * * *", "tz": "UTC", **words})
+        read_schedule({"job": "a.b", "cron": "0 7 * * *", "tz": "UTC", **option_names})
 
     str(refused.value).encode()
     assert len(str(refused.value)) < 500

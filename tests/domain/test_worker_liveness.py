@@ -6,7 +6,7 @@ from django_pgbroker.domain.worker_status import WorkerStatus, decide_worker_sta
 
 
 @pytest.mark.parametrize(
-    ("age", "facts", "presence"),
+    ("age", "facts", "status"),
     [
         (60, {}, WorkerStatus.ALIVE),
         (60.1, {}, WorkerStatus.LOST),
@@ -16,8 +16,8 @@ from django_pgbroker.domain.worker_status import WorkerStatus, decide_worker_sta
         (1, {"has_stopped": True, "stop_reason": "lost"}, WorkerStatus.LOST),
     ],
 )
-def test_a_worker_is_lost_after_five_heartbeats(age: float, facts: dict[str, object], presence: WorkerStatus):
-    assert decide_worker_status(age, 12, **({"has_stopped": False, "is_draining": False} | facts)) is presence
+def test_a_worker_is_lost_after_five_heartbeats(age: float, facts: dict[str, object], status: WorkerStatus):
+    assert decide_worker_status(age, 12, **({"has_stopped": False, "is_draining": False} | facts)) is status
 
 
 @pytest.mark.parametrize(

@@ -15,11 +15,11 @@ from tests.store.plans import explain
 
 pytestmark = [pytest.mark.drill, pytest.mark.django_db]
 
-SIZE, MOST = 200_000, 100
-IDS = array_of_integers(range(1, MOST + 1))
-KEYS = array_of_texts(md5(str(number).encode()).hexdigest() for number in range(1, MOST + 1))
-ONES = array_of_integers([1] * MOST)
-SPECS = array_of_texts([write_spec(JobSpec("large", "tests.sync", "large", 1, 0, 3, 60))] * MOST)
+SIZE, MAX_ROWS = 200_000, 100
+IDS = array_of_integers(range(1, MAX_ROWS + 1))
+KEYS = array_of_texts(md5(str(number).encode()).hexdigest() for number in range(1, MAX_ROWS + 1))
+ONES = array_of_integers([1] * MAX_ROWS)
+SPECS = array_of_texts([write_spec(JobSpec("large", "tests.sync", "large", 1, 0, 3, 60))] * MAX_ROWS)
 
 #: The tenant "large" owns all jobs, in the queue "large". The tenant and the queue "small" have none.
 FILL = [
@@ -34,7 +34,7 @@ FILL = [
 ]
 COUNTS = ("count_queue_depth", "count_tenant_jobs", "count_tenant_bytes", "count_recent_enqueues", "find_enqueue_delay")
 PRODUCER_STATEMENTS = [
-    *((name, {"name": owner, "most": MOST}) for name in COUNTS for owner in ("large", "small")),
+    *((name, {"name": owner, "most": MAX_ROWS}) for name in COUNTS for owner in ("large", "small")),
     ("find_key_holders", {"keys": KEYS}),
     ("has_job_keys", {"keys": KEYS}),
     ("lock_waiting_holders", {"ids": IDS, "replaced": IDS}),
@@ -46,9 +46,9 @@ PRODUCER_STATEMENTS = [
     ),
 ]
 MAINTENANCE_STATEMENTS = [
-    ("lock_free_job_keys", {"after": "1970-01-01Z", "after_key": "0" * 32, "batch": MOST}),
+    ("lock_free_job_keys", {"after": "1970-01-01Z", "after_key": "0" * 32, "batch": MAX_ROWS}),
     ("delete_free_job_keys", {"keys": KEYS}),
-    ("prune_enqueue_counts", {"batch": MOST}),
+    ("prune_enqueue_counts", {"batch": MAX_ROWS}),
 ]
 
 
@@ -82,4 +82,4 @@ def test_no_statement_reads_much_more_than_its_batch(gateways, statistics):
         for gateway, statements in zip(gateways, (PRODUCER_STATEMENTS, MAINTENANCE_STATEMENTS), strict=True)
         for name, params in statements
     }
-    assert {name: count for name, count in rows.items() if count > 4 * MOST} == {}
+    assert {name: count for name, count in rows.items() if count > 4 * MAX_ROWS} == {}

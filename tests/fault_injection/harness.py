@@ -94,7 +94,7 @@ class DrillHarness:
     def finish(self, seconds: float = 60) -> None:
         """Wait until no job is left, then stop the remaining workers with SIGTERM."""
         wait_until(lambda: not self.one(_UNFINISHED), "every job is finished", seconds)
-        workers = [process for process in self.processes if process.lives]
+        workers = [process for process in self.processes if process.is_alive]
         for worker in workers:
             worker.send(signal.SIGTERM)
         for worker in workers:

@@ -50,7 +50,7 @@ def test_a_worker_killed_at_any_step_pays_exactly_once(harness, point):
     victim = harness.start_worker("--concurrency", "2", "--no-maintenance", crash=f"{point}:3")
     wait_until(lambda: victim.has_logged("worker.started"), "it is ready", 30)
     handles = [jobs.pay.enqueue() for _ in range(JOBS)]
-    wait_until(lambda: not victim.lives, "it has died", 30)
+    wait_until(lambda: not victim.is_alive, "it has died", 30)
     assert victim.wait() == -signal.SIGKILL
 
     harness.start_worker("--concurrency", "4").wait_until_ready()
@@ -96,7 +96,7 @@ def test_connection_cut_during_commit_pays_exactly_once(harness, proxy):
     proxy.cut()
     harness.run("delete from gate")
     wait_until(lambda: worker.has_logged("job.failed"), "a commit gets no response", 30)
-    assert worker.lives
+    assert worker.is_alive
 
     harness.job_ids += [handle.id for handle in handles]
     harness.finish()

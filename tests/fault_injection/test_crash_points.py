@@ -44,7 +44,7 @@ def test_workers_killed_at_each_step_lose_nothing_and_complete_nothing_twice(har
     for worker in victim.values():
         wait_until(lambda worker=worker: worker.has_logged("worker.started"), "it is ready", 30)
 
-    produce_until(harness, lambda: not any(worker.lives for worker in victim.values()), "all have died")
+    produce_until(harness, lambda: not any(worker.is_alive for worker in victim.values()), "all have died")
     left = harness.one("select count(*) from pgbroker.job where state = 1")
     harness.start_worker("--concurrency", "4").wait_until_ready()
     harness.finish()
@@ -63,7 +63,7 @@ def test_workers_killed_at_each_step_lose_nothing_and_complete_nothing_twice(har
 def test_reaper_killed_before_its_commit_reclaims_nothing(harness):
     victim = harness.start_worker("--concurrency", "4", "--no-maintenance", crash=f"{crash_points.HANDLER}:1")
     wait_until(lambda: victim.has_logged("worker.started"), "it is ready", 30)
-    produce_until(harness, lambda: not victim.lives, "it has died")
+    produce_until(harness, lambda: not victim.is_alive, "it has died")
     running = harness.one("select count(*) from pgbroker.job where state = 1")
     reaper = harness.start("pgbroker_reaper", crash=f"{crash_points.SWEEPING}:1")
 
@@ -125,7 +125,7 @@ def test_thousands_of_jobs_under_workers_that_die_at_random_points(harness, seed
 
     def is_over() -> bool:
         nonlocal deaths, living
-        alive = [worker for worker in living if worker.lives]
+        alive = [worker for worker in living if worker.is_alive]
         deaths += len(living) - len(alive)
         while len(alive) < 3:
             # Every worker passes WORKER_POINTS, but it may never sweep.

@@ -155,9 +155,9 @@ def test_repeated_freezes_and_partitions_under_load_lose_nothing(harness, proxy)
     for worker in harness.processes:
         worker.wait_until_ready()
     partitioned = start_behind_proxy(harness, proxy)
-    for turn in range(6):
-        freeze_and_thaw(harness, zombies[turn % 2], 300)
-        cut_off_and_reconnect(harness, proxy, partitioned, 300, with_a_cut=bool(turn % 2))
+    for iteration in range(6):
+        freeze_and_thaw(harness, zombies[iteration % 2], 300)
+        cut_off_and_reconnect(harness, proxy, partitioned, 300, with_a_cut=bool(iteration % 2))
         partitioned = restart_if_exited(harness, proxy, partitioned)
     harness.finish(180)
     harness.check()

@@ -97,16 +97,16 @@ def test_backends_that_are_terminated_under_load_lose_nothing(harness):
 def test_repeated_server_restarts_under_load_lose_nothing(server_harness, server):
     draw = random.Random(1)
     producers = start_at_work(server_harness, 3000, workers=3)
-    for turn in range(8):
-        stop(server, signal.SIGQUIT if turn % 2 else signal.SIGINT)
-        if turn % 3 == 2:
+    for iteration in range(8):
+        stop(server, signal.SIGQUIT if iteration % 2 else signal.SIGINT)
+        if iteration % 3 == 2:
             time.sleep(SHORT_LEASE["LEASE_SECONDS"] + 1)  # This outage outlasts the leases.
         server.attach()
         done = server_harness.one("select count(*) from pgbroker.archived_job")
         target = done + draw.randint(20, 400)
         wait_until(
             lambda target=target: server_harness.one("select count(*) from pgbroker.archived_job") >= target
-            or not any(producer.lives for producer in producers),
+            or not any(producer.is_alive for producer in producers),
             "they work again", 60,
         )  # fmt: skip
     finish(server_harness, producers, 240)
@@ -117,8 +117,8 @@ def test_every_kind_of_backend_is_terminated_at_random_under_thousands_of_jobs(h
     draw = random.Random(2)
     for _ in range(3):
         harness.start_worker("--concurrency", "4")
-    for turn in range(150):
+    for iteration in range(150):
         harness.job_ids += [jobs.work.enqueue(milliseconds=2).id for _ in range(40)]
-        harness.one(_TERMINATE_BACKENDS, str(turn), draw.randint(1, 6))
+        harness.one(_TERMINATE_BACKENDS, str(iteration), draw.randint(1, 6))
     harness.finish(180)
     harness.check()

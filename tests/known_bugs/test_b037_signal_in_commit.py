@@ -38,7 +38,7 @@ def test_b037_committed_claim_is_run_or_released_and_the_worker_exits_cleanly(tr
 
             worker.send(signal.SIGTERM)
             wait_until(lambda worker=worker: not is_pending(worker.pid, signal.SIGTERM), "the signal has arrived")
-            assert worker.lives
+            assert worker.is_alive
             for flow in held:
                 if answer == "never comes":
                     flow.close()

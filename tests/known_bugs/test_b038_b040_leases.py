@@ -30,7 +30,7 @@ def test_b038_job_is_reclaimed_although_its_dead_worker_appears_alive(start_proc
 
     wait_until(lambda: handle.status() is JobState.COMPLETED, "it runs again")
 
-    assert second.lives
+    assert second.is_alive
     lost, done = Execution.objects.order_by("lease_token")
     assert (lost.outcome, done.outcome) == (Outcome.LOST, Outcome.COMPLETED)
 

@@ -26,4 +26,4 @@ def test_b049_base_exceptions_are_recorded_and_retried_as_failures(start_process
         found = Execution.objects.filter(job_id=handle.id).order_by("attempt").values_list("attempt", "outcome")
         assert list(found) == [(1, Outcome.FAILED), (2, Outcome.FAILED)], how
     assert rows.one("select array_agg(distinct process_id) from effect") == [worker.pid]
-    assert worker.lives
+    assert worker.is_alive

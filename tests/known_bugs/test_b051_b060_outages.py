@@ -42,8 +42,8 @@ def test_b051_minute_long_outage_uses_little_cpu_logs_little_and_recovers(server
         server.command("stop")
         cpu_before, line_count = cpu_seconds(stayer.pid), len(stayer.lines)
         pass_a_minute()
-        assert stayer.lives
-        assert leaver.lives
+        assert stayer.is_alive
+        assert leaver.is_alive
         assert cpu_seconds(stayer.pid) - cpu_before < 0.05 * MINUTE
         assert len(stayer.lines) - line_count < 30, stayer.output
         leaver.send(signal.SIGTERM)

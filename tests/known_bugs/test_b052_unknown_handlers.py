@@ -64,7 +64,7 @@ def test_b052_b084_unknown_job_types_are_parked_and_do_not_block_other_jobs(
     for name in names:
         wait_until(lambda name=name: worker.has_logged(name), "the type is logged")
     assert not mark.exists()
-    assert worker.lives
+    assert worker.is_alive
 
 
 def test_b058_a_job_of_a_newer_release_waits_for_a_worker_that_knows_it(start_process, tracker, rows):
@@ -79,7 +79,7 @@ def test_b058_a_job_of_a_newer_release_waits_for_a_worker_that_knows_it(start_pr
 
     assert Execution.objects.get(job_id=handle.id).attempt == 1
     assert rows.one("select process_id from effect where job_id = %s", handle.id) == newer.pid
-    assert older.lives
+    assert older.is_alive
 
 
 def find_unsafe_code(text):

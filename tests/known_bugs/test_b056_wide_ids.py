@@ -57,6 +57,6 @@ def test_b056_workers_and_admin_pages_handle_64_bit_ids(wide, start_process, tra
         assert str(getattr(row, shown)) in page.content.decode(), model
     tracker.open("open")
     for worker in workers:
-        if worker.lives:
+        if worker.is_alive:
             worker.send(signal.SIGTERM)
             assert worker.wait() == 0

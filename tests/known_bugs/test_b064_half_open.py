@@ -77,5 +77,5 @@ def test_b064_with_default_timeouts_only_one_job_waits_for_the_detection(tracker
             for _ in range(3):
                 handle = tracker.enqueue(jobs.quick)
                 wait_until(lambda handle=handle: handle.status() is JobState.COMPLETED, "it is notified", 30)
-        assert worker.lives
+        assert worker.is_alive
         assert len(worker.lines) < 30, worker.output

@@ -103,7 +103,7 @@ def test_b072_worker_retries_after_errors_in_another_language(  # noqa: PLR0917
         wait_until(lambda: handle.status() is JobState.COMPLETED, "it is recorded")
         after = slow.enqueue()
         wait_until(lambda: after.status() is JobState.COMPLETED, "the next one runs")
-        assert worker.lives
+        assert worker.is_alive
     assert TEXTS[2] in caplog.text
     assert (handle.result(), ArchivedJob.objects.get(pk=handle.id).attempt) == ("kept", 1)
     assert Execution.objects.count() == 2

@@ -83,4 +83,4 @@ def test_b083_notification_with_an_unsafe_payload_is_harmless(declare, start, ro
         rows.run("select pg_notify('pgbroker_wake', %s)", name)
     handle = noop.enqueue()
     wait_until(lambda: handle.status() is JobState.COMPLETED, "it works on")
-    assert worker.lives
+    assert worker.is_alive

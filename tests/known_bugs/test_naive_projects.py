@@ -88,11 +88,11 @@ def test_admin_displays_and_accepts_times(naive, operator, schedules, declare, r
     assert queue.resume_at == datetime(2099, 7, 1, 8, tzinfo=ZoneInfo(NEW_YORK))
 
 
-@pytest.mark.parametrize("words", ["pgbroker_schedules list", "pgbroker_audit --since 2h"])
-def test_commands_print_aware_times(naive, schedules, words, capsys):
+@pytest.mark.parametrize("arguments", ["pgbroker_schedules list", "pgbroker_audit --since 2h"])
+def test_commands_print_aware_times(naive, schedules, arguments, capsys):
     create_schedule("naive", DEFINITION, actor="ada")
 
-    call_command(*words.split(), "--json")
+    call_command(*arguments.split(), "--json")
 
     times = re.findall(r'_at": "([^"]+)"', capsys.readouterr().out)
     assert times

@@ -176,19 +176,19 @@ def test_a_job_can_be_shown_after_its_limit_was_removed():
 
 @pytest.mark.parametrize("name", ["shop.plain", "queue:default"])
 def test_the_doctor_reports_jobs_behind_a_limit_of_zero(name):
-    def examine():
+    def run_check():
         return CHECKS["limits"](CheckContext("default", None))
 
     set_limit(name, concurrency=0, actor="ada")
-    assert examine().level is Level.OK
+    assert run_check().level is Level.OK
     if name == "shop.plain":
         parked(name, job_type=name)
     else:
         Queue.objects.update(pending_count=1)
-    finding = examine()
+    finding = run_check()
     assert (finding.level, finding.figures) == (Level.WARNING, {"limits": [name]})
     run_suggested_commands(finding.remedy)
-    assert examine().level is Level.OK
+    assert run_check().level is Level.OK
 
 
 def test_only_users_who_can_view_jobs_see_keys(client):

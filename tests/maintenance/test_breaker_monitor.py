@@ -29,23 +29,23 @@ def test_due_breaker_half_opens_with_oldest_job_as_free_probe(harness, rows):
     harness.tick()
     assert harness.state is BreakerState.OPEN
     harness.make_due()
-    swept = harness.tick()
+    tick_result = harness.tick()
     assert harness.state is BreakerState.HALF_OPEN
     assert harness.probes == [first]
     assert (rows.state_of(first), rows.state_of(second)) == (JobState.PENDING, JobState.PARKED)
     assert rows.one("select max_attempts from pgbroker.job where id = %s", first) == 4
-    assert swept.breakers_changed
-    assert swept.woken_queues == {"default"}
+    assert tick_result.breakers_changed
+    assert tick_result.woken_queues == {"default"}
 
 
 def test_completed_probe_closes_breaker_and_unparks_jobs(harness, rows):
     probe, other = harness.job(), harness.job()
     assert harness.half_open() == probe
     harness.complete(probe)
-    swept = harness.tick()
+    tick_result = harness.tick()
     assert harness.state is BreakerState.CLOSED
     assert rows.state_of(other) is JobState.PENDING
-    assert "default" in swept.woken_queues
+    assert "default" in tick_result.woken_queues
 
 
 @pytest.mark.parametrize("outcome", [FAILED, 3, LOST])
@@ -210,6 +210,6 @@ def test_unaffected_jobs_at_queue_head_do_not_slow_parking(harness, rows, monkey
     for _ in range(12):
         harness.job()
     harness.open()
-    swept = harness.tick()
-    assert (swept.moved, swept.has_more) == (9, True)
+    tick_result = harness.tick()
+    assert (tick_result.moved, tick_result.has_more) == (9, True)
     assert (harness.tick().moved, harness.tick().has_more) == (3, False)

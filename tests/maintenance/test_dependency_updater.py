@@ -29,9 +29,9 @@ def test_tick_applies_failure_policies_and_returns_queues_to_wake(gateway, flow)
     cancelled, released, held = (flow.child(parent, on_failure=policy) for policy in OnFailure)
     flow.kill(parent)
 
-    swept = tick(gateway, DependencyUpdater())
+    tick_result = tick(gateway, DependencyUpdater())
 
-    assert (swept.moved, swept.woken_queues) == (3, {"default"})
+    assert (tick_result.moved, tick_result.woken_queues) == (3, {"default"})
     assert flow.states(cancelled, released, held) == [JobState.CANCELLED, JobState.PENDING, JobState.BLOCKED]
 
 
@@ -56,8 +56,8 @@ def test_has_more_is_set_until_whole_chain_is_cancelled(gateway, flow):
 
 def test_tick_does_nothing_on_idle_database(gateway, flow):
     assert flow.queue
-    swept = tick(gateway, DependencyUpdater())
-    assert (swept.moved, swept.has_more) == (0, False)
+    tick_result = tick(gateway, DependencyUpdater())
+    assert (tick_result.moved, tick_result.has_more) == (0, False)
 
 
 def test_locked_batch_does_not_block_later_batches(gateway, other_gateway, flow):
@@ -84,7 +84,7 @@ def test_deadlines_of_finished_jobs_do_not_hide_those_of_blocked_jobs(gateway, f
     flow.edge(waiting, signal="s", deadline_in=-1)
     cancel_jobs(ended, actor="ada")
 
-    flow.settle(gateway, batch=2)
+    flow.update_dependents(gateway, batch=2)
 
     assert flow.state(waiting) is JobState.CANCELLED
     edges = read_edges(CallerGateway("default"), ended, (), 10)
@@ -99,15 +99,15 @@ def test_deadline_missed_while_cancelled_applies_after_restore(gateway, flow, is
     child = flow.child(parent)
     flow.edge(child, signal="s", deadline_in=3600, on_failure=OnFailure.HOLD)
     flow.kill(parent)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     flow.rows.run("update pgbroker.job_dependency set deadline_at = now() where signal = 's'")
     if not is_under_way:
-        flow.settle(gateway)
+        flow.update_dependents(gateway)
 
     with transaction.atomic():
         redrive_jobs([parent], actor="ada")
-        flow.settle(gateway)
-    flow.settle(gateway)
+        flow.update_dependents(gateway)
+    flow.update_dependents(gateway)
 
     on_parent, on_signal = flow.edges(child)
     assert (on_parent, on_signal[:2]) == ((False, False, None), (False, True))
@@ -122,9 +122,9 @@ def test_deadline_does_not_fail_dependency_that_completed_in_time(gateway, flow,
     for child in children:
         flow.edge(child, deadline_in=3600, **{kind: parent if kind == "job" else group})
     flow.end(parent, JobState.COMPLETED)
-    flow.fold(gateway, group)
+    flow.aggregate(gateway, group)
     flow.rows.run("update pgbroker.job_dependency set deadline_at = now()")
 
-    flow.settle(gateway, batch=2)
+    flow.update_dependents(gateway, batch=2)
 
     assert set(flow.states(*children)) == {JobState.PENDING}

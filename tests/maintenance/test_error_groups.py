@@ -186,14 +186,14 @@ def add_delta(rows, job_rows, fingerprint=FAULT, *, seen=1, died=0, job_id=1):
     )  # fmt: skip
 
 
-LARGEST = 2**63 - 1
+MAX_BIGINT = 2**63 - 1
 
 
 @pytest.mark.parametrize(
     "delta",
     [
-        (0, 1, 1), (-42, 1, 1), (-LARGEST, LARGEST, LARGEST), (OTHER, -5, 0), (OTHER, 0, -LARGEST),
-        (OTHER, LARGEST, LARGEST), (OTHER, LARGEST, -LARGEST),
+        (0, 1, 1), (-42, 1, 1), (-MAX_BIGINT, MAX_BIGINT, MAX_BIGINT), (OTHER, -5, 0), (OTHER, 0, -MAX_BIGINT),
+        (OTHER, MAX_BIGINT, MAX_BIGINT), (OTHER, MAX_BIGINT, -MAX_BIGINT),
     ],
 )  # fmt: skip
 def test_extreme_delta_does_not_stop_other_counts(gateway, rows, job_rows, delta):
@@ -204,7 +204,7 @@ def test_extreme_delta_does_not_stop_other_counts(gateway, rows, job_rows, delta
         add_delta(rows, job_rows, fingerprint, seen=seen, died=died)
         aggregate(gateway)
     assert counts(rows)[str(FAULT)] == [2, 2]
-    assert all(0 <= number <= LARGEST for pair in counts(rows).values() for number in pair)
+    assert all(0 <= number <= MAX_BIGINT for pair in counts(rows).values() for number in pair)
     assert rows.one("select count(*) from pgbroker.error_delta") == 0
 
 
@@ -323,8 +323,8 @@ def test_counts_are_exact_after_concurrent_load(rows, job_rows, broker_database)
 
     def work(number):
         gateway = gateways[number]
-        for turn in range(15):
-            ids = fail(gateway, all_job_rows[number], FAULT if (turn + number) % 2 else OTHER, count=4)
+        for iteration in range(15):
+            ids = fail(gateway, all_job_rows[number], FAULT if (iteration + number) % 2 else OTHER, count=4)
             redrive(gateway, ids[:1])
             discard(gateway, ids[1:2])
             aggregate(gateway, 3)
@@ -377,8 +377,8 @@ def test_pruning_is_bounded(gateway, rows, job_rows):
         fail(gateway, job_rows, fingerprint, next_state=JobState.SCHEDULED)
     aggregate(gateway)
     age(rows)
-    swept = [ErrorGroupPruner().tick(gateway, 2) for _ in range(3)]
-    assert [(each.moved, each.has_more) for each in swept] == [(2, True), (2, True), (1, False)]
+    tick_result = [ErrorGroupPruner().tick(gateway, 2) for _ in range(3)]
+    assert [(each.moved, each.has_more) for each in tick_result] == [(2, True), (2, True), (1, False)]
 
 
 def test_groups_are_not_pruned_without_retention_limit(gateway, rows, job_rows, settings):

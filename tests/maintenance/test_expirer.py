@@ -68,8 +68,8 @@ def test_jobs_in_paused_queue_expire(gateway, rows):
 def test_has_more_is_set_only_for_full_batches(gateway, rows):
     for _ in range(5):
         rows.job(rows.queue(), expires_in=-1)
-    swept = [Expirer().tick(gateway, batch=2) for _ in range(3)]
-    assert [(each.moved, each.has_more) for each in swept] == [(2, True), (2, True), (1, False)]
+    tick_result = [Expirer().tick(gateway, batch=2) for _ in range(3)]
+    assert [(each.moved, each.has_more) for each in tick_result] == [(2, True), (2, True), (1, False)]
 
 
 def test_longest_overdue_job_expires_first(gateway, rows):

@@ -26,9 +26,9 @@ def test_expired_members_are_counted_and_failure_callback_is_unblocked(gateway, 
     flow.edge(callback, group=group, callback=Callback.FAILED)
     expire_jobs(gateway, 10)
 
-    swept = tick(gateway, GroupAggregator())
+    tick_result = tick(gateway, GroupAggregator())
 
-    assert (swept.moved, swept.woken_queues) == (3, {"default"})
+    assert (tick_result.moved, tick_result.woken_queues) == (3, {"default"})
     assert (flow.group_state(group), flow.group_row(group)["expired_count"]) == (GroupState.FAILED, 1)
     assert flow.state(callback) is JobState.PENDING
 
@@ -51,5 +51,5 @@ def test_groups_are_batched_and_locked_group_is_counted_later(gateway, other_gat
 
 def test_tick_does_nothing_without_deltas(gateway, flow):
     flow.rows.run("delete from pgbroker.run_group_delta")
-    swept = tick(gateway, GroupAggregator())
-    assert (swept.moved, swept.has_more) == (0, False)
+    tick_result = tick(gateway, GroupAggregator())
+    assert (tick_result.moved, tick_result.has_more) == (0, False)

@@ -38,9 +38,9 @@ def tick(gateway, batch=100):
 
 def test_overdue_group_is_sealed_with_reason_and_members_are_kept(gateway):
     group = overdue("seal", 2)
-    swept = tick(gateway)
+    tick_result = tick(gateway)
     row = RunGroup.objects.get()
-    assert (swept.moved, row.sealed_at is not None) == (1, True)
+    assert (tick_result.moved, row.sealed_at is not None) == (1, True)
     assert mentions(row.reason, "pgbroker", "2026-01-02 03:04:05")
     assert set(Job.objects.values_list("state", flat=True)) == {JobState.PENDING}
     assert list(RunGroupDelta.objects.values_list("run_group_id", "members")) == [(group.id, 0)]
@@ -95,9 +95,9 @@ def test_locked_member_keeps_group_open(gateway, other_gateway):
 
 def test_overdue_group_is_logged_after_commit(gateway, caplog):
     overdue("seal")
-    swept = tick(gateway)
+    tick_result = tick(gateway)
     assert not caplog.records
-    for report in swept.reports:
+    for report in tick_result.reports:
         report()
     [record] = caplog.records
     assert (record.event, record.fields) == ("group.overdue", {"run_group": "stream"})

@@ -14,7 +14,7 @@ from django_pgbroker.maintenance.reclaim import OverdueJobMonitor, Reclaimer
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.maintenance.scheduler import Scheduler
 from django_pgbroker.maintenance.workers import FrozenSessionTerminator, WorkerMonitor
-from django_pgbroker.operations.schedules import scheduler as scheduling
+from django_pgbroker.operations.schedules import scheduler
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store import sessions
 from tests.fixtures.schedules import NOON
@@ -159,14 +159,14 @@ def test_maintenance_reconnects_when_its_server_becomes_read_only(rows):
 def test_scheduler_reconnects_when_its_connection_is_read_only(schedules, gateway, monkeypatch):
     schedules.set_clock(NOON)
     schedule = schedules.add(cron="* * * * *")
-    scheduler = Scheduler()
-    scheduler.tick(gateway, 1000)
+    task = Scheduler()
+    task.tick(gateway, 1000)
     with connection.cursor() as cursor:
         cursor.execute("set default_transaction_read_only = on")
     monkeypatch.setattr(connection, "close_at", None)
     with pytest.raises(DatabaseError, match="read-only"):
-        scheduler.tick(gateway, 1000)
-    scheduler.tick(gateway, 1000)
+        task.tick(gateway, 1000)
+    task.tick(gateway, 1000)
     assert schedules.made(schedule) == [NOON]
 
 
@@ -175,7 +175,7 @@ def test_a_frozen_scheduler_loses_its_locks(schedules, gateway, monkeypatch, end
     schedules.set_clock(NOON)
     schedule = schedules.add(cron="* * * * *")
     frozen, thawed = threading.Event(), threading.Event()
-    find = scheduling.find_due_schedules
+    find = scheduler.find_due_schedules
 
     def find_and_freeze(caller, batch):
         found = find(caller, batch)
@@ -190,7 +190,7 @@ def test_a_frozen_scheduler_loses_its_locks(schedules, gateway, monkeypatch, end
 
     def tick():
         try:
-            scheduling.create_due_occurrences("default", 10)
+            scheduler.create_due_occurrences("default", 10)
         except DatabaseError:
             pass  # Its transaction is gone.
         finally:
@@ -198,17 +198,17 @@ def test_a_frozen_scheduler_loses_its_locks(schedules, gateway, monkeypatch, end
 
     thread = threading.Thread(target=tick)
     with monkeypatch.context() as patch:
-        patch.setattr(scheduling, "find_due_schedules", find_and_freeze)
+        patch.setattr(scheduler, "find_due_schedules", find_and_freeze)
         thread.start()
         assert frozen.wait(60)
     try:
         if ended_by == "maintenance":
-            assert scheduling.create_due_occurrences("default", 10) is None
+            assert scheduler.create_due_occurrences("default", 10) is None
             with monkeypatch.context() as patch:
                 patch.setattr(sessions, "FROZEN_SECONDS", 0.0)
                 assert FrozenSessionTerminator().tick(gateway, 10).moved == 1
         wait_until(
-            lambda: scheduling.create_due_occurrences("default", 10) and schedules.made(schedule), "it takes over"
+            lambda: scheduler.create_due_occurrences("default", 10) and schedules.made(schedule), "it takes over"
         )
     finally:
         thawed.set()

@@ -12,8 +12,8 @@ def test_missing_partition_is_recreated(gateway, rows):
     )
     rows.run(f'drop table pgbroker."{newest.name}"')
 
-    swept = Partitioner().tick(gateway, batch=10)
+    tick_result = Partitioner().tick(gateway, batch=10)
 
-    assert swept.moved == 1
+    assert tick_result.moved == 1
     assert newest.name in {each.name for each in list_partitions(gateway)}
     assert Partitioner().tick(gateway, batch=10).moved == 0

@@ -10,10 +10,10 @@ def test_only_due_jobs_are_promoted_in_every_queue(gateway, rows):
     due = [rows.job(queue, JobState.SCHEDULED, due_in=-1) for queue in (first, second)]
     later = rows.job(first, JobState.SCHEDULED, due_in=3600)
 
-    swept = Promoter().tick(gateway, batch=10)
+    tick_result = Promoter().tick(gateway, batch=10)
 
-    assert swept.moved == 2
-    assert swept.woken_queues == {"first", "second"}
+    assert tick_result.moved == 2
+    assert tick_result.woken_queues == {"first", "second"}
     assert {rows.state_of(job) for job in due} == {JobState.PENDING}
     assert rows.state_of(later) is JobState.SCHEDULED
 
@@ -22,8 +22,8 @@ def test_a_queue_with_nothing_due_is_not_woken(gateway, rows):
     rows.job(rows.queue("idle"), JobState.SCHEDULED, due_in=3600)
     rows.job(rows.queue("busy"))
     assert find_due_queues(gateway) == []
-    swept = Promoter().tick(gateway, batch=10)
-    assert (swept.moved, swept.has_more, swept.woken_queues) == (0, False, frozenset())
+    tick_result = Promoter().tick(gateway, batch=10)
+    assert (tick_result.moved, tick_result.has_more, tick_result.woken_queues) == (0, False, frozenset())
 
 
 def test_large_queue_does_not_starve_other_queues(gateway, rows):
@@ -32,8 +32,8 @@ def test_large_queue_does_not_starve_other_queues(gateway, rows):
         rows.job(full, JobState.SCHEDULED, due_in=-100)
     job = rows.job(small, JobState.SCHEDULED, due_in=-1)
 
-    swept = Promoter().tick(gateway, batch=10)
+    tick_result = Promoter().tick(gateway, batch=10)
 
-    assert swept.has_more
-    assert swept.moved <= 10
+    assert tick_result.has_more
+    assert tick_result.moved <= 10
     assert rows.state_of(job) is JobState.PENDING

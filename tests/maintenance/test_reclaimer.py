@@ -12,20 +12,20 @@ from tests.messages import mentions, numbers_in
 
 def test_only_jobs_with_expired_lease_are_reclaimed(gateway, rows, caplog):
     queue = rows.queue()
-    lapsed = rows.job(queue, JobState.RUNNING, lease_in=-1, attempt=1)
+    expired = rows.job(queue, JobState.RUNNING, lease_in=-1, attempt=1)
     held = rows.job(queue, JobState.RUNNING, lease_in=60, attempt=1)
 
-    swept = Reclaimer().tick(gateway, batch=10)
+    tick_result = Reclaimer().tick(gateway, batch=10)
 
-    assert swept.moved == 1
-    assert rows.state_of(lapsed) in {JobState.PENDING, JobState.SCHEDULED}
+    assert tick_result.moved == 1
+    assert rows.state_of(expired) in {JobState.PENDING, JobState.SCHEDULED}
     assert rows.state_of(held) is JobState.RUNNING
     with caplog.at_level(logging.WARNING, "django_pgbroker"):
-        for report in swept.reports:
+        for report in tick_result.reports:
             report()
     (record,) = caplog.records
     assert record.event == "lease.lapsed"
-    assert record.fields["job"] == lapsed
+    assert record.fields["job"] == expired
 
 
 def test_job_with_exhausted_attempts_becomes_dead_letter(gateway, rows):
@@ -94,16 +94,16 @@ def test_jobs_lost_together_count_once_towards_type_quarantine(gateway, rows, se
         "update pgbroker.job set state = 1, lease_token = id, leased_at = now(), started_at = now(),"
         " lease_expires_at = now()"
     )
-    swept = Reclaimer().tick(gateway, batch=10)
-    assert swept.moved == len(jobs)
-    assert swept.breakers_changed
+    tick_result = Reclaimer().tick(gateway, batch=10)
+    assert tick_result.moved == len(jobs)
+    assert tick_result.breakers_changed
     row = rows.gateway.connection.execute(
         "select quarantined_at is not null, quarantined_by, quarantine_reason from pgbroker.job_type"
     ).fetchone()
     assert (*row[:2], set(numbers_in(row[2]))) == (True, "pgbroker", {2, 3600})
     assert rows.one("select action || source from pgbroker.audit_entry") == "job_type.quarantineduty"
     with caplog.at_level(logging.ERROR, "django_pgbroker"):
-        for report in swept.reports:
+        for report in tick_result.reports:
             report()
     assert [record.event for record in caplog.records] == ["job_type.quarantined"]
 

@@ -71,9 +71,9 @@ def test_only_partitions_past_retention_are_dropped(gateway, rows, make_past_par
     rows.run(INSERT_EXECUTION, 3, 86)
     rows.run(INSERT_ARCHIVED, 10, 5, 100)
 
-    swept = PartitionPruner().tick(gateway, batch=10)
+    tick_result = PartitionPruner().tick(gateway, batch=10)
 
-    assert (swept.moved, swept.has_more) == (2, False)
+    assert (tick_result.moved, tick_result.has_more) == (2, False)
     assert [exists(rows, name) for name in old + young] == [False, False, True, True]
     assert rows.one("select count(*) from pgbroker.execution") == 3
     assert rows.one("select count(*) from pgbroker.archived_job") == 0
@@ -120,9 +120,9 @@ def test_old_rows_in_default_partition_are_deleted_in_batches(gateway, rows):
     rows.run(INSERT_EXECUTION, 2, 60)
     rows.run(INSERT_ARCHIVED, 12, 2, 91)
 
-    swept = [PartitionPruner().tick(gateway, batch=3) for _ in range(2)]
+    tick_result = [PartitionPruner().tick(gateway, batch=3) for _ in range(2)]
 
-    assert [(each.moved, each.has_more) for each in swept] == [(3, True), (2, False)]
+    assert [(each.moved, each.has_more) for each in tick_result] == [(3, True), (2, False)]
     assert rows.one("select count(*) from pgbroker.execution_default") == 2
     assert rows.one("select count(*) from pgbroker.archived_job_finished_default") == 0
 
@@ -131,9 +131,9 @@ def test_tick_drops_limited_number_of_partitions(gateway, rows, make_past_partit
     for day in range(10):
         make_past_partition("execution", f"execution_day{day}", 200 - day, 199 - day)
 
-    swept = [PartitionPruner().tick(gateway, batch=10) for _ in range(2)]
+    tick_result = [PartitionPruner().tick(gateway, batch=10) for _ in range(2)]
 
-    assert [(each.moved, each.has_more) for each in swept] == [(8, True), (2, False)]
+    assert [(each.moved, each.has_more) for each in tick_result] == [(8, True), (2, False)]
 
 
 def test_reader_delays_retention_without_blocking_acknowledge_for_long(

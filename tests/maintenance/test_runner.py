@@ -43,9 +43,9 @@ def events(caplog):
 
 
 @contextmanager
-def running(*duties) -> Iterator[MaintenanceRunner]:
+def running(*tasks) -> Iterator[MaintenanceRunner]:
     stopping = threading.Event()
-    runner = MaintenanceRunner("default", duties, stopping, label="drill")
+    runner = MaintenanceRunner("default", tasks, stopping, label="drill")
     runner.start()
     try:
         yield runner
@@ -54,8 +54,8 @@ def running(*duties) -> Iterator[MaintenanceRunner]:
         assert runner.join(30)
 
 
-def run_once(*duties):
-    return MaintenanceRunner("default", duties, threading.Event()).run_once()
+def run_once(*tasks):
+    return MaintenanceRunner("default", tasks, threading.Event()).run_once()
 
 
 BACKEND = "select pid from pg_stat_activity where application_name = 'pgbroker maintenance drill'"

@@ -16,9 +16,9 @@ def test_stats_older_than_seven_days_are_deleted_in_batches(gateway, rows):
     add_minutes(rows, days_old=7, count=5)
     add_minutes(rows, days_old=6, count=3)
 
-    swept = [StatPruner().tick(gateway, batch=3) for _ in range(2)]
+    tick_result = [StatPruner().tick(gateway, batch=3) for _ in range(2)]
 
-    assert [(each.moved, each.has_more) for each in swept] == [(3, True), (2, False)]
+    assert [(each.moved, each.has_more) for each in tick_result] == [(3, True), (2, False)]
     assert rows.one("select count(*) from pgbroker.stat_minute") == 3
 
 

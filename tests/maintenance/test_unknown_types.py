@@ -61,10 +61,10 @@ def test_jobs_are_unparked_in_place_when_a_worker_knows_their_type(gateway, rows
     order = rows.one("select claim_order from pgbroker.job")
 
     rows.worker(knows=[job_type])
-    swept = UnknownTypeParker().tick(gateway, batch=10)
+    tick_result = UnknownTypeParker().tick(gateway, batch=10)
 
     assert rows.state_of(job) is JobState.PENDING
-    assert swept.woken_queues == {"letters"}
+    assert tick_result.woken_queues == {"letters"}
     assert rows.gateway.connection.execute(
         "select claim_order, parked_on, parked_reason from pgbroker.job"
     ).fetchone() == (order, None, None)
@@ -84,8 +84,8 @@ def test_unknown_jobs_are_parked_in_batches(gateway, rows):
     rows.worker(knows=[])
     for _ in range(5):
         rows.job(queue, job_type_id=unknown)
-    swept = [UnknownTypeParker().tick(gateway, batch=2) for _ in range(3)]
-    assert [(each.moved, each.has_more) for each in swept] == [(2, True), (2, True), (1, False)]
+    tick_result = [UnknownTypeParker().tick(gateway, batch=2) for _ in range(3)]
+    assert [(each.moved, each.has_more) for each in tick_result] == [(2, True), (2, True), (1, False)]
 
 
 def test_job_being_claimed_is_skipped_without_waiting(gateway, other_gateway, rows):
@@ -114,9 +114,9 @@ def test_job_claimed_after_snapshot_is_not_parked(gateway, rows):
 def test_parking_logs_warning_with_job_type_and_count(gateway, rows, caplog):
     rows.worker(knows=[])
     rows.job(rows.queue(), job_type_id=rows.job_type("a.unknown"))
-    swept = UnknownTypeParker().tick(gateway, batch=10)
+    tick_result = UnknownTypeParker().tick(gateway, batch=10)
     with caplog.at_level(logging.WARNING, "django_pgbroker"):
-        for report in swept.reports:
+        for report in tick_result.reports:
             report()
     assert caplog.records[0].fields == {"job_type": "a.unknown", "jobs": 1}
     assert caplog.records[0].levelname == "WARNING"

@@ -21,7 +21,7 @@ from django_pgbroker.store import sessions
 from django_pgbroker.store.maintenance import find_work
 from tests.fixtures.schedules import NOON, begin_scheduler
 
-SKIPPABLE = [duty for duty in ALL_TASKS if duty.max_skip_seconds]
+SKIPPABLE = [task for task in ALL_TASKS if task.max_skip_seconds]
 
 
 @pytest.fixture

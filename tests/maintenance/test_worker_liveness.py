@@ -78,9 +78,9 @@ def test_workers_stopped_over_a_week_ago_are_deleted(gateway, rows):
 
 def test_lost_worker_is_logged_with_id(gateway, rows, caplog):
     worker = rows.worker(silent_for=100)
-    swept = WorkerMonitor().tick(gateway, batch=10)
+    tick_result = WorkerMonitor().tick(gateway, batch=10)
     with caplog.at_level(logging.WARNING, "django_pgbroker"):
-        for report in swept.reports:
+        for report in tick_result.reports:
             report()
     (record,) = caplog.records
     assert record.event == "worker.lost"
@@ -93,6 +93,6 @@ def test_heartbeat_returns_latest_1000_mutes_and_quarantines(gateway, rows):
         " muted_at, quarantined_at) select n, 'shop.Refused', now(), now(), 1, now() - n * interval '1 s',"
         " now() + n * interval '1 s' from generate_series(1, 1100) as n"
     )
-    orders = record_heartbeat(gateway, rows.worker(), running_count=0, concurrency=1, wall_clock=0)
-    assert orders.suspensions.muted == frozenset(range(1, 1001))
-    assert orders.suspensions.quarantined == frozenset(range(101, 1101))
+    commands = record_heartbeat(gateway, rows.worker(), running_count=0, concurrency=1, wall_clock=0)
+    assert commands.suspensions.muted == frozenset(range(1, 1001))
+    assert commands.suspensions.quarantined == frozenset(range(101, 1101))

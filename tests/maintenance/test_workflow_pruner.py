@@ -39,9 +39,9 @@ def prune(gateway, batch=100):
     task, moved = WorkflowPruner(), 0
     while True:
         with gateway.transaction():
-            swept = task.tick(gateway, batch)
-        moved += swept.moved
-        if not swept.has_more:
+            tick_result = task.tick(gateway, batch)
+        moved += tick_result.moved
+        if not tick_result.has_more:
             return moved
 
 

@@ -74,11 +74,11 @@ def test_dry_run_changes_nothing():
 
 
 @pytest.mark.parametrize(
-    "words", [("pgbroker_breakers", "show", "type:shop.chrage"), ("pgbroker_breakers", "open", "type:shop.chrage"),
+    "arguments", [("pgbroker_breakers", "show", "type:shop.chrage"), ("pgbroker_breakers", "open", "type:shop.chrage"),
               ("pgbroker_types", "show", "shop.chrage"), ("pgbroker_types", "quarantine", "shop.chrage")],
 )  # fmt: skip
-def test_unknown_name_is_rejected_with_a_suggestion(words):
-    ran = run(*words)
+def test_unknown_name_is_rejected_with_a_suggestion(arguments):
+    ran = run(*arguments)
     assert ran.status == 1
     assert "shop.charge'" in ran.error
 

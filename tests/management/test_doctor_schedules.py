@@ -8,7 +8,7 @@ import pytest
 from django.core.management import call_command
 
 from django_pgbroker import create_schedule, cron, disable_schedule, job, pause_queue, sync_schedules
-from django_pgbroker.operations.doctor import schedules as examinations
+from django_pgbroker.operations.doctor import schedules as schedule_checks
 from django_pgbroker.operations.doctor.finding import CheckContext, Level
 from django_pgbroker.operations.doctor.runner import CHECKS
 from django_pgbroker.registry import registry
@@ -303,8 +303,8 @@ def test_late_schedule_query_uses_the_due_index(schedules, is_analysed):
     reset_statistics()
     if is_analysed:
         analyse_broker_tables()
-    plan = examinations._list_late("default").explain(analyze=True)
+    plan = schedule_checks._list_late("default").explain(analyze=True)
     assert "schedule_due" in plan
     assert "Seq Scan on schedule" not in plan
-    assert len(examinations._list_late("default")) == 9
+    assert len(schedule_checks._list_late("default")) == 9
     reset_statistics()

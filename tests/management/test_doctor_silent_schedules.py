@@ -6,7 +6,7 @@ import pytest
 
 from django_pgbroker import create_schedule, disable_schedule, enable_schedule
 from django_pgbroker.domain.errors import InvalidSchedule
-from django_pgbroker.operations.doctor import schedules as silent_schedules
+from django_pgbroker.operations.doctor import schedules as schedule_checks
 from django_pgbroker.operations.doctor.finding import CheckContext, Level
 from django_pgbroker.operations.doctor.runner import CHECKS
 from tests.fixtures.schedules import JOB, NOON
@@ -104,14 +104,14 @@ def test_disabled_removed_and_new_schedules_are_not_reported(schedules, run_chec
 
 
 def test_list_is_capped_and_the_summary_indicates_more(schedules, run_check, tick_in_future, monkeypatch):
-    monkeypatch.setattr(silent_schedules, "_MAX_NAMED", 2)
+    monkeypatch.setattr(schedule_checks, "_MAX_NAMED", 2)
     for name in ("a", "b", "c"):
         schedules.add(name, cron="0 * * * *", job=JOB)
     tick_in_future(YEAR)
     found = run_check()
     assert [each["name"] for each in found.figures["silent"]] == ["a", "b"]
     assert mentions(found.summary, 2)
-    monkeypatch.setattr(silent_schedules, "_MAX_NAMED", 10)
+    monkeypatch.setattr(schedule_checks, "_MAX_NAMED", 10)
     reenable("c")
     assert run_check().figures["silent"] == found.figures["silent"]
     assert run_check().summary != found.summary, "an exact count reads differently"

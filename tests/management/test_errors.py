@@ -112,11 +112,11 @@ def test_unknown_error_group_is_reported():
         assert HEX in ran.error
 
 
-@pytest.mark.parametrize("word", ["42", "xyz", "0" * 16, "f" * 16, ""])
-def test_invalid_fingerprint_is_rejected(word):
-    ran = errors("show", word)
+@pytest.mark.parametrize("fingerprint_text", ["42", "xyz", "0" * 16, "f" * 16, ""])
+def test_invalid_fingerprint_is_rejected(fingerprint_text):
+    ran = errors("show", fingerprint_text)
     assert ran.status == 1
-    assert mentions(ran.error, repr(word), 16)
+    assert mentions(ran.error, repr(fingerprint_text), 16)
 
 
 def test_mute_and_unmute_are_audited_and_repeats_are_refused():

@@ -238,8 +238,8 @@ def test_second_seal_changes_nothing():
 
 def test_a_user_without_the_permission_is_refused(diamond):
     make_user("ada")
-    for verb in ("cancel", "redrive", "seal"):
-        assert groups(verb, "daily", "--as", "ada", "--yes").status == 4
+    for action in ("cancel", "redrive", "seal"):
+        assert groups(action, "daily", "--as", "ada", "--yes").status == 4
     make_user("grace", "cancel_run_group")
     assert groups("cancel", "daily", "--as", "grace", "--yes").status == 0
 

@@ -36,11 +36,11 @@ def test_arguments_and_other_options_are_read_as_utf8(declare, monkeypatch, argu
 @pytest.mark.slow
 @pytest.mark.extended
 def test_a_process_with_an_ascii_locale_reads_and_prints_text_and_paths(tmp_path):
-    def manage(*words):
+    def manage(*arguments):
         locale = {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
         environment = {**os.environ, **locale, "DATABASE_URL": database_url()}
         done = subprocess.run(
-            [sys.executable, "manage.py", *words], cwd=PROJECT, env=environment, capture_output=True, check=False
+            [sys.executable, "manage.py", *arguments], cwd=PROJECT, env=environment, capture_output=True, check=False
         )
         assert b"Traceback" not in done.stderr, done.stderr.decode()
         return done.stdout.decode()

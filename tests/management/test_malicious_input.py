@@ -51,12 +51,12 @@ def test_no_command_prints_the_control_characters_of_stored_text():
             assert_is_only_text(re.sub(r"\t|\x1b\[(0|3\d(;1)?|1)m", "", f"{ran.out}\n{ran.error}"))
 
 
-@pytest.mark.parametrize("ending", ["raise", "return"])
-def test_running_a_job_prints_its_error_result_and_log_as_text(ending, declare, capsys, caplog):
+@pytest.mark.parametrize("handler_outcome", ["raise", "return"])
+def test_running_a_job_prints_its_error_result_and_log_as_text(handler_outcome, declare, capsys, caplog):
     @declare(max_attempts=1)
     def hostile(ctx):
         ctx.logger.warning("Got %s", HOSTILE)
-        if ending == "raise":
+        if handler_outcome == "raise":
             raise ValueError(HOSTILE)
         return HOSTILE
 

@@ -25,7 +25,7 @@ def test_suggested_retry_of_the_root_cause_restores_the_chain(flow, rows, policy
     middle = flow.child(flow.child(first))
     last = flow.child(middle, on_failure=policy)
     flow.kill(first)
-    flow.settle(rows.gateway)
+    flow.update_dependents(rows.gateway)
     out = jobs("show", str(last)).out
 
     run_suggested_commands(out)
@@ -36,15 +36,15 @@ def test_suggested_retry_of_the_root_cause_restores_the_chain(flow, rows, policy
 
 
 def test_two_root_causes_are_suggested_one_after_the_other(flow, rows):
-    culprits = flow.job(), flow.job()
-    last = flow.child(flow.child(*culprits))
-    for each in culprits:
+    root_causes = flow.job(), flow.job()
+    last = flow.child(flow.child(*root_causes))
+    for each in root_causes:
         flow.kill(each)
-    for _ in culprits:
-        flow.settle(rows.gateway)
+    for _ in root_causes:
+        flow.update_dependents(rows.gateway)
         run_suggested_commands(advice(last))
-    flow.settle(rows.gateway)
-    assert flow.states(*culprits, last) == [JobState.PENDING, JobState.PENDING, JobState.BLOCKED]
+    flow.update_dependents(rows.gateway)
+    assert flow.states(*root_causes, last) == [JobState.PENDING, JobState.PENDING, JobState.BLOCKED]
 
 
 def test_a_job_that_was_cancelled_while_it_was_held_is_retried_after_its_parent(flow, rows):
@@ -52,9 +52,9 @@ def test_a_job_that_was_cancelled_while_it_was_held_is_retried_after_its_parent(
     middle = flow.child(first, on_failure=OnFailure.HOLD)
     last = flow.child(middle)
     flow.kill(first)
-    flow.settle(rows.gateway)
+    flow.update_dependents(rows.gateway)
     jobs("cancel", str(middle))
-    flow.settle(rows.gateway)
+    flow.update_dependents(rows.gateway)
 
     assert advice(last) == f"manage.py pgbroker_jobs show {middle}"
     run_suggested_commands(advice(middle))
@@ -68,6 +68,6 @@ def test_no_retry_is_suggested_for_a_pruned_root_cause(flow, rows):
     middle = flow.child(first)
     last = flow.child(middle)
     flow.end(first, JobState.EXPIRED)
-    flow.settle(rows.gateway)
+    flow.update_dependents(rows.gateway)
     rows.run("delete from pgbroker.archived_job where id = %s", first)
     assert advice(last) == f"manage.py pgbroker_jobs show {middle}"

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from django_pgbroker.domain.action_types import Role
-from django_pgbroker.domain.verbs import VERBS
+from django_pgbroker.domain.actions import ACTIONS
 from django_pgbroker.models import AuditEntry, Job
 from tests import factories
 from tests.management.commands import jobs, make_user, run
@@ -30,7 +30,7 @@ def test_matrix_lists_every_action_with_its_permission_and_roles():
     documented = [[cell.strip().strip("`") for cell in row] for row in rows]
 
     assert documented == [
-        [verb.name, verb.permission, *("yes" if verb.role <= role else "" for role in Role)] for verb in VERBS
+        [action.name, action.permission, *("yes" if action.role <= role else "" for role in Role)] for action in ACTIONS
     ]
 
 

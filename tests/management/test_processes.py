@@ -46,8 +46,8 @@ def test_process_that_cannot_start_is_restarted_with_backoff(start):
         return len(waits) >= 3
 
     wait_until(has_tried_three_times, "three tries", seconds=60)
-    for wait, longest in zip(waits, (1, 2, 4), strict=False):
-        assert longest / 2 <= wait <= longest
+    for wait, max_wait in zip(waits, (1, 2, 4), strict=False):
+        assert max_wait / 2 <= wait <= max_wait
     assert supervisor.has_logged("broken for worker processes")
 
     supervisor.send(signal.SIGTERM)

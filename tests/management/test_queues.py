@@ -7,7 +7,7 @@ from django.utils import timezone
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import AuditEntry, Job, Queue
-from django_pgbroker.operations.actions import queues as reordering
+from django_pgbroker.operations.actions import queues as queue_actions
 from tests.factories import JobFactory, QueueFactory
 from tests.management.commands import MALICIOUS_TEXTS, has_control_characters, make_user, run
 from tests.messages import mentions
@@ -168,7 +168,7 @@ def test_changing_ageing_reorders_jobs(mail):
 
 
 def test_incomplete_reorder_is_reported(mail, other_gateway, monkeypatch):
-    monkeypatch.setattr(reordering, "_PASS_WAIT_SECONDS", (0.0,))
+    monkeypatch.setattr(queue_actions, "_PASS_WAIT_SECONDS", (0.0,))
     with other_gateway.transaction():
         other_gateway.connection.execute("update pgbroker.job set priority = 0 where false")
         ran = queues("set", "mail", "--ageing", "10")

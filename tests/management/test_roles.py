@@ -7,7 +7,7 @@ from django.contrib.auth.models import Group, Permission
 from django.db import connection
 
 from django_pgbroker.domain.action_types import Role
-from django_pgbroker.domain.verbs import VERBS
+from django_pgbroker.domain.actions import ACTIONS
 from django_pgbroker.operations.setup.roles import create_roles, list_permissions
 from tests.management.commands import make_user, run
 
@@ -27,8 +27,8 @@ def test_each_role_adds_its_actions_to_the_previous_role():
     assert "view_job" in viewer
     assert "view_auditentry" in viewer
     assert all(codename.startswith("view_") for codename in viewer)
-    assert operator - viewer == {verb.permission for verb in VERBS if verb.role is Role.OPERATOR}
-    assert admin == viewer | {verb.permission for verb in VERBS}
+    assert operator - viewer == {action.permission for action in ACTIONS if action.role is Role.OPERATOR}
+    assert admin == viewer | {action.permission for action in ACTIONS}
 
 
 @pytest.mark.django_db

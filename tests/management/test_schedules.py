@@ -27,10 +27,10 @@ def command(*arguments, **options):
     return run("pgbroker_schedules", *arguments, **options)
 
 
-def create(name="nightly", **words):
-    target = {} if "run_group" in words else {"job": JOB}
-    timing = {} if {"every", "at"} & set(words) else {"cron": "30 2 * * *"}
-    return create_schedule(name, {**target, **timing, "tz": "Europe/Berlin", **words}, actor="ada")
+def create(name="nightly", **options):
+    target = {} if "run_group" in options else {"job": JOB}
+    timing = {} if {"every", "at"} & set(options) else {"cron": "30 2 * * *"}
+    return create_schedule(name, {**target, **timing, "tz": "Europe/Berlin", **options}, actor="ada")
 
 
 def only() -> Schedule:
@@ -90,8 +90,8 @@ def test_show_prints_definition_upcoming_runs_and_history(schedules):
         assert any(mentions(line, *values) for line in out.splitlines()), values
     assert "last run\t2026-12-02T01:30:00Z\ndelay\t2.0 s\n" in out
     assert "missed\t1\nskipped\t2\n" in out
-    words = ("--cron", "30 2 * * *", "--tz", "Europe/Berlin", "--misfire", "skip", "--json")
-    policies = command("check", *words, "--definition", '{"overlap": "skip", "grace": 300}').json["policies"]
+    options = ("--cron", "30 2 * * *", "--tz", "Europe/Berlin", "--misfire", "skip", "--json")
+    policies = command("check", *options, "--definition", '{"overlap": "skip", "grace": 300}').json["policies"]
     assert policies
     assert all(f"\t{policy}\n" in out for policy in policies.values())
     assert "Sat 2026-12-05 02:30:00 CET\t2026-12-05T01:30:00Z\t\n" in out
@@ -166,13 +166,13 @@ def test_next_lists_the_soonest_run_first(schedules):
 
 
 def test_check_previews_a_definition_without_saving_it():
-    words = ("--cron", "30 2 * * *", "--tz", "America/New_York", "--as-of", "2026-03-07T12:00Z", "--count", "2")
+    options = ("--cron", "30 2 * * *", "--tz", "America/New_York", "--as-of", "2026-03-07T12:00Z", "--count", "2")
 
-    out = command("check", *words).out
+    out = command("check", *options).out
 
     assert mentions(out.splitlines()[0], "02:30", "America/New_York")
     assert re.search(r"Sun 2026-03-08 03:00:00 EDT\t2026-03-08T07:00:00Z\t.*02:30", out)
-    skipping = command("check", *words, "--definition", '{"missing": "skip"}').out
+    skipping = command("check", *options, "--definition", '{"missing": "skip"}').out
     assert skipping.splitlines()[1] != out.splitlines()[1], "the policy is described"
     assert "2026-03-08T07:00:00Z" not in skipping
     assert command("check", "--every", "6h", "--tz", "UTC", "--json").json["words"] == "Every 6 h"
@@ -183,7 +183,7 @@ def test_check_previews_a_definition_without_saving_it():
 
 
 @pytest.mark.parametrize(
-    ("words", "expected"),
+    ("options", "expected"),
     [
         (("--cron", "61 2 * * *", "--tz", "UTC"), ["minute", 61]),
         (("--cron", "1 2 * * *", "--tz", "Berlin"), ["tz", "Europe/Berlin"]),
@@ -197,8 +197,8 @@ def test_check_previews_a_definition_without_saving_it():
         (("--cron", "1 2 * * *", "--tz", "UTC", "--as-of", "2026-03-07T12:00"), ["--as-of", "+01:00"]),
     ],
 )
-def test_check_names_the_invalid_option(words, expected):
-    ran = command("check", *words)
+def test_check_names_the_invalid_option(options, expected):
+    ran = command("check", *options)
     assert (ran.status, mentions(ran.error, *expected)) == (1, True), ran.error
 
 
@@ -227,16 +227,16 @@ def test_create_and_edit_from_options():
 
 def test_invalid_create_saves_nothing():
     create("taken")
-    words = ("--cron", "0 7 * * *", "--tz", "UTC")
+    options = ("--cron", "0 7 * * *", "--tz", "UTC")
     for ran, code, expected in (
-        (command("create", "taken", "--job", JOB, *words), "schedule_exists", "taken"),
-        (command("create", "s", "--job", "shop.unknown", *words), "unknown_job_type", "shop.unknown"),
-        (command("create", "s", *words), "invalid_schedule", "job:"),
+        (command("create", "taken", "--job", JOB, *options), "schedule_exists", "taken"),
+        (command("create", "s", "--job", "shop.unknown", *options), "unknown_job_type", "shop.unknown"),
+        (command("create", "s", *options), "invalid_schedule", "job:"),
         (command("create", "s", "--job", JOB, "--at", "2026-11-01T00:00Z", "--tz", "UTC"), "invalid_schedule", "at:"),
     ):
         assert (ran.status, ran.code, expected in ran.error) == (1, code, True), ran.error
     assert only().name == "taken"
-    assert command("create", "s", "--job", JOB, *words, "--disabled").status == 0
+    assert command("create", "s", "--job", JOB, *options, "--disabled").status == 0
     assert not Schedule.objects.get(name="s").is_enabled
 
 
@@ -280,23 +280,23 @@ def test_overlapping_run_now_is_refused(schedules):
 
 def test_backfill_creates_each_past_occurrence_once(monkeypatch):
     create(cron="0 * * * *")
-    words = ("backfill", "nightly", "--from", "2026-11-29T00:00Z", "--to", "2026-11-29T03:00Z")
+    options = ("backfill", "nightly", "--from", "2026-11-29T00:00Z", "--to", "2026-11-29T03:00Z")
 
-    assert command(*words).status == 4, "there is no terminal to prompt on"
-    dry_run = command(*words, "--dry-run")
+    assert command(*options).status == 4, "there is no terminal to prompt on"
+    dry_run = command(*options, "--dry-run")
     assert [row[0] for row in dry_run.rows] == [f"2026-11-29T0{hour}:00:00Z" for hour in range(3)]
     assert numbers_in(dry_run.error)[:2] == [3, 0]
-    assert command(*words, "--dry-run", "--json").json["there_already"] == 0
+    assert command(*options, "--dry-run", "--json").json["there_already"] == 0
     monkeypatch.setattr("sys.stdin", FakeStdin("n\n"))
-    assert command(*words).status == 4
+    assert command(*options).status == 4
     assert not Job.objects.exists()
 
     monkeypatch.setattr("sys.stdin", FakeStdin("y\n"))
-    ran = command(*words, terminal=True)
+    ran = command(*options, terminal=True)
     assert mentions(ran.out, 3, "nightly")
     assert mentions(ran.error, 3, "[y/N]")
     assert Job.objects.count() == 3
-    assert command(*words, "--yes").status == 5
+    assert command(*options, "--yes").status == 5
     assert command("backfill", "nightly", "--from", "12h", "--to", "10h", "--yes", "--json").json["changed"] == 2
     most = command("backfill", "nightly", "--from", "9h", "--to", "1h", "--most", "3", "--yes")
     assert (most.status, most.code, mentions(most.error, 3)) == (1, "invalid_option", True)
@@ -317,12 +317,12 @@ def test_schedule_declared_in_code_cannot_be_deleted_or_edited():
 
 
 def test_sync_reports_the_result_for_each_schedule(settings):
-    words = {"job": JOB, "cron": "0 * * * *", "tz": "UTC"}
+    options = {"job": JOB, "cron": "0 * * * *", "tz": "UTC"}
     create("taken")
-    settings.PGBROKER = {**settings.PGBROKER, "SCHEDULES": {"a": words, "b": words, "taken": words}}
+    settings.PGBROKER = {**settings.PGBROKER, "SCHEDULES": {"a": options, "b": options, "taken": options}}
 
     first = command("sync")
-    settings.PGBROKER = {**settings.PGBROKER, "SCHEDULES": {"a": {**words, "cron": "5 * * * *"}, "c": words}}
+    settings.PGBROKER = {**settings.PGBROKER, "SCHEDULES": {"a": {**options, "cron": "5 * * * *"}, "c": options}}
     second = command("sync", "--json")
     third = command("sync")
 

@@ -277,10 +277,10 @@ def test_paused_queues_and_lost_workers_are_labelled():
 
 
 @pytest.mark.django_db
-@pytest.mark.parametrize("words", [["--watch"], ["--watch", "--json"]])
-def test_watch_without_a_terminal_suggests_json(words):
+@pytest.mark.parametrize("arguments", [["--watch"], ["--watch", "--json"]])
+def test_watch_without_a_terminal_suggests_json(arguments):
     with pytest.raises(CommandError, match=mentioning("--watch", "--json")):
-        call_command("pgbroker_status", *words, stdout=StringIO())
+        call_command("pgbroker_status", *arguments, stdout=StringIO())
 
 
 @pytest.mark.django_db

@@ -52,7 +52,7 @@ def test_depth_and_age_need_no_worker(job_rows, rows):
 
 def test_each_outcome_is_counted_once_before_and_after_maintenance(job_rows, gateway, rows, move_clock):
     assert counters() == [0, 0, 0, 0]
-    endings = [
+    transitions = [
         (Outcome.COMPLETED, JobState.COMPLETED),
         (Outcome.FAILED, JobState.SCHEDULED),
         (Outcome.TIMED_OUT, JobState.PENDING),
@@ -61,7 +61,7 @@ def test_each_outcome_is_counted_once_before_and_after_maintenance(job_rows, gat
         (Outcome.SNOOZED, JobState.SCHEDULED),
         (Outcome.RELEASED, JobState.PENDING),
     ]
-    results = [result(job_rows.claim_one(gateway), *ending) for ending in endings]
+    results = [result(job_rows.claim_one(gateway), *transition) for transition in transitions]
     acknowledge_jobs(gateway, results)
     acknowledge_jobs(gateway, results)
     JobHandle(job_rows.job()).cancel()

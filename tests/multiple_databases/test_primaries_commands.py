@@ -32,16 +32,16 @@ def outage(alias):
 
 
 def run(line):
-    name, *words = line.split()
+    name, *arguments = line.split()
     out, err, status = StringIO(), StringIO(), 0
     try:
-        call_command(f"pgbroker_{name}", *words, stdout=out, stderr=err)
+        call_command(f"pgbroker_{name}", *arguments, stdout=out, stderr=err)
     except CommandError as error:
         status = error.returncode
         err.write(str(error))
     except SystemExit as stop:
         status = stop.code
-    data = json.loads(out.getvalue()) if "--json" in words else None
+    data = json.loads(out.getvalue()) if "--json" in arguments else None
     return SimpleNamespace(status=status, out=out.getvalue(), err=err.getvalue(), json=data)
 
 

@@ -38,7 +38,8 @@ def test_options(name):
     schedule = {"job": "shop.pack", "cron": "* * * * *", "tz": "UTC"}
     calls = {option: lambda option=option: add.using(**{option: value}).enqueue(1) for option in OPTION_NAMES}
     calls |= {
-        f"schedule {word}": lambda word=word: read_schedule(schedule | {word: value}) for word in SCHEDULE_OPTIONS
+        f"schedule {option}": lambda option=option: read_schedule(schedule | {option: value})
+        for option in SCHEDULE_OPTIONS
     }
     calls["group tenant"] = lambda: cancel_group("nightly", tenant=value, actor="test", reason="test")
     del calls["using"]

@@ -192,8 +192,8 @@ def test_partly_created_run_group_is_rolled_back(schedules, healthy):
 
 def test_a_failure_is_logged_with_the_name_of_the_schedule(schedules, gateway, caplog):
     schedules.insert("nightly", stored_definition(job="gone.job"), NOON)
-    swept = begin_scheduler(gateway).tick(gateway, 10)
-    for report in swept.reports:
+    tick_result = begin_scheduler(gateway).tick(gateway, 10)
+    for report in tick_result.reports:
         report()
     [record] = [each for each in caplog.records if getattr(each, "event", "") == "schedule.failed"]
     assert (record.levelname, record.fields["schedule"], record.fields["failures"]) == ("WARNING", "nightly", 1)

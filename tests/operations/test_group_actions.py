@@ -8,10 +8,10 @@ from django.db import connection, transaction
 
 from django_pgbroker import BrokerDatabaseError
 from django_pgbroker.domain.errors import (
+    ActionRefused,
     GroupNotFound,
     InvalidOption,
     NotPermitted,
-    VerbRefused,
 )
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, RunGroup, RunGroupDelta
@@ -102,10 +102,10 @@ def test_redrive_restores_only_failed_members_in_id_order(group, monkeypatch):
 
 
 def test_action_with_nothing_to_do_is_refused_and_not_audited(group):
-    with pytest.raises(VerbRefused, match=mentioning("daily", "dead")):
+    with pytest.raises(ActionRefused, match=mentioning("daily", "dead")):
         redrive_group("daily", actor="ada")
     assert cancel_group("daily", actor="ada").changed == 1
-    with pytest.raises(VerbRefused, match=mentioning("daily")):
+    with pytest.raises(ActionRefused, match=mentioning("daily")):
         cancel_group("daily", actor="ada")
     with pytest.raises(GroupNotFound):
         cancel_group("weekly", actor="ada")
@@ -129,7 +129,7 @@ def test_group_action_requires_only_its_own_permission(group, act, permission):
     assert act("daily", actor=grace)
 
 
-def may_not_touch_mail(user, verb, *, queue, tenant):
+def may_not_touch_mail(user, action, *, queue, tenant):
     return queue != "mail"
 
 
@@ -159,10 +159,12 @@ def test_seal_waits_for_transaction_that_adds_members(broker_database):
     with transaction.atomic(), connection.cursor() as cursor:
         cursor.execute("select from pgbroker.run_group where sealed_at is null for key share")
         sealing.start()
-        while True:
+
+        def is_blocked():
             cursor.execute("select count(*) from pg_locks where not granted")
-            if cursor.fetchone()[0]:
-                break
+            return cursor.fetchone()[0]
+
+        wait_until(is_blocked, "the seal waits for the lock")
         assert not is_sealed.is_set()
         job = factories.JobFactory(run_group=group)
     sealing.join()
@@ -227,7 +229,7 @@ def test_cancel_is_refused_if_there_are_too_many_nested_groups(group, monkeypatc
     monkeypatch.setattr(group_actions, "MAX_NESTED", 2)
     factories.RunGroupFactory(parent=group)
 
-    with pytest.raises(VerbRefused, match=mentioning(2)):
+    with pytest.raises(ActionRefused, match=mentioning(2)):
         cancel_group(group.pk, actor="ada", reason="enough")
 
     group.refresh_from_db()

@@ -156,15 +156,15 @@ def test_detail_lists_members_callbacks_nested_groups_and_dependents():
 def test_each_edge_reports_its_status():
     now = timezone.now()
     parent = finished(dead=True)
-    standings = {
+    statuses = {
         EdgeStatus.WAITING: {},
         EdgeStatus.SATISFIED: {"satisfied": True},
         EdgeStatus.RELEASED: {"satisfied": True, "failed_at": now, "on_failure": OnFailure.RELEASE},
         EdgeStatus.HELD: {"failed_at": now, "on_failure": OnFailure.HOLD},
         EdgeStatus.FAILED: {"failed_at": now},
     }
-    children = {status: blocked() for status in standings}
-    for status, fields in standings.items():
+    children = {status: blocked() for status in statuses}
+    for status, fields in statuses.items():
         wait_for(children[status], depends_on_job_id=parent.pk, **fields)
 
     found = read_dependencies(parent.pk).waited_for_by

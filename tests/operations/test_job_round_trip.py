@@ -181,9 +181,9 @@ def cancelled_as_a_dependent(gateway, job_id):
 
 
 def discarded(gateway, job_id):
-    ending = dead(gateway, job_id)
+    dead_fields = dead(gateway, job_id)
     broker.discard_jobs([job_id], actor="ivan", reason="obsolete")
-    return {**ending, "state": JobState.CANCELLED, "reason": "discarded by ivan: obsolete"}
+    return {**dead_fields, "state": JobState.CANCELLED, "reason": "discarded by ivan: obsolete"}
 
 
 WAYS_IN = [
@@ -258,11 +258,11 @@ def test_every_column_survives(gateway, way_in):
         assert stored | read_derived(gateway, job_id) == given | DERIVED | differences
 
         add_history(gateway, job_id)
-        ending = way_out(gateway, job_id)
+        dead_fields = way_out(gateway, job_id)
 
         archived = read(gateway, "select * from pgbroker.archived_job where id = %s", job_id)
         assert archived.pop("finished_at") >= live["created_at"]
-        assert archived == {name: live[name] for name in (*given, *ASSIGNED)} | ARCHIVED_DEFAULTS | ending, (
+        assert archived == {name: live[name] for name in (*given, *ASSIGNED)} | ARCHIVED_DEFAULTS | dead_fields, (
             way_out.__name__
         )
         assert not Job.objects.filter(id=job_id).exists()

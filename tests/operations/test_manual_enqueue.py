@@ -5,7 +5,7 @@ from django.contrib.auth import get_user_model
 from django.contrib.auth.models import Permission
 from django.db import transaction
 
-from django_pgbroker import InvalidArguments, InvalidOption, InvalidPayload, JobState, UnknownJobType, VerbRefused
+from django_pgbroker import ActionRefused, InvalidArguments, InvalidOption, InvalidPayload, JobState, UnknownJobType
 from django_pgbroker.domain.action_report import RefusalKind
 from django_pgbroker.domain.errors import NotPermitted
 from django_pgbroker.models import AuditEntry, Job, JobPayload
@@ -53,7 +53,7 @@ def test_a_user_without_the_permission_enqueues_nothing(clerk):
     assert not AuditEntry.objects.exists()
 
 
-def refuse_notes(user, verb, *, queue, tenant):
+def refuse_notes(user, action, *, queue, tenant):
     return queue != "notes"
 
 
@@ -115,7 +115,7 @@ def test_internal_jobs_cannot_be_enqueued_edited_or_cloned(clerk):
         lambda: clone_job(own.pk, arguments=arguments, actor=user),
         lambda: clone_job(own.pk, actor=user),
     ):
-        with pytest.raises(VerbRefused, match=mentioning(refusal.why)):
+        with pytest.raises(ActionRefused, match=mentioning(refusal.why)):
             forge()
     assert JobPayload.objects.values().get() == before
     assert not AuditEntry.objects.exists()

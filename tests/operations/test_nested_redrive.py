@@ -15,9 +15,9 @@ pytestmark = pytest.mark.usefixtures("schedules")
 
 def run_maintenance_until_idle(gateway):
     for _ in range(20):
-        for duty in (DependencyUpdater(), GroupAggregator()):
+        for task in (DependencyUpdater(), GroupAggregator()):
             with gateway.transaction():
-                duty.tick(gateway, 100)
+                task.tick(gateway, 100)
         if not (ParentEnding.objects.exists() or RunGroupDelta.objects.exists()):
             return
     raise AssertionError("maintenance did not become idle")
@@ -35,10 +35,10 @@ def make_stages(after=None):
     return outer, steps
 
 
-@pytest.mark.parametrize("ending", ["cancelled", "dead"])
-def test_one_redrive_restores_all_stages_in_order(gateway, ending):
+@pytest.mark.parametrize("final_state", ["cancelled", "dead"])
+def test_one_redrive_restores_all_stages_in_order(gateway, final_state):
     outer, steps = make_stages()
-    if ending == "dead":
+    if final_state == "dead":
         finish(steps[0], JobState.DEAD)
     else:
         cancel_group("daily", actor="ada")

@@ -127,7 +127,7 @@ def test_unknown_fingerprint_raises_not_found():
 
 
 @pytest.mark.parametrize(
-    ("verb", "target", "codename"),
+    ("action", "target", "codename"),
     [
         (quarantine_job_type, "shop.charge", "quarantine_job_type"),
         (release_job_type, "shop.charge", "quarantine_job_type"),
@@ -135,10 +135,10 @@ def test_unknown_fingerprint_raises_not_found():
         (release_error, FINGERPRINT, "quarantine_error"),
     ],
 )
-def test_quarantine_actions_require_permission(job_type, group, verb, target, codename):
+def test_quarantine_actions_require_permission(job_type, group, action, target, codename):
     user = User.objects.create_user("ada")
     with pytest.raises(NotPermitted, match=codename):
-        verb(target, actor=user)
+        action(target, actor=user)
     assert not AuditEntry.objects.exists()
     user.user_permissions.add(Permission.objects.get(codename=codename))
-    verb(target, actor=User.objects.get(pk=user.pk))
+    action(target, actor=User.objects.get(pk=user.pk))

@@ -107,16 +107,16 @@ def test_past_or_invalid_until_is_rejected(queue, until):
     assert not Queue.objects.filter(paused_at__isnull=False).exists()
 
 
-@pytest.mark.parametrize("verb", [pause_queue, resume_queue])
-def test_user_without_permission_changes_nothing_and_is_not_audited(queue, verb):
-    if verb is resume_queue:
+@pytest.mark.parametrize("action", [pause_queue, resume_queue])
+def test_user_without_permission_changes_nothing_and_is_not_audited(queue, action):
+    if action is resume_queue:
         pause_queue("receipts", actor="ada")
     before = AuditEntry.objects.count()
     for user in (User.objects.create_user("eve"), AnonymousUser()):
         with pytest.raises(NotPermitted, match=r"'django_pgbroker\.pause_queue'"):
-            verb("receipts", actor=user)
+            action("receipts", actor=user)
     queue.refresh_from_db()
-    assert queue.is_paused is (verb is resume_queue)
+    assert queue.is_paused is (action is resume_queue)
     assert AuditEntry.objects.count() == before
 
 
@@ -160,10 +160,10 @@ def test_resuming_unpaused_queue_changes_nothing_and_is_not_audited(queue):
     assert AuditEntry.objects.count() == 0
 
 
-@pytest.mark.parametrize("verb", [pause_queue, resume_queue])
-def test_a_queue_that_does_not_exist_is_refused_with_the_closest_name(verb, queue):
+@pytest.mark.parametrize("action", [pause_queue, resume_queue])
+def test_a_queue_that_does_not_exist_is_refused_with_the_closest_name(action, queue):
     with pytest.raises(UnknownQueue, match=mentioning("receits", "receipts")):
-        verb("receits", actor="ada")
+        action("receits", actor="ada")
     assert AuditEntry.objects.count() == 0
 
 

@@ -174,10 +174,10 @@ def test_resolver_cycles_through_all_references_in_batches(gateway):
     for number in range(5):
         add.using(depends_on=[deferred_dependency({"kind": "job", "key": f"k{number}"})]).enqueue(1)
     add.using(key="k4").enqueue(2)
-    duty = DeferredDependencyResolver()
-    assert [duty.tick(gateway, 2).moved for _ in range(4)] == [0, 0, 1, 0]
+    task = DeferredDependencyResolver()
+    assert [task.tick(gateway, 2).moved for _ in range(4)] == [0, 0, 1, 0]
     add.using(key="k0").enqueue(2)
-    assert duty.tick(gateway, 2).moved == 1
+    assert task.tick(gateway, 2).moved == 1
 
 
 def test_locked_parent_is_resolved_in_a_later_tick(gateway, other_gateway, rows):

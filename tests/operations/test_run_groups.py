@@ -177,7 +177,7 @@ def test_callbacks_are_blocked_on_group_and_are_not_members():
     ]  # fmt: skip
     edges = JobDependency.objects.order_by("id")
     assert [(edge.depends_on_group_id, edge.callback, edge.satisfied) for edge in edges] == [
-        (group.id, ending, False) for ending in Callback
+        (group.id, callback_kind, False) for callback_kind in Callback
     ]
     assert new_members(group.id) == 1
 

@@ -11,9 +11,9 @@ import pytest
 from django.db import connection, transaction
 
 from django_pgbroker import (
+    ActionRefused,
     ScheduleExists,
     ScheduleNotFound,
-    VerbRefused,
     backfill_schedule,
     create_schedule,
     delete_schedule,
@@ -104,10 +104,10 @@ def paused_tick(other_gateway: Any, in_background: Any, schedule_id: int) -> Ite
 def after_the_tick(other_gateway, in_background, schedule_id, act):
     """Run an action that has to wait for a tick in progress, and return its result."""
     with paused_tick(other_gateway, in_background, schedule_id) as tick:
-        acting = in_background(act)
-        acting.wait_until_blocked()
+        action_call = in_background(act)
+        action_call.wait_until_blocked()
     assert (tick.result().made, tick.result().failed) == (1, [])
-    return acting.result()
+    return action_call.result()
 
 
 def test_timing_edit_waits_for_tick_and_takes_effect_after_it(other_gateway, in_background, schedules, due):
@@ -139,7 +139,7 @@ def test_manual_run_waits_for_tick_and_sees_its_occurrence(other_gateway, in_bac
     schedules.rows.run("update pgbroker.schedule set next_run_at = %s, wake_at = %s", NOON, NOON)
     schedules.rows.run("update pgbroker.schedule set counts_from = %s - interval '1 microsecond'", NOON)
 
-    with pytest.raises(VerbRefused, match=mentioning("'s'", "job")):
+    with pytest.raises(ActionRefused, match=mentioning("'s'", "job")):
         after_the_tick(other_gateway, in_background, due, lambda: run_schedule_now("s", actor="ada"))
 
     assert schedules.made(due) == [NOON]
@@ -230,7 +230,7 @@ def test_concurrent_manual_run_is_refused_with_skip_policy(in_background, schedu
         second = in_background(lambda: run_schedule_now("s", actor="bob"))
         second.wait_until_blocked()
 
-    with pytest.raises(VerbRefused, match=mentioning("'s'", schedules.runs(due)[0].job_id)):
+    with pytest.raises(ActionRefused, match=mentioning("'s'", schedules.runs(due)[0].job_id)):
         second.result()
     assert len(schedules.runs(due)) == 1
 

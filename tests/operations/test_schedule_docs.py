@@ -9,10 +9,10 @@ import pytest
 
 import django_pgbroker
 from django_pgbroker import (
+    ActionRefused,
     InvalidSchedule,
     ScheduleExists,
     ScheduleNotFound,
-    VerbRefused,
     job,
 )
 from django_pgbroker.domain.schedules.occurrence_states import Cause
@@ -92,5 +92,5 @@ def test_page_lists_every_overlap_policy_and_cause():
 def test_page_lists_error_codes():
     rows = re.findall(r"^\| `(\w+)` \| `(\w+)` \|", PAGE, re.MULTILINE)
     assert [(getattr(django_pgbroker, name), code) for name, code in rows] == [
-        (each, each.code) for each in (InvalidSchedule, ScheduleExists, ScheduleNotFound, VerbRefused)
+        (each, each.code) for each in (InvalidSchedule, ScheduleExists, ScheduleNotFound, ActionRefused)
     ]

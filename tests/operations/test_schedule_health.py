@@ -54,7 +54,7 @@ def add_occurrence(schedules, schedule, *, minutes_ago=0, seconds_late=0.0, stat
     )  # fmt: skip
 
 
-def test_without_schedules_all_figures_are_zero():
+def test_without_schedules_all_counts_are_zero():
     health = read_schedule_health()
     assert (health.count, set(health.standings.values()), health.late_seconds) == (0, {0}, 0.0)
     assert (health.made, health.missed, health.skipped, health.conflicts, health.failures) == (0, 0, 0, 0, 0)

@@ -240,10 +240,10 @@ def test_preview_of_finite_schedule_shows_only_existing_occurrences():
     assert ([each.instant for each in ended.past], ended.to_come) == ([NOON - n * HOUR for n in (3, 2, 1)], [])
 
 
-@pytest.mark.parametrize("words", [{"cron": "61 * * * *"}, {"tz": "Berlin"}, {"colour": "red"}, {"job": None}])
-def test_preview_of_invalid_definition_names_the_field(words):
+@pytest.mark.parametrize("options", [{"cron": "61 * * * *"}, {"tz": "Berlin"}, {"colour": "red"}, {"job": None}])
+def test_preview_of_invalid_definition_names_the_field(options):
     with pytest.raises(InvalidSchedule) as raised:
-        preview_schedule({**HOURLY, **words})
+        preview_schedule({**HOURLY, **options})
     assert raised.value.field in {"minute", "tz", "colour", "job"}
 
 
@@ -255,7 +255,7 @@ def by_day(strip):
     return {day.day: (day.made, day.failed, day.missed, day.skipped) for day in strip.days if day.worst != "none"}
 
 
-def test_heat_strip_covers_thirteen_weeks_up_to_today(schedules):
+def test_heatmap_covers_thirteen_weeks_up_to_today(schedules):
     strip = strip_of(schedules.add("s", cron="0 * * * *"))
 
     assert [strip.days[0].day, strip.days[-1].day, len(strip.days)] == [date(2026, 9, 1), date(2026, 11, 30), 91]
@@ -263,7 +263,7 @@ def test_heat_strip_covers_thirteen_weeks_up_to_today(schedules):
     assert not strip.is_truncated
 
 
-def test_heat_strip_groups_days_by_schedule_time_zone(schedules):
+def test_heatmap_groups_days_by_schedule_time_zone(schedules):
     schedule = schedules.add("s", cron="0 * * * *")
     for at in (datetime(2026, 11, 29, 22, 59, tzinfo=UTC), datetime(2026, 11, 29, 23, tzinfo=UTC)):
         add_occurrence_row(schedule, at)
@@ -275,7 +275,7 @@ def test_heat_strip_groups_days_by_schedule_time_zone(schedules):
     }  # fmt: skip
 
 
-def test_heat_strip_day_reports_worst_outcome_and_counts(schedules):
+def test_heatmap_day_reports_worst_outcome_and_counts(schedules):
     schedule = schedules.add("s", cron="0 * * * *")
     for number, job in enumerate((factories.JobFactory(), factories.ArchivedJobFactory(dead=True))):
         add_occurrence_row(schedule, NOON - number * HOUR, job_id=job.pk)
@@ -288,7 +288,7 @@ def test_heat_strip_day_reports_worst_outcome_and_counts(schedules):
     assert (yesterday.worst, yesterday.sentence) == ("missed", "2026-11-29: 20 missed")
 
 
-def test_heat_strip_counts_occurrences_replaced_by_one_run_as_missed(schedules):
+def test_heatmap_counts_occurrences_replaced_by_one_run_as_missed(schedules):
     schedule = schedules.add("s", cron="0 * * * *")
     add_occurrence_row(schedule, NOON, details=missed(30, NOON - 31 * HOUR, NOON - DAY))
 
@@ -304,7 +304,7 @@ def fill(schedules, schedule, span, count, first=0):
     )  # fmt: skip
 
 
-def test_heat_strip_is_truncated_at_a_day_boundary(schedules):
+def test_heatmap_is_truncated_at_a_day_boundary(schedules):
     schedule = schedules.add("s", cron="*/5 * * * *")
     fill(schedules, schedule, 5 * MINUTE, MAX_HEATMAP_RUNS)
     whole = strip_of(schedule)
@@ -318,7 +318,7 @@ def test_heat_strip_is_truncated_at_a_day_boundary(schedules):
     }
 
 
-def test_heat_strip_shows_part_of_a_day_that_exceeds_the_limit(schedules):
+def test_heatmap_shows_part_of_a_day_that_exceeds_the_limit(schedules):
     schedule = schedules.add("s", every=1)
     fill(schedules, schedule, SECOND, MAX_HEATMAP_RUNS + 7)
 
@@ -327,7 +327,7 @@ def test_heat_strip_shows_part_of_a_day_that_exceeds_the_limit(schedules):
     assert (strip.is_truncated, by_day(strip)) == (True, {date(2026, 11, 30): (MAX_HEATMAP_RUNS, 0, 0, 0)})
 
 
-def test_heat_strip_takes_three_queries(schedules, django_assert_num_queries):
+def test_heatmap_takes_three_queries(schedules, django_assert_num_queries):
     schedule = schedules.add("s", cron="0 * * * *")
     add_occurrence_row(schedule, NOON, job_id=factories.JobFactory().pk)
     add_occurrence_row(schedule, NOON - HOUR, run_group_id=factories.RunGroupFactory().pk)
@@ -350,7 +350,7 @@ def test_declared_and_stored_schedules_have_the_same_preview(schedules):
 
 
 @pytest.mark.parametrize(
-    ("word", "value"),
+    ("option", "value"),
     [
         ("count", 0),
         ("count", 1001),
@@ -359,6 +359,6 @@ def test_declared_and_stored_schedules_have_the_same_preview(schedules):
         ("now", NOON.replace(year=1)),
     ],
 )
-def test_preview_rejects_invalid_count_or_now(word, value):
-    with pytest.raises(InvalidOption, match=mentioning(word)):
-        preview_schedule(HOURLY, **{word: value})
+def test_preview_rejects_invalid_count_or_now(option, value):
+    with pytest.raises(InvalidOption, match=mentioning(option)):
+        preview_schedule(HOURLY, **{option: value})

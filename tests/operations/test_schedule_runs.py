@@ -250,7 +250,7 @@ def test_invalid_tenant_is_rejected_before_lookup(tenant):
     assert Schedule.objects.get().is_enabled
 
 
-def only_queue_red(user, verb, *, queue, tenant):
+def only_queue_red(user, action, *, queue, tenant):
     """A permission hook that allows only one queue in one tenant."""
     return queue in {None, "red"} and tenant in {None, "default"}
 

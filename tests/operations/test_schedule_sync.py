@@ -7,9 +7,9 @@ from datetime import datetime, timedelta
 import pytest
 
 from django_pgbroker import (
+    ActionRefused,
     ConfigurationError,
     InvalidSchedule,
-    VerbRefused,
     create_schedule,
     cron,
     disable_schedule,
@@ -158,7 +158,7 @@ def test_manually_disabled_schedule_is_restored_as_disabled(declare, schedules):
     disable_schedule("shop.report", actor="olga")
     declare(None)
     sync_schedules()
-    with pytest.raises(VerbRefused, match=mentioning("shop.report", named("shop.report").owner)):
+    with pytest.raises(ActionRefused, match=mentioning("shop.report", named("shop.report").owner)):
         enable_schedule("shop.report", actor="olga")
     declare(cron("0 * * * *", tz="UTC"))
 

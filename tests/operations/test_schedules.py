@@ -7,6 +7,7 @@ from django.contrib.auth.models import Permission, User
 from django.db import transaction
 
 from django_pgbroker import (
+    ActionRefused,
     InvalidOption,
     InvalidSchedule,
     NotPermitted,
@@ -14,7 +15,6 @@ from django_pgbroker import (
     ScheduleExists,
     ScheduleNotFound,
     UnknownJobType,
-    VerbRefused,
     backfill_schedule,
     create_schedule,
     delete_schedule,
@@ -209,15 +209,15 @@ def test_declared_schedule_can_be_disabled_but_not_edited_or_deleted():
     create_schedule("s", HOURLY, actor="olga")
     Schedule.objects.update(owner="code")
 
-    with pytest.raises(VerbRefused, match=mentioning("'s'", "code")):
+    with pytest.raises(ActionRefused, match=mentioning("'s'", "code")):
         edit_schedule("s", {**HOURLY, "cron": "1 * * * *"}, actor="olga")
-    with pytest.raises(VerbRefused, match=mentioning("'s'", "code")):
+    with pytest.raises(ActionRefused, match=mentioning("'s'", "code")):
         delete_schedule("s", actor="olga")
     assert disable_schedule("s", actor="olga")
     assert enable_schedule("s", actor="olga")
 
     Schedule.objects.update(removed_at=NOON, is_enabled=False)
-    with pytest.raises(VerbRefused, match=mentioning("'s'", "code")):
+    with pytest.raises(ActionRefused, match=mentioning("'s'", "code")):
         enable_schedule("s", actor="olga")
     delete_schedule("s", actor="olga")
     assert not Schedule.objects.exists()
@@ -252,7 +252,7 @@ def test_skip_policy_refuses_manual_run_while_previous_is_unfinished(schedules):
     create_schedule("s", {**HOURLY, "overlap": "skip"}, actor="olga")
     first = run_schedule_now("s", actor="olga")
 
-    with pytest.raises(VerbRefused, match=mentioning(first.id)):
+    with pytest.raises(ActionRefused, match=mentioning(first.id)):
         run_schedule_now("s", actor="olga")
     first.cancel(actor="olga")
     schedules.set_clock(NOON + timedelta(seconds=1))

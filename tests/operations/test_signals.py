@@ -110,9 +110,9 @@ def test_sweeper_unblocks_jobs_that_were_locked(gateway, other_gateway):
     assert (busy.status(), free.status()) == (JobState.BLOCKED, JobState.PENDING)
     assert not edges_of(busy)[0].satisfied
 
-    swept = SignalSweeper().tick(gateway, 10)
+    tick_result = SignalSweeper().tick(gateway, 10)
 
-    assert (swept.moved, swept.woken_queues) == (1, {"default"})
+    assert (tick_result.moved, tick_result.woken_queues) == (1, {"default"})
     assert busy.status() is JobState.PENDING
 
 
@@ -120,10 +120,10 @@ def test_sweeper_skips_unsent_signals_and_cycles_through_all_names(gateway, rows
     monkeypatch.setattr("django_pgbroker.maintenance.workflows._SIGNALS_PER_TICK", 2)
     jobs = [add.using(depends_on=approval(f"s{number}")).enqueue(number) for number in range(5)]
     rows.run("insert into pgbroker.signal (tenant_id, name) select id, 's3' from pgbroker.tenant")
-    duty = SignalSweeper()
-    assert [duty.tick(gateway, 10).moved for _ in range(4)] == [0, 1, 0, 0]
+    task = SignalSweeper()
+    assert [task.tick(gateway, 10).moved for _ in range(4)] == [0, 1, 0, 0]
     rows.run("insert into pgbroker.signal (tenant_id, name) select id, 's0' from pgbroker.tenant")
-    assert sum(duty.tick(gateway, 10).moved for _ in range(4)) == 1
+    assert sum(task.tick(gateway, 10).moved for _ in range(4)) == 1
     assert [job.status() for job in jobs].count(JobState.PENDING) == 2
 
 

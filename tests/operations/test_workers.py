@@ -169,10 +169,10 @@ def test_concurrent_commands_are_both_applied(observer):
 def test_uncommitted_command_does_not_block_heartbeat(other_gateway):
     worker = WorkerFactory(queues={"mail": 1})
 
-    def beat():
+    def heartbeat():
         return record_heartbeat(other_gateway, worker.pk, running_count=1, concurrency=10, wall_clock=0)
 
     with transaction.atomic():
         drain_worker(worker.pk, actor="ada")
-        assert beat() is None, "the heartbeat skips the locked row"
-    assert beat().drain is True
+        assert heartbeat() is None, "the heartbeat skips the locked row"
+    assert heartbeat().drain is True

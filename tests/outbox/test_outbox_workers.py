@@ -94,7 +94,7 @@ def test_a_message_stays_in_the_queue_that_its_worker_polls(harness, endpoint):
         handle = outbox.publish("orders", "hello")
         assert move_jobs(handle.id, "default", actor="ops").refused == 1
     handle.wait(60)
-    assert (endpoint.payloads, worker.lives) == (["hello"], True)
+    assert (endpoint.payloads, worker.is_alive) == (["hello"], True)
 
 
 @pytest.mark.extended

@@ -39,7 +39,9 @@ def outcomes(handle):
 
 
 def wait_until_all_log(workers, text, times):
-    wait_until(lambda: all(worker.output.count(text) >= times for worker in workers), f"each says {text}", seconds=30)
+    wait_until(
+        lambda: all(worker.output.count(text) >= times for worker in workers), f"each worker logs {text}", seconds=30
+    )
 
 
 def assert_not_logged(workers, *faults):
@@ -145,7 +147,7 @@ def test_no_job_is_lost_when_pooler_restarts_under_load(bouncer, start, tracker)
     wait_until(lambda: all(each.status() >= JobState.COMPLETED for each in handles), "all have ended", seconds=60)
     completed = Execution.objects.filter(outcome=Outcome.COMPLETED).values_list("job_id", flat=True)
     assert max(Counter(completed).values()) == 1
-    assert all(worker.lives for worker in workers)
+    assert all(worker.is_alive for worker in workers)
 
 
 @pytest.mark.extended
@@ -160,7 +162,7 @@ def test_no_job_is_lost_when_server_connections_are_killed(bouncer, start, track
     wait_until(lambda: all(each.status() >= JobState.COMPLETED for each in handles), "all have ended", seconds=60)
     completed = Execution.objects.filter(outcome=Outcome.COMPLETED).values_list("job_id", flat=True)
     assert max(Counter(completed).values()) == 1
-    assert worker.lives
+    assert worker.is_alive
 
 
 @pytest.mark.extended

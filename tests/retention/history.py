@@ -14,7 +14,7 @@ from django_pgbroker.testing import freeze_clock, run_jobs
 
 EVERY_OUTCOME = ["completed", "cancelled", "expired", "dead"]
 #: Everything that can be deleted is deleted after a day.
-SHORTEST = {"rules": [{"outcome": EVERY_OUTCOME, "days": 1}], "result_days": 1, "error_days": 1, "audit_days": 1}
+MIN_RETENTION = {"rules": [{"outcome": EVERY_OUTCOME, "days": 1}], "result_days": 1, "error_days": 1, "audit_days": 1}
 
 
 def maintain(*tasks):

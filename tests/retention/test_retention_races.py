@@ -16,14 +16,14 @@ from tests.maintenance.connections import stopped_in_mid_statement
 from tests.maintenance.waiting import wait_until
 from tests.management.commands import run
 from tests.personal_data.sample_data import ADA, hold
-from tests.retention.history import SHORTEST, kept, maintain
+from tests.retention.history import MIN_RETENTION, kept, maintain
 
 pytestmark = pytest.mark.oldest
 
 
 @pytest.fixture
 def dead(history, shop):
-    history.configure(**SHORTEST)
+    history.configure(**MIN_RETENTION)
     job = shop.die.using(tags=["a"]).enqueue(email=ADA)
     history.age(2)
     return job.id
@@ -42,7 +42,7 @@ def is_intact(job_id):
 
 
 def test_legal_hold_pauses_all_retention_rules(history, shop):
-    history.configure(**SHORTEST, detach=True)
+    history.configure(**MIN_RETENTION, detach=True)
     shop.plant("acme", ADA)
     hold("acme")
     history.age(200)

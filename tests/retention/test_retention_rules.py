@@ -13,7 +13,7 @@ from django_pgbroker.operations.doctor.partitions import check_retention
 from django_pgbroker.testing import run_jobs
 from tests.management.commands import run
 from tests.personal_data.sample_data import ADA, LARGE
-from tests.retention.history import EVERY_OUTCOME, SHORTEST, kept, maintain
+from tests.retention.history import EVERY_OUTCOME, MIN_RETENTION, kept, maintain
 
 pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 
@@ -85,7 +85,7 @@ def test_without_the_setting_no_row_is_changed(history, shop):
 
 
 def test_a_deleted_job_leaves_nothing_behind(history, shop):
-    history.configure(**SHORTEST)
+    history.configure(**MIN_RETENTION)
     first = shop.echo.using(tags=["a"], key="first").enqueue(ADA, LARGE)
     shop.die.using(depends_on=[first]).enqueue(email=ADA)
     history.age(0)
@@ -100,7 +100,7 @@ def test_a_deleted_job_leaves_nothing_behind(history, shop):
 
 def test_an_idempotency_key_outlives_its_job(history, shop, settings):
     settings.PGBROKER = {**settings.PGBROKER, "IDEMPOTENCY_SECONDS": 7 * 86_400}
-    history.configure(**SHORTEST)
+    history.configure(**MIN_RETENTION)
     first = shop.echo.using(idempotency_key="k").enqueue()
     assert history.kept_after(1) == set()
     assert shop.echo.using(idempotency_key="k").enqueue().id == first.id
@@ -136,7 +136,7 @@ def test_errors_of_finished_jobs_are_cleared(history, flaky):
 
 @pytest.mark.parametrize("through_groups", [False, True])
 def test_a_waiting_dependent_keeps_the_results_that_it_will_read(history, shop, collect, through_groups):
-    history.configure(**SHORTEST)
+    history.configure(**MIN_RETENTION)
     parent = (broker.group([broker.group([shop.echo.s()])]) if through_groups else shop.echo.s()).enqueue()
     child = collect.using(depends_on=[parent], delay=2 * WEEK).enqueue()
     assert len(history.kept_after(14)) == 1
@@ -146,7 +146,7 @@ def test_a_waiting_dependent_keeps_the_results_that_it_will_read(history, shop, 
 
 
 def test_an_unfinished_run_group_keeps_its_members(history, shop):
-    history.configure(**SHORTEST)
+    history.configure(**MIN_RETENTION)
     broker.group([shop.echo.s(), shop.echo.using(delay=WEEK).s()]).enqueue()
     assert len(history.kept_after(7)) == 1
     assert history.kept_after(1) == set()
@@ -163,7 +163,7 @@ def test_a_workflow_can_be_redriven_while_its_dead_letter_is_kept(history, shop,
 
 
 def test_dead_letter_is_kept_for_held_dependent_but_not_cancelled_one(history, shop, flaky):
-    history.configure(**SHORTEST)
+    history.configure(**MIN_RETENTION)
     awaited = flaky.enqueue()
     shop.echo.using(depends_on=[broker.Dependency(awaited, on_failure="hold")]).enqueue()
     shop.echo.using(depends_on=[flaky.enqueue()]).enqueue()
@@ -185,8 +185,8 @@ def test_pass_resumes_across_processes_and_skips_finished_partitions(history, sh
     def batches():
         sizes = []
         with gateway.transaction():
-            while (swept := HistoryPruner().tick(gateway, 2)).has_more:
-                sizes.append(swept.moved)
+            while (tick_result := HistoryPruner().tick(gateway, 2)).has_more:
+                sizes.append(tick_result.moved)
         return sizes
 
     history.configure(rules=[{"queue": "mail", "days": 1}])

@@ -9,8 +9,8 @@ def test_delay_doubles_up_to_cap_with_at_most_half_jitter():
     timer = BackoffTimer(first_seconds=0.1, cap_seconds=5.0)
     waits = [timer.next_seconds() for _ in range(12)]
     for step, wait in enumerate(waits):
-        longest = min(0.1 * 2**step, 5.0)
-        assert longest / 2 <= wait <= longest
+        max_wait = min(0.1 * 2**step, 5.0)
+        assert max_wait / 2 <= wait <= max_wait
     assert sum(waits) > 15, "twelve tries take long: no busy loop"
 
 

@@ -8,7 +8,7 @@ import pytest
 from django.db import OperationalError, connection, transaction
 
 from django_pgbroker import EnqueueConflict, enqueue, job
-from django_pgbroker.runtime import names as new_names
+from django_pgbroker.runtime import names as runtime_names
 from django_pgbroker.runtime.connections import open_connection
 from django_pgbroker.runtime.names import declare_names
 from django_pgbroker.store.errors import BrokerUnavailable
@@ -113,7 +113,7 @@ def test_name_locked_by_open_transaction_raises_conflict_after_timeout(other, mo
 
 
 def test_error_suggests_declaring_name_if_second_connection_fails(other, monkeypatch):
-    monkeypatch.setattr(new_names, "TIMEOUT_SECONDS", 0.1)
+    monkeypatch.setattr(runtime_names, "TIMEOUT_SECONDS", 0.1)
 
     with transaction.atomic():
         with no_more_connections(), pytest.raises(BrokerUnavailable, match=mentioning("QUEUES")):

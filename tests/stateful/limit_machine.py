@@ -1,7 +1,7 @@
 """A state machine for limits, sequences, unique keys and fair queues.
 
 The model doesn't represent parking. A parked job must equal a pending one, so parking can't use an attempt or change
-the claim order. Claims aren't predicted: each one must be allowed, and once the workers and the sweeper are idle, no
+the claim order. Claims aren't predicted: each one must be allowed, and once the workers and maintenance are idle, no
 job that fits within the limits may be left.
 """
 
@@ -22,7 +22,7 @@ from django_pgbroker.runtime.declarations import sync_limits
 from django_pgbroker.worker.cycle import PollResult
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from tests.stateful.database import JOB_TYPES, QUEUES, HistoryDatabase, Snapshot
-from tests.stateful.machine import Endings, EnqueueRequest, Histories, Looks, orders, queues
+from tests.stateful.machine import EnqueueRequest, Histories, Outcomes, Polls, orders, queues
 from tests.stateful.model import SECOND, LiveRow
 
 PACK, SEND = JOB_TYPES
@@ -125,8 +125,8 @@ class LimitHistories(Histories):
 
     # ------------------------------------------------------------------------------------------------ workers
 
-    def _run_cycle(self, worker: int, endings: Endings, looks: Looks, types: tuple[str, ...]) -> None:
-        super()._run_cycle(worker, endings, looks, (*types, SYNC))
+    def _run_cycle(self, worker: int, outcomes: Outcomes, polls: Polls, types: tuple[str, ...]) -> None:
+        super()._run_cycle(worker, outcomes, polls, (*types, SYNC))
 
     def _make_poller(self, queue: str, job_type_ids: str) -> QueuePoller:
         is_fair = queue == self.fair_queue
@@ -246,15 +246,15 @@ class LimitHistories(Histories):
             self.claim_all_that_fit()
         self.change_limit("warehouse", maximum)
 
-    def _operate_on_model(self, verb: str, ids: list[int], value: int) -> set[int]:
+    def _operate_on_model(self, action: str, ids: list[int], value: int) -> set[int]:
         changed: set[int] = set()
         # Of several finished jobs with one unique key, the newest is redriven.
         for job_id in reversed(ids):
-            if verb == "postpone" and job_id in self.parked:
+            if action == "postpone" and job_id in self.parked:
                 continue
-            is_redrive = verb in _REDRIVES and job_id in self.model.archive
+            is_redrive = action in _REDRIVES and job_id in self.model.archive
             if not (is_redrive and self._find_holder(self.subjects[job_id])):
-                changed |= self.model.operate(verb, [job_id], value)
+                changed |= self.model.operate(action, [job_id], value)
         return changed
 
     # ------------------------------------------------------------------------------------------------ reading

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
-from django_pgbroker.domain.action_report import VerbReport
+from django_pgbroker.domain.action_report import ActionReport
 from django_pgbroker.domain.attempt_results import (
     LOST_BEFORE_START,
     LOST_WITH_OTHERS,
@@ -64,7 +64,7 @@ class EnqueueRequest(NamedTuple):
 
 
 #: Operator actions: a function that takes job IDs and a queue, and the value to pass to the model.
-OPERATOR_ACTIONS: dict[str, tuple[Callable[[list[int], str], VerbReport], int]] = {
+OPERATOR_ACTIONS: dict[str, tuple[Callable[[list[int], str], ActionReport], int]] = {
     "cancel": (lambda ids, _: jobs.cancel_jobs(ids, actor="alice"), 0),
     "run now": (lambda ids, _: jobs.run_jobs_now(ids, actor="alice"), 0),
     "retry": (lambda ids, _: jobs.retry_jobs(ids, actor="alice"), 0),
@@ -97,12 +97,12 @@ endings = st.lists(st.tuples(st.integers(0, 12), st.sampled_from(list(OUTCOMES))
 
 #: A worker's polls: the queue, the batch size, how many jobs start and whether to promote first.
 looks = st.lists(
-    st.tuples(queues, batches, batches, st.booleans()), min_size=1, max_size=2, unique_by=lambda look: look[0]
+    st.tuples(queues, batches, batches, st.booleans()), min_size=1, max_size=2, unique_by=lambda poll: poll[0]
 )
 known_types = st.sampled_from([JOB_TYPES, JOB_TYPES, JOB_TYPES[:1]])
 
-type Endings = list[tuple[int, str]]
-type Looks = list[tuple[str, int, int, bool]]
+type Outcomes = list[tuple[int, str]]
+type Polls = list[tuple[str, int, int, bool]]
 
 #: A reclaimed job is delayed with full jitter. This is the upper bound for its first attempts.
 _MAX_BACKOFF = 256 * SECOND
@@ -160,28 +160,28 @@ class Histories(RuleBasedStateMachine):
     # ------------------------------------------------------------------------------------------------ workers
 
     @rule(worker=workers, endings=endings, looks=looks, types=known_types)
-    def turn(self, worker: int, endings: Endings, looks: Looks, types: tuple[str, ...]) -> None:
+    def turn(self, worker: int, endings: Outcomes, looks: Polls, types: tuple[str, ...]) -> None:
         """Acknowledge and claim in one transaction, as a worker does. Some claims may be lost or finished."""
         self._run_cycle(worker, endings, looks, types)
 
     @rule(worker=workers, looks=looks, types=known_types)
-    def claim(self, worker: int, looks: Looks, types: tuple[str, ...]) -> None:
+    def claim(self, worker: int, looks: Polls, types: tuple[str, ...]) -> None:
         self._run_cycle(worker, [], looks, types)
 
     @rule(worker=workers, endings=endings)
-    def finish(self, worker: int, endings: Endings) -> None:
+    def finish(self, worker: int, endings: Outcomes) -> None:
         self._run_cycle(worker, endings, [], JOB_TYPES)
 
-    def _run_cycle(self, worker: int, endings: Endings, looks: Looks, types: tuple[str, ...]) -> None:
+    def _run_cycle(self, worker: int, outcomes: Outcomes, polls: Polls, types: tuple[str, ...]) -> None:
         session = self.broker.sessions[worker]
         known = [self.broker.job_types[name] for name in types]
         job_type_ids = "{" + ",".join(map(str, known)) + "}"
-        results = self._choose_results(worker, endings)
+        results = self._choose_results(worker, outcomes)
         asked = [
             self._make_poller(name, job_type_ids)
             .poll(batch, 1.0, begin)
             ._replace(promote_lower_bound=NO_LOWER_BOUND if promotes else None)
-            for name, batch, begin, promotes in looks
+            for name, batch, begin, promotes in polls
         ]
 
         tokens = {result.lease_token for result in results}
@@ -207,10 +207,10 @@ class Histories(RuleBasedStateMachine):
         assert [claim.id for claim in found.claims if not claim.has_begun] == expected.waiting
         assert {claim.left_behind for claim in found.claims} <= {expected.left_behind}
 
-    def _choose_results(self, worker: int, endings: Endings) -> list[AttemptResult]:
+    def _choose_results(self, worker: int, outcomes: Outcomes) -> list[AttemptResult]:
         claims = self.claims[worker]
-        chosen = {-1 - number % len(claims): ending for number, ending in endings} if claims else {}
-        results = [OUTCOMES[ending](claims[position]) for position, ending in chosen.items()]
+        chosen = {-1 - number % len(claims): outcome_name for number, outcome_name in outcomes} if claims else {}
+        results = [OUTCOMES[outcome_name](claims[position]) for position, outcome_name in chosen.items()]
         # Keep one result per job, because a worker holds only one claim on it.
         return list({result.job_id: result for result in results}.values())
 
@@ -270,12 +270,12 @@ class Histories(RuleBasedStateMachine):
             self._compare_promotion(promotion, self.model.promote(queue_id, batch))
 
     def _reclaim(self, batch: int) -> None:
-        lapsed = self.model.lapsed(batch)
+        expired = self.model.expired_leases(batch)
         reclaimed = reclaim_jobs(self.broker.gateway, batch)
-        assert [job.id for job in reclaimed] == [row.id for row in lapsed]
-        shared = [row for row in lapsed if self.model.is_shared(row)]
+        assert [job.id for job in reclaimed] == [row.id for row in expired]
+        shared = [row for row in expired if self.model.is_shared(row)]
         self.model.reclaimed_at |= {row.worker: self.model.now for row in shared}
-        for row, job in zip(lapsed, reclaimed, strict=True):
+        for row, job in zip(expired, reclaimed, strict=True):
             assert row.token is not None
             is_spared = row.has_begun and row in shared
             is_charged = row.has_begun and not is_spared
@@ -319,16 +319,16 @@ class Histories(RuleBasedStateMachine):
             return
         self._operate(verb, sorted({known[-1 - number % len(known)] for number in numbers}), queue)
 
-    def _operate(self, verb: str, chosen: list[int], queue: str) -> None:
-        call, value = OPERATOR_ACTIONS[verb]
-        if verb == "move":
+    def _operate(self, action: str, chosen: list[int], queue: str) -> None:
+        call, value = OPERATOR_ACTIONS[action]
+        if action == "move":
             value = self.broker.queues[queue]
         report = call(chosen, queue)
-        assert set(report.ids) == self._operate_on_model(verb, chosen, value)
+        assert set(report.ids) == self._operate_on_model(action, chosen, value)
         assert report.changed + report.refused == len(chosen)
 
-    def _operate_on_model(self, verb: str, ids: list[int], value: int) -> set[int]:
-        return self.model.operate(verb, ids, value)
+    def _operate_on_model(self, action: str, ids: list[int], value: int) -> set[int]:
+        return self.model.operate(action, ids, value)
 
     # ------------------------------------------------------------------------------------------------ after each step
 

@@ -214,7 +214,7 @@ class Model:
         job.change(state=result.next_state, token=None, lease_expires_at=None, worker=None, has_begun=False)
         return True
 
-    def lapsed(self, batch: int) -> list[LiveRow]:
+    def expired_leases(self, batch: int) -> list[LiveRow]:
         """Return the running jobs whose lease has expired."""
         rows = [job.row for job in self._in_state(JobState.RUNNING)]
         return sorted(row for row in rows if row.lease_expires_at is not None and row.lease_expires_at < self.now)[
@@ -240,48 +240,48 @@ class Model:
 
     # ------------------------------------------------------------------------------------------------ operators
 
-    def operate(self, verb: str, ids: Collection[int], value: int = 0) -> set[int]:
+    def operate(self, action: str, ids: Collection[int], value: int = 0) -> set[int]:
         """Apply an operator action to the jobs that allow it, and return their IDs."""
-        return {job_id for job_id in ids if self._operate(verb, job_id, value)}
+        return {job_id for job_id in ids if self._operate(action, job_id, value)}
 
-    def _operate(self, verb: str, job_id: int, value: int) -> bool:
+    def _operate(self, action: str, job_id: int, value: int) -> bool:
         job = self.live.get(job_id)
         if job is None:
-            return self._operate_on_archived(verb, job_id)
+            return self._operate_on_archived(action, job_id)
         state = JobState(job.row.state)
-        if verb == "cancel" and state is not JobState.RUNNING:
+        if action == "cancel" and state is not JobState.RUNNING:
             self._archive(job, JobState.CANCELLED, "cancelled by alice")
             return True
-        if verb in {"run now", "retry"} and state is JobState.SCHEDULED:
+        if action in {"run now", "retry"} and state is JobState.SCHEDULED:
             return self._make_wait(job, JobState.PENDING, self.now)
-        if verb == "postpone" and state in {JobState.PENDING, JobState.SCHEDULED}:
+        if action == "postpone" and state in {JobState.PENDING, JobState.SCHEDULED}:
             until = self.now + value * SECOND
             if job.row.expires_at is None or job.row.expires_at > until:
                 return self._make_wait(job, JobState.SCHEDULED, until)
-        if verb == "set priority" and state is not JobState.RUNNING and job.row.priority != value:
+        if action == "set priority" and state is not JobState.RUNNING and job.row.priority != value:
             job.change(priority=value)
             return self._make_wait(job, state, job.row.available_at)
-        if verb == "move" and state is not JobState.RUNNING and job.row.queue != value:
+        if action == "move" and state is not JobState.RUNNING and job.row.queue != value:
             job.change(queue=value)
             return self._make_wait(job, state, job.row.available_at)
         return False
 
-    def _operate_on_archived(self, verb: str, job_id: int) -> bool:
+    def _operate_on_archived(self, action: str, job_id: int) -> bool:
         archived = self.archive[job_id]
-        if verb == "discard" and archived.state == JobState.DEAD:
+        if action == "discard" and archived.state == JobState.DEAD:
             self.archive[job_id] = archived._replace(
                 state=JobState.CANCELLED, finished_at=self.now, reason="discarded by alice"
             )
             return True
         returns = {"retry", "redrive", "redrive with its attempts"}
-        if verb not in returns or archived.state == JobState.COMPLETED:
+        if action not in returns or archived.state == JobState.COMPLETED:
             return False
         del self.archive[job_id]
         row = self.former.pop(job_id)._replace(
             state=JobState.PENDING, attempt=0, deaths=0, interruptions=0, lapses=0, suspicion=0, expires_at=None,
             token=None, lease_expires_at=None, worker=None, has_begun=False,
         )  # fmt: skip
-        if verb == "redrive with its attempts":
+        if action == "redrive with its attempts":
             row = row._replace(
                 attempt=archived.attempt, max_attempts=max(row.max_attempts, archived.attempt + 1),
                 deaths=archived.deaths, interruptions=archived.interruptions,

@@ -62,7 +62,7 @@ class Workflows:
         act = self.choose.choice(acts)
         act()
         if self.choose.random() < 0.6:
-            self.settle()
+            self.update_dependents()
             self.compare()
 
     # ---------------------------------------------------------------------------------------- steps
@@ -84,7 +84,7 @@ class Workflows:
             f"job {made.id} in {group} waits for {[(*each.parent, each.on_failure.label) for each in edges]}"
         )
         self.model.jobs[made.id] = ModelJob(made.id, edges, group)
-        self.model.settle()
+        self.model.update_dependents()
 
     def _try(self, enqueue):
         try:
@@ -140,11 +140,11 @@ class Workflows:
             self.handles[group.id].seal()
             self.log.append(f"sealed {group.id}")
             group.sealed = True
-            self.model.settle()
+            self.model.update_dependents()
 
     def run(self) -> None:
         """Claim some pending jobs and record their outcomes, as a worker's poll cycle does."""
-        self.settle()
+        self.update_dependents()
         with self.gateway.transaction():
             claims = claim_jobs(
                 self.gateway, queue_id=self.queue_id, job_type_ids=[self.type_id], batch=self.choose.randint(1, 4),
@@ -170,7 +170,7 @@ class Workflows:
             job_row.state = result.next_state
             job_row.runs += 1
             self.log.append(f"job {result.job_id} is {result.next_state}")
-        self.model.settle()
+        self.model.update_dependents()
 
     def _choose_result(self, claim) -> AttemptResult:
         if self.choose.random() < 0.7:
@@ -195,31 +195,31 @@ class Workflows:
         blocked = [each for each in self.model.jobs.values() if each.state is JobState.BLOCKED]
         self._change(release_jobs, blocked, lambda chosen: self.model.release(chosen.id))
 
-    def _change(self, verb, candidates, carry_out, refused=frozenset()) -> None:
-        self.settle()
+    def _change(self, action, candidates, carry_out, refused=frozenset()) -> None:
+        self.update_dependents()
         if not candidates:
             return
         chosen = self.choose.choice(candidates)
-        report = verb([chosen.id], actor="ada")
-        name = getattr(verb, "__name__", "cancel_jobs")
+        report = action([chosen.id], actor="ada")
+        name = getattr(action, "__name__", "cancel_jobs")
         if chosen.id in refused:
             assert report.refused == 1, f"{name} of {chosen.id} was not refused\n{self.history_log}"
             return
         assert report.changed == 1, f"{name} of {chosen.id}: {report}\n{self.history_log}"
         self.log.append(f"{name} {chosen.id}")
         carry_out(chosen)
-        self.model.settle()
+        self.model.update_dependents()
 
     # ---------------------------------------------------------------------------------------- comparison
 
-    def settle(self) -> None:
+    def update_dependents(self) -> None:
         """Aggregate run groups and update dependents, as maintenance does, until no work is left."""
         for _ in range(200):
             with self.gateway.transaction():
                 groups = find_uncounted_groups(self.gateway, 100)
-                folded = aggregate_groups(self.gateway, groups)
-                settled = process_dependency_updates(self.gateway, self.choose.choice([1, 2, 100]))
-            if not (groups or settled.finished or settled.has_more or folded.deltas):
+                aggregated = aggregate_groups(self.gateway, groups)
+                updated = process_dependency_updates(self.gateway, self.choose.choice([1, 2, 100]))
+            if not (groups or updated.finished or updated.has_more or aggregated.deltas):
                 return
         raise AssertionError("maintenance did not become idle\n" + self.history_log)
 
@@ -326,8 +326,8 @@ def check_history(gateway, declared, seed: int, steps: int) -> None:
         if not group.sealed:
             workflows.handles[group.id].seal()
             group.sealed = True
-    workflows.model.settle()
+    workflows.model.update_dependents()
     for _ in range(200):
         workflows.run()
-    workflows.settle()
+    workflows.update_dependents()
     workflows.compare()

@@ -56,7 +56,7 @@ class Model:
     jobs: dict[int, ModelJob] = field(default_factory=dict)
     groups: dict[int, ModelGroup] = field(default_factory=dict)
 
-    def settle(self) -> None:
+    def update_dependents(self) -> None:
         """Propagate every finished job and group to all its dependents."""
         while self._decide_groups() | self._decide_jobs():
             pass

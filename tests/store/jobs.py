@@ -65,7 +65,7 @@ class JobRows:
         [claim] = self.claim(gateway, 1)
         return claim
 
-    def lapse(self, *claims: ClaimedJob) -> None:
+    def expire_leases(self, *claims: ClaimedJob) -> None:
         """Expire the leases of these claims."""
         self.rows.run(
             "update pgbroker.job set lease_expires_at = now() - interval '1 s' where id = any(%s)",

@@ -122,9 +122,9 @@ class Work:
 def add_work(tables: Tables) -> Work:
     """Add running claims, finished claims with dependents, expired leases, and due and overdue jobs."""
     job_rows, rows, gateway = tables.job_rows, tables.rows, tables.gateway
-    held, lapsed, done = (job_rows.claim(gateway, BATCH) for _ in range(3))
+    held, expired, done = (job_rows.claim(gateway, BATCH) for _ in range(3))
     assert not any(acknowledge_jobs(gateway, [completed(claim) for claim in done]))
-    job_rows.lapse(*lapsed)
+    job_rows.expire_leases(*expired)
     for each in held[: BATCH // 2]:
         rows.run("update pgbroker.job set is_tracked = true where id = %s", each.id)
         rows.run("insert into pgbroker.job_progress values (%s, %s, 1, 2, 'load', now())", each.id, each.lease_token)

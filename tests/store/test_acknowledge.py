@@ -31,7 +31,7 @@ def test_every_outcome_except_release_records_execution_and_stats(gateway, job_r
     job_rows.fill(len(OUTCOMES))
     claims = job_rows.claim(gateway, len(OUTCOMES))
     pairs = list(zip(claims, OUTCOMES, strict=True))
-    acknowledge_jobs(gateway, [result(claim, *ending, reason="because") for claim, ending in pairs])
+    acknowledge_jobs(gateway, [result(claim, *transition, reason="because") for claim, transition in pairs])
 
     for claim, (outcome, _) in pairs:
         executions = job_rows.executions(claim.id)
@@ -106,7 +106,7 @@ def test_losing_unstarted_claim_counts_no_attempt_or_crash(gateway, job_rows):
     job_rows.fill(2)
     begun, waiting = job_rows.claim(gateway, begin=1)
     job_rows.rows.run("update pgbroker.job set worker_id = id")  # Each was lost alone.
-    job_rows.lapse(begun, waiting)
+    job_rows.expire_leases(begun, waiting)
     assert {job.id: job.next_state for job in reclaim_jobs(gateway, 10)} == {
         begun.id: JobState.SCHEDULED, waiting.id: JobState.PENDING,
     }  # fmt: skip
@@ -120,7 +120,7 @@ def test_renewal_marks_prefetched_claim_as_started(gateway, job_rows):
     job_rows.fill(2)
     ran, waited = job_rows.claim(gateway, begin=0)
     renew_leases(gateway, [ran, waited], {ran.id}, 60)
-    job_rows.lapse(ran, waited)
+    job_rows.expire_leases(ran, waited)
     reclaim_jobs(gateway, 10)
     assert [job_rows.live(each.id)["suspicion"] for each in (ran, waited)] == [1, 0]
 
@@ -128,7 +128,7 @@ def test_renewal_marks_prefetched_claim_as_started(gateway, job_rows):
 def test_renewal_does_not_clear_started_mark(gateway, job_rows):
     claim = job_rows.claim_one(gateway)
     renew_leases(gateway, [claim], set(), 60)
-    job_rows.lapse(claim)
+    job_rows.expire_leases(claim)
     reclaim_jobs(gateway, 10)
     assert job_rows.live(claim.id)["attempt"] == 1
 

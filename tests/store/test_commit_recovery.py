@@ -77,7 +77,7 @@ def test_claims_of_other_workers_are_left_alone(session, other_gateway, job_rows
 def test_reclaimed_job_is_not_mistaken_for_recorded_result(session, other_gateway, job_rows):
     """The execution row for the lost lease has the same token."""
     claim = job_rows.claim_one(session.gateway)
-    job_rows.lapse(claim)
+    job_rows.expire_leases(claim)
     assert len(reclaim_jobs(other_gateway, 10)) == 1
     assert recover_commit(session, [claim], [completed(claim)]) == set()
     assert run_cycle(session, [completed(claim)], []).acknowledged.stale == {claim.id}

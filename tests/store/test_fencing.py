@@ -18,7 +18,7 @@ SCENARIOS = [
 def make_lost_claim(job_rows, gateway, other_gateway, scenario):
     """Return a claim whose lease was lost. ``scenario`` says what has happened to the job since."""
     claim = job_rows.claim_one(gateway, max_attempts=5)
-    job_rows.lapse(claim)
+    job_rows.expire_leases(claim)
     [reclaimed] = reclaim_jobs(other_gateway, 10)
     assert reclaimed.id == claim.id
     job_rows.rows.run("update pgbroker.job set state = 0, available_at = now()")
@@ -106,7 +106,7 @@ def test_row_locked_by_renewal_is_busy_and_can_be_acknowledged_later(gateway, ot
 def test_renewal_skips_row_locked_by_acknowledge_and_renews_others(gateway, other_gateway, job_rows):
     job_rows.fill(2)
     held, free = job_rows.claim(gateway)
-    job_rows.lapse(held, free)
+    job_rows.expire_leases(held, free)
     with other_gateway.transaction():
         assert not any(acknowledge_jobs(other_gateway, [completed(held)]))
         assert renew_leases(gateway, [held, free], {free.id}, 600) == ({held.id}, frozenset(), frozenset())

@@ -24,14 +24,14 @@ def counts(flow, group_id):
 def test_members_are_counted_by_final_state_and_each_delta_once(gateway, flow):
     group = flow.group()
     members = [flow.member(group) for _ in range(5)]
-    for member, ending in zip(members, [10, 13, 11, 12], strict=False):
-        flow.end(member, JobState(ending))
+    for member, final_state in zip(members, [10, 13, 11, 12], strict=False):
+        flow.end(member, JobState(final_state))
 
-    folded = flow.fold(gateway, group)
+    aggregated = flow.aggregate(gateway, group)
 
     assert counts(flow, group) == (5, 1, 1, 1, 1)
-    assert (folded.deltas, folded.decided, flow.deltas()) == (10, frozenset(), 0)
-    assert flow.fold(gateway, group).deltas == 0
+    assert (aggregated.deltas, aggregated.decided, flow.deltas()) == (10, frozenset(), 0)
+    assert flow.aggregate(gateway, group).deltas == 0
     assert counts(flow, group) == (5, 1, 1, 1, 1)
 
 
@@ -41,7 +41,7 @@ def test_acknowledged_members_are_counted(gateway, flow):
         flow.member(group)
     first, second, third = flow.claim(gateway, 3)
     acknowledge_jobs(gateway, [completed(first), completed(second), result(third, Outcome.FAILED, JobState.DEAD)])
-    assert flow.fold(gateway, group).decided == {group}
+    assert flow.aggregate(gateway, group).decided == {group}
     assert counts(flow, group) == (3, 2, 1, 0, 0)
     row = flow.group_row(group)
     assert (row["state"], row["culprit_id"]) == (GroupState.FAILED, third.id)
@@ -55,11 +55,11 @@ def test_unsealed_group_stays_open_after_all_members_finish(gateway, flow):
     first, second = flow.member(group), flow.member(group)
     flow.end(first, JobState.COMPLETED)
     flow.end(second, JobState.COMPLETED)
-    flow.fold(gateway, group)
+    flow.aggregate(gateway, group)
     assert (flow.group_state(group), flow.group_row(group)["ended_at"]) == (GroupState.OPEN, None)
 
     flow.rows.run("update pgbroker.run_group set sealed_at = now()")
-    assert flow.fold(gateway, group).decided == {group}
+    assert flow.aggregate(gateway, group).decided == {group}
     assert flow.group_state(group) is GroupState.COMPLETED
 
 
@@ -67,12 +67,12 @@ def test_a_dead_member_may_be_redriven_before_the_group_fails(gateway, flow):
     group = flow.group()
     dead, living = flow.member(group), flow.member(group)
     flow.kill(dead)
-    flow.fold(gateway, group)
+    flow.aggregate(gateway, group)
     assert flow.group_state(group) is GroupState.OPEN
     flow.delta(group, failed=-1)
     flow.delta(group, completed=1)
     flow.end(living, JobState.COMPLETED)
-    flow.fold(gateway, group)
+    flow.aggregate(gateway, group)
     assert flow.group_state(group) is GroupState.COMPLETED
 
 
@@ -80,11 +80,11 @@ def test_completed_group_stays_completed_when_later_member_fails(gateway, flow):
     group = flow.group(policy=CompletionPolicy.ANY)
     first, second = flow.member(group), flow.member(group)
     flow.end(first, JobState.COMPLETED)
-    flow.fold(gateway, group)
+    flow.aggregate(gateway, group)
     finished_at = flow.group_row(group)["finished_at"]
     assert flow.group_row(group)["ended_at"] is None
     flow.kill(second)
-    assert flow.fold(gateway, group).decided == {group}
+    assert flow.aggregate(gateway, group).decided == {group}
     row = flow.group_row(group)
     assert (row["state"], row["finished_at"]) == (GroupState.COMPLETED, finished_at)
     assert row["ended_at"] is not None
@@ -93,7 +93,7 @@ def test_completed_group_stays_completed_when_later_member_fails(gateway, flow):
 @pytest.mark.parametrize(("fails", "state"), [(False, GroupState.COMPLETED), (True, GroupState.FAILED)])
 def test_empty_group_follows_fails_when_empty(gateway, flow, fails, state):
     group = flow.group(fails_when_empty=fails)
-    assert flow.fold(gateway, group).decided == {group}
+    assert flow.aggregate(gateway, group).decided == {group}
     assert flow.group_state(group) is state
 
 
@@ -105,9 +105,9 @@ def test_group_stays_open_until_all_delta_batches_are_aggregated(gateway, flow):
     while flow.deltas():
         assert flow.group_state(group) is GroupState.OPEN
         with gateway.transaction():
-            folded = aggregate_groups(gateway, [group], batch=3)
+            aggregated = aggregate_groups(gateway, [group], batch=3)
         rounds += 1
-    assert (rounds, folded.unfinished) == (5, frozenset())
+    assert (rounds, aggregated.unfinished) == (5, frozenset())
     assert counts(flow, group) == (6, 6, 0, 0, 0)
     assert flow.group_state(group) is GroupState.COMPLETED
 
@@ -124,7 +124,7 @@ def test_a_nested_group_is_one_member_of_its_parent(gateway, flow):
         flow.end(member, JobState.COMPLETED)
     flow.end(other, JobState.COMPLETED)
 
-    assert flow.fold(gateway, inner).decided == {inner, outer}
+    assert flow.aggregate(gateway, inner).decided == {inner, outer}
 
     assert counts(flow, outer) == (2, 2, 0, 0, 0)
     assert flow.group_state(outer) is GroupState.COMPLETED
@@ -135,12 +135,12 @@ def test_root_cause_is_cleared_when_redriven_member_completes(gateway, flow):
     redriven = flow.member(outer)
     flow.delta(outer, failed=1)
     flow.rows.run("update pgbroker.run_group_delta set culprit_id = %s where failed = 1", redriven)
-    flow.fold(gateway, outer)
+    flow.aggregate(gateway, outer)
     assert flow.group_row(outer)["culprit_id"] == redriven
 
     flow.delta(outer, failed=-1)
     flow.end(redriven, JobState.COMPLETED)
-    flow.fold(gateway, outer)
+    flow.aggregate(gateway, outer)
     assert flow.group_row(outer)["culprit_id"] is None
 
 
@@ -152,7 +152,7 @@ def test_outdated_root_cause_is_replaced_by_nested_groups_root_cause(gateway, fl
     flow.rows.run("update pgbroker.run_group set culprit_id = %s where id = %s", redriven, outer)
     flow.kill(broken)
 
-    flow.fold(gateway, *flow.group_ids())
+    flow.aggregate(gateway, *flow.group_ids())
 
     assert flow.group_state(outer) is GroupState.FAILED
     assert flow.group_row(outer)["culprit_id"] == broken
@@ -164,17 +164,17 @@ def test_nested_group_failure_propagates_with_job_as_root_cause(gateway, flow):
     inner = flow.group("inner", parent=middle)
     dead = flow.member(inner)
     flow.kill(dead)
-    flow.fold(gateway, inner)
+    flow.aggregate(gateway, inner)
     assert [flow.group_state(each) for each in (inner, middle, outer)] == [GroupState.FAILED] * 3
     assert {flow.group_row(each)["culprit_id"] for each in (inner, middle, outer)} == {dead}
     assert flow.group_row(outer)["reason"] == Mentions(dead, "shop.send_receipt", "dead")
 
     flow.delta(inner, failed=-1)
-    flow.fold(gateway, inner)
+    flow.aggregate(gateway, inner)
     assert [flow.group_state(each) for each in (inner, middle, outer)] == [GroupState.OPEN] * 3
     assert counts(flow, outer) == (1, 0, 0, 0, 0)
     flow.delta(inner, completed=1)
-    flow.fold(gateway, inner)
+    flow.aggregate(gateway, inner)
     assert [flow.group_state(each) for each in (inner, middle, outer)] == [GroupState.COMPLETED] * 3
 
 
@@ -182,10 +182,10 @@ def test_nested_group_that_fails_then_completes_is_counted_once(gateway, flow):
     outer = flow.group("outer")
     inner = flow.group("inner", parent=outer)
     flow.kill(flow.member(inner))
-    flow.fold(gateway, inner)
+    flow.aggregate(gateway, inner)
     flow.delta(inner, failed=-1)
     flow.delta(inner, completed=1)
-    flow.fold(gateway, inner)
+    flow.aggregate(gateway, inner)
     assert counts(flow, outer) == (1, 1, 0, 0, 0)
 
 
@@ -195,7 +195,7 @@ def test_nested_group_that_fails_then_completes_is_counted_once(gateway, flow):
 def test_parent_ending_is_written_only_for_groups_with_dependents(gateway, flow):
     lonely, awaited = flow.group("lonely"), flow.group("awaited")
     flow.edge(flow.job(), group=awaited)
-    flow.fold(gateway, lonely, awaited)
+    flow.aggregate(gateway, lonely, awaited)
     assert flow.rows.one("select array_agg(run_group_id) from pgbroker.parent_ending") == [awaited]
 
 
@@ -203,7 +203,7 @@ def test_find_uncounted_groups_is_distinct_and_paginated(gateway, flow):
     groups = [flow.group(f"g{number}") for number in range(4)]
     for group in groups:
         flow.delta(group, members=1)
-    flow.fold(gateway, groups[2])
+    flow.aggregate(gateway, groups[2])
     assert find_uncounted_groups(gateway, 10) == [groups[0], groups[1], groups[3]]
     assert find_uncounted_groups(gateway, 2) == groups[:2]
     assert find_uncounted_groups(gateway, 10, after=groups[1]) == [groups[3]]
@@ -211,4 +211,4 @@ def test_find_uncounted_groups_is_distinct_and_paginated(gateway, flow):
 
 def test_deleted_group_is_not_reported_busy(gateway, flow):
     flow.delta(4711, members=1)
-    assert flow.fold(gateway, 4711).busy == frozenset()
+    assert flow.aggregate(gateway, 4711).busy == frozenset()

@@ -11,7 +11,7 @@ from django_pgbroker.store.statement import _FRAGMENTS, _SOURCES, expand, statem
 FIELDS = {"purpose", "params", "returns", "moves", "locks", "index"}
 
 #: Legal state transitions that no statement makes yet, with the action that will. Remove an entry once it exists.
-MOVES_WITHOUT_A_VERB: dict[tuple[str, str], str] = {}
+TRANSITIONS_WITHOUT_AN_ACTION: dict[tuple[str, str], str] = {}
 
 _PLACEHOLDER = re.compile(r"%\((\w+)\)s")
 _ASIDE = re.compile(r"\([^()]*\)")
@@ -86,7 +86,7 @@ def test_every_legal_transition_has_a_statement():
     legal = {(origin.label, target.label) for origin, targets in TRANSITIONS.items() for target in targets}
     declared = {move for each in statement_names() for move in statement(each).moves if move[0]}
 
-    assert legal - declared == set(MOVES_WITHOUT_A_VERB)
+    assert legal - declared == set(TRANSITIONS_WITHOUT_AN_ACTION)
 
 
 @pytest.mark.parametrize("state", ["pending", "scheduled"])

@@ -83,7 +83,7 @@ def test_commit_recovery_recognizes_a_deleted_success(session, job_rows, claim):
 
 
 def test_commit_recovery_does_not_credit_another_workers_success(session, other_gateway, job_rows, claim):
-    job_rows.lapse(claim)
+    job_rows.expire_leases(claim)
     reclaim_jobs(other_gateway, 10)
     job_rows.rows.run("update pgbroker.job set state = 0")
     complete(session, *job_rows.claim(other_gateway))

@@ -74,7 +74,7 @@ def test_a_mark_alone_stores_no_progress(gateway, job_rows):
 def test_stale_claim_stores_no_progress_and_is_reported(gateway, other_gateway, job_rows):
     old = job_rows.claim_one(gateway)
     record(gateway, report(old, 1, 10))
-    job_rows.lapse(old)
+    job_rows.expire_leases(old)
     assert len(reclaim_jobs(other_gateway, 10)) == 1
     assert record(gateway, report(old, 9, 10)).stale == {old.id}
     job_rows.rows.run("update pgbroker.job set state = 0")

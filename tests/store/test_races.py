@@ -16,7 +16,7 @@ from django_pgbroker.store.workflows.dependents import (
 from tests.store.jobs import completed, result
 
 
-def find_lapsed(gateway):
+def find_expired(gateway):
     return [
         decide_after_loss(ExpiredLease(*row), 5.0)
         for row in gateway.fetch("find_expired_leases", {"batch": 10, "grace": 0.0})
@@ -26,8 +26,8 @@ def find_lapsed(gateway):
 def test_job_completed_between_reclaim_search_and_update_stays_completed(gateway, other_gateway, job_rows):
     """B039: the reclaimer finds the job, then its worker finishes it."""
     claim = job_rows.claim_one(other_gateway)
-    job_rows.lapse(claim)
-    found = find_lapsed(gateway)
+    job_rows.expire_leases(claim)
+    found = find_expired(gateway)
     assert [each.job_id for each in found] == [claim.id]
 
     assert not any(acknowledge_jobs(other_gateway, [completed(claim, result='"done"')]))
@@ -41,8 +41,8 @@ def test_job_completed_between_reclaim_search_and_update_stays_completed(gateway
 def test_job_completed_during_reclaim_update_stays_completed(gateway, other_gateway, job_rows, gate):
     """B039 within one statement, whose snapshot still shows the job as running with an expired lease."""
     claim = job_rows.claim_one(other_gateway)
-    job_rows.lapse(claim)
-    found = find_lapsed(other_gateway)
+    job_rows.expire_leases(claim)
+    found = find_expired(other_gateway)
     with gate.held(gateway, lambda: acknowledge_jobs(gateway, found, only_expired=True)) as future:
         assert not any(acknowledge_jobs(other_gateway, [completed(claim)]))
         before = job_rows.snapshot()
@@ -54,8 +54,8 @@ def test_job_completed_during_reclaim_update_stays_completed(gateway, other_gate
 
 def test_job_renewed_during_reclaim_update_keeps_its_lease(gateway, other_gateway, job_rows, gate):
     claim = job_rows.claim_one(other_gateway)
-    job_rows.lapse(claim)
-    found = find_lapsed(other_gateway)
+    job_rows.expire_leases(claim)
+    found = find_expired(other_gateway)
     with gate.held(gateway, lambda: acknowledge_jobs(gateway, found, only_expired=True)) as future:
         assert not any(renew_leases(other_gateway, [claim], {claim.id}, 600))
     assert future.result().busy == {claim.id}
@@ -65,8 +65,8 @@ def test_job_renewed_during_reclaim_update_keeps_its_lease(gateway, other_gatewa
 
 def test_job_claimed_again_during_reclaim_update_keeps_new_claim(gateway, other_gateway, job_rows, gate):
     first = job_rows.claim_one(other_gateway, max_attempts=5)
-    job_rows.lapse(first)
-    found = find_lapsed(other_gateway)
+    job_rows.expire_leases(first)
+    found = find_expired(other_gateway)
     with gate.held(gateway, lambda: acknowledge_jobs(gateway, found, only_expired=True)) as future:
         assert not any(acknowledge_jobs(other_gateway, [result(first, Outcome.FAILED, JobState.PENDING)]))
         [second] = job_rows.claim(other_gateway, worker_id=2)
@@ -80,7 +80,7 @@ def test_job_claimed_again_during_reclaim_update_keeps_new_claim(gateway, other_
 
 def test_concurrent_reclaimers_reclaim_job_once(gateway, other_gateway, job_rows, gate):
     claim = job_rows.claim_one(other_gateway)
-    job_rows.lapse(claim)
+    job_rows.expire_leases(claim)
     with gate.held(gateway, lambda: reclaim_jobs(gateway, 10)) as future:
         assert [each.id for each in reclaim_jobs(other_gateway, 10)] == [claim.id]
     assert future.result() == []
@@ -90,7 +90,7 @@ def test_concurrent_reclaimers_reclaim_job_once(gateway, other_gateway, job_rows
 
 def test_slow_workers_result_is_stale_after_reclaim(gateway, other_gateway, job_rows):
     claim = job_rows.claim_one(gateway)
-    job_rows.lapse(claim)
+    job_rows.expire_leases(claim)
     assert [each.id for each in reclaim_jobs(other_gateway, 10)] == [claim.id]
     before = job_rows.snapshot()
 
@@ -104,20 +104,20 @@ def test_slow_workers_result_is_stale_after_reclaim(gateway, other_gateway, job_
 
 def test_job_with_expired_lease_can_complete_until_reclaimed(gateway, job_rows):
     claim = job_rows.claim_one(gateway)
-    job_rows.lapse(claim)
+    job_rows.expire_leases(claim)
     assert not any(acknowledge_jobs(gateway, [completed(claim)]))
     assert job_rows.rows.state_of(claim.id) is JobState.COMPLETED
 
 
 def test_only_expired_leases_are_reclaimed(gateway, other_gateway, job_rows):
     job_rows.fill(2)
-    kept, lapsed = job_rows.claim(other_gateway)
-    job_rows.lapse(lapsed)
-    as_if_lapsed = [
+    kept, expired = job_rows.claim(other_gateway)
+    job_rows.expire_leases(expired)
+    as_if_expired = [
         decide_after_loss(ExpiredLease(each.id, each.lease_token, 1, 3, True, 1, "default", "shop.send"), 5.0)
-        for each in (kept, lapsed)
+        for each in (kept, expired)
     ]
-    assert acknowledge_jobs(gateway, as_if_lapsed, only_expired=True).busy == {kept.id}
+    assert acknowledge_jobs(gateway, as_if_expired, only_expired=True).busy == {kept.id}
     assert job_rows.rows.state_of(kept.id) is JobState.RUNNING
 
 
@@ -182,7 +182,7 @@ def release(gateway, *ids):
 def test_dependency_committed_during_acknowledge_is_released(gateway, other_gateway, job_rows, gate):
     """If the release were part of the acknowledge statement, the child would stay blocked forever."""
     parent = job_rows.claim_one(gateway)
-    job_rows.lapse(parent)  # makes the statement read the clock, where it can be paused
+    job_rows.expire_leases(parent)  # makes the statement read the clock, where it can be paused
     other_gateway.connection.execute("begin")
     other_gateway.connection.execute("select from pgbroker.job where id = %s for key share", [parent.id])
     child = add_child(job_rows, parent.id, gateway=other_gateway)
@@ -261,7 +261,7 @@ def test_parent_that_did_not_complete_releases_no_dependents(gateway, job_rows, 
 def test_stale_completion_releases_no_dependents(gateway, other_gateway, job_rows):
     parent = job_rows.claim_one(gateway, max_attempts=5)
     child = add_child(job_rows, parent.id)
-    job_rows.lapse(parent)
+    job_rows.expire_leases(parent)
     reclaim_jobs(other_gateway, 10)
     with gateway.transaction():
         assert acknowledge_jobs(gateway, [completed(parent)]).stale == {parent.id}
@@ -281,9 +281,9 @@ def test_delayed_child_is_scheduled_when_parent_completes(gateway, job_rows):
 def test_job_updated_after_acknowledge_snapshot_is_still_archived(gateway, job_rows, gate):
     job_rows.fill(2)
     claims = job_rows.claim(gateway)
-    job_rows.lapse(*claims)  # makes the statement read the clock, where it can be paused
+    job_rows.expire_leases(*claims)  # makes the statement read the clock, where it can be paused
     with gate.held(gateway, lambda: acknowledge_jobs(gateway, [*map(completed, claims)], only_expired=True)) as future:
-        job_rows.lapse(claims[0])
+        job_rows.expire_leases(claims[0])
     assert not any(future.result())
     assert [(job_rows.live(each.id), job_rows.archived(each.id)["state"]) for each in claims] == [
         ({}, JobState.COMPLETED)

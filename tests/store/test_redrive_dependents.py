@@ -37,7 +37,7 @@ def test_redrive_restores_cancelled_chain_as_blocked(gateway, flow, action):
     for _ in range(5):
         chain.append(flow.child(chain[-1]))
     flow.kill(root)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
 
     assert action([root], actor="ada").changed == 1
 
@@ -56,10 +56,10 @@ def test_maintenance_restores_dependents_beyond_inline_limit(gateway, flow):
     for _ in range(30):
         chain.append(flow.child(chain[-1]))
     flow.kill(root)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     redrive(root)
     assert flow.state(chain[-1]) is JobState.CANCELLED
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     assert set(flow.states(*chain[1:])) == {JobState.BLOCKED}
 
 
@@ -68,7 +68,7 @@ def test_restored_job_keeps_its_run_time_and_options(gateway, flow):
     child = flow.child(parent, due_in=3600)
     before = flow.live(child)
     flow.kill(parent)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
 
     redrive(parent)
 
@@ -84,9 +84,9 @@ def test_manually_cancelled_dependent_stays_cancelled(gateway, flow):
     child = flow.child(parent)
     cancel_jobs([child], actor="ada", reason="not wanted")
     flow.kill(parent)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     redrive(parent)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     assert flow.state(child) is JobState.CANCELLED
 
 
@@ -94,7 +94,7 @@ def test_redrive_reopens_held_dependency(gateway, flow):
     parent = flow.job()
     child = flow.child(parent, on_failure=OnFailure.HOLD)
     flow.kill(parent)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     assert flow.edges(child)[0][1]
 
     redrive(parent)
@@ -108,14 +108,14 @@ def test_held_dependency_is_satisfied_if_parent_completes_before_update(gateway,
     parent = flow.job()
     child = flow.child(parent, on_failure=OnFailure.HOLD)
     flow.kill(parent)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     with gateway.transaction():
         gateway.fetch(
             "redrive_jobs",
             {"ids": f"{{{parent}}}", "keep_attempts": False, "timeout_seconds": 1, "is_revival": False},
         )
     assert complete(flow, gateway, parent) == ["default"]
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     assert (flow.state(child), flow.unmet(child), flow.notices()) == (JobState.PENDING, 0, 0)
 
 
@@ -123,7 +123,7 @@ def test_cancelled_dependent_is_restored_if_parent_completes_before_update(gatew
     parent = flow.job()
     child = flow.child(parent)
     flow.kill(parent)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     with gateway.transaction():
         gateway.fetch(
             "redrive_jobs",
@@ -132,7 +132,7 @@ def test_cancelled_dependent_is_restored_if_parent_completes_before_update(gatew
     complete(flow, gateway, parent)
     assert flow.state(child) is JobState.CANCELLED
 
-    assert flow.settle(gateway).woken_queues == {"default"}
+    assert flow.update_dependents(gateway).woken_queues == {"default"}
     assert (flow.state(child), flow.unmet(child)) == (JobState.PENDING, 0)
 
 
@@ -140,7 +140,7 @@ def test_redrive_of_parent_does_not_affect_released_dependent(gateway, flow):
     parent = flow.job()
     child = flow.child(parent, on_failure=OnFailure.RELEASE)
     flow.kill(parent)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     before = flow.live(child)
     redrive(parent)
     assert flow.live(child) == before
@@ -150,17 +150,17 @@ def test_restored_job_is_cancelled_again_if_other_parent_failed(gateway, flow):
     first, second = flow.job(), flow.job()
     child = flow.child(first, second)
     flow.kill(first)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     flow.kill(second)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     assert flow.archived(child)["culprit_id"] == first
 
     redrive(first)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
 
     assert (flow.state(child), flow.archived(child)["culprit_id"]) == (JobState.CANCELLED, second)
     redrive(second)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     assert (flow.state(child), flow.unmet(child)) == (JobState.BLOCKED, 2)
 
 
@@ -168,13 +168,13 @@ def test_restored_job_sees_other_parents_failure_in_same_batch(gateway, flow):
     first, second = flow.job(), flow.job()
     child = flow.child(first, second)
     flow.kill(first)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     flow.kill(second)
     with gateway.transaction():
         gateway.fetch(
             "redrive_jobs", {"ids": f"{{{first}}}", "keep_attempts": False, "timeout_seconds": 1, "is_revival": False}
         )
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     assert (flow.state(child), flow.notices()) == (JobState.CANCELLED, 0)
     assert flow.archived(child)["culprit_id"] == second
 
@@ -186,14 +186,14 @@ def test_restored_member_reopens_its_group(gateway, flow):
     callback = flow.job()
     flow.edge(callback, group=group, callback=Callback.COMPLETED)
     flow.kill(parent)
-    flow.settle(gateway)
-    flow.fold(gateway, group)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
+    flow.aggregate(gateway, group)
+    flow.update_dependents(gateway)
     assert (flow.group_state(group), flow.state(callback)) == (GroupState.FAILED, JobState.CANCELLED)
 
     redrive(parent)
-    flow.fold(gateway, group)
-    flow.settle(gateway)
+    flow.aggregate(gateway, group)
+    flow.update_dependents(gateway)
 
     row = flow.group_row(group)
     assert (row["state"], row["finished_at"], row["ended_at"], row["culprit_id"], row["reason"]) == (
@@ -202,8 +202,8 @@ def test_restored_member_reopens_its_group(gateway, flow):
     assert (row["failed_count"], row["cancelled_count"], flow.state(callback)) == (0, 0, JobState.BLOCKED)
     complete(flow, gateway, parent)
     complete(flow, gateway, child)
-    flow.fold(gateway, group)
-    flow.settle(gateway)
+    flow.aggregate(gateway, group)
+    flow.update_dependents(gateway)
     assert (flow.group_state(group), flow.state(callback)) == (GroupState.COMPLETED, JobState.PENDING)
 
 
@@ -213,16 +213,16 @@ def test_failure_callback_does_not_run_again_after_redrive(gateway, flow):
     callback = flow.job()
     flow.edge(callback, group=group, callback=Callback.FAILED)
     flow.kill(member)
-    flow.fold(gateway, group)
-    flow.settle(gateway)
+    flow.aggregate(gateway, group)
+    flow.update_dependents(gateway)
     flow.end(callback, JobState.COMPLETED)
 
     redrive(member)
-    flow.fold(gateway, group)
-    flow.settle(gateway)
+    flow.aggregate(gateway, group)
+    flow.update_dependents(gateway)
     flow.kill(member)
-    flow.fold(gateway, group)
-    flow.settle(gateway)
+    flow.aggregate(gateway, group)
+    flow.update_dependents(gateway)
 
     assert flow.group_state(group) is GroupState.FAILED
     assert (flow.state(callback), flow.edges(callback)) == (JobState.COMPLETED, [(True, False, None)])
@@ -235,7 +235,7 @@ def test_redrive_of_job_with_failed_parent_is_refused_with_reason(gateway, flow)
     parent = flow.job()
     child = flow.child(parent)
     flow.kill(parent)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
 
     report = redrive(child)
 
@@ -247,7 +247,7 @@ def test_job_can_be_redriven_together_with_its_parent(gateway, flow):
     parent = flow.job()
     child = flow.child(parent)
     flow.kill(parent)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
 
     assert redrive(child, parent).changed == 2
     assert flow.states(parent, child) == [JobState.PENDING, JobState.BLOCKED]
@@ -259,7 +259,7 @@ def test_redrive_is_refused_if_parent_in_same_call_is_refused(gateway, flow):
     middle = flow.child(root)
     last = flow.child(middle)
     flow.kill(root)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     report = redrive(middle, last)
     assert (report.changed, [each.job_id for each in report.refusals]) == (0, [middle, last])
 
@@ -286,11 +286,11 @@ def test_redriven_job_with_satisfied_dependencies_is_pending(gateway, flow):
 def test_redrive_clears_missed_signal_deadline(gateway, flow):
     child = flow.job()
     flow.edge(child, signal="s", deadline_in=-1)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     assert flow.state(child) is JobState.CANCELLED
 
     redrive(child)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
 
     assert (flow.state(child), flow.edges(child)) == (JobState.BLOCKED, [(False, False, None)])
 
@@ -306,7 +306,7 @@ def test_release_satisfies_all_dependencies_of_blocked_job(gateway, flow, due_in
     assert (flow.state(child), flow.unmet(child)) == (state, 0)
     assert flow.edges(child) == [(True, False, Mentions("ada", "by hand"))] * 2
     flow.kill(parent)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     assert flow.state(child) is state
 
 
@@ -314,7 +314,7 @@ def test_a_held_job_that_is_released_runs(gateway, flow):
     parent = flow.job()
     child = flow.child(parent, on_failure=OnFailure.HOLD)
     flow.kill(parent)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     release_jobs([child], actor="ada")
     assert flow.state(child) is JobState.PENDING
     redrive(parent)

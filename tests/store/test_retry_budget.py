@@ -146,7 +146,7 @@ def test_mass_reclaim_spreads_retries_over_time(gateway, job_rows):
     job_rows.fill(400)
     claims = job_rows.claim(gateway, 400)
     job_rows.rows.run("update pgbroker.job set worker_id = id")  # Each was lost alone.
-    job_rows.lapse(*claims)
+    job_rows.expire_leases(*claims)
     assert len(reclaim_jobs(gateway, 400)) == 400
 
     waits = job_rows.rows.one(

@@ -145,9 +145,9 @@ def test_schedule_statements_use_their_indexes_and_read_few_rows(filled, caller,
     faults = []
     for name, params, schedules, runs, unseen in STATEMENTS:
         # has_due_schedules runs on an internal connection. The other statements run on Django's.
-        asking = gateway if name == "has_due_schedules" else caller
-        asking.connection.execute(f"set plan_cache_mode = {mode}")
-        plan = explain(asking, name, params)
+        session = gateway if name == "has_due_schedules" else caller
+        session.connection.execute(f"set plan_cache_mode = {mode}")
+        plan = explain(session, name, params)
         wanted = {index.strip() for index in statement(name).header["index"].split(",")} - unseen
         read = {table: plan.rows.get(table, 0) for table in ("schedule", "schedule_run", "job", "run_group")}
         bounds = {"schedule": schedules + passes, "schedule_run": runs, "job": 2000, "run_group": 2000}

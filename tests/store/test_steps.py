@@ -47,7 +47,7 @@ def test_steps_and_cursor_round_trip(gateway, caller, job_rows):
 def test_stale_claim_cannot_record_steps(gateway, other_gateway, caller, job_rows):
     old = job_rows.claim_one(gateway)
     assert save_step(caller, old, "load", "1")
-    job_rows.lapse(old)
+    job_rows.expire_leases(old)
     assert len(reclaim_jobs(other_gateway, 10)) == 1
     assert not save_step(caller, old, "send", "1")
     job_rows.rows.run("update pgbroker.job set state = 0")
@@ -89,7 +89,7 @@ def test_uncommitted_step_allows_renewal_but_prevents_reclaim(gateway, other_gat
         mark(gateway, claim)
         job_rows.rows.run("update pgbroker.job set cancel_requested_at = now() where id = %s", claim.id)
         job_rows.rows.run("update pgbroker.job set cancel_requested_at = null where id = %s", claim.id)
-        job_rows.lapse(claim)
+        job_rows.expire_leases(claim)
         assert reclaim_jobs(other_gateway, 10) == []
         assert acknowledge_jobs(gateway, [completed(claim)]).busy == {claim.id}
     assert acknowledge_jobs(gateway, [completed(claim)]) == NOTHING
@@ -98,7 +98,7 @@ def test_uncommitted_step_allows_renewal_but_prevents_reclaim(gateway, other_gat
 
 def test_step_waits_for_concurrent_reclaim_and_is_rejected(gateway, other_gateway, caller, job_rows):
     claim = job_rows.claim_one(gateway)
-    job_rows.lapse(claim)
+    job_rows.expire_leases(claim)
     answers = []
 
     def try_to_save():
@@ -117,7 +117,7 @@ def test_step_waits_for_concurrent_reclaim_and_is_rejected(gateway, other_gatewa
 
 
 @pytest.mark.parametrize(
-    ("ending", "is_kept"),
+    ("transition", "is_kept"),
     [
         ((Outcome.COMPLETED, JobState.COMPLETED), False),
         ((Outcome.CANCELLED, JobState.CANCELLED), False),
@@ -127,13 +127,13 @@ def test_step_waits_for_concurrent_reclaim_and_is_rejected(gateway, other_gatewa
         ((Outcome.LOST, JobState.SCHEDULED), True),
     ],
 )
-def test_steps_are_kept_only_for_retries_and_dead_letters(gateway, caller, job_rows, ending, is_kept):
+def test_steps_are_kept_only_for_retries_and_dead_letters(gateway, caller, job_rows, transition, is_kept):
     claim, other = job_rows.claim_one(gateway), job_rows.claim_one(gateway)
     for each in (claim, other):
         mark(gateway, each)
         save_step(caller, each)
         save_step(caller, each, CURSOR, "42")
-    acknowledge_jobs(gateway, [result(claim, *ending)])
+    acknowledge_jobs(gateway, [result(claim, *transition)])
     assert bool(find_steps(caller, claim.id)) is is_kept
     assert len(find_steps(caller, other.id)) == 2
 

@@ -64,10 +64,10 @@ def test_acknowledge_separately_drops_details_of_only_the_bad_result(session, jo
     assert not any(report.acknowledged)
     archived = [job_rows.archived(claim.id) for claim in claims]
     assert [row["state"] for row in archived] == [JobState.COMPLETED] * 7
-    culprit = archived.pop(4)
+    unstorable = archived.pop(4)
     assert [row["result"] for row in archived] == ["fine"] * 6
-    assert (culprit["result"], culprit["error_message"]) == (None, None)
-    assert culprit["reason"]
+    assert (unstorable["result"], unstorable["error_message"]) == (None, None)
+    assert unstorable["reason"]
     assert [(record.event, record.fields["job"]) for record in caplog.records] == [("verdict.not_stored", claims[4].id)]
     assert job_rows.rows.one("select sum(jobs) from pgbroker.stat_minute") == 7
 

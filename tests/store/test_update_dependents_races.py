@@ -58,9 +58,9 @@ def test_dependency_added_while_parent_is_cancelled_is_updated(gateway, other_ga
             )
             killing = pool.submit(cancel_jobs, [parent], actor="ada", reason="wrong")
             wait_until(flow.rows.has_lock_waiter, "the cancel waits")
-            assert flow.settle(gateway).edges == 0
+            assert flow.update_dependents(gateway).edges == 0
         killing.result(60)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     assert (flow.state(child), flow.notices()) == (JobState.CANCELLED, 0)
 
 
@@ -76,9 +76,9 @@ def test_two_updaters_share_work_without_duplicates(gateway, other_gateway, flow
             second = process_dependency_updates(other_gateway, 100)
     assert (first.finished, first.edges) == (0, 2)
     assert second.edges == 10
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     assert set(flow.states(*children)) == {JobState.CANCELLED}
-    flow.fold(gateway, group)
+    flow.aggregate(gateway, group)
     row = flow.group_row(group)
     assert (row["member_count"], row["cancelled_count"]) == (20, 20)
 
@@ -93,12 +93,12 @@ def test_many_concurrent_updaters_process_each_dependency_once(gateways, gateway
     for parent in parents:
         flow.kill(parent)
     with ThreadPoolExecutor(4) as pool:
-        for each in [pool.submit(flow.settle, other_gateway, 7) for other_gateway in gateways]:
+        for each in [pool.submit(flow.update_dependents, other_gateway, 7) for other_gateway in gateways]:
             each.result(60)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     assert set(flow.states(*children, *grandchildren)) == {JobState.CANCELLED}
     assert flow.rows.one("select count(*) from pgbroker.archived_job where id = any(%s)", children) == 60
-    flow.fold(gateway, group)
+    flow.aggregate(gateway, group)
     assert flow.group_row(group)["cancelled_count"] == 120
 
 
@@ -112,7 +112,7 @@ def test_redrive_waits_for_updater_and_restores_cancelled_dependents(gateway, fl
             redriving = pool.submit(redrive_jobs, [parent], actor="ada")
             wait_until(flow.rows.has_lock_waiter, "the redrive waits")
         assert redriving.result(60).changed == 1
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     assert flow.states(parent, child) == [JobState.PENDING, JobState.BLOCKED]
 
 
@@ -122,14 +122,14 @@ def test_updater_skips_parent_being_redriven(gateway, other_gateway, flow):
     flow.kill(parent)
     with other_gateway.transaction():
         other_gateway.connection.execute("select 1 from pgbroker.archived_job where id = %s for update", [parent])
-        assert flow.settle(gateway).edges == 0
+        assert flow.update_dependents(gateway).edges == 0
         assert flow.notices() == 1
         other_gateway.fetch(
             "redrive_jobs",
             {"ids": f"{{{parent}}}", "keep_attempts": False, "timeout_seconds": 1, "is_revival": False},
         )
-        assert flow.settle(gateway).edges == 0
-    flow.settle(gateway)
+        assert flow.update_dependents(gateway).edges == 0
+    flow.update_dependents(gateway)
     assert (flow.states(parent, child), flow.notices()) == ([JobState.PENDING, JobState.BLOCKED], 0)
 
 
@@ -139,10 +139,10 @@ def test_updater_skips_locked_dependent_and_updates_it_later(gateway, other_gate
     flow.kill(parent)
     with other_gateway.transaction():
         other_gateway.connection.execute("select 1 from pgbroker.job where id = %s for key share", [children[2]])
-        flow.settle(gateway, batch=2)
+        flow.update_dependents(gateway, batch=2)
         assert flow.notices() >= 1
         assert flow.states(*children).count(JobState.BLOCKED) == 1
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     assert set(flow.states(*children)) == {JobState.CANCELLED}
 
 
@@ -195,15 +195,15 @@ def test_restored_job_sees_parent_that_completes_concurrently(gateway, other_gat
     failing, other = flow.job(), flow.job()
     child = flow.child(failing, other)
     flow.kill(failing)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     [claim] = flow.claim(other_gateway, 1)
     assert claim.id == other
     with other_gateway.transaction():
         acknowledge(other_gateway, [claim])
         redrive_jobs([failing], actor="ada")
-        flow.settle(gateway)
+        flow.update_dependents(gateway)
         assert flow.state(child) is JobState.CANCELLED
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     assert (flow.state(child), flow.unmet(child)) == (JobState.BLOCKED, 1)
 
 
@@ -215,9 +215,9 @@ def test_group_being_aggregated_is_busy_and_not_counted_twice(gateway, other_gat
     flow.end(flow.member(group), JobState.COMPLETED)
     with gateway.transaction():
         assert aggregate_groups(gateway, [group]).decided == {group}
-        folded = flow.fold(other_gateway, group)
-        assert (folded.busy, folded.deltas) == ({group}, 0)
-    assert flow.fold(other_gateway, group).busy == frozenset()
+        aggregated = flow.aggregate(other_gateway, group)
+        assert (aggregated.busy, aggregated.deltas) == ({group}, 0)
+    assert flow.aggregate(other_gateway, group).busy == frozenset()
     assert flow.group_row(group)["completed_count"] == 1
 
 
@@ -229,9 +229,9 @@ def test_delta_committed_during_aggregation_is_counted_next_time(gateway, other_
         other_gateway.connection.execute(
             "insert into pgbroker.run_group_delta (run_group_id, completed) values (%s, 1)", [group]
         )
-        flow.fold(gateway, group)
+        flow.aggregate(gateway, group)
         assert flow.group_state(group) is GroupState.OPEN
-    flow.fold(gateway, group)
+    flow.aggregate(gateway, group)
     assert (flow.group_state(group), flow.group_row(group)["completed_count"]) == (GroupState.COMPLETED, 2)
     assert second
 
@@ -249,15 +249,15 @@ def test_concurrent_aggregation_counts_each_delta_once(gateways, gateway, flow):
                 "insert into pgbroker.run_group_delta (run_group_id, completed) values (%s, 1)", [group]
             )
             with other_gateway.transaction():
-                folded = aggregate_groups(other_gateway, [group], batch=30)
-                process_dependency_updates_of(other_gateway, 10, group_ids=folded.decided)
+                aggregated = aggregate_groups(other_gateway, [group], batch=30)
+                process_dependency_updates_of(other_gateway, 10, group_ids=aggregated.decided)
 
     with ThreadPoolExecutor(4) as pool:
         for each in [pool.submit(work, other_gateway) for other_gateway in gateways]:
             each.result(60)
-    while flow.fold(gateway, group).deltas:
+    while flow.aggregate(gateway, group).deltas:
         pass
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     row = flow.group_row(group)
     assert (row["member_count"], row["completed_count"], row["state"]) == (200, 200, GroupState.COMPLETED)
     assert (flow.state(callback), flow.unmet(callback)) == (JobState.PENDING, 0)
@@ -269,13 +269,13 @@ def test_group_cannot_finish_while_dependency_on_it_is_being_added(gateway, othe
     child = flow.job()
     with other_gateway.transaction():
         other_gateway.connection.execute("select 1 from pgbroker.run_group where id = %s for share", [group])
-        assert flow.fold(gateway, group).busy == {group}
+        assert flow.aggregate(gateway, group).busy == {group}
         other_gateway.connection.execute("update pgbroker.job set state = 3, unmet = 1 where id = %s", [child])
         other_gateway.connection.execute(
             "insert into pgbroker.job_dependency (job_id, depends_on_group_id) values (%s, %s)", [child, group]
         )
-    flow.fold(gateway, group)
-    flow.settle(gateway)
+    flow.aggregate(gateway, group)
+    flow.update_dependents(gateway)
     assert flow.state(child) is JobState.PENDING
 
 
@@ -297,7 +297,7 @@ def test_concurrent_workers_and_updaters_leave_no_job_blocked(gateways, flow):
             assert time.monotonic() < deadline, "the work does not end"
             claims = flow.claim(other_gateway, 5)
             if not claims:
-                settle(other_gateway)
+                update_dependents(other_gateway)
                 continue
             results = [
                 completed(claim)._replace(next_state=JobState.DEAD if claim.id % 3 == 0 else JobState.COMPLETED)
@@ -311,20 +311,20 @@ def test_concurrent_workers_and_updaters_leave_no_job_blocked(gateways, flow):
                 # The other worker's claim can briefly lock rows that it doesn't take.
                 results = [each for each in results if each.job_id in busy]
 
-    def settle(other_gateway):
+    def update_dependents(other_gateway):
         with other_gateway.transaction():
             return process_dependency_updates(other_gateway, 20)
 
-    def settle_on(other_gateway):
+    def keep_updating_dependents(other_gateway):
         for _ in range(200):
-            settle(other_gateway)
+            update_dependents(other_gateway)
 
     with ThreadPoolExecutor(4) as pool:
         jobs = [pool.submit(run, gateways[0]), pool.submit(run, gateways[1])]
-        jobs += [pool.submit(settle_on, gateways[2]), pool.submit(settle_on, gateways[3])]
+        jobs += [pool.submit(keep_updating_dependents, gateways[2]), pool.submit(keep_updating_dependents, gateways[3])]
         for each in jobs:
             each.result(60)
-    flow.settle(gateways[0])
+    flow.update_dependents(gateways[0])
     left = [job for job in (*tops, *middles, *bottoms) if flow.state(job) in {JobState.BLOCKED, JobState.RUNNING}]
     assert left == []
 
@@ -341,9 +341,9 @@ def test_acknowledge_does_not_wait_for_locked_dependent_or_dependency(gateway, o
             acknowledge(gateway, [claim])
         assert flow.states(child, free) == [JobState.BLOCKED, JobState.PENDING]
         assert flow.notices() == 1
-        flow.settle(gateway)
+        flow.update_dependents(gateway)
         assert flow.notices() == 1
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     assert flow.states(child, other) == [JobState.PENDING, JobState.RUNNING]
     assert flow.notices() == 0
 

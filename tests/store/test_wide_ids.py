@@ -83,19 +83,19 @@ def test_job_lifecycle_with_64_bit_ids(gateway, other_gateway, wide):
     assert find_claims_of_worker(gateway, worker_id) == {claim[:2] for claim in claims}
     assert not any(renew_leases(gateway, claims, set(ids), 600))
 
-    finished, retried, lapsed, dead, snoozed = claims
-    endings = [
+    finished, retried, expired, dead, snoozed = claims
+    results = [
         completed(finished),
         result(retried, Outcome.FAILED, JobState.SCHEDULED, delay_seconds=0.0),
         result(dead, Outcome.FAILED, JobState.DEAD),
         result(snoozed, Outcome.SNOOZED, JobState.SCHEDULED, delay_seconds=0.0),
     ]
-    assert not any(acknowledge_jobs(gateway, endings))
+    assert not any(acknowledge_jobs(gateway, results))
     assert find_recorded_claims(gateway, [claim[:2] for claim in claims]) == {
         claim[:2] for claim in (finished, retried, dead, snoozed)
     }
-    wide.lapse(lapsed)
-    assert [job.id for job in reclaim_jobs(other_gateway, 10)] == [lapsed.id]
+    wide.expire_leases(expired)
+    assert [job.id for job in reclaim_jobs(other_gateway, 10)] == [expired.id]
     wide.rows.run("update pgbroker.job set available_at = now()")
     assert promote_jobs(gateway, wide.queue, 10).moved == 3
     again = wide.claim(gateway, 10, worker_id=worker_id)

@@ -99,7 +99,7 @@ class WorkflowRows(JobRows):
             group_id, *values.values(),
         )  # fmt: skip
 
-    def end(self, job_id: int, state: JobState = JobState.DEAD, *, record_ending: bool = True) -> int:
+    def end(self, job_id: int, state: JobState = JobState.DEAD, *, record_finished_parent: bool = True) -> int:
         """Archive the job in the given state, as an acknowledgement would."""
         self.rows.run(
             """
@@ -120,7 +120,7 @@ class WorkflowRows(JobRows):
                 attempt, max_attempts, deaths, interruptions, 1, '{}'
             from ended
             """,
-            job_id, job_id, *[int(state)] * 5, record_ending, int(state),
+            job_id, job_id, *[int(state)] * 5, record_finished_parent, int(state),
         )  # fmt: skip
         return job_id
 
@@ -162,7 +162,7 @@ class WorkflowRows(JobRows):
     def group_state(self, group_id: int) -> GroupState:
         return GroupState(self.group_row(group_id)["state"])
 
-    def settle(self, gateway: Gateway, batch: int = 100) -> UpdateResult:
+    def update_dependents(self, gateway: Gateway, batch: int = 100) -> UpdateResult:
         """Update dependents until there is no more work, with one transaction per batch."""
         done = []
         for _ in range(_MAX_ROUNDS):
@@ -173,6 +173,6 @@ class WorkflowRows(JobRows):
                 return merge_results(done)
         raise AssertionError("updating dependents didn't finish")
 
-    def fold(self, gateway: Gateway, *ids: int) -> AggregationResult:
+    def aggregate(self, gateway: Gateway, *ids: int) -> AggregationResult:
         with gateway.transaction():
             return aggregate_groups(gateway, ids)

@@ -8,7 +8,7 @@ from django_pgbroker.models import ArchivedJob, Job, JobPayload
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.worker import cycle
 from django_pgbroker.worker.fetching import fetcher
-from django_pgbroker.worker.fetching import poller as polling
+from django_pgbroker.worker.fetching import poller as poller_module
 from tests.worker.claims import make_claim
 
 
@@ -21,7 +21,7 @@ def poll(poller, now, found=100, begin=0, **columns):
 
 @pytest.fixture
 def poller():
-    poller = polling.QueuePoller("default", 1, 1, 0.01, 5.0)
+    poller = poller_module.QueuePoller("default", 1, 1, 0.01, 5.0)
     assert not poll(poller, 10).is_prefetch
     return poller
 
@@ -47,8 +47,8 @@ def test_slow_prefetches_skip_the_head_of_the_index(poller):
 def sent(monkeypatch, quick_settings):
     """Use the cheaper statements for batches of any size, and record the names of all statements."""
     monkeypatch.setattr(cycle, "_MANY_SUCCESSES", 1)
-    monkeypatch.setattr(polling, "_LARGE_BATCH", 1)
-    monkeypatch.setattr(polling, "_GENERAL_CLAIM_SECONDS", 600)
+    monkeypatch.setattr(poller_module, "_LARGE_BATCH", 1)
+    monkeypatch.setattr(poller_module, "_GENERAL_CLAIM_SECONDS", 600)
     names, send = [], Gateway.send
     monkeypatch.setattr(Gateway, "send", lambda self, name, params=None: names.append(name) or send(self, name, params))
     return names

@@ -16,9 +16,9 @@ from tests.worker.claims import make_claim
 BREAKER = StoredBreaker(3, "type:a", 60.0, None, (1,))
 
 
-def adopted(gates: Suspensions, highest_token: int = 1_000) -> BreakerState:
+def adopted(suspensions: Suspensions, highest_token: int = 1_000) -> BreakerState:
     state = BreakerState()
-    state.record(gates)
+    state.record(suspensions)
     state.adopt(highest_token)
     return state
 
@@ -43,11 +43,11 @@ def test_claims_made_after_a_suspension_are_not_blocked_locally():
 
 
 def test_state_change_is_reported_once_and_applies_after_adopt():
-    state, gates = BreakerState(), Suspensions(suspended_types=frozenset({1}))
-    assert state.record(gates)
+    state, suspensions = BreakerState(), Suspensions(suspended_types=frozenset({1}))
+    assert state.record(suspensions)
     assert state.may_begin(make_claim(7))
     state.adopt(1_000)
-    assert not state.record(gates)
+    assert not state.record(suspensions)
     assert not state.may_begin(make_claim(7))
 
 

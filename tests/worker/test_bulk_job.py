@@ -11,8 +11,7 @@ from django_pgbroker import JobHandle, cancel_job
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobProgress
-from django_pgbroker.operations.actions import bulk as bulk_changes
-from django_pgbroker.operations.actions import bulk_job
+from django_pgbroker.operations.actions import bulk, bulk_job
 from django_pgbroker.operations.actions.jobs import purge_queue, redrive_jobs, set_job_priorities
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentions
@@ -65,9 +64,9 @@ def pauses(monkeypatch):
             if len(requested) == 2:
                 wait(120)
 
-        return bulk_changes.Throttle(per_second, wait=pause)
+        return bulk.Throttle(per_second, wait=pause)
 
-    monkeypatch.setattr(bulk_changes, "time", SimpleNamespace(monotonic=ManualClock()))
+    monkeypatch.setattr(bulk, "time", SimpleNamespace(monotonic=ManualClock()))
     monkeypatch.setattr(bulk_job, "Throttle", make_pace)
     return requested
 

@@ -203,8 +203,10 @@ def test_handler_blocked_in_c_is_abandoned_and_its_late_result_ignored(declare, 
     assert Execution.objects.filter(job_id=handle.id).count() == 1
 
 
-@pytest.mark.parametrize("ending", ["succeeds", "fails", "snoozes"])
-def test_b094_cancelled_job_is_not_retried_whatever_the_handler_outcome(declare, start, gate, ending, monkeypatch):
+@pytest.mark.parametrize("handler_outcome", ["succeeds", "fails", "snoozes"])
+def test_b094_cancelled_job_is_not_retried_whatever_the_handler_outcome(
+    declare, start, gate, handler_outcome, monkeypatch
+):
     """The execution records the handler's outcome, while the job ends up cancelled."""
     # The handler finishes before any heartbeat reports the cancellation.
     monkeypatch.setattr(Controller, "mark_cancelled", lambda *_: None)
@@ -212,7 +214,7 @@ def test_b094_cancelled_job_is_not_retried_whatever_the_handler_outcome(declare,
     @declare(max_attempts=5)
     def decided():
         gate.wait()
-        match ending:
+        match handler_outcome:
             case "succeeds":
                 return "done"
             case "fails":
@@ -225,7 +227,7 @@ def test_b094_cancelled_job_is_not_retried_whatever_the_handler_outcome(declare,
     gate.wait_until_arrived()
     handle.cancel(actor="ada")
     gate.open()
-    expected = {"succeeds": Outcome.COMPLETED, "fails": Outcome.FAILED, "snoozes": Outcome.SNOOZED}[ending]
+    expected = {"succeeds": Outcome.COMPLETED, "fails": Outcome.FAILED, "snoozes": Outcome.SNOOZED}[handler_outcome]
     assert wait_for_outcome(handle) == (JobState.CANCELLED, expected)
     assert not Job.objects.exists()
     with pytest.raises(JobFinished, match=mentioning("cancelled")):

@@ -209,8 +209,8 @@ def test_steps_after_failed_step_are_cancelled_with_root_cause(add, fail, log, r
 
     assert log == [1]
     ended = ArchivedJob.objects.get(pk=last.id)
-    culprit = ArchivedJob.objects.get(state=JobState.DEAD)
-    assert (ended.state, ended.culprit_id) == (JobState.CANCELLED, culprit.pk)
+    root_cause = ArchivedJob.objects.get(state=JobState.DEAD)
+    assert (ended.state, ended.culprit_id) == (JobState.CANCELLED, root_cause.pk)
 
 
 def test_on_failure_release_continues_and_hold_blocks(add, fail, log, run_until_empty):

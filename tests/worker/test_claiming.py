@@ -63,7 +63,7 @@ def test_until_empty_waits_for_delayed_jobs_and_jobs_of_other_workers(declare, s
     gate.wait_until_arrived()
     second = start(until_empty=True)
     wait_until(lambda: later.status() is JobState.COMPLETED, "the delayed job is done")
-    assert second.lives
+    assert second.is_alive
     gate.open()
     assert second.join() == 0
     assert held.status() is JobState.COMPLETED

@@ -118,13 +118,13 @@ def test_budget_passes_when_limits_are_unknown():
 
 
 def test_find_connection_limits_returns_server_limit_and_usage(broker_database, rows):
-    superuser, most, kept = (
+    superuser, max_connections, kept = (
         rows.one("select rolsuper from pg_roles where rolname = session_user"),
         int(rows.one("show max_connections")),
         int(rows.one("show superuser_reserved_connections")),
     )
     before = {limit.kind: limit for limit in find_connection_limits(CallerGateway("default"))}
-    assert before["server"].allowed == (most if superuser else most - kept)
+    assert before["server"].allowed == (max_connections if superuser else max_connections - kept)
     another = connections["default"].copy()
     try:
         another.ensure_connection()

@@ -70,7 +70,7 @@ def test_job_type_retry_options_override_settings(declare, run_until_empty, sett
 
 
 @pytest.mark.parametrize(
-    ("options", "words"),
+    ("options", "mentioned"),
     [
         ({"retry_on": ValueError, "no_retry_on": [ValueError]}, ["ValueError", "retry_on", "no_retry_on"]),
         ({"retry_on": "ValueError"}, ["retry_on", "'ValueError'"]),
@@ -79,8 +79,8 @@ def test_job_type_retry_options_override_settings(declare, run_until_empty, sett
         ({"max_snoozes": 0}, ["max_snoozes"]),
     ],
 )
-def test_invalid_retry_options_error_names_job_type(options, words):
-    with pytest.raises(ConfigurationError, match=mentioning("tests.wrong", *words)):
+def test_invalid_retry_options_error_names_job_type(options, mentioned):
+    with pytest.raises(ConfigurationError, match=mentioning("tests.wrong", *mentioned)):
         job("tests.wrong", **options)(lambda: None)
 
 
@@ -134,7 +134,9 @@ def test_per_job_policy_overrides_job_type_policy(declare, start):
     ]
     start()
     waits = [retry_delay_of(handle) for handle in handles]
-    assert all(least - 60 < wait <= least * 1.2 for wait, least in zip(waits, (5_000, 9_000, 600), strict=True))
+    assert all(
+        min_wait - 60 < wait <= min_wait * 1.2 for wait, min_wait in zip(waits, (5_000, 9_000, 600), strict=True)
+    )
 
 
 def test_per_job_policy_applies_to_async_manual_and_later_attempts(declare, start, broker_database):

@@ -292,7 +292,7 @@ def test_job_finishing_while_interruption_waits_for_lock_is_recorded_once(
     with other_gateway.transaction():
         other_gateway.connection.execute("select 1 from pgbroker.job where id = %s for update", [handle.id])
         worker.worker.stopping.request_drain()
-        wait_until(lambda: worker.worker._state.in_flight.has_results or not worker.lives, "the interruption waits")
+        wait_until(lambda: worker.worker._state.in_flight.has_results or not worker.is_alive, "the interruption waits")
         gate.open()
         wait_until(lambda: not worker.worker._pools.running_ids(), "the handler ended")
         wait_until(worker.worker._state.inbox._items.empty, "the result has arrived")
@@ -314,7 +314,7 @@ def test_worker_reconnects_and_records_results_after_connection_loss(declare, st
         rows.run(f"select pg_terminate_backend(pid, 5000) from ({WORKER_BACKENDS}) as victim")
         gate.open()
         wait_until(lambda: handle.status() is JobState.COMPLETED, "it is recorded on a new connection")
-        wait_until(lambda: events(caplog, "worker.database_back"), "the worker says that the database is back")
+        wait_until(lambda: events(caplog, "worker.database_back"), "the worker logs that the database is back")
     assert outcomes(handle) == [Outcome.COMPLETED]
     assert ArchivedJob.objects.get(pk=handle.id).attempt == 1
     assert events(caplog, "worker.database_lost", "worker.database_back") == [

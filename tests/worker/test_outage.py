@@ -50,7 +50,7 @@ def test_worker_survives_temporarily_read_only_server(declare, start, rows, capl
                 lambda: backends.add(rows.one(WORKER_BACKENDS)) or len(backends - {None}) >= 3,
                 "it tries again and again",
             )
-        wait_until(lambda: second.status() is JobState.COMPLETED or not worker.lives, "it works again")
+        wait_until(lambda: second.status() is JobState.COMPLETED or not worker.is_alive, "it works again")
         assert worker.drain() == 0
     assert second.status() is JobState.COMPLETED
     assert events(caplog) == ["worker.database_lost", "worker.database_back"]

@@ -43,8 +43,8 @@ def test_poll_interval_doubles_up_to_maximum_while_queue_is_empty(poller):
         pauses.append(poller.next_poll_at - now)
         now = poller.next_poll_at
     for step, pause in enumerate(pauses):
-        longest = min(POLL_MIN * 2**step, POLL_MAX)
-        assert 0.74 * longest <= pause <= 1.26 * longest
+        max_wait = min(POLL_MIN * 2**step, POLL_MAX)
+        assert 0.74 * max_wait <= pause <= 1.26 * max_wait
     assert len({pause / POLL_MAX for pause in pauses[-4:]}) == 4, "workers that started together drift apart"
 
 

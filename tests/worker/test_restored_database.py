@@ -60,14 +60,14 @@ def test_a_worker_cannot_use_the_row_of_another_worker_with_its_id(broker_databa
     worker_id, mine, theirs = rows.worker(), str(uuid4()), str(uuid4())
     rows.run("update pgbroker.worker set registration = %s", theirs)
     rows.job(rows.queue(), JobState.RUNNING, worker_id=worker_id)
-    beat = {"running_count": 0, "concurrency": 1, "wall_clock": 0.0}
+    heartbeat = {"running_count": 0, "concurrency": 1, "wall_clock": 0.0}
 
     mark_worker_stopped(gateway, worker_id, "stopped", mine)
 
     assert Worker.objects.get().stopped_at is None
-    assert record_heartbeat(gateway, worker_id, registration=mine, **beat) is None
+    assert record_heartbeat(gateway, worker_id, registration=mine, **heartbeat) is None
     assert not find_claims_of_worker(gateway, worker_id, mine)
-    assert record_heartbeat(gateway, worker_id, registration=theirs, **beat)
+    assert record_heartbeat(gateway, worker_id, registration=theirs, **heartbeat)
     assert find_claims_of_worker(gateway, worker_id, theirs)
 
 

@@ -280,9 +280,9 @@ def test_signals_for_expired_lease(broker_database, gateway, rows, declare, rece
         " where id = %s",
         handle.id,
     )
-    swept = Reclaimer().tick(gateway, 10)
+    tick_result = Reclaimer().tick(gateway, 10)
     assert received.names == ["job_enqueued"]
-    for report in swept.reports:
+    for report in tick_result.reports:
         report()
     assert flush_signals(60)
 

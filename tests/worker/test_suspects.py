@@ -58,7 +58,7 @@ def charges(job_rows, claims):
 def test_jobs_that_are_lost_together_keep_their_attempts_and_their_place(gateway, job_rows, batch):
     before = [job_rows.live(job_rows.job(max_attempts=1))["claim_order"] for _ in range(3)]
     claims = job_rows.claim(gateway, begin=2, worker_id=job_rows.rows.worker())
-    job_rows.lapse(*claims)
+    job_rows.expire_leases(*claims)
     while reclaim_jobs(gateway, batch):
         pass
     assert charges(job_rows, claims) == [(0, 0, 1), (0, 0, 1), (0, 0, 0)]
@@ -69,7 +69,7 @@ def test_jobs_whose_leases_expire_at_different_times_were_still_lost_together(ga
     job_rows.fill(2)
     claims = job_rows.claim(gateway, worker_id=job_rows.rows.worker(silent_for=60))
     for claim in claims:
-        job_rows.lapse(claim)
+        job_rows.expire_leases(claim)
         assert len(reclaim_jobs(gateway, 10)) == 1
     assert charges(job_rows, claims) == [(0, 0, 1)] * 2
 
@@ -79,7 +79,7 @@ def test_jobs_that_are_lost_in_different_workers_are_each_charged(gateway, job_r
         job_rows.claim(gateway, 1, worker_id=job_rows.rows.worker(silent_for=60))[0]
         for _ in (job_rows.job(), job_rows.job())
     ]
-    job_rows.lapse(*claims)
+    job_rows.expire_leases(*claims)
     reclaim_jobs(gateway, 10)
     assert charges(job_rows, claims) == [(1, 1, 1)] * 2
 
@@ -87,7 +87,7 @@ def test_jobs_that_are_lost_in_different_workers_are_each_charged(gateway, job_r
 def test_a_stalled_job_of_a_live_worker_is_charged(gateway, job_rows):
     job_rows.fill(2)
     stalled, _ = job_rows.claim(gateway, worker_id=job_rows.rows.worker())
-    job_rows.lapse(stalled)
+    job_rows.expire_leases(stalled)
     reclaim_jobs(gateway, 10)
     assert charges(job_rows, [stalled]) == [(1, 1, 1)]
 
@@ -150,7 +150,7 @@ class SteppedWorker:
         self.suspects.make_room()
 
     def crash(self):
-        self.job_rows.lapse(*self.in_flight.claims)
+        self.job_rows.expire_leases(*self.in_flight.claims)
         reclaim_jobs(self.gateway, 1_000)
 
 
@@ -179,11 +179,11 @@ def test_healthy_jobs_run_together_after_crashes(gateway, job_rows, *, workers, 
 
 
 @pytest.mark.parametrize(
-    ("jobs", "slots", "positions", "most_crashes"),
+    ("jobs", "slots", "positions", "max_crashes"),
     [(10, 10, [0], 5), (100, 100, [0], 8), (100, 100, [99], 8), (100, 100, [3, 70], 14), (40, 10, [0, 1], 6)],
 )
 def test_halving_finds_the_crashing_jobs_and_charges_no_other(
-    gateway, job_rows, *, jobs, slots, positions, most_crashes
+    gateway, job_rows, *, jobs, slots, positions, max_crashes
 ):
     job_rows.fill(jobs)
     job_rows.rows.run("update pgbroker.job set max_attempts = 1")
@@ -194,7 +194,7 @@ def test_halving_finds_the_crashing_jobs_and_charges_no_other(
         if crashing & {each.id for each in started}:
             worker.crash()
             worker, crashes = SteppedWorker(gateway, job_rows, slots), crashes + 1
-            assert crashes <= most_crashes
+            assert crashes <= max_crashes
         else:
             worker.complete(started)
     assert {job.id: (job.state, job.attempt, job.deaths) for job in ArchivedJob.objects.all()} == {

@@ -96,7 +96,7 @@ def test_take_back_returns_waiting_jobs_but_not_running_ones(make_harness, gate)
     assert sorted(harness.ran) == [0, 1]
 
 
-def test_claim_is_either_taken_back_or_run_exactly_once(make_harness):
+def test_claim_is_either_revoked_or_run_exactly_once(make_harness):
     harness = make_harness(8)
     back = []
     for start in range(0, 4000, 40):

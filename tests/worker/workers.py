@@ -45,13 +45,13 @@ class WorkerThread:
         return self
 
     @property
-    def lives(self) -> bool:
+    def is_alive(self) -> bool:
         return self._thread.is_alive()
 
     def join(self) -> int | None:
         """Wait for the worker to exit, then return its exit status or raise its exception."""
         self._thread.join(LIMIT_SECONDS)
-        assert not self.lives, f"the worker did not end within {LIMIT_SECONDS} s"
+        assert not self.is_alive, f"the worker did not end within {LIMIT_SECONDS} s"
         if self.error:
             raise self.error
         return self.status

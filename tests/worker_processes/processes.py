@@ -99,7 +99,7 @@ class ManageProcess:
         return "\n".join(self.lines)
 
     @property
-    def lives(self) -> bool:
+    def is_alive(self) -> bool:
         return self.process.poll() is None
 
     def has_logged(self, text: str) -> bool:
@@ -108,9 +108,9 @@ class ManageProcess:
     def wait_until_ready(self, workers: int = 1) -> "ManageProcess":
         """Wait until the worker, or this many workers under a supervisor, have registered."""
         wait_until(
-            lambda: self.output.count("worker.started") >= workers or not self.lives, "the workers start", seconds=60
+            lambda: self.output.count("worker.started") >= workers or not self.is_alive, "the workers start", seconds=60
         )
-        assert self.lives, self.output
+        assert self.is_alive, self.output
         return self
 
     def send(self, number: signal.Signals) -> None:
@@ -118,7 +118,7 @@ class ManageProcess:
 
     def freeze(self) -> None:
         """Stop the process between two poll cycles, so that no statement is in flight and it claims nothing more."""
-        wait_until(self._is_frozen_at_rest, "it stops while its turns rest")
+        wait_until(self._is_frozen_at_rest, "it stops between poll cycles")
 
     def _is_frozen_at_rest(self) -> bool:
         self.send(signal.SIGSTOP)
@@ -147,7 +147,7 @@ class ManageProcess:
         return status
 
     def kill(self) -> None:
-        if self.lives:
+        if self.is_alive:
             self.process.kill()
         self.process.wait(60)
         self._reader.join(5)

@@ -24,7 +24,7 @@ def test_breaker_reopens_when_its_probe_is_killed_and_the_next_probe_closes_it(s
     wait_until(lambda: count_moves(HALF_OPEN, OPEN) >= 1, "a trial has failed: nothing else runs any more", seconds=30)
     tracker.open("deadly")
     wait_until(lambda: tracker.count("killed") == 1, "the job on trial kills its worker", seconds=30)
-    wait_until(lambda: sum(worker.lives for worker in workers) == 1, "it is dead")
+    wait_until(lambda: sum(worker.is_alive for worker in workers) == 1, "it is dead")
 
     lost = Execution.objects.filter(outcome=Outcome.LOST)
     wait_until(lost.exists, "the job is reclaimed")

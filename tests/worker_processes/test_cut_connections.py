@@ -69,7 +69,7 @@ def test_idle_worker_recovers_after_all_connections_are_cut(start, tracker, rows
     second = tracker.enqueue(jobs.quick)
     wait_until(lambda: second.status() is JobState.COMPLETED, "it works again")
     assert set(Execution.objects.values_list("outcome", "attempt")) == {(Outcome.COMPLETED, 1)}
-    assert worker.lives
+    assert worker.is_alive
     assert not worker.has_logged("Traceback")
 
 

@@ -69,7 +69,7 @@ def test_killed_child_costs_only_its_own_job_an_attempt(start_worker, tracker, e
         assert outcomes(handle) == [Outcome.COMPLETED]
     assert tracker.count("done") == 101
     wait_until(lambda: worker.has_logged("child.died"), "the death is logged")
-    assert worker.lives
+    assert worker.is_alive
 
 
 @pytest.mark.extended
@@ -101,7 +101,7 @@ def test_killed_worker_leaves_no_child_processes(start_worker, tracker, executor
 
 @pytest.mark.extended
 @pytest.mark.parametrize(
-    ("queue", "name"), [("children", "wait_for_word"), ("loop", "wait_for_word_async"), ("threads", "wait_for_word")]
+    ("queue", "name"), [("children", "wait_for_stop"), ("loop", "wait_for_stop_async"), ("threads", "wait_for_stop")]
 )
 def test_a_drain_reaches_the_handlers_of_every_executor(start_worker, tracker, queue, name, executor_jobs):
     worker = start_worker(queue)
@@ -170,7 +170,7 @@ def test_busy_handlers_stop_on_timeout_or_cancel_and_the_worker_continues(
     after = [tracker.enqueue(jobs.quick.using(queue=queue)) for queue in ("threads", "children")]
     after.append(tracker.enqueue(executor_jobs.quick_async.using(queue="loop")))
     wait_until(lambda: all(handle.status() is JobState.COMPLETED for handle in after), "work goes on", seconds=30)
-    assert worker.lives
+    assert worker.is_alive
     sleeping = "select count(*) from pg_stat_activity where query = 'select pg_sleep(120)' and state = 'active'"
     wait_until(lambda: not rows.one(sleeping), "the statements are cancelled")
 

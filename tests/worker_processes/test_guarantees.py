@@ -50,7 +50,7 @@ def test_an_outage_keeps_finished_work_and_requeues_running_jobs(start, tracker,
     running.wait(60)
     assert outcomes(finished) == [Outcome.COMPLETED]
     assert outcomes(running) == [Outcome.INTERRUPTED, Outcome.COMPLETED]
-    assert worker.lives
+    assert worker.is_alive
 
 
 def test_a_dead_letter_outlives_the_history(start, tracker, schedules):

@@ -32,11 +32,11 @@ def start_three(start, request):
             supervisor = start(
                 "--concurrency", "1", "--processes", "3", settings=SHORT_LEASE, wait=False
             ).wait_until_ready(3)
-            return lambda: 1 if supervisor.lives else 0
+            return lambda: 1 if supervisor.is_alive else 0
         workers = [start("--concurrency", "1", settings=SHORT_LEASE, wait=False) for _ in range(3)]
         for worker in workers:
             worker.wait_until_ready()
-        return lambda: sum(worker.lives for worker in workers)
+        return lambda: sum(worker.is_alive for worker in workers)
 
     return start_three
 

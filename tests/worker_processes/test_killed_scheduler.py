@@ -42,13 +42,13 @@ def due(schedules):
     return [schedules.add(f"s{number}", **each) for number, each in enumerate(definitions)]
 
 
-def check(schedules, due, *, occurrences=(NOON,)):
+def check(schedules, due):
     """Check that each occurrence was created once and completely, and that each schedule has advanced."""
     rows = schedules.rows
     for schedule in due:
         made = schedules.made(schedule)
         assert made == sorted(set(made))
-        assert set(occurrences) <= set(made) or len(occurrences) > 1
+        assert NOON in made
     made = [run for schedule in due for run in schedules.runs(schedule) if run.state == 0]
     assert all((run.job_id is None) != (run.run_group_id is None) for run in made)
     jobs = {run.job_id for run in made if run.job_id}
@@ -145,4 +145,4 @@ def test_repeatedly_killed_schedulers_create_each_minute_once(schedules, due):
         schedules.tick_until_done()
     for schedule in (due[0], due[2], due[5], due[7]):
         assert schedules.made(schedule) == [NOON + minute * MINUTE for minute in range(12)]
-    check(schedules, due, occurrences=[NOON + minute * MINUTE for minute in range(12)])
+    check(schedules, due)

@@ -60,4 +60,4 @@ def test_no_limit_is_exceeded_and_every_job_finishes(limited, start_limited, tra
     wait_until_left(0)
 
     workload.check()
-    assert [worker.output for worker in workers if not worker.lives or worker.has_logged("deadlock")] == []
+    assert [worker.output for worker in workers if not worker.is_alive or worker.has_logged("deadlock")] == []

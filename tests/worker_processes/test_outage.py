@@ -62,8 +62,8 @@ def test_workers_survive_an_outage_and_handle_signals_during_it(server):
         new = ManageProcess(("shell", "-c", ENQUEUE), {}, database)
         assert new.wait(60) == 0, new.output
         wait_until(lambda: query_one(server, "select count(*) from pgbroker.archived_job") == 1, "the next job ran")
-        assert stayer.lives
-        wait_until(lambda: stayer.has_logged("worker.database_back"), "it says that the database is back")
+        assert stayer.is_alive
+        wait_until(lambda: stayer.has_logged("worker.database_back"), "it logs that the database is back")
         stayer.send(signal.SIGTERM)
         assert stayer.wait() == 0
     finally:

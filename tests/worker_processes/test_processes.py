@@ -134,7 +134,7 @@ def test_worker_stopped_by_a_control_command_is_not_restarted(supervise, tracker
     first, second = workers()
     rows.run("update pgbroker.worker set drain_requested_at = now() where id = %s", first.pk)
     wait_until(lambda: len(workers()) == 1, "it goes", seconds=SECONDS)
-    assert supervisor.lives
+    assert supervisor.is_alive
     handle = tracker.enqueue(jobs.quick)
     wait_until(lambda: handle.status() is JobState.COMPLETED, "the other one works", seconds=SECONDS)
 
@@ -174,5 +174,5 @@ def test_only_the_first_two_processes_run_maintenance(supervise, rows):
     """
     # Each process starts maintenance before it starts listening.
     wait_until(lambda: rows.one(connections, "pgbroker listener%") == 3, "all of them are there")
-    wait_until(lambda: rows.one(connections, "pgbroker maintenance%") >= 2, "the duties are there")
+    wait_until(lambda: rows.one(connections, "pgbroker maintenance%") >= 2, "maintenance has connected")
     assert rows.one(connections, "pgbroker maintenance%") == 2

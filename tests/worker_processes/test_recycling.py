@@ -34,7 +34,7 @@ def test_recycling_waits_for_running_jobs(start, tracker):
     wait_until(lambda: tracker.count("begun"), "it runs")
     second, third = tracker.enqueue(jobs.quick), tracker.enqueue(jobs.quick)
     wait_until(lambda: second.status() is JobState.COMPLETED, "the second one is done")
-    assert worker.lives
+    assert worker.is_alive
     tracker.open("open")
     assert worker.wait() == RECYCLED
     assert (first.status(), third.status()) == (JobState.COMPLETED, JobState.PENDING)
@@ -66,7 +66,7 @@ def test_until_empty_ends_although_processes_are_recycled(start, tracker):
 @pytest.mark.extended
 def test_memory_limit_is_checked_after_a_job(start, tracker):
     worker = start("--max-memory", "1")
-    assert worker.lives
+    assert worker.is_alive
     handle = tracker.enqueue(jobs.quick)
     assert worker.wait() == RECYCLED
     assert handle.status() is JobState.COMPLETED

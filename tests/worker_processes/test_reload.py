@@ -73,9 +73,11 @@ class Project:
     def wait_for_worker(self, number):
         """Wait until this many workers have been started in total."""
         wait_until(
-            lambda: self.worker.output.count("worker.started") >= number or not self.worker.lives, "it starts", SECONDS
+            lambda: self.worker.output.count("worker.started") >= number or not self.worker.is_alive,
+            "it starts",
+            SECONDS,
         )
-        assert self.worker.lives, self.worker.output
+        assert self.worker.is_alive, self.worker.output
 
 
 @pytest.fixture

@@ -65,7 +65,7 @@ def test_kill_during_a_step_repeats_only_that_step(start, tracker):
 def test_rows_written_with_the_cursor_are_stored_exactly_once(start, tracker):
     handle = tracker.enqueue(jobs.import_rows, rows=12, dies_at=7)
     first = start("--concurrency", "1", settings=SHORT_LEASE, wait=False)
-    wait_until(lambda: not first.lives, "it dies in the middle of a row", seconds=60)
+    wait_until(lambda: not first.is_alive, "it dies in the middle of a row", seconds=60)
     assert [tracker.count(f"row {number}") for number in range(12)] == [1] * 7 + [0] * 5
     start("--concurrency", "1")
     wait_until(lambda: handle.status() is JobState.COMPLETED, "the other worker completes it")
@@ -84,7 +84,7 @@ def test_resumed_frozen_worker_cannot_overwrite_steps_or_progress(start, tracker
     wait_until(lambda: tracker.count("begun 1"), "it has come to the second step")
     [remembered] = JobStep.objects.filter(job_id=handle.id)
     frozen.send(signal.SIGCONT)
-    wait_until(lambda: frozen.has_logged("lease.lost") or not frozen.lives, "the frozen worker has noticed")
+    wait_until(lambda: frozen.has_logged("lease.lost") or not frozen.is_alive, "the frozen worker has noticed")
 
     assert [step.result for step in JobStep.objects.filter(job_id=handle.id)] == [other.pid]
     assert JobStep.objects.get().lease_token == remembered.lease_token

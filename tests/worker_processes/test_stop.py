@@ -27,7 +27,7 @@ def test_first_signal_finishes_running_jobs_and_releases_prefetched_ones(start, 
     worker.send(number)
     wait_until(lambda: worker.has_logged("worker.draining"), "it drains")
     wait_until(lambda: rows.one("select count(*) from pgbroker.job where state = 1") == 1, "the rest is handed back")
-    assert worker.lives
+    assert worker.is_alive
     tracker.open("open")
 
     assert worker.wait() == 0

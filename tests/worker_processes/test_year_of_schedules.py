@@ -23,7 +23,7 @@ MADE, MISSED, SKIPPED = range(3)
 DUE, MISFIRE = range(2)
 
 #: The longest gap between ticks. A schedule with the maximum grace period misses nothing in this time.
-LONGEST_OUTAGE = 20 * DAY
+MAX_OUTAGE = 20 * DAY
 
 #: Expression, missing, repeated.
 EXPRESSIONS = [
@@ -56,7 +56,7 @@ def find_offset_changes(zone, year):
     return found or [datetime(year, 3, 29, 1, tzinfo=UTC)]
 
 
-def steps(draw, first, last, longest):
+def steps(draw, first, last, max_outage):
     """Yield irregular tick times: mostly close together, sometimes hours apart, and occasionally after an outage."""
     now = first
     while now < last - MICROSECOND:
@@ -66,12 +66,12 @@ def steps(draw, first, last, longest):
         elif kind < 0.97:
             now += draw.randint(2, 30) * HOUR
         else:
-            now += min(DAY * draw.uniform(1, 20), longest)
+            now += min(DAY * draw.uniform(1, 20), max_outage)
         now = min(now, last - MICROSECOND)
         yield now
 
 
-def simulate(schedules, zone, first, last, longest):
+def simulate(schedules, zone, first, last, max_outage):
     draw = Random(f"{zone} {first}")
     schedules.set_clock(first)
     exact = {
@@ -87,7 +87,7 @@ def simulate(schedules, zone, first, last, longest):
         for policy in ("skip", "run_once", "catch_up")
         for text in MISFIRING
     }  # fmt: skip
-    for now in steps(draw, first, last, longest):
+    for now in steps(draw, first, last, max_outage):
         schedules.set_clock(now)
         schedules.tick_until_done()
     for schedule, walker in exact.items():
@@ -132,11 +132,11 @@ def test_every_occurrence_is_created_once_around_offset_changes(schedules, zone)
         schedules.rows.run("delete from pgbroker.schedule")
         schedules.rows.run("delete from pgbroker.schedule_run")
         schedules.rows.run("delete from pgbroker.job")
-        simulate(schedules, zone, night - 9.4 * DAY, night + 12.3 * DAY, longest=3 * DAY)
+        simulate(schedules, zone, night - 9.4 * DAY, night + 12.3 * DAY, max_outage=3 * DAY)
 
 
 @pytest.mark.drill
 @pytest.mark.parametrize("zone", YEARS)
 def test_every_occurrence_is_created_once_over_a_year(schedules, zone):
     first = datetime(YEARS[zone], 1, 1, tzinfo=UTC)
-    simulate(schedules, zone, first, first + 365 * DAY, longest=LONGEST_OUTAGE)
+    simulate(schedules, zone, first, first + 365 * DAY, max_outage=MAX_OUTAGE)

@@ -4,10 +4,10 @@ from collections.abc import Callable
 from datetime import timedelta
 from typing import Any, NamedTuple
 
-from django_pgbroker.domain import verbs
-from django_pgbroker.domain.action_report import VerbReport
+from django_pgbroker.domain import actions
+from django_pgbroker.domain.action_report import ActionReport
+from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.verbs import Verb
 from django_pgbroker.models import ArchivedJob, Job
 from django_pgbroker.operations.actions import jobs
 from django_pgbroker.operations.actions.job_selection import change_jobs
@@ -19,8 +19,8 @@ OTHER_QUEUE = "elsewhere"
 class ActionCase(NamedTuple):
     """An action, a function that applies it to a job ID, and a function that maps the old state to the new one."""
 
-    verb: Verb
-    call: Callable[..., VerbReport]
+    action: Action
+    call: Callable[..., ActionReport]
     target: Callable[[JobState], JobState]
 
 
@@ -36,32 +36,32 @@ def _cancelled(origin: JobState) -> JobState:
     return JobState.RUNNING if origin is JobState.RUNNING else JobState.CANCELLED
 
 
-def _clone(job_id: int, **requester: Any) -> VerbReport:
-    return change_jobs(verbs.CLONE_JOB, job_id, {}, **requester)
+def _clone(job_id: int, **requester: Any) -> ActionReport:
+    return change_jobs(actions.CLONE_JOB, job_id, {}, **requester)
 
 
 ACTION_CASES = [
-    ActionCase(verbs.CANCEL_JOB, jobs.cancel_jobs, _cancelled),
-    ActionCase(verbs.RUN_JOB_NOW, jobs.run_jobs_now, _to(JobState.PENDING)),
-    ActionCase(verbs.RETRY_JOB, jobs.retry_jobs, _to(JobState.PENDING)),
+    ActionCase(actions.CANCEL_JOB, jobs.cancel_jobs, _cancelled),
+    ActionCase(actions.RUN_JOB_NOW, jobs.run_jobs_now, _to(JobState.PENDING)),
+    ActionCase(actions.RETRY_JOB, jobs.retry_jobs, _to(JobState.PENDING)),
     ActionCase(
-        verbs.POSTPONE_JOB,
+        actions.POSTPONE_JOB,
         lambda job_id, **requester: jobs.postpone_jobs(job_id, delay=timedelta(hours=3), **requester),
         _to(JobState.SCHEDULED),
     ),
     ActionCase(
-        verbs.SET_JOB_PRIORITY, lambda job_id, **requester: jobs.set_job_priorities(job_id, 77, **requester), _stay
+        actions.SET_JOB_PRIORITY, lambda job_id, **requester: jobs.set_job_priorities(job_id, 77, **requester), _stay
     ),
-    ActionCase(verbs.MOVE_JOB, lambda job_id, **requester: jobs.move_jobs(job_id, OTHER_QUEUE, **requester), _stay),
-    ActionCase(verbs.RELEASE_JOB, jobs.release_jobs, _to(JobState.PENDING)),
+    ActionCase(actions.MOVE_JOB, lambda job_id, **requester: jobs.move_jobs(job_id, OTHER_QUEUE, **requester), _stay),
+    ActionCase(actions.RELEASE_JOB, jobs.release_jobs, _to(JobState.PENDING)),
     ActionCase(
-        verbs.EDIT_JOB,
+        actions.EDIT_JOB,
         lambda job_id, **requester: jobs.edit_job(job_id, {"left": 5, "right": 6}, **requester),
         _stay,
     ),
-    ActionCase(verbs.CLONE_JOB, _clone, _stay),
-    ActionCase(verbs.REDRIVE_JOB, jobs.redrive_jobs, _to(JobState.PENDING)),
-    ActionCase(verbs.DISCARD_JOB, jobs.discard_jobs, _to(JobState.CANCELLED)),
+    ActionCase(actions.CLONE_JOB, _clone, _stay),
+    ActionCase(actions.REDRIVE_JOB, jobs.redrive_jobs, _to(JobState.PENDING)),
+    ActionCase(actions.DISCARD_JOB, jobs.discard_jobs, _to(JobState.CANCELLED)),
 ]
 
 

@@ -7,7 +7,7 @@ from django.db import connection, transaction
 from django.utils import timezone
 
 from django_pgbroker import InvalidOption, UnknownQueue, pause_queue
-from django_pgbroker.domain import verbs
+from django_pgbroker.domain import actions
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job
@@ -71,7 +71,7 @@ def test_each_filter_field_selects_matching_jobs(chosen, matching, other):
 
 @pytest.mark.django_db
 @pytest.mark.parametrize(
-    ("verb", "states"),
+    ("action", "states"),
     [
         (cancel_jobs, {JobState.PENDING, JobState.SCHEDULED, JobState.BLOCKED, JobState.PARKED}),
         (retry_jobs, {JobState.SCHEDULED}),
@@ -80,13 +80,13 @@ def test_each_filter_field_selects_matching_jobs(chosen, matching, other):
         (run_jobs_now, {JobState.SCHEDULED}),
     ],
 )
-def test_filter_without_states_defaults_to_waiting_jobs_or_dead_letters(verb, states):
+def test_filter_without_states_defaults_to_waiting_jobs_or_dead_letters(action, states):
     for state in JobState:
         if state.is_finished:
             ArchivedJobFactory(state=state)
         elif state is not JobState.RUNNING:
             JobFactory(state=state, attempt=1)
-    assert verb(JobFilter(queue="default"), actor="ada").changed == len(states)
+    assert action(JobFilter(queue="default"), actor="ada").changed == len(states)
 
 
 @pytest.mark.django_db
@@ -187,7 +187,7 @@ def test_filter_spans_windows_and_batches_without_touching_other_jobs(broker_dat
     add_dead_letters(rows, 45_000, queue="other")
     _, last = add_dead_letters(rows, 900, queue="mail")
 
-    assert count_matching(verbs.REDRIVE_JOB, JobFilter(queue="mail")).count == 1_200
+    assert count_matching(actions.REDRIVE_JOB, JobFilter(queue="mail")).count == 1_200
     report = redrive_jobs(JobFilter(queue="mail"), actor="ada")
 
     assert (report.changed, report.refused) == (1_200, 0)
@@ -202,8 +202,8 @@ def test_filter_spans_windows_and_batches_without_touching_other_jobs(broker_dat
 
 def test_count_stops_at_the_limit(broker_database, rows):
     add_dead_letters(rows, 2_500)
-    few = count_matching(verbs.REDRIVE_JOB, JobFilter(queue="default"), most=10)
-    many = count_matching(verbs.REDRIVE_JOB, JobFilter(queue="default"), most=2_500)
+    few = count_matching(actions.REDRIVE_JOB, JobFilter(queue="default"), most=10)
+    many = count_matching(actions.REDRIVE_JOB, JobFilter(queue="default"), most=2_500)
     assert (few.count, few.is_exact) == (11, False)
     assert (many.count, many.is_exact) == (2_500, True)
 

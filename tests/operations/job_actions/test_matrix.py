@@ -3,8 +3,8 @@
 import pytest
 
 from django_pgbroker.domain.action_report import RefusalKind
+from django_pgbroker.domain.actions import ACTIONS
 from django_pgbroker.domain.states import JobState, is_legal
-from django_pgbroker.domain.verbs import VERBS
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobPayload
 from tests.messages import mentions
 from tests.operations.job_actions.cases import ACTION_CASES, make_job, state_of
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.django_db
 #: Actions that declare no job states.
 _WITHOUT_STATES = {"job.enqueue", "job.reveal", "job.reencrypt"}
 
-EVERY_ACTION = pytest.mark.parametrize("case", ACTION_CASES, ids=lambda case: case.verb.name)
+EVERY_ACTION = pytest.mark.parametrize("case", ACTION_CASES, ids=lambda case: case.action.name)
 EVERY_STATE = pytest.mark.parametrize("state", JobState, ids=str)
 
 
@@ -24,8 +24,8 @@ def all_job_rows():
 
 
 def test_matrix_covers_every_job_action():
-    assert {case.verb.name for case in ACTION_CASES} == {
-        verb.name for verb in VERBS if verb.subject == "job"
+    assert {case.action.name for case in ACTION_CASES} == {
+        action.name for action in ACTIONS if action.subject == "job"
     } - _WITHOUT_STATES
 
 
@@ -36,7 +36,7 @@ def test_action_changes_job_in_applicable_state_and_refuses_others(case, state):
     before = all_job_rows()
     report = case.call(job_id, actor="ada", reason="why", source="command")
 
-    if not case.verb.applies_to(state):
+    if not case.action.applies_to(state):
         assert (report.changed, report.refused) == (0, 1)
         [refusal] = report.refusals
         assert refusal.kind is (RefusalKind.FINISHED if state.is_finished else RefusalKind.WRONG_STATE)
@@ -51,17 +51,17 @@ def test_action_changes_job_in_applicable_state_and_refuses_others(case, state):
     assert target is state or is_legal(state, target)
     assert all_job_rows() != before
     entry = AuditEntry.objects.get()
-    assert (entry.actor, entry.source, entry.action, entry.reason) == ("ada", "command", case.verb.name, "why")
+    assert (entry.actor, entry.source, entry.action, entry.reason) == ("ada", "command", case.action.name, "why")
     assert (entry.target, entry.count) == ({"jobs": [job_id], "queues": ["default"]}, 1)
     assert entry.before["state"] == state.label
     assert entry.after
 
 
 @pytest.mark.parametrize(
-    "case", [case for case in ACTION_CASES if case.verb.filter_states], ids=lambda case: case.verb.name
+    "case", [case for case in ACTION_CASES if case.action.filter_states], ids=lambda case: case.action.name
 )
 def test_unknown_id_is_refused_while_other_jobs_are_changed(case):
-    job_id = make_job(min(case.verb.states))
+    job_id = make_job(min(case.action.states))
     report = case.call([job_id, 4_711_000], actor="ada")
     assert (report.changed, report.refused) == (1, 1)
     assert [(refusal.job_id, refusal.kind) for refusal in report.refusals] == [(4_711_000, RefusalKind.NOT_FOUND)]

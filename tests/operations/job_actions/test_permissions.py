@@ -7,8 +7,8 @@ from django.contrib.auth.models import AnonymousUser, Permission
 from django_pgbroker import ConfigurationError, NotPermitted, cancel_job
 from django_pgbroker.domain.action_report import RefusalKind
 from django_pgbroker.domain.action_types import Role
+from django_pgbroker.domain.actions import ACTIONS, CANCEL_JOB
 from django_pgbroker.domain.job_filter import JobFilter
-from django_pgbroker.domain.verbs import CANCEL_JOB, VERBS
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job
 from django_pgbroker.operations.actions.jobs import (
     cancel_jobs,
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.django_db
 HOOK_PATH = f"{__name__}.allow_mail"
 
 
-def allow_mail(user, verb, *, queue, tenant):
+def allow_mail(user, action, *, queue, tenant):
     """A permission hook that allows only the ``mail`` queue and denies the ``secret`` tenant."""
     return queue in (None, "mail") and tenant != "secret"
 
@@ -43,25 +43,25 @@ def user_with():
     return make
 
 
-@pytest.mark.parametrize("case", ACTION_CASES, ids=lambda case: case.verb.name)
+@pytest.mark.parametrize("case", ACTION_CASES, ids=lambda case: case.action.name)
 def test_action_requires_only_its_own_permission(case, user_with):
-    job_id = make_job(min(case.verb.states))
-    every = {verb.permission for verb in VERBS} | {"change_job", "delete_job", "add_job", "view_job"}
-    user = user_with(*every - {case.verb.permission})
+    job_id = make_job(min(case.action.states))
+    every = {action.permission for action in ACTIONS} | {"change_job", "delete_job", "add_job", "view_job"}
+    user = user_with(*every - {case.action.permission})
     before = list(Job.objects.values()), list(ArchivedJob.objects.values())
-    with pytest.raises(NotPermitted, match=mentioning(f"django_pgbroker.{case.verb.permission}")):
+    with pytest.raises(NotPermitted, match=mentioning(f"django_pgbroker.{case.action.permission}")):
         case.call(job_id, actor=user)
     assert (list(Job.objects.values()), list(ArchivedJob.objects.values())) == before
     assert not AuditEntry.objects.exists()
 
-    user.user_permissions.set([Permission.objects.get(codename=case.verb.permission)])
+    user.user_permissions.set([Permission.objects.get(codename=case.action.permission)])
     user = get_user_model().objects.get(pk=user.pk)
     assert case.call(job_id, actor=user).changed == 1
     assert AuditEntry.objects.get().actor == "grace"
 
 
 def test_every_action_has_a_permission():
-    assert {verb.permission for verb in VERBS} <= set(Permission.objects.values_list("codename", flat=True))
+    assert {action.permission for action in ACTIONS} <= set(Permission.objects.values_list("codename", flat=True))
 
 
 @pytest.mark.parametrize("user", [AnonymousUser(), None], ids=["anonymous", "inactive"])
@@ -119,7 +119,7 @@ def test_hook_checks_each_tenant_against_target_queue_of_move(settings, user_wit
     assert [refusal.kind for refusal in report.refusals] == [RefusalKind.NOT_PERMITTED]
 
 
-def allow_by_both(user, verb, *, queue, tenant):
+def allow_by_both(user, action, *, queue, tenant):
     return queue != "mail" or tenant in (None, "one")
 
 
@@ -133,8 +133,8 @@ def test_edit_checks_permission_before_validating_arguments(settings, user_with)
 def test_dead_internal_job_cannot_be_retried_or_redriven(user_with):
     own = ArchivedJobFactory(dead=True, job_type__name="pgbroker.change_jobs")
     user = user_with("retry_job", "redrive_job")
-    for verb in (retry_jobs, redrive_jobs):
-        [refusal] = verb(own.pk, actor=user).refusals
+    for action in (retry_jobs, redrive_jobs):
+        [refusal] = action(own.pk, actor=user).refusals
         assert (refusal.job_id, refusal.kind) == (own.pk, RefusalKind.WRONG_STATE)
     waiting = JobFactory(scheduled=True, job_type__name="pgbroker.change_jobs")
     assert retry_jobs(waiting.pk, actor=user).changed == 1
@@ -145,7 +145,7 @@ def test_hook_cannot_grant_missing_permission(settings, user_with):
     assert not user_can(user_with("view_job"), CANCEL_JOB)
 
 
-def allow_all(user, verb, **place):
+def allow_all(user, action, **place):
     return True
 
 
@@ -158,7 +158,7 @@ def test_invalid_hook_raises_configuration_error(path, settings, user_with):
 
 def test_roles_are_ordered_and_dangerous_actions_require_admin():
     assert Role.VIEWER < Role.OPERATOR < Role.ADMIN
-    by_name = {verb.name: verb.role for verb in VERBS}
+    by_name = {action.name: action.role for action in ACTIONS}
     for name in ("job.cancel", "job.retry", "queue.pause"):
         assert by_name[name] is Role.OPERATOR
     for name in ("job.redrive", "queue.purge", "job.edit"):

@@ -25,7 +25,7 @@ pytestmark = pytest.mark.slow
 
 __all__ = ["other_gateway", "rows"]
 
-EVERY_ACTION = pytest.mark.parametrize("case", ACTION_CASES, ids=lambda case: case.verb.name)
+EVERY_ACTION = pytest.mark.parametrize("case", ACTION_CASES, ids=lambda case: case.action.name)
 
 
 def claim(gateway, job_id):
@@ -59,7 +59,7 @@ def expire(gateway, job_id):
     return bool(gateway.fetch("expire_jobs", {"batch": 10}))
 
 
-def verb(name, **more):
+def action(name, **more):
     def racer(gateway, job_id):
         return bool(gateway.fetch(name, {"ids": array_of_integers([job_id]), **more}))
 
@@ -71,17 +71,17 @@ WHO = {"actor": "grace", "reason": None}
 
 #: The competing operations, by the job's initial state.
 RACERS = {
-    JobState.PENDING: [claim, expire, verb("cancel_jobs", **WHO)],
-    JobState.SCHEDULED: [promote, expire, verb("cancel_jobs", **WHO), verb("run_jobs_now")],
-    JobState.PARKED: [verb("release_jobs"), expire, verb("cancel_jobs", **WHO)],
-    JobState.BLOCKED: [expire, verb("cancel_jobs", **WHO)],
+    JobState.PENDING: [claim, expire, action("cancel_jobs", **WHO)],
+    JobState.SCHEDULED: [promote, expire, action("cancel_jobs", **WHO), action("run_jobs_now")],
+    JobState.PARKED: [action("release_jobs"), expire, action("cancel_jobs", **WHO)],
+    JobState.BLOCKED: [expire, action("cancel_jobs", **WHO)],
     JobState.RUNNING: [complete, retry_later, die],
     JobState.DEAD: [
-        verb("discard_jobs", **WHO),
-        verb("redrive_jobs", keep_attempts=False, timeout_seconds=60, is_revival=False),
+        action("discard_jobs", **WHO),
+        action("redrive_jobs", keep_attempts=False, timeout_seconds=60, is_revival=False),
     ],
-    JobState.CANCELLED: [verb("redrive_jobs", keep_attempts=True, timeout_seconds=60, is_revival=False)],
-    JobState.EXPIRED: [verb("redrive_jobs", keep_attempts=True, timeout_seconds=60, is_revival=False)],
+    JobState.CANCELLED: [action("redrive_jobs", keep_attempts=True, timeout_seconds=60, is_revival=False)],
+    JobState.EXPIRED: [action("redrive_jobs", keep_attempts=True, timeout_seconds=60, is_revival=False)],
 }
 
 #: The job's state after each competing operation.
@@ -103,18 +103,18 @@ AFTER = {
 EVERY_RACE = pytest.mark.parametrize(
     ("case", "state", "racer"),
     [
-        pytest.param(case, state, racer, id=f"{state.label}-{racer.__name__}-{case.verb.name}")
+        pytest.param(case, state, racer, id=f"{state.label}-{racer.__name__}-{case.action.name}")
         for state, racers in RACERS.items()
         for racer in racers
         for case in ACTION_CASES
-        if case.verb.applies_to(state) or case.verb.applies_to(AFTER[racer.__name__])
+        if case.action.applies_to(state) or case.action.applies_to(AFTER[racer.__name__])
     ],
 )
 
 
 def check(report, case, job_id, met):
     """Check that the action changed the job once or refused it, as expected for a job in state ``met``."""
-    if case.verb.applies_to(met):
+    if case.action.applies_to(met):
         assert (report.changed, report.refused) == (1, 0)
         assert state_of(job_id) is case.target(met)
     else:
@@ -163,7 +163,7 @@ def test_worker_skips_job_locked_by_action_and_succeeds_after_commit(case, state
             assert not claim(other_gateway, job_id)
     if state is JobState.RUNNING:
         assert not any(acknowledge_jobs(other_gateway, [result]))
-        ended = JobState.CANCELLED if case.verb.name == "job.cancel" else JobState.COMPLETED
+        ended = JobState.CANCELLED if case.action.name == "job.cancel" else JobState.COMPLETED
         assert state_of(job_id) is ended
     else:
         assert claim(other_gateway, job_id) is (held is JobState.PENDING)
@@ -185,11 +185,11 @@ def test_concurrent_bulk_actions_do_not_deadlock_or_lose_jobs(broker_database):
     """Jobs move back and forth between the tables, so locking them out of order would cause a deadlock."""
     ids = [make_job(JobState.DEAD) for _ in range(60)]
 
-    def loop(verb, chosen):
+    def loop(action, chosen):
         done = 0
         try:
             for _ in range(30):
-                report = verb(chosen, actor="ada")
+                report = action(chosen, actor="ada")
                 assert RefusalKind.NOT_FOUND not in {refusal.kind for refusal in report.refusals}
                 done += report.changed
         finally:

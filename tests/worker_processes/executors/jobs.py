@@ -45,8 +45,8 @@ async def busy_async(how):
         await sync_to_async(BUSY[how])()
 
 
-@job("executors.wait_for_word", retry=Constant(0))
-def wait_for_word():
+@job("executors.wait_for_stop", retry=Constant(0))
+def wait_for_stop():
     """Run until a stop is requested."""
     record_effect("begun")
     while not current_job().should_stop():
@@ -55,8 +55,8 @@ def wait_for_word():
     current_job().raise_if_stopped()
 
 
-@job("executors.wait_for_word_async", retry=Constant(0))
-async def wait_for_word_async():
+@job("executors.wait_for_stop_async", retry=Constant(0))
+async def wait_for_stop_async():
     await sync_to_async(record_effect)("begun")
     while not current_job().should_stop():
         await asyncio.sleep(0.01)

@@ -103,6 +103,6 @@ class Workload:
         rate = self._limited.RATE
         job_ids = [job_id for job_id, order in self.orders.items() if order.handler == "fetch"]
         starts = sorted(Execution.objects.filter(job_id__in=job_ids).values_list("leased_at", flat=True))
-        most = rate.limit + rate.burst - 1
-        spans = [(last - first).total_seconds() for first, last in zip(starts, starts[most:], strict=False)]
+        max_starts = rate.limit + rate.burst - 1
+        spans = [(last - first).total_seconds() for first, last in zip(starts, starts[max_starts:], strict=False)]
         assert min(spans) >= rate.per_seconds - 1e-6

@@ -34,14 +34,14 @@ def test_job_far_past_timeout_is_reclaimed_despite_valid_lease(gateway, rows, ru
     overdue, in_time = run_since(60 + MARGIN_SECONDS + 5), run_since(60 + MARGIN_SECONDS - 25)
     endless = run_since(10**6, timeout=None)
 
-    swept = OverdueJobMonitor().tick(gateway, batch=10)
+    tick_result = OverdueJobMonitor().tick(gateway, batch=10)
 
-    assert swept.moved == 1
+    assert tick_result.moved == 1
     assert rows.state_of(overdue) is JobState.SCHEDULED
     assert rows.state_of(in_time) is rows.state_of(endless) is JobState.RUNNING
     assert rows.one("select outcome from pgbroker.execution where job_id = %s", overdue) == Outcome.TIMED_OUT
     with caplog.at_level(logging.ERROR, "django_pgbroker"):
-        for report in swept.reports:
+        for report in tick_result.reports:
             report()
     (record,) = caplog.records
     assert (record.event, record.fields["job"]) == ("job.overdue", overdue)

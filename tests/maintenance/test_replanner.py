@@ -40,10 +40,10 @@ def next_of(name: str) -> datetime | None:
 
 
 def test_only_outdated_enabled_schedules_are_updated(schedules, gateway):
-    swept = Replanner().process_page(gateway, 100)
+    tick_result = Replanner().process_page(gateway, 100)
 
-    assert swept.moved == 1
-    assert len(swept.reports) == 1
+    assert tick_result.moved == 1
+    assert len(tick_result.reports) == 1
     assert next_of("moved") == RIGHT
     assert Schedule.objects.get(name="moved").wake_at == RIGHT
     assert next_of("right") == RIGHT

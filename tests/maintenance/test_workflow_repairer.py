@@ -24,7 +24,7 @@ def tick(gateway, task=None, batch=100):
 def test_correctly_blocked_jobs_are_unchanged(gateway, flow):
     parent, group = flow.job(), flow.group()
     flow.member(group)
-    flow.fold(gateway, group)
+    flow.aggregate(gateway, group)
     child = flow.child(parent)
     flow.edge(child, group=group)
     flow.edge(child, signal="s")
@@ -50,15 +50,15 @@ def test_wrong_unmet_count_is_corrected(gateway, flow):
     assert (flow.state(child), flow.unmet(child)) == (JobState.BLOCKED, 2)
 
 
-@pytest.mark.parametrize("ending", [JobState.COMPLETED, JobState.DEAD, JobState.CANCELLED, JobState.EXPIRED])
-def test_missing_parent_ending_is_recreated(gateway, flow, ending):
+@pytest.mark.parametrize("final_state", [JobState.COMPLETED, JobState.DEAD, JobState.CANCELLED, JobState.EXPIRED])
+def test_missing_parent_ending_is_recreated(gateway, flow, final_state):
     parent = flow.job()
     child = flow.child(parent)
-    flow.end(parent, ending, record_ending=False)
+    flow.end(parent, final_state, record_finished_parent=False)
     assert tick(gateway).moved == 1
     assert tick(gateway).moved == 0, "the parent ending exists now"
-    flow.settle(gateway)
-    assert flow.state(child) is (JobState.PENDING if ending is JobState.COMPLETED else JobState.CANCELLED)
+    flow.update_dependents(gateway)
+    assert flow.state(child) is (JobState.PENDING if final_state is JobState.COMPLETED else JobState.CANCELLED)
 
 
 def test_missing_parent_fails_its_dependency(gateway, flow):
@@ -66,7 +66,7 @@ def test_missing_parent_fails_its_dependency(gateway, flow):
     child = flow.child(parent)
     flow.rows.run("delete from pgbroker.job where id = %s", parent)
     tick(gateway)
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     assert flow.state(child) is JobState.CANCELLED
     assert mentions(flow.archived(child)["reason"], parent)
 
@@ -77,10 +77,10 @@ def test_dependents_of_finished_or_missing_group_are_updated(gateway, flow):
     flow.edge(first, group=group)
     flow.edge(second, group=group, callback=Callback.ENDED)
     flow.edge(third, group=4711)
-    flow.fold(gateway, group)
+    flow.aggregate(gateway, group)
     flow.rows.run("delete from pgbroker.parent_ending")
     assert tick(gateway).moved == 2
-    flow.settle(gateway)
+    flow.update_dependents(gateway)
     assert flow.states(first, second, third) == [JobState.PENDING, JobState.PENDING, JobState.CANCELLED]
 
 
@@ -101,7 +101,7 @@ def test_group_with_pending_deltas_is_not_reported(gateway, flow):
     assert not tick(gateway).reports
 
 
-def test_sweeper_cycles_through_jobs_in_batches(gateway, flow):
+def test_repair_cycles_through_jobs_in_batches(gateway, flow):
     parent = flow.job()
     children = [flow.child(parent) for _ in range(5)]
     flow.rows.run("update pgbroker.job set unmet = 9 where id = any(%s)", [children[1], children[4]])

@@ -1,4 +1,4 @@
-"""Test Resumer, which resumes queues when their pause expires."""
+"""Test QueueResumer, which resumes queues when their pause expires."""
 
 import logging
 
@@ -27,9 +27,9 @@ def paused():
 
 
 def test_only_expired_pause_is_resumed_audited_and_woken(queues, gateway):
-    swept = QueueResumer().tick(gateway, batch=10)
+    tick_result = QueueResumer().tick(gateway, batch=10)
 
-    assert (swept.moved, swept.has_more, swept.woken_queues) == (1, False, {"due"})
+    assert (tick_result.moved, tick_result.has_more, tick_result.woken_queues) == (1, False, {"due"})
     assert paused() == {"later", "open"}
     queue = Queue.objects.get(name="due")
     assert (queue.paused_by, queue.pause_reason, queue.resume_at) == (None, None, None)
