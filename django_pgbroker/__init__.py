@@ -6,6 +6,8 @@ You can import every name in this package before Django's app registry is ready.
 from typing import TYPE_CHECKING
 
 # Programs use these as attributes of the package, and ``conf`` gives schedules their default time zone.
+from django_pgbroker import conf as conf
+from django_pgbroker import signals as signals
 from django_pgbroker.domain.directives import Cancel, Discard, Retry, Snooze
 from django_pgbroker.domain.errors import (
     ActionRefused,
@@ -221,7 +223,9 @@ _LAZY = {
 
 if not TYPE_CHECKING:
     __getattr__, __dir__ = lazy_exports(
-        __name__, {name: f"{module}.{name}" for module, names in _LAZY.items() for name in names}
+        __name__,
+        {name: f"{module}.{name}" for module, names in _LAZY.items() for name in names}
+        | {"outbox": f"{__name__}.outbox"},
     )
 
 __all__ = [

@@ -2,6 +2,7 @@
 
 import sys
 from collections.abc import Callable, Mapping
+from importlib import import_module
 from typing import Any
 
 from django.utils.module_loading import import_string
@@ -25,6 +26,7 @@ def lazy_exports(package: str, paths: Mapping[str, str]) -> tuple[Callable[[str]
     def get(name: str) -> Any:
         if name not in paths:
             raise AttributeError(f"module {package!r} has no attribute {name!r}")
-        return namespace.setdefault(name, import_string(paths[name]))
+        load: Callable[[str], Any] = import_module if paths[name] == f"{package}.{name}" else import_string
+        return namespace.setdefault(name, load(paths[name]))
 
     return get, lambda: sorted({*namespace, *paths})

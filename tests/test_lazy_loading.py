@@ -30,9 +30,8 @@ settings.configure(
     DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "unused"}},
 )
 django.setup()
-from django_pgbroker import job
 import django_pgbroker
-django_pgbroker.signals.job_dead
+from django_pgbroker import job
 
 @job
 def charge(order_id: int): ...
@@ -40,7 +39,9 @@ def charge(order_id: int): ...
 def loaded():
     return [name.removeprefix("django_pgbroker.") for name in sys.modules if name.startswith("django_pgbroker")]
 
-report = {"setup": loaded(), "chain": type(charge.s(1) | charge.s(2)).__name__}
+report = {"setup": loaded(), "has_signals": hasattr(django_pgbroker, "signals")}
+report["chain"] = type(charge.s(1) | charge.s(2)).__name__
+report["has_outbox"] = hasattr(django_pgbroker, "outbox")
 from django_pgbroker.management.startup.checks import load_lazy_modules
 load_lazy_modules()
 print(json.dumps(report | {"worker": loaded()}))
@@ -63,6 +64,19 @@ def test_setup_and_declaring_a_job_load_few_modules(fresh_process):
 
 def test_signatures_can_be_chained_without_importing_chain(fresh_process):
     assert fresh_process["chain"] == "Chain"
+
+
+def test_the_documented_submodules_are_attributes_of_the_package(fresh_process):
+    assert (fresh_process["has_signals"], fresh_process["has_outbox"]) == (True, True)
+
+
+def test_a_schedule_can_be_created_before_setup():
+    script = (
+        "from django.conf import settings; settings.configure();"
+        "from django_pgbroker import cron; print(cron('0 3 * * *'))"
+    )
+
+    assert "0 3 * * *" in subprocess.check_output([sys.executable, "-c", script], cwd=ROOT, text=True, timeout=120)
 
 
 def test_a_worker_imports_the_code_of_the_built_in_jobs_at_startup(fresh_process):
@@ -107,6 +121,22 @@ def test_an_attribute_set_on_a_placeholder_is_kept(placeholder):
     placeholder.opts = "changed"
 
     assert (placeholder.opts, placeholder.model) == ("changed", Queue)
+
+
+def test_an_attribute_set_on_the_class_of_a_placeholder_reaches_the_real_class(placeholder, monkeypatch):
+    monkeypatch.setattr(QueueAdmin, "list_per_page", 100)
+
+    type(placeholder).list_per_page = 7
+
+    assert placeholder.list_per_page == QueueAdmin.list_per_page == 7
+
+
+def test_instance_and_subclass_checks_use_the_real_class(placeholder):
+    placeholder_class = type(placeholder)
+
+    assert isinstance(QueueAdmin(Queue, AdminSite()), placeholder_class)
+    assert issubclass(QueueAdmin, placeholder_class)
+    assert not issubclass(JobAdmin, placeholder_class)
 
 
 def test_the_class_of_a_placeholder_can_be_subclassed_inspected_and_registered_again(placeholder):

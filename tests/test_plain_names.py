@@ -84,17 +84,20 @@ def test_the_doctor_shows_plain_names_and_keeps_the_json_topics():
 
 
 @pytest.mark.django_db(transaction=True)
-def test_migrate_renames_existing_permissions_unless_the_project_has_changed_them():
-    permissions = Permission.objects.filter(codename__in=["view_parentending", "view_jobstep"]).order_by("codename")
+@pytest.mark.parametrize("action", ["view", "delete"])
+def test_migrate_renames_existing_permissions_unless_the_project_has_changed_them(action):
+    permissions = Permission.objects.filter(codename__in=[f"{action}_parentending", f"{action}_jobstep"]).order_by(
+        "codename"
+    )
     ids = list(permissions.values_list("pk", flat=True))
-    permissions.filter(codename="view_parentending").update(name="Can view ending to be told")
-    permissions.filter(codename="view_jobstep").update(name="Our own name")
+    permissions.filter(codename=f"{action}_parentending").update(name=f"Can {action} ending to be told")
+    permissions.filter(codename=f"{action}_jobstep").update(name="Our own name")
 
     emit_post_migrate_signal(verbosity=0, interactive=False, db="default")
 
     assert list(permissions.values_list("pk", "name")) == [
         (ids[0], "Our own name"),
-        (ids[1], "Can view dependency update"),
+        (ids[1], f"Can {action} dependency update"),
     ]
 
 

@@ -23,6 +23,15 @@ class _PlaceholderClass(MediaDefiningClass):
     def __getattribute__(cls, name: str) -> Any:  # noqa: N805
         return super().__getattribute__(name) if name.startswith("__") else getattr(_real_class(cls), name)
 
+    def __setattr__(cls, name: str, value: Any) -> None:  # noqa: N805
+        setattr(_real_class(cls), name, value)
+
+    def __instancecheck__(cls, instance: object) -> bool:  # noqa: N805
+        return isinstance(instance, _real_class(cls))
+
+    def __subclasscheck__(cls, subclass: type) -> bool:  # noqa: N805
+        return issubclass(subclass, _real_class(cls))
+
 
 class _Placeholder(ModelAdmin):  # type: ignore[type-arg]
     def __init__(self, model: type[Model], admin_site: AdminSite) -> None:

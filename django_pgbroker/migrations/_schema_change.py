@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
+from itertools import product
 from pathlib import Path
 
 from django.apps import apps
@@ -162,8 +163,10 @@ def rename_permissions(app_label: str, alias: str) -> None:
         if not router.allow_migrate_model(alias, permission):
             return
         rows = permission.objects.using(alias).filter(content_type__app_label=app_label)
-        for row in rows.filter(name__in=[f"Can view {name}" for name in _FORMER_VERBOSE_NAMES]):
-            row.name = f"Can view {apps.get_model(app_label, row.content_type.model)._meta.verbose_name_raw}"
+        former = product(("add", "change", "delete", "view"), _FORMER_VERBOSE_NAMES)
+        for row in rows.filter(name__in=[f"Can {action} {name}" for action, name in former]):
+            model = apps.get_model(app_label, row.content_type.model)
+            row.name = f"Can {row.name.split()[1]} {model._meta.verbose_name_raw}"
             row.save(update_fields=["name"])
 
 

@@ -100,7 +100,7 @@ def find_unsafe_code(text):
 
 #: The allowed uses. They load names from the project's settings or from the program, never from the database.
 ALLOWED_USES = {
-    "lazy.py": {"import_string"},  # a path in the package's own source
+    "lazy.py": {"import_module", "import_string"},  # a path in the package's own source
     "jobs.py": {"import_string"},  # the same
     "admin/__init__.py": {"import_string"},  # the same
     "admin/lazy.py": {"import_string"},  # the same

@@ -48,6 +48,7 @@ def test_filters_by_actor_action_and_source():
     assert ids("--actor", "ada") == [paused.pk, mine.pk]
     assert ids("--action", "job.cancel") == [other.pk, mine.pk]
     assert ids("--source", "ui") == [other.pk]
+    assert ids("--source", "maintenance") == ids("--source", "duty") == [paused.pk]
     assert ids("--actor", "ada", "--action", "queue.pause") == [paused.pk]
     assert ids("--actor", "nobody") == []
 
