@@ -41,7 +41,7 @@ from django.core.management import call_command
 from django.test import Client
 from django_pgbroker import JobHandle
 from django_pgbroker.models import Job, Worker
-from django_pgbroker.operations.doctor.runner import examine
+from django_pgbroker.operations.doctor.runner import run_checks
 from django_pgbroker.operations.queries.overview import read_overview
 from django_pgbroker.operations.queries.retention import plan_retention
 from shop.jobs import add, fail
@@ -57,7 +57,7 @@ assert JobHandle(handle.id).result() == 3, "a stored id"
 assert JobHandle(handle.id) == handle
 assert {queue.name for queue in read_overview().queues} == {"default", "later"}
 assert plan_retention().is_empty
-assert examine().findings
+assert run_checks().findings
 assert Job.objects.get().pk == waiting.id
 call_command("pgbroker_status")
 
