@@ -23,7 +23,7 @@ from django_pgbroker.store.failures.breakers import (
 from django_pgbroker.store.failures.suspended_jobs import find_released_keys, park_suspended_jobs, wake_suspended_jobs
 from django_pgbroker.store.gateway import Gateway
 
-#: How often to renew the declarations. A breaker that no process has declared for three hours is stale.
+#: How often to renew the declarations. An undeclared breaker is closed after three hours and deleted after a day.
 _RENEWAL_SECONDS = 3600.0
 
 #: The number of breakers evaluated per tick. Their rows stay locked until the tick ends.

@@ -1,4 +1,4 @@
-"""Middleware for ``PGBROKER["MIDDLEWARE"]``, and ``TenantMiddleware`` for Django's ``MIDDLEWARE``."""
+"""Job middleware for ``PGBROKER["MIDDLEWARE"]``, a logging filter, and ``TenantMiddleware`` for web requests."""
 
 from django_pgbroker.middleware.around import AroundMiddleware
 from django_pgbroker.middleware.connection_hygiene import ConnectionHygieneMiddleware

@@ -1,4 +1,7 @@
-"""Receivers for ``pre_migrate`` and ``post_migrate``. They create a missing schema, partitions and declared names."""
+"""Receivers for ``pre_migrate`` and ``post_migrate``.
+
+They create a missing schema, repair roles, create partitions, and sync queues, job types, limits and schedules.
+"""
 
 import sys
 from typing import Any, TextIO

@@ -12,7 +12,7 @@ from django_pgbroker.store.job_queries import find_job_identity
 
 
 def report_held(gateway: Gateway, holds: Sequence[EdgeChange]) -> Callable[[], None]:
-    """Return a function to call after the commit. It logs one event for all held jobs, about the first."""
+    """Return a function to call after the commit. It logs one event, with the first held job and a count."""
     if not holds:
         return lambda: None
     job_id, reason = holds[0].edge.child_id, holds[0].reason

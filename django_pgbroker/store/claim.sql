@@ -37,7 +37,7 @@ gate as materialized (
 -- fragment: hand_over
 -- Pass jobs that are locked but need keys to lock_job_keys and admit_jobs, in settings that last for the transaction.
 -- $1: their IDs in order, $2: how many may be claimed, $3: how many of those have a free slot, $4: left_behind.
--- The expression is true. It also leaves the statement's duration for read_poll_status.
+-- The expression is always true, for use in WHERE. It also leaves the statement's duration for read_poll_status.
 (
     select set_config('pgbroker.limited_jobs', ($1)::text, true)
         || set_config('pgbroker.slots', array[$2, $3, $4]::text, true)
@@ -162,7 +162,7 @@ where {{ hand_over(
 -- moves:
 -- locks:   one transaction-scoped advisory lock, never waited for
 -- index:
--- The keys change every second, so a frozen worker cannot keep its permit.
+-- The advisory lock keys change every second, so a frozen worker cannot keep its permit.
 select (set_config('pgbroker.claim_permit', array[exists (
     select
     from generate_series(1, %(permits)s::bigint) as permit
@@ -179,8 +179,8 @@ select (set_config('pgbroker.claim_permit', array[exists (
 --          parked), begin bigint (how many start immediately; a job whose lease has expired before is only claimed as
 --          one of these), lease_seconds float8, worker_id bigint, registration text, versions bigint[] (see
 --          is_known_version), most_suspicion bigint (suspects above it are skipped), suspect_room bigint[] (how many
---          suspects to take, indexed by suspicion, or one beyond its end; all have the same suspicion, and the worker
---          records their start later), needs_permit boolean (scan no jobs unless try_claim_permit succeeded)
+--          suspects to take for each suspicion level, or 1 if it is not listed; all have the same suspicion, and the
+--          worker records their start later), needs_permit boolean (scan no jobs unless try_claim_permit succeeded)
 -- returns: one ClaimedJob per row, unordered
 -- moves:   pending -> running
 -- locks:   job rows in claim order, skipping locked rows; never waits
@@ -256,7 +256,7 @@ returning {{ claimed_columns(0, null) }};
 -- index:   job_fair
 -- One index probe finds each of the next tenants that have work, whatever their backlog. Their weights are laid end to end
 -- and cut at equal distances, starting at the phase, so that each gets its exact share over several polls, even of one job.
--- A limit may admit only the first few candidates. With exponential delays, a tenant is first in proportion to its share.
+-- A limit may admit only the first few candidates. So tenants are ordered randomly, weighted by their share.
 with recursive {{ claim_gate }},
 ring (tenant_id, first_id) as (
     select id, id

@@ -48,7 +48,7 @@ class BrokerUnavailable(BrokerDatabaseError, OperationalError):
 
 
 class EnqueueConflict(BrokerDatabaseError, OperationalError):
-    """The job was not enqueued because of a concurrent transaction. Roll back and retry the whole transaction."""
+    """An enqueue or action conflicted with a concurrent transaction. Roll back and retry the whole transaction."""
 
     code = "enqueue_conflict"
 

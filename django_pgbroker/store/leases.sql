@@ -1,5 +1,4 @@
--- The SQL for leases.py: renew and extend leases, and reclaim jobs whose lease has expired or whose timeout has long
--- passed.
+-- The SQL for leases.py: renew and extend leases, and find jobs whose lease has expired or that are overdue.
 
 
 -- fragment: extended_lease
@@ -51,7 +50,8 @@ select id, 'cancelled' from held where cancel_requested_at is not null;
 
 
 -- name: extend_lease
--- purpose: make every change to a running job's row in advance, so that none follows its handler's snapshot
+-- purpose: extend an atomic job's lease before its handler takes a snapshot, because a later update of the row would
+--          cause a serialization failure
 -- params:  id bigint, token bigint, lease_seconds float8
 -- returns: nothing; changes nothing when the lease is lost
 -- moves:
@@ -99,8 +99,8 @@ where id = any (array(
 -- moves:
 -- locks:   none
 -- index:   job_running, worker_pkey
--- A job was not lost alone if its worker has lost other jobs too, or is silent and holds others. A worker that still sends
--- heartbeats has let this one lease expire, because of heartbeat_timeout.
+-- Another job may have caused the crash if the worker has lost other jobs too, or is silent and holds others. A worker
+-- that still sends heartbeats has let this one lease expire, because of heartbeat_timeout.
 -- A worker is gone if it has exited, or if it has been silent for a grace period since the database was last known to be
 -- available without it: when it was marked as lost, or when another worker started.
 with grace as materialized (

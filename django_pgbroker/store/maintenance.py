@@ -28,7 +28,7 @@ class Work(NamedTuple):
 
 
 def find_work(gateway: Gateway, seconds: float) -> Work | None:
-    """Look ``seconds`` ahead. Return ``None`` if any task may have work."""
+    """Return the tasks that may have work within ``seconds``, or ``None`` if every task must run."""
     with gateway.pipelined_transaction():
         gateway.send("limit_work_check")
         work = gateway.send("find_maintenance_work", {"seconds": float(seconds)})

@@ -24,9 +24,9 @@ select {{ payload_folder }} || '/' || %(id)s::bigint || '-' || pg_current_xact_i
 
 
 -- name: has_payload_placeholder
--- purpose: check whether a job has the arguments that the current transaction enqueued, which a duplicate may not
+-- purpose: check whether a payload has this enqueue's placeholder; a duplicate may have kept its earlier arguments
 -- params:  id bigint, placeholder text
--- returns: a row if it has
+-- returns: one row if it does
 -- moves:
 -- locks:   none
 -- index:   job_payload_pkey

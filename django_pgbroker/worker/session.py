@@ -119,7 +119,7 @@ class Session:
                 poller.expect(due_at)
 
     def expect_limited_jobs(self, queue_ids: Container[int], now: float) -> None:
-        """Poll these queues in the cycle that frees their jobs' keys, so that it claims the jobs that it wakes."""
+        """Poll these queues now, so that the poll cycle that releases a limit also claims the waiting jobs."""
         for poller in self.pollers:
             if poller.queue_id in queue_ids and poller.limits.has_seen_limited_jobs:
                 poller.limits.expect_limited_jobs(now)
@@ -202,7 +202,7 @@ def _make_pollers(options: WorkerOptions, directory: Directory, queue_ids: Mappi
     types_of: dict[tuple[str, ExecutorKind, int], list[int]] = {}
     for share in options.queues:
         for type_id, job_type in directory.job_types.items():
-            # Otherwise each destination would add a claim to every poll of every queue.
+            # Otherwise each outbox or forwarding job type would add a claim to every poll of every queue.
             if is_delivery(job_type.name) and share.name != OUTBOX_QUEUE:
                 continue
             kind = options.kind_of(job_type, share.name)

@@ -168,7 +168,7 @@ class JobChangeList(KeysetChangeList):
         rows: Rows = self._admin_of(min(TABLE_STATES[table])).get_queryset(self.request)
         if table == "live":
             return rows
-        # Both select partitions. With a list of states, the planner may sort the whole table.
+        # Both conditions allow partition pruning. With a list of states, the planner may sort the whole table.
         return rows.filter(state=JobState.DEAD) if table == "dead" else rows.exclude(state=JobState.DEAD)
 
     def _find(self) -> Batch:

@@ -1,4 +1,4 @@
-"""``manage.py pgbroker_errors``: list, show and manage error groups."""
+"""``manage.py pgbroker_errors``: list, mute and quarantine error groups, and redrive or discard their jobs."""
 
 from argparse import BooleanOptionalAction, Namespace
 

@@ -280,7 +280,7 @@ class Command(PrintableCommand):
         if runner:
             worker.health.maintenance_failure = runner.describe_failure
         exporter = Exporter(options.database, elects=True, claims=worker.claim_stats, runner=runner)
-        # Only the supervisor can abort: a signal and a command on the control pipe may be the same request.
+        # A supervised worker ignores a second signal: one Ctrl-C can arrive as a signal and as a control command.
         with (
             serving_health(self._health, worker.health, exporter, self.stdout),
             worker.stopping.on_signals(escalates=position is None),

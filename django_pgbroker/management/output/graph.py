@@ -20,7 +20,7 @@ def draw_graph(graph: Graph, *, is_plain: bool, group_id: int | None = None, pai
 
     Args:
         is_plain: Whether to use only ASCII characters.
-        home: The ID of the run group being drawn. Jobs in other groups are shown with their group.
+        group_id: The ID of the run group being drawn. Jobs in other groups are shown with their group.
         paint: Colours the name of a state.
     """
     lines = [_write_line(line, _PLAIN_GLYPHS if is_plain else _GLYPHS, group_id, paint) for line in lay_out(graph)]

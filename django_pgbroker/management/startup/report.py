@@ -58,7 +58,7 @@ def checking_setup(workers: Sequence[WorkerOptions], disconnect: Callable[[], No
     """Run the setup checks once in a background thread, so that they cannot delay or stop the worker."""
     worker_exited, options = threading.Event(), workers[0]
     served = {each.database: [share.name for share in each.queues] for each in workers}
-    # Without a worker in another database, its jobs would not be forwarded to this one.
+    # Check every database, because each needs a worker to forward its jobs.
     databases = options.settings.databases if options.database in options.settings.databases else [options.database]
 
     def run() -> None:

@@ -133,7 +133,7 @@ class MigrationState:
     Attributes:
         missing: The sorted names of unapplied migrations.
         unknown: The sorted names of applied migrations that belong to a newer release.
-        is_switched_off: Whether ``MIGRATION_MODULES`` disables the migrations. Both tuples are then empty.
+        is_disabled: Whether ``MIGRATION_MODULES`` disables the migrations. Both tuples are then empty.
         is_recorded: Whether any migration is applied. A test database built without migrations has none.
     """
 

@@ -36,7 +36,7 @@ def lock_signals(gateway: CallerGateway, tenant: str, names: Collection[str], *,
 
 
 class _Recheck:
-    """A transaction's commit hook, which unblocks the jobs that wait for a signal that has been sent."""
+    """Checks the signals that could not be locked after the commit, and unblocks their jobs if they were sent."""
 
     def __init__(self, gateway: CallerGateway) -> None:
         self._gateway = gateway

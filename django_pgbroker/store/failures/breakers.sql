@@ -41,7 +41,8 @@ returning id, name, window_seconds, queue_id, job_type_ids;
 -- moves:
 -- locks:   those breakers' rows by name, and only if a former one is not closed
 -- index:   breaker_name_key
--- A breaker that is not closed only changes to take over an operator's hold. A half-open one starts probing again.
+-- If the new name's breaker is already tripped, it changes only if an operator holds a former breaker open.
+-- A half-open breaker starts probing again.
 with locked as materialized (
     select id, name = %(name)s::text as is_current, state, changed_by, change_reason,
         case when state = {{ breaker.half_open }} then pgbroker.clock() else probes_at end as probes_at
