@@ -141,8 +141,6 @@ def _find_next_pass(policy: RetentionPolicy, partition: JobPartition, last: Pass
     return None
 
 
-
-
 class PartitionPruner(MaintenanceTask):
     """Drop or detach old history partitions. Dead letters have their own partition, which is never dropped."""
 
@@ -249,8 +247,6 @@ def _list_files(gateway: Gateway) -> list[tuple[int, str]]:
     """Return the job ID and name of each file whose transaction has finished."""
     folder, horizon = find_folder(gateway)
     return [(file.job_id, file.name) for file in list_files(folder) if file.transaction < horizon]
-
-
 
 
 class WorkflowPruner(MaintenanceTask):

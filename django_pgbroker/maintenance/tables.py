@@ -35,8 +35,6 @@ class Partitioner(MaintenanceTask):
         return TickResult(len(created), reports=(report,) if created else ())
 
 
-
-
 class Reindexer(MaintenanceTask):
     """Rebuild bloated indexes during ``REINDEX_HOUR``, and drop the leftovers of interrupted rebuilds at any hour.
 

@@ -102,9 +102,6 @@ def _jitter(low: float, high: float) -> float:
     return random.uniform(low, high)  # noqa: S311 - jitter, not a secret
 
 
-
-
-
 class WorkCheck:
     """One check for work that the frequent tasks share, so that an idle process runs few transactions.
 

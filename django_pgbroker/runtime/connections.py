@@ -143,8 +143,6 @@ def _set_up(connection: BoundedConnection, settings: sql.Composed) -> None:
     connection.silence_seconds = seconds + min(seconds, _GRACE_SECONDS) if seconds else None
 
 
-
-
 def describe_error(error: Exception) -> str:
     """Return an error's message, with a hint if the likely cause is a pooler."""
     text = str(error).strip()

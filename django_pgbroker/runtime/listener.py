@@ -37,9 +37,6 @@ def read_cancel(payload: str | None) -> int | None:
     return int(number) if number.isascii() and number.isdigit() else None
 
 
-
-
-
 class Listener(threading.Thread):
     """A thread that listens on its own connection and reconnects after any error.
 

@@ -66,8 +66,6 @@ def expire_extended_leases(gateway: Gateway, lease_seconds: float) -> int:
     return gateway.execute("expire_extended_leases", {"lease_seconds": lease_seconds})
 
 
-
-
 def reclaim_jobs(
     gateway: Gateway,
     batch: int,

@@ -35,8 +35,6 @@ def send_record_progress(gateway: Gateway, reports: Sequence[ProgressReport]) ->
     )
 
 
-
-
 def find_steps(gateway: CallerGateway, job_id: int) -> dict[str, str]:
     """Map the names of a job's completed steps, and ``CURSOR`` if it has one, to their results as JSON text."""
     return dict(gateway.fetch_guarded("find_steps", {"id": job_id}))

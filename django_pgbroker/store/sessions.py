@@ -22,8 +22,6 @@ def find_connection_limits(gateway: CallerGateway) -> list[ConnectionLimit]:
     return [ConnectionLimit(*row) for row in gateway.fetch("find_connection_limits")]
 
 
-
-
 def limit_scheduler_transaction(gateway: CallerGateway) -> None:
     """Give this transaction on a Django connection the same protection against freezing as internal connections."""
     gateway.execute("limit_scheduler_transaction", {"milliseconds": int(FROZEN_SECONDS * 1000)})

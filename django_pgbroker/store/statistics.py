@@ -34,8 +34,6 @@ def prune_stats(gateway: Gateway, batch: int) -> int:
     return gateway.execute("prune_stats", {"batch": batch})
 
 
-
-
 def summarize_stats(gateway: Gateway, batch: int) -> int:
     """Summarize about ``batch`` rows of ``stat_minute``, and return how many. Only one caller may run at a time."""
     steps = [each.step_seconds for each in RANGES.values()]

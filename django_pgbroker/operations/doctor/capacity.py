@@ -32,8 +32,8 @@ def check_claim_latency(context: CheckContext) -> Finding:
         return Finding(Level.OK, "No live worker has made enough recent claims to measure latency.", figures=figures)
     level = level_for(seconds, _CLAIM_WARNING_SECONDS, _CLAIM_ALARM_SECONDS)
     remedy = (
-        "See the `old_snapshots`, `dead_rows`, `index_bloat` and `lock_waits` checks. If they pass, check the server's CPU "
-        "and disk."
+        "See the `old_snapshots`, `dead_rows`, `index_bloat` and `lock_waits` checks. If they pass, check the server's "
+        "CPU and disk."
     )
     summary = f"The highest p99 claim latency is {seconds * 1000:,.0f} ms, on worker {name}."
     return Finding(level, summary, "" if level is Level.OK else remedy, figures)

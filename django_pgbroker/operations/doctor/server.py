@@ -68,8 +68,8 @@ def evaluate_notify_queue(server: ServerStats) -> Finding:
         ""
         if level is Level.OK
         else (
-            "A listening session is in a long transaction. Find it with the `old_snapshots` check and terminate it. Until "
-            "then, you can set PGBROKER['LISTEN'] to False; workers still find jobs by polling."
+            "A listening session is in a long transaction. Find it with the `old_snapshots` check and terminate it. "
+            "Until then, you can set PGBROKER['LISTEN'] to False; workers still find jobs by polling."
         ),
         {"usage": usage},
     )

@@ -51,8 +51,8 @@ def check_dead_rows(context: CheckContext) -> Finding:
         ""
         if level is Level.OK
         else (
-            "See the `old_snapshots` check first: vacuum cannot remove rows that an old transaction can still see. Then "
-            f"run `VACUUM (ANALYZE) pgbroker.{worst.name};` as the owner. "
+            "See the `old_snapshots` check first: vacuum cannot remove rows that an old transaction can still see. "
+            f"Then run `VACUUM (ANALYZE) pgbroker.{worst.name};` as the owner. "
             "If the problem returns, raise autovacuum_max_workers or "
             "lower autovacuum_naptime."
         ),
@@ -86,8 +86,9 @@ def check_sizes(context: CheckContext) -> Finding:
         level,
         f"{summary}. Table {worst.name} is bloated: {describe_bytes(worst.size_bytes)} for "
         f"{counted(worst.live_rows, 'row')}.",
-        f"See the `old_snapshots` check, then run `VACUUM (ANALYZE) pgbroker.{worst.name};` as the owner, so that new rows "
-        'reuse the space. To shrink the table, use pg_repack. See "Tune vacuum and remove bloat" in the documentation.',
+        f"See the `old_snapshots` check, then run `VACUUM (ANALYZE) pgbroker.{worst.name};` as the owner, so that "
+        'new rows reuse the space. To shrink the table, use pg_repack. See "Tune vacuum and remove bloat" in the '
+        "documentation.",
         figures,
     )
 

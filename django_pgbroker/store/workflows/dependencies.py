@@ -16,7 +16,6 @@ from django_pgbroker.store.gateway import CallerGateway, Gateway
 _MAX_TENANT_LOCKS = 500
 
 
-
 class LockedGroup(NamedTuple):
     """The run group of a new job. It can't be sealed before the caller's transaction ends."""
 
