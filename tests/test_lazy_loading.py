@@ -79,6 +79,22 @@ def test_a_schedule_can_be_created_before_setup():
     assert "0 3 * * *" in subprocess.check_output([sys.executable, "-c", script], cwd=ROOT, text=True, timeout=120)
 
 
+def test_the_default_site_can_wrap_each_class_that_it_registers():
+    script = (
+        SCRIPT.partition("django.setup()")[0]
+        + """
+from django.contrib import admin
+
+register = admin.AdminSite.register
+admin.AdminSite.register = lambda site, model, admin_class=None: register(site, model, admin_class, list_per_page=7)
+django.setup()
+print({each.list_per_page for each in admin.site._registry.values()})
+"""
+    )
+
+    assert subprocess.check_output([sys.executable, "-c", script], cwd=ROOT, text=True, timeout=120).strip() == "{7}"
+
+
 def test_a_worker_imports_the_code_of_the_built_in_jobs_at_startup(fresh_process):
     calls = ast.walk(ast.parse((ROOT / "django_pgbroker/jobs.py").read_text()))
     paths = [node.args[0].value for node in calls if isinstance(node, ast.Call) and ast.unparse(node.func) == "_run"]

@@ -5,7 +5,8 @@ Most ``ModelAdmin`` classes also have a former name, such as ``JobScreen`` for `
 
 from typing import TYPE_CHECKING
 
-from django.contrib.admin import AdminSite, sites
+from django.contrib.admin import AdminSite
+from django.contrib.admin.sites import site as default_site
 from django.utils.module_loading import import_string
 
 from django_pgbroker import models
@@ -76,7 +77,7 @@ def register_all(site: AdminSite) -> None:
 
 
 for _model, _path in _CLASSES.items():
-    sites.site.register(_model, lazy_admin(_path))
+    default_site.register(_model, lazy_admin(_path))
 
 __all__ = [
     "ArchivedJobAdmin",

@@ -43,7 +43,7 @@ HOW_TO_DISCARD = "To delete all jobs, run `DROP SCHEMA pgbroker CASCADE;` and mi
 class SchemaChange(RunSQL):
     """Run ``sql/<file>.sql`` forwards and ``sql/<file>.reverse.sql`` backwards.
 
-    It does nothing on other databases than PostgreSQL, or if another process has just applied the migration.
+    It does nothing on databases other than PostgreSQL, or if another process has just applied the migration.
 
     Args:
         migration: The name of the migration that contains this operation.
