@@ -3,7 +3,7 @@
 from xml.etree import ElementTree
 
 from tools.bench_peers.chart import svg
-from tools.bench_peers.report import markdown
+from tools.bench_peers.report import markdown, summarize_last_quarter
 
 
 def row(label, *rounds, errors=(), skipped=""):
@@ -43,6 +43,21 @@ def test_failed_and_skipped_rows_are_explained_beside_the_other_results():
     assert "| Ours | 100 | failed |\n| Node | skipped | skipped |\n| Peer | n/a | 200 |" in text
     assert "Ours failed in orm: Timed out." in text
     assert "Node was skipped. Install node to include it." in text
+
+
+def test_the_open_transaction_trial_counts_only_jobs_that_finish_in_its_last_quarter():
+    start = 1_000_000
+    finished_and_waits = [(6_999_999, 1), (7_000_000, 10), (8_000_000, 20), (8_999_999, 90), (9_000_000, 500)]
+    jobs = [(finished - 1000 - wait * 1000, finished - 1000, finished) for finished, wait in finished_and_waits]
+
+    assert summarize_last_quarter(jobs, start, seconds=8) == {"open": 1.5, "open_wait": 20}
+
+
+def test_a_system_that_stalls_in_the_open_transaction_trial_has_no_wait():
+    ours = row("Ours", {"open": 800, "open_wait": 7}, {})
+    peer = row("Peer", summarize_last_quarter([], start=0, seconds=8), {})
+
+    assert "| Ours | 800 | 7.00 |\n| Peer | 0.00 | n/a |" in markdown(results(pgbroker=ours, graphile=peer))
 
 
 def test_chart_has_proportional_bars_with_the_best_first():

@@ -16,7 +16,7 @@ from tools.bench_peers import chart, report, servers
 from tools.bench_peers.runner import Runner
 from tools.bench_peers.systems import SYSTEMS
 
-KINDS = ["single", "noop", "orm", "wait", "pickup", "idle"]
+KINDS = ["single", "noop", "orm", "wait", "pickup", "idle", "open"]
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -27,16 +27,20 @@ def parse_arguments() -> argparse.Namespace:
         nargs="+",
         choices=KINDS,
         default=KINDS,
-        help="Take only these measurements. 'noop' includes bulk enqueue and WAL.",
+        help="Take only these measurements. 'noop' includes bulk enqueue and WAL. 'open' is a steady load while "
+        "another transaction stays open.",
     )
     parser.add_argument("--rounds", type=int, default=3, help="Run this many rounds. Defaults to 3.")
     parser.add_argument("--scale", type=float, default=1, help="Multiply the number of jobs by this factor.")
+    parser.add_argument(
+        "--open-seconds", type=int, default=120, help="Run 'open' for this long, once per system. Defaults to 120."
+    )
     parser.add_argument("--json", type=Path, help="Write the raw results to this file.")
     parser.add_argument("--svg", type=Path, help="Write a bar chart to this file.")
     parser.add_argument("--from-json", type=Path, help="Render the results in this file instead of measuring.")
     options = parser.parse_args()
-    if options.rounds < 1 or not 0 < options.scale < math.inf:
-        parser.error("--rounds and --scale must be positive.")
+    if options.rounds < 1 or options.open_seconds < 1 or not 0 < options.scale < math.inf:
+        parser.error("--rounds, --scale and --open-seconds must be positive.")
     if options.from_json and not options.from_json.is_file():
         parser.error(f"The file {options.from_json} does not exist.")
     for path in (options.json, options.svg):
@@ -51,7 +55,8 @@ def main() -> int:
         results = json.loads(options.from_json.read_text())
     else:
         with servers.postgres() as url, closing(servers.Database(url)) as server:
-            results = Runner(server, options.systems, options.rounds, options.scale).run(options.measure)
+            runner = Runner(server, options.systems, options.rounds, options.scale, options.open_seconds)
+            results = runner.run(options.measure)
     print(report.markdown(results))
     if options.json:
         options.json.write_text(json.dumps(results, indent=1) + "\n")

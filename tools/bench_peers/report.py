@@ -1,6 +1,7 @@
 """Summarize the results as Markdown."""
 
 import statistics
+from collections.abc import Iterable, Sequence
 from typing import Any, TypedDict
 
 COLUMNS = {
@@ -12,8 +13,10 @@ COLUMNS = {
     "pickup": "Median pickup (ms)",
     "idle": "Idle transactions/s",
     "wal": "WAL bytes/job",
+    "open": "Open transaction: jobs/s",
+    "open_wait": "Open transaction: median wait (ms)",
 }
-LOWER_IS_BETTER = ("pickup", "idle", "wal")
+LOWER_IS_BETTER = ("pickup", "idle", "wal", "open_wait")
 SUBJECTS = ("pgbroker", "pgbroker-failures", "pgbroker-large")
 BASELINES = ("graphile", "graphile-large", "pgqueuer")
 
@@ -30,6 +33,16 @@ class Results(TypedDict):
     versions: dict[str, str]
     settings: dict[str, Any]
     rows: dict[str, Row]
+
+
+def summarize_last_quarter(jobs: Iterable[Sequence[int]], start: int, seconds: int) -> dict[str, float]:
+    """Return the rate and median wait of the jobs whose handler returned in the last quarter of a trial.
+
+    Each job has the times when it was enqueued, started and finished. These and ``start`` are in microseconds.
+    """
+    first, last = start + seconds * 750_000, start + seconds * 1_000_000
+    waits = [(started - enqueued) / 1000 for enqueued, started, finished in jobs if first <= finished < last]
+    return {"open": len(waits) / (seconds / 4)} | ({"open_wait": statistics.median(waits)} if waits else {})
 
 
 def medians(results: Results, column: str) -> dict[str, float]:

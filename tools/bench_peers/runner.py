@@ -22,10 +22,13 @@ SERVER_SETTINGS = ("fsync", "synchronous_commit", "autovacuum", "shared_buffers"
 
 
 class Runner:
-    def __init__(self, server: servers.Database, names: list[str], rounds: int, scale: float) -> None:
+    def __init__(
+        self, server: servers.Database, names: list[str], rounds: int, scale: float, open_seconds: int
+    ) -> None:
         self.server = server
         self.rounds = rounds
         self.scale = scale
+        self.open_seconds = open_seconds
         self.rows = {
             name: Row(label=SYSTEMS[name].label, rounds=[{} for _ in range(rounds)], errors=[], skipped="")
             for name in names
@@ -44,11 +47,13 @@ class Runner:
                 with self.recording_errors(name, "setup"):
                     self.install(name, stack)
             for index in range(self.rounds):
-                self.run_round(index, [kind for kind in kinds if kind != "idle"])
+                self.run_round(index, [kind for kind in kinds if kind not in {"idle", "open"}])
             if "idle" in kinds:
                 self.measure_idle()
+            if "open" in kinds:
+                self.measure_open_transaction()
         settings = {name: self.server.value(f"SHOW {name}") for name in SERVER_SETTINGS}
-        settings |= {"rounds": self.rounds, "scale": self.scale}
+        settings |= {"rounds": self.rounds, "scale": self.scale, "open_seconds": self.open_seconds}
         return Results(machine=machine, versions=self.versions, settings=settings, rows=self.rows)
 
     @contextmanager
@@ -113,6 +118,14 @@ class Runner:
                 with self.recording_errors(name, "idle"):
                     worker.check_running()
                     self.rows[name]["rounds"][0]["idle"] = (after[database] - before[database]) / IDLE_SECONDS
+
+    def measure_open_transaction(self) -> None:
+        for name in self.templates:
+            if SYSTEMS[name].unfinished:
+                with self.recording_errors(name, "open"), self.trial(name) as trial:
+                    sample = trial.open_transaction(self.open_seconds)
+                    self.rows[name]["rounds"][0].update(sample)
+                    log(f"Open transaction, {name}: {sample['open']:,.1f}")
 
     def transactions(self) -> dict[str, int]:
         query = "SELECT datname, xact_commit + xact_rollback FROM pg_stat_database"

@@ -6,15 +6,19 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from tempfile import NamedTemporaryFile
 
+import psycopg
 from redis import Redis
 
 from tools.bench_peers.process import BenchmarkError, Process
+from tools.bench_peers.report import summarize_last_quarter
 from tools.bench_peers.servers import Database, wait_until
 from tools.bench_peers.systems import HOME, System
 
 # Awa documents at most one notification per 50 ms, so shorter gaps would add to its latency.
 WORKLOAD = {"threads": 10, "concurrency": 100, "wait_seconds": 0.02, "gap_seconds": (0.05, 0.06)}
+STEADY_LOAD = {"rate": 800, "tick_seconds": 0.01, "argument_bytes": 200, "handler_seconds": 0.001}
 BATCH_SIZE = 1000
 SINGLE_JOBS = 1000
 PICKUP_JOBS = 40
@@ -41,9 +45,11 @@ class Trial:
     def scaled(self, count: int) -> int:
         return max(10, round(count * self.scale))
 
-    def start(self, command: str, kind: str, count: int) -> Process:
+    def start(self, command: str, kind: str, count: int, **options: object) -> Process:
         config = {
             **WORKLOAD,
+            **STEADY_LOAD,
+            **options,
             "command": command,
             "kind": kind,
             "count": count,
@@ -118,3 +124,24 @@ class Trial:
             self.enqueue("paced", "pickup", PICKUP_WARMUP_JOBS + count)
             latencies = [microseconds / 1000 for microseconds in worker.expect("ran")[-count:]]
         return {"pickup": statistics.median(latencies), "pickup_samples": latencies}
+
+    def open_transaction(self, seconds: int) -> dict[str, float]:
+        """Run a steady load while another transaction keeps PostgreSQL from removing dead rows."""
+        count = int(STEADY_LOAD["rate"] * seconds)
+        with (
+            NamedTemporaryFile("r") as job_log,
+            self.start("work", "open", 0, job_log=job_log.name) as worker,
+            psycopg.connect(self.database.url) as holder,
+        ):
+            self.enqueue("steady", "open", 1)
+            worker.expect("started")
+            holder.execute("SELECT txid_current()")
+            with self.start("steady", "open", count) as producer:
+                start = producer.expect("started")
+                time.sleep(seconds)
+                producer.expect("enqueued")
+            worker.check_running()
+            # This fails if the server has ended the transaction.
+            holder.execute("SELECT")
+            jobs = [json.loads(line) for line in job_log if line.endswith("\n")]
+        return summarize_last_quarter(jobs, start, seconds)

@@ -1,4 +1,5 @@
 // graphile-worker with the settings from the performance page of its documentation. See protocol.py for the commands.
+import { openSync, writeSync } from "node:fs";
 import { createRequire } from "node:module";
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -18,6 +19,7 @@ const options = {
     },
   },
 };
+const jobLog = config.job_log && openSync(config.job_log, "a");
 const startTimes = new Map();
 const emit = (event, value) => console.log(JSON.stringify({ event, value }));
 const microseconds = () => Number(process.hrtime.bigint() / 1000n);
@@ -29,6 +31,10 @@ async function bench({ value }) {
     emit("ran", config.kind === "pickup" ? Array.from(startTimes, ([sent, start]) => start - sent) : []);
   }
   if (config.kind === "wait") await sleep(config.wait_seconds * 1000);
+  if (config.kind === "open") {
+    await sleep(config.handler_seconds * 1000);
+    writeSync(jobLog, `${JSON.stringify([Number(value), startTimes.get(value), microseconds()])}\n`);
+  }
 }
 
 async function produce(jobsPerCall, enqueue) {
@@ -51,10 +57,28 @@ async function enqueueAndPause(utils) {
   await sleep(1000 * (shortest + Math.random() * (longest - shortest)));
 }
 
+async function produceSteadily() {
+  const utils = await makeWorkerUtils(options);
+  const start = microseconds();
+  const tick = config.tick_seconds * 1000;
+  emit("started", start);
+  for (let sent = 0; sent < config.count; ) {
+    await sleep(tick - (((microseconds() - start) / 1000) % tick));
+    const now = microseconds();
+    const due = Math.min(config.count, Math.floor(((now - start) * config.rate) / 1e6));
+    const values = Array.from({ length: due - sent }, (_, i) => String(now + i).padStart(config.argument_bytes, "0"));
+    if (values.length) await utils.addJobs(values.map((value) => ({ identifier: "bench", payload: { value } })));
+    sent = due;
+  }
+  emit("enqueued", null);
+  await utils.release();
+}
+
 await {
   install: () => runMigrations(options),
   single: () => produce(1, (utils, value) => utils.addJob("bench", { value })),
   bulk: () => produce(config.batch_size, enqueueBatch),
   paced: () => produce(1, enqueueAndPause),
+  steady: produceSteadily,
   work: () => run({ ...options, taskList: { bench } }),
 }[config.command]();

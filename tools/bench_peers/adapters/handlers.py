@@ -10,7 +10,7 @@ from django.conf import settings
 from django.db import models
 from psycopg.conninfo import conninfo_to_dict
 
-from tools.bench_peers.adapters.protocol import config, record
+from tools.bench_peers.adapters.protocol import config, record, record_finish
 
 
 def database_settings() -> dict[str, Any]:
@@ -48,6 +48,12 @@ def wait(value: int) -> None:
     time.sleep(config.wait_seconds)
 
 
+def steady(value: str) -> None:
+    record(int(value))
+    time.sleep(config.handler_seconds)
+    record_finish(int(value))
+
+
 async def async_noop(value: int) -> None:
     record(value)
 
@@ -62,4 +68,15 @@ async def async_wait(value: int) -> None:
     await asyncio.sleep(config.wait_seconds)
 
 
-sync_handler, async_handler = {"orm": (orm, async_orm), "wait": (wait, async_wait)}.get(config.kind, (noop, async_noop))
+async def async_steady(value: str) -> None:
+    record(int(value))
+    await asyncio.sleep(config.handler_seconds)
+    record_finish(int(value))
+
+
+HANDLERS: dict[str, tuple[Any, Any]] = {
+    "orm": (orm, async_orm),
+    "wait": (wait, async_wait),
+    "open": (steady, async_steady),
+}
+sync_handler, async_handler = HANDLERS.get(config.kind, (noop, async_noop))

@@ -26,7 +26,7 @@ async def enqueue(values: Values) -> None:
 async def enqueue_many(batches: Batches) -> None:
     queries = Queries(await connect())
     for batch in batches:
-        await queries.enqueue(["bench"] * len(batch), [b"%d" % value for value in batch], [0] * len(batch))
+        await queries.enqueue(["bench"] * len(batch), [str(value).encode() for value in batch], [0] * len(batch))
 
 
 async def work() -> None:

@@ -6,7 +6,10 @@ An adapter reads a command and its options from the JSON in BENCH_CONFIG, and pr
     single    Enqueue ``count`` jobs one at a time, then emit "enqueued" with the rate.
     bulk      The same, in batches.
     paced     Enqueue ``count`` jobs with gaps. Each job's argument is the time of its enqueue call.
-    work      Run a worker. Emit "started" at the first job, and "ran" after ``count`` different jobs.
+    steady    Emit "started", then enqueue ``count`` jobs at ``rate`` per second, in one batch per tick. Each job's
+              argument is the time of its enqueue call, padded with zeros.
+    work      Run a worker. Emit "started" at the first job, and "ran" after ``count`` different jobs. For the kind
+              "open", append each job's enqueue, start and finish times to the file ``job_log``.
 """
 
 import inspect
@@ -15,6 +18,7 @@ import os
 import random
 import time
 from collections.abc import Callable, Iterator, Sequence
+from functools import cache
 from itertools import batched
 from types import SimpleNamespace
 from typing import Any
@@ -25,7 +29,7 @@ config = SimpleNamespace(**json.loads(os.environ["BENCH_CONFIG"]))
 start_times: dict[int, int] = {}
 
 type Values = Iterator[int]
-type Batches = Iterator[Sequence[int]]
+type Batches = Iterator[Sequence[Any]]
 
 
 def emit(event: str, value: object) -> None:
@@ -47,6 +51,15 @@ def record(value: int) -> None:
         emit("ran", [start - sent for sent, start in sorted(start_times.items())] if config.kind == "pickup" else [])
 
 
+@cache
+def open_job_log() -> int:
+    return os.open(config.job_log, os.O_WRONLY | os.O_APPEND)
+
+
+def record_finish(value: int) -> None:
+    os.write(open_job_log(), b"[%d, %d, %d]\n" % (value, start_times[value], microseconds()))
+
+
 def timed[T](calls: Sequence[T], jobs_per_call: int) -> Iterator[T]:
     """Yield the argument of each enqueue call. The first call connects, so it isn't timed."""
     yield calls[0]
@@ -59,6 +72,21 @@ def paced() -> Values:
     for _ in range(config.count):
         yield microseconds()
         time.sleep(random.uniform(*config.gap_seconds))  # noqa: S311
+    emit("enqueued", None)
+
+
+def steady() -> Batches:
+    """Yield the jobs that are due, so that a slow enqueue call makes the next batch larger and the rate holds."""
+    start, sent = microseconds(), 0
+    emit("started", start)
+    while sent < config.count:
+        time.sleep(config.tick_seconds - (microseconds() - start) / 1e6 % config.tick_seconds)
+        now = microseconds()
+        due = min(config.count, (now - start) * config.rate // 1_000_000)
+        if due > sent:
+            # The offset makes each value unique.
+            yield [str(now + offset).zfill(config.argument_bytes) for offset in range(due - sent)]
+        sent = due
     emit("enqueued", None)
 
 
@@ -75,6 +103,7 @@ def main(
         "single": lambda: enqueue(timed(values, 1)),
         "bulk": lambda: enqueue_many(timed(list(batched(values, config.batch_size)), config.batch_size)),
         "paced": lambda: enqueue(paced()),
+        "steady": lambda: enqueue_many(steady()),
         "work": work,
     }[config.command]()
     if inspect.iscoroutine(result):
