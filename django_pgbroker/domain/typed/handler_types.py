@@ -50,12 +50,11 @@ class HandlerTypes:
     def find_mismatches(self, arguments: Mapping[str, object]) -> Iterator[str]:
         """Describe each argument that will not arrive as its annotated type."""
         for name, hint in self.typed_parameters.items():
+            value = arguments.get(name)
+            if type(value) is hint or value is None or type(value) is Encrypted:
+                continue
             with suppress(RecursionError):  # Encoding reports a value that contains itself.
-                if (
-                    (value := arguments.get(name)) is not None
-                    and type(value) is not Encrypted
-                    and not matches(value, hint)
-                ):
+                if not matches(value, hint):
                     yield (
                         f"Argument {name!r} is annotated as {inspect.formatannotation(hint)}, but the handler will "
                         f"receive the {type(value).__name__} that was passed, without conversion."

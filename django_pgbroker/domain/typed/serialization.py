@@ -21,6 +21,7 @@ from django_pgbroker.domain.typed.annotations import KnownClasses, class_name, n
 from django_pgbroker.domain.typed.supported_types import (
     SCALARS,
     SCALARS_BY_TAG,
+    Scalar,
     dump_model,
     dump_record,
     find_scalar,
@@ -131,11 +132,30 @@ def encode(value: object, root: str, limit: int = MAX_PAYLOAD_BYTES, classes: Kn
     if text is not None and TYPES_KEY not in text:
         return text
     try:
-        return _encode_typed(value, root, limit, classes)
+        return _encode_flat(value, limit) or _encode_typed(value, root, limit, classes)
     except InvalidPayload:
         raise
     except Exception as error:  # The value's own methods can raise. A job that returned it must not run again.
         raise InvalidPayload(root, f"Reading the value raised {type(error).__name__}. Use a dict instead.") from error
+
+
+def _encode_flat(value: object, limit: int) -> str | None:
+    """The fast path for a dict of plain values and standard scalars. Returns the text of ``_TypedEncoder``, or None."""
+    if type(value) is not dict or not RESERVED_KEYS.isdisjoint(value):
+        return None
+    data, types = dict(value), {}
+    for key, member in value.items():
+        if scalar := SCALARS.get(type(member)):
+            data[key], types[key] = scalar.write(member), _describe_scalar(scalar, member)
+    if not types:
+        return None
+    data[TYPES_KEY] = types
+    return encode_plain(data, limit)
+
+
+def _describe_scalar(scalar: Scalar, value: object) -> str | list[str]:
+    zone = getattr(getattr(value, "tzinfo", None), "key", None)
+    return [scalar.tag, zone] if zone else scalar.tag
 
 
 def _encode_typed(value: object, root: str, limit: int, classes: KnownClasses | None) -> str:
@@ -186,8 +206,7 @@ class _TypedEncoder(Encoder):
             return ["tuple", *(types or ())[1:]]
         if scalar := find_scalar(kind):
             self.add(scalar.write(value), path, ancestors)
-            zone = getattr(getattr(value, "tzinfo", None), "key", None)
-            return [scalar.tag, zone] if zone else scalar.tag
+            return _describe_scalar(scalar, value)
         return super().add_other(value, path, ancestors)
 
     def _add_instance(self, value: Any, path: str, ancestors: tuple[int, ...]) -> list[Any]:
