@@ -4,6 +4,7 @@ import inspect
 import types
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any, Literal, NamedTuple, Union, get_args, get_origin
 
 from django_pgbroker.domain.errors import ConfigurationError, InvalidArguments, show_value
@@ -61,6 +62,10 @@ class HandlerSignature:
     @property
     def names(self) -> list[str]:
         return [parameter.name for parameter in self.parameters]
+
+    @cached_property
+    def optional_names(self) -> frozenset[str]:
+        return frozenset(parameter.name for parameter in self.parameters if not parameter.is_required)
 
     def find_mismatch(self, arguments: Mapping[str, object]) -> str | None:
         """Describe a missing or unexpected argument. Return ``None`` if there is none."""

@@ -16,7 +16,9 @@ from hypothesis import strategies as st
 from pydantic import BaseModel
 
 from django_pgbroker import Concurrency, Debounce, IdempotencyKeyReused, Unique
+from django_pgbroker.domain.limits import deduplication
 from django_pgbroker.domain.limits.key_template import KeyTemplate
+from django_pgbroker.domain.typed.identity import write_flat_identity, write_identity
 from django_pgbroker.domain.typed.serialization import encode
 from django_pgbroker.models import Job, JobKey
 from django_pgbroker.operations.setup.installation import prepare_database
@@ -246,3 +248,18 @@ def test_keys_follow_an_upcaster(declare, name):
     prepare_database("default")
     assert in_cents.using(idempotency_key=key).enqueue(500) == first
     assert Job.objects.count() == 2
+
+
+@given(st.dictionaries(st.text(), st.integers() | st.text()))
+def test_flat_arguments_have_the_same_identity_on_both_paths(arguments):
+    assert write_flat_identity(arguments) == write_identity(arguments)
+
+
+def test_the_key_of_integers_and_strings_skips_the_general_rules(declare, monkeypatch):
+    rule = declare("tests.flat", unique=True)(lambda name, number: None).deduplication
+    monkeypatch.delattr(deduplication, "write_canonical")
+
+    key = rule.key_of("acme", {"number": 1, "name": "é"})
+
+    expected = blake2b(b'acme\0tests.flat\0{"name":"\\u00e9","number":1}', digest_size=16).hexdigest()
+    assert (key.id, key.former) == (expected, ())

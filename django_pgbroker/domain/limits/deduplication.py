@@ -14,7 +14,7 @@ from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, sho
 from django_pgbroker.domain.limits.key_template import KeyTemplate
 from django_pgbroker.domain.limits.rules import prefixing_errors
 from django_pgbroker.domain.typed.handler_types import HandlerTypes
-from django_pgbroker.domain.typed.identity import Distinguish, identify, write_identity
+from django_pgbroker.domain.typed.identity import Distinguish, identify, write_flat_identity, write_identity
 from django_pgbroker.domain.typed.serialization import without_types
 from django_pgbroker.domain.typed.supported_types import dump_record, is_pydantic, is_record
 from django_pgbroker.domain.validation import Duration, plain, read_duration
@@ -27,10 +27,14 @@ def list_key_texts(
 
     Different arguments can have the same 0.2.0 text, so a job that is found by it must be compared with the new job.
     """
-    is_simple = template is None and {*map(type, arguments.values())} <= {int, str}
-    if is_simple and all(each.is_required or each.name not in arguments for each in signature.parameters):
+    if template is None and _is_canonical(arguments, signature):
         return [current]
     return list(dict.fromkeys((current, _write_legacy_key(template, arguments, signature))))
+
+
+def _is_canonical(arguments: Mapping[str, object], signature: HandlerSignature) -> bool:
+    """Return whether the arguments are integers and strings without defaults, which a key contains unchanged."""
+    return _UNCHANGED_TYPES.issuperset(map(type, arguments.values())) and signature.optional_names.isdisjoint(arguments)
 
 
 def _write_legacy_key(
@@ -65,6 +69,7 @@ def _simplify_legacy(value: Any) -> Any:
     return value if isinstance(value, float | list | tuple) else identify(value)
 
 
+_UNCHANGED_TYPES = frozenset({int, str})
 _LEGACY_JSON = json.JSONEncoder(sort_keys=True, separators=(",", ":"), default=_simplify_legacy)
 
 
@@ -182,14 +187,21 @@ class Deduplication(NamedTuple):
 
     def key_of(self, tenant: str, arguments: Mapping[str, object]) -> JobKey:
         """Return the key of a job with these arguments."""
-        if self.template is None:
-            text = write_canonical(arguments, self.signature, self.types, Distinguish.ALL_TYPES)
-        else:
-            text = self.template.render_distinct(arguments, self.signature, self.types.argument_hints)
-        texts = list_key_texts(text, self.template, arguments, self.signature)
+        texts = self._list_texts(arguments)
+        if len(texts) == len(self.names) == 1 and self.rule.on_conflict != "replace":
+            return JobKey(_hash(tenant, self.names[0], texts[0]), self.rule)
         keys = [JobKey(_hash(tenant, name, each), self.rule) for name in self.names for each in texts]
         others = (*keys[1:], *(kept for key in keys for kept in key.list_kept()))
         return keys[0]._replace(former=tuple(each.id for each in others))
+
+    def _list_texts(self, arguments: Mapping[str, object]) -> list[str]:
+        if self.template is not None:
+            text = self.template.render_distinct(arguments, self.signature, self.types.argument_hints)
+        elif _is_canonical(arguments, self.signature):
+            return [write_flat_identity(arguments)]
+        else:
+            text = write_canonical(arguments, self.signature, self.types, Distinguish.ALL_TYPES)
+        return list_key_texts(text, self.template, arguments, self.signature)
 
 
 def read_deduplication(

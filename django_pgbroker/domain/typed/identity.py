@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
 from enum import Enum, EnumType, IntEnum
 from functools import lru_cache
+from json.encoder import encode_basestring_ascii
 from types import NoneType, UnionType
 from typing import Any, Literal, Union, is_typeddict
 
@@ -36,6 +37,15 @@ class Distinguish(IntEnum):
 def write_identity(value: Any) -> str:
     """Return the output of ``identify()`` as text that is the same in every process."""
     return _JSON.encode(value)
+
+
+def write_flat_identity(values: Mapping[str, Any]) -> str:
+    """A faster ``write_identity()`` for a dict of integers and strings."""
+    members = [
+        f"{encode_basestring_ascii(name)}:{value if type(value) is int else encode_basestring_ascii(value)}"
+        for name, value in sorted(values.items())
+    ]
+    return f"{{{','.join(members)}}}"
 
 
 def identify(value: Any, hint: Any = Any, distinguish: Distinguish = Distinguish.NOTHING) -> Any:
