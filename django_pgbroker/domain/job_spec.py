@@ -46,6 +46,7 @@ class NewJob(NamedTuple):
         keys: The idempotency key, then the unique or debounce key. The first key that is already held decides.
         ignores_quotas: Whether the job is stored even if its queue is full or its tenant is over a quota.
         is_audited: Whether the audit log records the caller, even if the job is a duplicate.
+        needs_time: Whether the caller wants the job's creation time, if the insert can return it.
     """
 
     spec: JobSpec
@@ -59,3 +60,4 @@ class NewJob(NamedTuple):
     ignores_quotas: bool = False
     tags: tuple[str, ...] = ()
     is_audited: bool = False
+    needs_time: bool = False

@@ -45,9 +45,9 @@ class Producer[**P, R]:
         """
         from django_pgbroker.domain.workflows.dependencies import read_links
 
-        for option in options.keys() - {*OPTION_NAMES}:
+        for option in options.keys() - OPTION_NAMES:
             raise InvalidOption(_describe_misplaced(option))
-        merged = replace(self.options, **options)
+        merged = JobOptions(**options) if self.options is NO_OPTIONS else replace(self.options, **options)
         read_links(merged)  # Report invalid dependencies here, not at enqueue().
         return Producer(self.job_type, merged, using or self.alias)
 

@@ -2,12 +2,14 @@
 
 import json
 from collections.abc import Iterable, Sequence
-from datetime import datetime
+from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 
 from django_pgbroker.domain.job_spec import JobSpec, NewJob
-from django_pgbroker.store.arrays import array_of_integers
+from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Params
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def insert_jobs(gateway: CallerGateway, jobs: Sequence[NewJob], *, guarded: bool = True) -> list[int]:
@@ -34,6 +36,19 @@ def insert_jobs(gateway: CallerGateway, jobs: Sequence[NewJob], *, guarded: bool
     }
     [(ids,)] = fetch("insert_jobs", params)
     return list(ids)
+
+
+def insert_tagged_job(gateway: CallerGateway, job: NewJob) -> tuple[int, datetime] | None:
+    """Insert a job and any tags with one statement, and return its ID and creation time.
+
+    Returns ``None`` if the queue, job type or tenant does not exist.
+    """
+    params = {
+        "spec": write_spec(job.spec), "arguments": job.arguments, "headers": job.headers,
+        "tags": array_of_texts(job.tags),
+    }  # fmt: skip
+    [([job_id, microseconds],)] = gateway.fetch_guarded("insert_tagged_job", params)
+    return None if job_id is None else (job_id, _EPOCH + timedelta(microseconds=microseconds))
 
 
 def _json_array(items: Iterable[str]) -> str:

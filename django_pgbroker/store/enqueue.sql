@@ -10,3 +10,13 @@
 -- locks:   only the new rows
 -- index:
 select pgbroker.insert_job_v1(%(spec)s::json, %(arguments)s::jsonb, %(headers)s::jsonb);
+
+
+-- name: insert_tagged_job
+-- purpose: like insert_job, but also store the job's tags, if any, and return its creation time
+-- params:  spec json (a pgbroker.job_spec), arguments jsonb, headers jsonb (or null), tags text[]
+-- returns: an array of id (null when the queue, job type or tenant does not exist) and created_at in epoch microseconds
+-- moves:   -> pending | scheduled
+-- locks:   only the new rows
+-- index:
+select pgbroker.insert_tagged_job_v1(%(spec)s::json, %(arguments)s::jsonb, %(headers)s::jsonb, %(tags)s::text[]);

@@ -19,6 +19,7 @@ from django_pgbroker import (
     Unique,
     enqueue,
     enqueue_many,
+    jobs_for,
     open_group,
 )
 from django_pgbroker.maintenance.limits import JobKeyPruner
@@ -65,6 +66,27 @@ def test_duplicate_handling_depends_on_existing_jobs_state(make, gateway, send, 
         "new" if state in ("cancelled", "expired") else "same"
     )
     assert repeat("idempotent", idempotency_key="request", v="old") == "same"
+
+
+@pytest.mark.oldest
+def test_a_list_writes_each_new_key_once(make, rows):
+    sync = make(unique=Unique(period=60), tags=["a"])
+    signatures = [sync.using(tenant=name, idempotency_key="request").s(2) for name in ("acme", "other")]
+    with CaptureQueriesContext(connection) as queries:
+        handles = enqueue_many(signatures)
+
+    assert sum("insert into pgbroker.job_key" in query["sql"] for query in queries) == 1
+    assert set(JobKey.objects.values_list("job_id", "tenant_id")) == set(Job.objects.values_list("id", "tenant_id"))
+    assert rows.one("select count(*) from pgbroker.job_key where held_until > now() + interval '30 s'") == 4
+    assert jobs_for("a") == handles[::-1]
+    assert [each.enqueue() for each in signatures] == enqueue_many(signatures) == handles
+
+
+def test_a_list_with_a_known_key_inserts_its_jobs_once(make):
+    sync = make(unique=True)
+    first = sync.enqueue(2)
+
+    assert [each.id for each in sync.enqueue_many([{"k": 2}, {"k": 3}])] == [first.id, first.id + 1]
 
 
 def test_the_default_key_is_all_arguments_in_any_spelling(make):

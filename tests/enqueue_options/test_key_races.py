@@ -40,6 +40,26 @@ def test_a_producer_waits_for_an_uncommitted_key(make, rows, commits, is_bulk):
     assert (results[0].id, results[0].is_duplicate) == (Job.objects.get().id, commits)
 
 
+@pytest.mark.parametrize("is_atomic", [False, True])
+@pytest.mark.parametrize("commits", [True, False])
+def test_a_list_of_new_keys_waits_for_an_uncommitted_key(make, rows, commits, is_atomic):
+    sync = make(unique=True)
+    sync.enqueue().cancel(actor="test")
+
+    def second():
+        with transaction.atomic() if is_atomic else ExitStack():
+            return sync.enqueue_many([{"k": 2}, {"k": 3}])
+
+    with in_thread(second) as (thread, results), transaction.atomic():
+        sync.enqueue(3)
+        thread.start()
+        wait_until(rows.has_lock_waiter, "the second producer waits")
+        transaction.set_rollback(not commits)
+
+    assert [each.is_duplicate for each in results[0]] == [False, commits]
+    assert {each.id for each in results[0]} == set(Job.objects.values_list("id", flat=True))
+
+
 def test_duplicates_of_a_committed_job_do_not_wait_for_each_other(make):
     sync = make(unique=True)
     first = sync.enqueue()

@@ -106,6 +106,29 @@ def test_an_argument_named_tags_is_not_a_tag(declare, run_until_empty):
     assert (handle.result(), JobTag.objects.count(), len(queries)) == ([1], 0, 1)
 
 
+@pytest.mark.oldest
+def test_a_job_and_its_tags_take_one_statement(make):
+    tagged = make(tags=["a"]).using(tags=["a", 'b "c", {d}'], tenant="acme")
+    first = tagged.enqueue()
+    with transaction.atomic(), CaptureQueriesContext(connection) as queries:
+        second = tagged.enqueue()
+
+    assert len(queries) == 1
+    assert jobs_for("a", tenant="acme") == jobs_for('b "c", {d}', tenant="acme") == [second, first]
+
+
+def test_a_failed_tag_stores_no_job_and_leaves_the_transaction_usable(make):
+    sync = make()
+    first = sync.enqueue()
+    with transaction.atomic():
+        connection.cursor().execute("alter table pgbroker.job_tag add check (tag <> 'b')")
+        with pytest.raises(broker.BrokerDatabaseError):
+            sync.using(tags=["a", "b"]).enqueue()
+
+        assert (Job.objects.get().id, JobTag.objects.count()) == (first.id, 0)
+        transaction.set_rollback(True)
+
+
 def test_tags_survive_retries_and_actions(declare, run_until_empty):
     tag = 'a "b", {c}\\ 100%'
     handle = declare("tests.divide")(lambda by: 1 / by).using(tags=tag).enqueue(0)

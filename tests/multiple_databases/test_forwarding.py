@@ -1,6 +1,7 @@
 """Test that jobs reach their queue's database exactly once and that their handles follow them."""
 
 import threading
+from contextlib import nullcontext
 from dataclasses import dataclass
 from datetime import timedelta
 from decimal import Decimal
@@ -12,7 +13,7 @@ from django.db import connections, transaction
 import django_pgbroker as broker
 from django_pgbroker import CancelResult, JobHandle, JobState
 from django_pgbroker.backend import handler
-from django_pgbroker.models import ArchivedJob, Execution, Job, JobPayload, Queue
+from django_pgbroker.models import ArchivedJob, Execution, Job, JobPayload, JobTag, Queue
 from django_pgbroker.operations.enqueue import forwarder
 from django_pgbroker.registry import registry
 from django_pgbroker.testing import run_jobs
@@ -351,6 +352,20 @@ def test_task_id_is_same_for_caller_context_and_signals(settings, monkeypatch):
     clone = broker.clone_job(run.id, actor="test")
     run_jobs()
     assert clone.result()[0] == str(clone.id)
+
+
+@pytest.mark.parametrize("is_forwarded", [False, True])
+def test_tags_and_new_keys_reach_the_other_database(declare, forward, is_forwarded):
+    tagged = declare("tests.tagged", queue="reports", tags=["a"])(lambda: None)
+    unique = declare("tests.unique", queue="reports", unique=True)(lambda number: None)
+    with transaction.atomic() if is_forwarded else nullcontext():
+        tagged.enqueue()
+        unique.enqueue_many([{"number": 1}, {"number": 2}])
+    forward()
+
+    assert unique.enqueue(2).is_duplicate
+    assert live("jobs") == ["tests.tagged", "tests.unique", "tests.unique"]
+    assert JobTag.objects.using("jobs").get().tag == "a"
 
 
 def test_a_dedicated_database_stores_every_queue(local, settings, forward):

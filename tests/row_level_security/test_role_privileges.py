@@ -87,6 +87,23 @@ def test_a_deferred_trigger_of_an_atomic_job_sees_only_its_tenant(roles, declare
         run_sql("drop table seen; drop function look")
 
 
+def test_a_producer_stores_tags_and_new_keys_for_its_tenant(roles, declare, settings):
+    settings.PGBROKER = {**QUICK, "TENANCY": True}
+    tagged = declare("tests.tagged", tags=["a"])(lambda: None)
+    unique = declare("tests.unique", unique=True)(lambda number: None)
+
+    for name in ("acme", "other"):
+        with roles.login("producer"), tenant(name):
+            first = tagged.enqueue()
+            with transaction.atomic():
+                second = tagged.enqueue()
+                handles = unique.enqueue_many([{"number": 1}, {"number": 2}])
+
+            assert broker.jobs_for("a") == [second, first]
+            assert not any(each.is_duplicate for each in handles)
+            assert unique.enqueue(2) == handles[1]
+
+
 def test_a_worker_runs_everything_that_a_producer_enqueues(roles, echo, declare, run_until_empty):
     @declare(atomic=True)
     def book(*, ctx):

@@ -172,6 +172,7 @@ FUNCTIONS = {
     "enqueue": Access(producer="execute"),
     "insert_job_v1": Access(producer="execute"),
     "insert_keyed_job_v1": Access(producer="execute"),
+    "insert_tagged_job_v1": Access(producer="execute"),
     "complete_job": Access(worker="execute", is_definer=True),
     "count_queue_depth": Access(producer="execute", is_definer=True),
     "create_partition": Access(worker="execute", is_definer=True),

@@ -129,5 +129,5 @@ def store_job(job_type: JobType, arguments: Mapping[str, object], options: JobOp
 
 def enqueue_jobs(jobs: Sequence[NewJob]) -> list[JobHandle]:
     """Enqueue prepared jobs, all or none, and return their handles in order."""
-    ids, duplicates, _ = run_pipeline(jobs)
+    ids, duplicates, *_ = run_pipeline(jobs)
     return [JobHandle(job_id, jobs[0].using, position in duplicates) for position, job_id in enumerate(ids)]

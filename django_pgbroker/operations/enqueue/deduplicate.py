@@ -105,11 +105,13 @@ class Stored(NamedTuple):
         ids: The ID of each job, or of the job that it duplicates.
         duplicates: The positions of the duplicates.
         changed_queues: The queues of existing jobs whose arguments were replaced.
+        created_at: When a single job was created, if the insert returned that.
     """
 
     ids: list[int]
     duplicates: frozenset[int] = frozenset()
     changed_queues: frozenset[str] = frozenset()
+    created_at: datetime | None = None
 
 
 @dataclass(eq=False)

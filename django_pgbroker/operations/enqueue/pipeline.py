@@ -1,10 +1,10 @@
 """Store prepared jobs in the caller's transaction, then notify workers. ``store_jobs()`` lists the steps."""
 
 from collections.abc import Iterable, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 
 from django.core.exceptions import SynchronousOnlyOperation
-from django.db import DatabaseError, InterfaceError, OperationalError
+from django.db import DatabaseError, IntegrityError, InterfaceError, OperationalError
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.job_spec import NewJob
@@ -19,13 +19,14 @@ from django_pgbroker.runtime.names import create_missing_names
 from django_pgbroker.runtime.notifier import notify_on_commit
 from django_pgbroker.runtime.tracing import find_tracer
 from django_pgbroker.signals import job_enqueued
+from django_pgbroker.store.enqueue import insert_tagged_job
 from django_pgbroker.store.errors import (
     BrokerDatabaseError,
     is_transient,
     wrap_database_error,
 )
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.limits.deduplication import insert_keyed_job, may_be_held
+from django_pgbroker.store.limits.deduplication import insert_keyed_job, insert_keys, may_be_held
 from django_pgbroker.store.tags import insert_tags, tag_existing_jobs
 from django_pgbroker.tenancy import Scope, require_tenant, unless_active
 
@@ -45,8 +46,9 @@ def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
     jobs, files = replace_oversize(jobs) if settings.payload_storage else (jobs, [])
     demands = list(list_demands(jobs, settings)) if settings.has_quotas else []
 
-    # 2. Shortcut: for one job with one key, a single statement does the work of steps 3 to 6.
-    if has_keys and len(jobs) == 1 and not (files or demands) and (stored := _try_shortcut(gateway, jobs[0])):
+    # 2. Try a shortcut, which does the work of the other steps with fewer statements.
+    has_shortcut = (has_keys or has_tags or (len(jobs) == 1 and jobs[0].needs_time)) and not (files or demands)
+    if has_shortcut and (stored := _try_shortcut(gateway, jobs)):
         return stored
 
     writes_other_rows = has_keys or has_tags or bool(files) or any(demand.period for demand in demands)
@@ -142,7 +144,15 @@ def _store_tags(gateway: CallerGateway, jobs: Sequence[NewJob], stored: Stored) 
     tag_existing_jobs(gateway, [(stored.ids[position], jobs[position]) for position in repeats])
 
 
-def _try_shortcut(gateway: CallerGateway, job: NewJob) -> Stored | None:
+def _try_shortcut(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored | None:
+    """Store jobs that have no dependencies or run group. Return ``None`` if they need the general path."""
+    if any(job.links is not None or job.follows is not None for job in jobs):
+        return None
+    if len(jobs) > 1:
+        return _try_new_keys(gateway, jobs)
+    [job] = jobs
+    if not job.keys:
+        return _try_without_keys(gateway, job)
     if not job.tags:
         return _try_one_statement(gateway, job)
     with gateway.all_or_nothing(read_committed=True):
@@ -151,9 +161,34 @@ def _try_shortcut(gateway: CallerGateway, job: NewJob) -> Stored | None:
     return stored
 
 
+def _try_without_keys(gateway: CallerGateway, job: NewJob) -> Stored | None:
+    if inserted := insert_tagged_job(gateway, job):
+        return Stored([inserted[0]], created_at=inserted[1])
+    create_missing_names(gateway, {job.spec})
+    return None
+
+
+def _try_new_keys(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored | None:
+    """Store jobs whose keys have no rows yet. The general path writes each key twice: to lock it and to take it."""
+    keys = [key for job in jobs for key in job.keys]
+    ids = {key.id for key in keys}
+    if not keys or len(ids) < len(keys):
+        return None
+    # If another transaction creates one of the keys in the meantime, the jobs are rolled back.
+    with suppress(IntegrityError), gateway.all_or_nothing(read_committed=True):
+        if may_be_held(gateway, ids | {each for key in keys if key.request is None for each in key.former}):
+            return None
+        stored = Stored(insert_new_jobs(gateway, jobs))
+        insert_keys(gateway, jobs, stored.ids)
+        if any(job.tags for job in jobs):
+            _store_tags(gateway, jobs, stored)
+        return stored
+    return None
+
+
 def _try_one_statement(gateway: CallerGateway, job: NewJob) -> Stored | None:
     """Store a job that has a single key in one round trip. Return ``None`` if it needs the general path."""
-    if len(job.keys) != 1 or job.links is not None:
+    if len(job.keys) != 1:
         return None
     [key] = job.keys
     if key.request is None and may_be_held(gateway, key.former):

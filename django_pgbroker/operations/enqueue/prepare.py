@@ -67,7 +67,7 @@ def prepare_job(
         options = options if options.tenant or not links.tenant else replace(options, tenant=links.tenant)
     spec = inherit(
         _resolve_defaults(job_type, choose_tenant(None))
-        if options is NO_OPTIONS
+        if options is NO_OPTIONS or _has_only_tags(options)
         else resolve_options(job_type, options, settings)
     )
     text = dump_arguments(job_type, arguments, settings, spec.tenant)
@@ -97,6 +97,10 @@ def prepare_job(
     tags = job_type.tags if options.tags is None else job_type.tags + read_tags(options.tags)
     job = NewJob(spec, text, headers, using or settings.database, links, None, item, keys, ignores_quotas, tags)
     return job._replace(using=choose_connection(job)) if settings.has_several_databases and not using else job
+
+
+def _has_only_tags(options: JobOptions) -> bool:
+    return [name for name, value in vars(options).items() if value is not None] == ["tags"]
 
 
 def _make_request_key(

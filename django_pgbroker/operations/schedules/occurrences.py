@@ -172,7 +172,7 @@ def _store_plain(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> list[C
     if not new:
         return []
     tracer = find_tracer()
-    ids, duplicates, _ = store_jobs(gateway, [tracer.create(each.job) if tracer else each.job for each in new])
+    ids, duplicates, *_ = store_jobs(gateway, [tracer.create(each.job) if tracer else each.job for each in new])
     created = [
         CreatedJob(ids[position], row.schedule_id, row.scheduled_for, job, position in duplicates)
         for position, (row, job) in enumerate(new)

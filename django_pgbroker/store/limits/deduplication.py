@@ -1,7 +1,7 @@
 """Lock, take and prune deduplication keys, and merge duplicates into the jobs that hold them."""
 
 import json
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from itertools import batched
 from math import inf
@@ -12,7 +12,7 @@ from django_pgbroker.domain.limits.deduplication import JobKey
 from django_pgbroker.domain.limits.merging import KeyHolder, MergeOptions
 from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, array_of_texts
 from django_pgbroker.store.enqueue import write_spec
-from django_pgbroker.store.gateway import CallerGateway, Gateway
+from django_pgbroker.store.gateway import CallerGateway, Gateway, Params
 
 #: The maximum number of jobs that one ``replace_jobs`` statement updates.
 _REPLACE_BATCH = 500
@@ -61,22 +61,35 @@ def find_holders(gateway: CallerGateway, keys: Collection[str]) -> dict[str, Hol
 
 def may_be_held(gateway: CallerGateway, keys: Collection[str]) -> bool:
     """Return whether any of the keys has a row. This is a quick check for keys that rarely exist."""
-    return bool(keys and gateway.fetch("has_job_keys", {"keys": array_of_texts(keys)}))
+    return bool(keys and gateway.fetch("has_job_keys", {"keys": _array_of_hashes(keys)}))
 
 
 def take_keys(gateway: CallerGateway, taken: Collection[tuple[JobKey, int, str]]) -> None:
     """Give locked keys to jobs. Each item is a key, the job's ID and its tenant."""
-    if not taken:
-        return
+    if taken:
+        gateway.execute("take_job_keys", _write_keys(taken))
+
+
+def _write_keys(taken: Collection[tuple[JobKey, int, str]]) -> Params:
     keys, job_ids, tenants = zip(*taken, strict=True)
-    params = {
-        "keys": array_of_texts(key.id for key in keys),
+    return {
+        "keys": _array_of_hashes([key.id for key in keys]),
         "job_ids": array_of_integers(job_ids),
         "tenants": array_of_texts(tenants),
         "periods": array_of_numbers(key.rule.period for key in keys),
-        "requests": array_of_texts(key.request for key in keys),
+        "requests": _array_of_hashes([key.request or "NULL" for key in keys]),
     }
-    gateway.execute("take_job_keys", params)
+
+
+def _array_of_hashes(hashes: Iterable[str]) -> str:
+    """Like ``array_of_texts()``, for hexadecimal digits, which need no quotes."""
+    return "{" + ",".join(hashes) + "}"
+
+
+def insert_keys(gateway: CallerGateway, jobs: Sequence[NewJob], job_ids: Sequence[int]) -> None:
+    """Create the keys of new jobs. Raises ``IntegrityError`` if a key has a row."""
+    taken = [(key, job_id, job.spec.tenant) for job, job_id in zip(jobs, job_ids, strict=True) for key in job.keys]
+    gateway.execute("insert_job_keys", _write_keys(taken))
 
 
 def release_key(gateway: CallerGateway, key: JobKey, job_id: int) -> None:

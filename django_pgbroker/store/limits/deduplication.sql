@@ -90,6 +90,22 @@ on conflict (id) do update
 set job_id = excluded.job_id, tenant_id = excluded.tenant_id, held_until = excluded.held_until, request = excluded.request;
 
 
+-- name: insert_job_keys
+-- purpose: create the keys of new jobs; fails if a key has a row
+-- params:  by position: keys text[] (unique), job_ids bigint[], tenants text[], periods float8[], requests text[] (or null)
+-- returns: nothing
+-- moves:
+-- locks:   the new rows in ID order; waits for a transaction that has created or changed one
+-- index:   job_key_pkey, tenant_name_key
+insert into pgbroker.job_key (id, job_id, tenant_id, held_until, request)
+select item.id, job_id, tenant.id, pgbroker.clock() + make_interval(secs => period), request
+from unnest(
+    %(keys)s::uuid[], %(job_ids)s::bigint[], %(tenants)s::text[], %(periods)s::float8[], %(requests)s::uuid[]
+) as item (id, job_id, tenant_name, period, request)
+left join pgbroker.tenant on tenant.name = tenant_name
+order by item.id;
+
+
 -- name: find_archived_arguments
 -- purpose: read the arguments of finished jobs
 -- params:  ids bigint[]

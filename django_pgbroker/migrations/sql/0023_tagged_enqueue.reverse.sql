@@ -1,0 +1,1 @@
+drop function pgbroker.insert_tagged_job_v1;
