@@ -6,6 +6,7 @@ keyword that could clash with another key gets the prefix ``**``.
 """
 
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 from inspect import Parameter, Signature
 from itertools import takewhile
 from typing import Any
@@ -32,6 +33,7 @@ class TaskParameters:
         self._positional = [_key_of(each.name) for each in positional]
         self._positional_only = [_key_of(each.name) for each in positional if each.kind is each.POSITIONAL_ONLY]
         self._defaults = {_key_of(each.name): each.default for each in positional if each.default is not each.empty}
+        self._check_call = lru_cache(maxsize=32)(self._check)
 
     def handler_signature(self) -> Signature:
         """Return the signature of the job's handler. It has no annotations, because Django doesn't enforce them."""
@@ -51,7 +53,7 @@ class TaskParameters:
     def pack(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:
         """Return the job's arguments, and the names of those that were passed by position."""
         if not self._is_wrapped:
-            self._check(args, kwargs)
+            self._check_call(len(args), *kwargs)
         arguments = dict(zip(self._positional, args, strict=False))
         positional = list(arguments)
         if extra := args[len(positional) :]:
@@ -62,12 +64,12 @@ class TaskParameters:
             arguments[key if is_free else _ESCAPE + name] = value
         return arguments, positional
 
-    def _check(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
+    def _check(self, positional_count: int, *keywords: str) -> None:
         if any(each.kind is each.VAR_KEYWORD for each in self._all):
             # On Python 3.12, bind() rejects these keywords although **kwargs accepts them.
-            kwargs = {name: value for name, value in kwargs.items() if _key_of(name) not in self._positional_only}
+            keywords = tuple(name for name in keywords if _key_of(name) not in self._positional_only)
         try:
-            self._signature.bind(*args, **kwargs)
+            self._signature.bind(*range(positional_count), **dict.fromkeys(keywords))
         except TypeError as error:
             raise TypeError(f"Invalid arguments for task {self._path!r}: {error}.") from None
 

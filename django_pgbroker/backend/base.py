@@ -17,7 +17,7 @@ from django_pgbroker.backend.framework import (
     TaskResultStatus,
     missing_result,
     send_signal,
-    to_json_types,
+    to_json_arguments,
 )
 from django_pgbroker.backend.registration import register_task, skipped_modules, warn_if_undiscovered
 from django_pgbroker.backend.results import PgBrokerTaskResult, make_result, read_result, to_project_time, write_header
@@ -26,9 +26,9 @@ from django_pgbroker.backend.task import PgBrokerTask, job_type_name, list_decla
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName, ResultNotStored, show_value
 from django_pgbroker.domain.names import check_queue_name, suggest
-from django_pgbroker.domain.options import JobOptions
+from django_pgbroker.domain.options import NO_OPTIONS, JobOptions
 from django_pgbroker.domain.validation import parse_id
-from django_pgbroker.operations.enqueue.api import enqueue_jobs
+from django_pgbroker.operations.enqueue.pipeline import run_pipeline
 from django_pgbroker.operations.enqueue.prepare import prepare_job
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.queries.job_history import read_enqueue_time, read_history
@@ -78,17 +78,19 @@ class PgBrokerBackend(BaseTaskBackend):
     def enqueue(self, task: AnyTask, args: Sequence[Any], kwargs: Mapping[str, Any]) -> AnyResult:  # type: ignore[override]
         """Enqueue a task in your current transaction, if there is one."""
         self.validate_task(task)
-        declaration = register_task(task, self.alias)
-        plain_args, plain_kwargs = to_json_types([args, kwargs])
+        job_type = registry.get(job_type_name(task))
+        declaration = job_type.handler.task_declaration  # type: ignore[attr-defined]
+        plain_args, plain_kwargs = to_json_arguments(args, kwargs)
         arguments, positional = declaration.parameters.pack(plain_args, plain_kwargs)
-        job_type, options = registry.get(job_type_name(task)), _read_options(task, declaration.task)
         if job_type.sensitive and args and hasattr(task.func, "__wrapped__"):
             raise TypeError(
                 f"Task {task.module_path!r} has sensitive arguments and a decorator, which could change their "
                 "positions. Pass all arguments by keyword."
             )
-        headers = write_header(task, self.alias, positional)
-        [handle] = enqueue_jobs([prepare_job(job_type, arguments, options, None, own_headers=headers)])
+        options, headers = _read_options(task, declaration.task), write_header(task, self.alias, positional)
+        job = prepare_job(job_type, arguments, options, None, own_headers=headers)
+        stored = run_pipeline([job._replace(needs_time=True)])
+        handle: JobHandle = JobHandle(stored.ids[0], job.using, bool(stored.duplicates))
         warn_if_undiscovered(task)
         if handle.is_duplicate and (original := read_history(handle)):
             return make_result(handle, original)
@@ -97,7 +99,7 @@ class PgBrokerBackend(BaseTaskBackend):
             id=str(handle.id),
             # A duplicate's original has been deleted here, so it succeeded: failures are kept unless discarded.
             status=TaskResultStatus.SUCCESSFUL if handle.is_duplicate else TaskResultStatus.READY,
-            enqueued_at=to_project_time(read_enqueue_time(handle)),
+            enqueued_at=to_project_time(stored.created_at or read_enqueue_time(handle)),
             started_at=None,
             last_attempted_at=None,
             finished_at=None,
@@ -173,4 +175,6 @@ def _read_options(task: AnyTask, declared: AnyTask) -> JobOptions:
         run_at = timezone.make_aware(run_at, timezone.get_default_timezone())
     # As for jobs, ROUTES overrides the declared queue, and using() overrides ROUTES.
     queue = None if task.queue_name == declared.queue_name else broker_queue(str(task.queue_name))
+    if queue is None and run_at is None and task.priority == declared.priority:
+        return NO_OPTIONS
     return JobOptions(queue=queue, priority=int(task.priority), run_at=run_at)

@@ -6,10 +6,13 @@ connect to the backport's signals and catch its exceptions.
 
 import json
 import sys
+from collections.abc import Mapping, Sequence
 from functools import cache
 from typing import TYPE_CHECKING, Any
+from weakref import ReferenceType
 
 import django
+from django.utils.module_loading import import_string
 
 if TYPE_CHECKING or django.VERSION >= (6, 0):
     from django.tasks import signals, task_backends
@@ -53,23 +56,49 @@ __all__ = [
     "TaskContext",
     "TaskError",
     "TaskResultStatus",
+    "has_receivers",
     "missing_result",
     "send_signal",
     "task_classes",
+    "to_json_arguments",
     "to_json_types",
 ]
+
+#: The receivers in these modules read only the ``id``, ``status`` and ``task.module_path`` of a result.
+_LOGGING_MODULES = ("django.tasks.signals", "django_tasks.signals")
+
+_import_backend = cache(import_string)
 
 
 def to_json_types(value: object) -> Any:
     """Return a value as it is after a JSON round trip. Raises Django's own errors for unsupported values."""
-    return json.loads(json.dumps(normalize_json(value)))
+    return None if value is None else json.loads(json.dumps(normalize_json(value)))
+
+
+def to_json_arguments(args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[list[Any], dict[str, Any]]:
+    """Apply ``to_json_types()`` to a call. Integers and ASCII strings need no conversion."""
+    for value in (*args, *kwargs, *kwargs.values()):
+        if not (type(value) is int or (type(value) is str and value.isascii())):
+            return tuple(to_json_types([args, kwargs]))
+    return [*args], {**kwargs}
 
 
 def send_signal(name: str, result: AnyResult) -> None:
     """Send a task signal. Django logs exceptions from receivers."""
-    sender = type(task_backends[result.backend])
+    # Not task_backends[alias], which creates a backend in each new context, and so for each job.
+    sender = _import_backend(task_backends.settings[result.backend]["BACKEND"])
     for signal in _with_backport(getattr(signals, name), "signals", name):
         signal.send_robust(sender, task_result=result)
+
+
+def has_receivers(name: str) -> bool:
+    """Return whether a task signal has any receiver besides the framework's own, which only logs."""
+    for signal in _with_backport(getattr(signals, name), "signals", name):
+        for _, reference, *_ in signal.receivers:
+            receiver = reference() if isinstance(reference, ReferenceType) else reference
+            if receiver is not None and getattr(receiver, "__module__", None) not in _LOGGING_MODULES:
+                return True
+    return False
 
 
 def missing_result(message: str) -> Exception:

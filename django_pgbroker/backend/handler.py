@@ -12,8 +12,21 @@ from django.db import transaction
 from django.utils import timezone
 
 from django_pgbroker import telemetry
-from django_pgbroker.backend.framework import AnyResult, TaskContext, TaskResultStatus, send_signal, to_json_types
-from django_pgbroker.backend.results import InvalidReturnValue, make_result, read_result, require_history
+from django_pgbroker.backend.framework import (
+    AnyResult,
+    TaskContext,
+    TaskResultStatus,
+    has_receivers,
+    send_signal,
+    to_json_types,
+)
+from django_pgbroker.backend.results import (
+    InvalidReturnValue,
+    make_result,
+    outline_result,
+    read_result,
+    require_history,
+)
 from django_pgbroker.backend.task import Declaration, find_declaration
 from django_pgbroker.domain.errors import JobFailed
 from django_pgbroker.domain.records import ErrorRecord
@@ -35,11 +48,11 @@ def make_handler(declaration: Declaration) -> Callable[..., Any]:
     function = declaration.task.func
 
     def run_task(ctx: JobContext, **arguments: Any) -> Any:
-        result = _start(ctx, arguments)
+        result = _start(declaration, ctx, arguments)
         return _succeed(ctx, result, _bind(function, result)())
 
     async def run_async_task(ctx: JobContext, **arguments: Any) -> Any:
-        result = await sync_to_async(_start)(ctx, arguments)
+        result = await sync_to_async(_start)(declaration, ctx, arguments)
         return await sync_to_async(_succeed)(ctx, result, await _bind(function, result)())
 
     handler: Callable[..., Any] = run_async_task if iscoroutinefunction(function) else run_task
@@ -49,13 +62,23 @@ def make_handler(declaration: Declaration) -> Callable[..., Any]:
     return handler
 
 
-def _start(ctx: JobContext, arguments: dict[str, Any]) -> AnyResult:
-    result = read_result(JobHandle(ctx.id, ctx._database), arguments)
+def _start(declaration: Declaration, ctx: JobContext, arguments: dict[str, Any]) -> AnyResult:
+    """Send ``task_started``. The job's history is only read if the task or a receiver can see it."""
+    if declaration.task.takes_context or has_receivers("task_started") or has_receivers("task_finished"):
+        result = read_result(JobHandle(ctx.id, ctx._database), arguments)
+    else:
+        result = outline_result(declaration, ctx.id, ctx._claim.headers, arguments)
     send_signal("task_started", result)
     return result
 
 
+def _is_outline(result: AnyResult) -> bool:
+    return result.enqueued_at is None
+
+
 def _bind(function: Callable[..., Any], result: AnyResult) -> Callable[[], Any]:
+    if _is_outline(result):
+        return partial(function, *result.args, **result.kwargs)
     context = [TaskContext(task_result=result)] if result.task.takes_context else []
     return partial(function, *context, *deepcopy(result.args), **deepcopy(result.kwargs))
 
@@ -68,13 +91,23 @@ def _succeed(ctx: JobContext, running: AnyResult, value: Any) -> Any:
         value = to_json_types(value) if job_type.store_result else None
     except (TypeError, ValueError, RecursionError) as error:
         raise InvalidReturnValue(f"The task must return a JSON-serializable value. {error}") from error
-    result = replace(running, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now())
-    object.__setattr__(result, "_return_value", value)
+    result = _mark_successful(ctx, running, value)
     if job_type.is_atomic:
         transaction.on_commit(lambda: send_signal("task_finished", result), using=ctx._database)
     elif not _is_cancelled(ctx):
         send_signal("task_finished", result)
     return value
+
+
+def _mark_successful(ctx: JobContext, running: AnyResult, value: Any) -> AnyResult:
+    if _is_outline(running):
+        if not has_receivers("task_finished"):
+            object.__setattr__(running, "status", TaskResultStatus.SUCCESSFUL)
+            return running
+        running = read_result(JobHandle(ctx.id, ctx._database))  # A receiver was connected while the task ran.
+    result = replace(running, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now())
+    object.__setattr__(result, "_return_value", value)
+    return result
 
 
 def _is_cancelled(ctx: JobContext) -> bool:

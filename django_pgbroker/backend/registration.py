@@ -75,6 +75,8 @@ def register_task(task: AnyTask, alias: str) -> Declaration:
     options = {**configured_options(task.module_path), **getattr(task, "job_options", {})}
     with _lock:
         known = find_declaration(job_type_name(task))
+        if known is not None and known.task is task and known.options == options:
+            return known
         if known is None or unwrap(known.task.func) is not unwrap(task.func):  # New, or its module was reloaded.
             declaration = Declaration(task, TaskParameters(task), alias, options)
         elif _definition(known.task) != _definition(task):

@@ -12,7 +12,7 @@ from django.utils import timezone
 
 from django_pgbroker.backend.framework import AnyResult, AnyTask, TaskError, TaskResultStatus, missing_result
 from django_pgbroker.backend.settings import broker_backends
-from django_pgbroker.backend.task import find_declaration
+from django_pgbroker.backend.task import Declaration, find_declaration
 from django_pgbroker.domain.attempt_results import TIMED_OUT, WORKER_LOST
 from django_pgbroker.domain.directives import Discard
 from django_pgbroker.domain.errors import JobFailed, ResultNotStored
@@ -86,6 +86,28 @@ def read_result(handle: JobHandle, arguments: Mapping[str, Any] | None = None) -
     return make_result(handle, require_history(handle), arguments)
 
 
+def outline_result(
+    declaration: Declaration, job_id: int, headers: str | None, arguments: Mapping[str, Any]
+) -> AnyResult:
+    """Return enough of a running task's result to call and log it, without a query. It has no times or attempts."""
+    header = _read_header(headers)
+    args, kwargs = declaration.parameters.unpack(arguments, header.get("positional", ()))
+    return PgBrokerTaskResult(
+        task=declaration.task,
+        id=header.get("result_id", str(job_id)),
+        status=TaskResultStatus.RUNNING,
+        enqueued_at=None,
+        started_at=None,
+        last_attempted_at=None,
+        finished_at=None,
+        args=args,
+        kwargs=kwargs,
+        backend=_read_alias(header, declaration.alias),
+        errors=[],
+        worker_ids=[],
+    )
+
+
 def require_history(handle: JobHandle) -> JobHistory:
     job = read_history(handle)
     if job is None:
@@ -105,7 +127,7 @@ def make_result(handle: JobHandle, job: JobHistory, arguments: Mapping[str, Any]
         )
     if arguments is None:
         arguments = load_arguments(registry.get(job.job_type), job.arguments, job.version, None, lenient=True)
-    header = json.loads(job.headers or "{}").get(TASK_HEADER, {})
+    header = _read_header(job.headers)
     args, kwargs = declaration.parameters.unpack(arguments, header.get("positional", ()))
     task = declaration.copy_task(_read_changes(header, declaration.alias))
     # Snoozes, shutdowns and crashes that weren't blamed on the job don't use up an attempt.
@@ -140,10 +162,19 @@ def to_project_time(time: datetime | None) -> datetime | None:
     return time if time is None or settings.USE_TZ else timezone.make_naive(time, timezone.get_default_timezone())
 
 
+def _read_header(headers: str | None) -> Any:
+    return json.loads(headers).get(TASK_HEADER, {}) if headers else {}
+
+
+def _read_alias(header: Mapping[str, Any], default: str) -> str:
+    alias: str = header.get("backend", default)
+    return alias if alias == default or alias in broker_backends() else default
+
+
 def _read_changes(header: Mapping[str, Any], default_alias: str) -> dict[str, Any]:
     changes = {name: header[name] for name in ("queue_name", "priority") if name in header}
     changes["run_after"] = datetime.fromisoformat(header["run_after"]) if "run_after" in header else None
-    changes["backend"] = header["backend"] if header.get("backend") in broker_backends() else default_alias
+    changes["backend"] = _read_alias(header, default_alias)
     return changes
 
 

@@ -6,6 +6,7 @@ from functools import cache
 from typing import Any
 
 from django.conf import settings
+from django.core.signals import setting_changed
 from django.utils.module_loading import import_string
 
 from django_pgbroker.backend.framework import DEFAULT_TASK_QUEUE_NAME
@@ -41,7 +42,8 @@ def read_job_options(alias: str, options: Mapping[str, Any]) -> Mapping[str, Map
     return patterns
 
 
-def configured_options(task_path: str) -> dict[str, Any]:
+@cache
+def configured_options(task_path: str) -> Mapping[str, Any]:
     """Return a task's job options from the settings. All aliases apply, because a task has only one job type."""
     merged: dict[str, Any] = {}
     for alias, entry in broker_backends().items():
@@ -49,6 +51,13 @@ def configured_options(task_path: str) -> dict[str, Any]:
             if fnmatchcase(task_path, pattern):
                 merged.update(options)
     return merged
+
+
+def _clear_options(**_: object) -> None:
+    configured_options.cache_clear()
+
+
+setting_changed.connect(_clear_options)
 
 
 def broker_queue(queue_name: str) -> str:

@@ -54,7 +54,8 @@ class Declaration:
 
 def job_type_name(task: AnyTask) -> str:
     """Return the task's dotted path, with code points in place of non-ASCII characters."""
-    return re.sub(r"[^\x00-\x7f]", lambda match: f"u{ord(match[0]):04x}:", task.module_path)
+    path = task.module_path
+    return path if path.isascii() else re.sub(r"[^\x00-\x7f]", lambda match: f"u{ord(match[0]):04x}:", path)
 
 
 def find_declaration(name: str) -> Declaration | None:

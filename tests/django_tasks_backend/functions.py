@@ -6,6 +6,7 @@ from functools import wraps
 from django.contrib.auth import get_user_model
 
 from django_pgbroker import JobHandle, Snooze, current_job
+from tests.django_tasks_backend.api import signals
 
 
 def add(a: int, b: int = 1):
@@ -31,6 +32,18 @@ def supply_client(function):
 @supply_client
 def wrapped(client, url):
     return client, url
+
+
+received = []
+
+
+def receive(task_result, **kwargs):
+    received.append(task_result)
+
+
+def connect_receiver(items):
+    signals.task_finished.connect(receive)
+    items.clear()
 
 
 def flaky(context, failures):

@@ -46,6 +46,14 @@ def test_a_stored_result_equals_the_enqueued_one(add):
     assert (stored.state, stored.job_type.name) == (JobState.SCHEDULED, "tests.django_tasks_backend.functions.add")
 
 
+def test_enqueueing_takes_one_statement(add, django_assert_num_queries):
+    add.enqueue(1)
+    with django_assert_num_queries(1):
+        result = add.enqueue(2)
+
+    assert result.enqueued_at == job_of(result).created_at
+
+
 def test_async_api(add):
     result = async_to_sync(add.aenqueue)(1)
 

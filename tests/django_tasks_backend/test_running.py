@@ -2,12 +2,15 @@
 
 import pytest
 from django.contrib.auth import get_user_model
+from django.db import connection
+from django.test.utils import CaptureQueriesContext
 
 from django_pgbroker import JobFailed, ResultNotStored, Unique, enqueue
 from django_pgbroker.models import Worker
+from django_pgbroker.store.statement import statement
 from django_pgbroker.testing import run_jobs
 from tests.django_tasks_backend import functions
-from tests.django_tasks_backend.api import signals, task
+from tests.django_tasks_backend.api import PACKAGE, signals, task
 
 pytestmark = pytest.mark.oldest
 
@@ -166,6 +169,41 @@ def test_run_jobs(configure, sent, *, function, atomic, failures, status):
 
     assert (result.status, result.attempts) == (status, 3)
     assert sent()[-1] == ("finished", status)
+
+
+@pytest.mark.parametrize("atomic", [False, True])
+def test_a_task_without_context_or_receivers_is_logged_without_reading_its_history(configure, db, caplog, atomic):
+    configure(atomic=atomic)
+    result = task(functions.echo).enqueue(1, 2, 3)
+    caplog.set_level("INFO", PACKAGE)
+
+    with CaptureQueriesContext(connection) as queries:
+        run_jobs()
+
+    assert not [query for query in queries if statement("find_job_history").text[:40] in query["sql"]]
+    assert [record.getMessage() for record in caplog.records if record.name == PACKAGE] == [
+        f"Task id={result.id} path={result.task.module_path} state={state}" for state in ("RUNNING", "SUCCESSFUL")
+    ]
+    result.refresh()
+    assert result.return_value == [1, 2, [3], {}]
+
+
+@pytest.mark.parametrize("connected", ["task_started", "task_finished", None])
+def test_every_receiver_gets_the_complete_result(db, monkeypatch, connected):
+    """The task changes its argument, and connects a receiver to ``task_finished``."""
+    monkeypatch.setattr(functions, "received", [])
+    result = task(functions.connect_receiver).enqueue([1])
+    if connected:
+        getattr(signals, connected).connect(functions.receive, weak=False)
+    try:
+        run_jobs()
+    finally:
+        signals.task_started.disconnect(functions.receive)
+        signals.task_finished.disconnect(functions.receive)
+
+    assert len(functions.received) == (2 if connected == "task_started" else 1)
+    for each in functions.received:
+        assert (each.enqueued_at, each.attempts, each.args) == (result.enqueued_at, 1, [[1]])
 
 
 def test_a_duplicate_of_a_deleted_success_is_successful(configure, db):
