@@ -37,7 +37,7 @@ from django_pgbroker.operations.enqueue.prepare import prepare_job  # noqa: E402
 from django_pgbroker.registry import registry  # noqa: E402
 from django_pgbroker.store.gateway import Gateway  # noqa: E402
 
-DRAIN_PAIRS, DRAINED_JOBS = 7, 20_000
+DRAIN_PAIRS, DRAINED_JOBS = 5, 20_000
 ENQUEUE_PAIRS, SINGLE_JOBS, BULK_JOBS = 41, 100, 1_000
 
 #: Runs one side of a pair, and returns its jobs per second.

@@ -5,6 +5,7 @@ import pkgutil
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
+from functools import lru_cache
 from typing import Any
 
 from django.conf import settings
@@ -162,7 +163,8 @@ def to_project_time(time: datetime | None) -> datetime | None:
     return time if time is None or settings.USE_TZ else timezone.make_naive(time, timezone.get_default_timezone())
 
 
-def _read_header(headers: str | None) -> Any:
+@lru_cache(maxsize=16)
+def _read_header(headers: str | None) -> Mapping[str, Any]:
     return json.loads(headers).get(TASK_HEADER, {}) if headers else {}
 
 
