@@ -67,6 +67,7 @@ def test_latency_of_an_idle_worker(arguments):
     assert report["listens"] is not bool(arguments)
     assert 0 < report["p50_ms"] <= report["p99_ms"] <= report["max_ms"]
     assert 0 < report["claim_p50_ms"] <= report["claim_p99_ms"]
+    assert report["commits_per_job"] > 1
 
 
 @pytest.mark.drill
