@@ -12,7 +12,7 @@ from django_pgbroker.domain.directives import TransactionEnded
 from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.encoding import storable_results
-from django_pgbroker.store.gateway import CallerGateway, Gateway
+from django_pgbroker.store.gateway import CallerGateway, Gateway, read_results
 from django_pgbroker.store.sessions import FROZEN_SECONDS
 
 _SETTING = "pgbroker.atomic_job"
@@ -34,6 +34,8 @@ class JobTransaction:
     locks.
     """
 
+    may_commit = True
+
     def __init__(self, wrapper: BaseDatabaseWrapper, lease_token: int, idle_seconds: float | None = None) -> None:
         self._idle_seconds = idle_seconds
         self._wrapper = wrapper
@@ -48,12 +50,9 @@ class JobTransaction:
         marks = f"set {_SETTING} = '{self._committed}'; set local {_SETTING} = '{self.marker}'"
         limit = f"; set local {_IDLE_TIMEOUT} = {int(self._idle_seconds * 1000)}" if self._idle_seconds else ""
         with self._wrapper.wrap_database_errors:
-            # The connection's own cursor class would also send the tenant, which these statements don't need.
-            cursor: Any = psycopg.ClientCursor(self._raw)
-            cursor.execute(f"show transaction_isolation; show {_IDLE_TIMEOUT}; {marks}{limit}")
-            [level] = cursor.fetchone()
-            cursor.nextset()
-            [own_limit] = cursor.fetchone()
+            level, own_limit = _begin_with(
+                self._raw, f"show transaction_isolation; show {_IDLE_TIMEOUT}; {marks}{limit}"
+            )
         if limit and own_limit != "0":
             self._run(f"set local {_IDLE_TIMEOUT} = '{own_limit}'")  # The project's own limit takes precedence.
         return level in ("repeatable read", "serializable")
@@ -139,6 +138,8 @@ class JobTransaction:
 class JobSavepoint(JobTransaction):
     """An attempt inside a test's transaction, which must never be rolled back or restarted."""
 
+    may_commit = False
+
     @contextmanager
     def restart_after(self) -> Iterator[None]:
         yield
@@ -147,11 +148,24 @@ class JobSavepoint(JobTransaction):
         return False
 
 
-def complete_job(gateway: CallerGateway, result: AttemptResult, marker: str) -> None:
+def _begin_with(raw: psycopg.Connection[Any], statements: str) -> list[str]:
+    """Run statements in a transaction, and return the values that they show. psycopg would send BEGIN separately."""
+    if raw.pgconn.transaction_status == TransactionStatus.IDLE:
+        level = f" isolation level {raw.isolation_level.name.replace('_', ' ')}" if raw.isolation_level else ""
+        access = {None: "", True: " read only", False: " read write"}[raw.read_only]
+        statements = f"begin{level}{access}; {statements}"
+    raw.pgconn.send_query(statements.encode())
+    return [(result.get_value(0, 0) or b"").decode() for result in read_results(raw) if result.ntuples]
+
+
+def complete_job(gateway: CallerGateway, result: AttemptResult, marker: str, *, may_commit: bool = False) -> None:
     """Complete a job in the current transaction, guarded by its fencing token.
+
+    With ``may_commit``, this can also commit the transaction, which saves a round trip.
 
     Raises:
         psycopg.Error: The transaction has failed. The SQLSTATE may be ``STALE`` or ``CANCELLED``.
+        django.db.Error: The commit failed, or the connection was lost.
         TransactionEnded: This isn't the transaction that has ``marker``. Nothing was recorded.
     """
     gateway.connection.validate_no_broken_transaction()
@@ -165,8 +179,10 @@ def complete_job(gateway: CallerGateway, result: AttemptResult, marker: str) -> 
         "marker": marker,
         "idle_milliseconds": int(FROZEN_SECONDS * 1000),
     }
-    if not gateway.send_closing("complete_job", params):
-        raise TransactionEnded
+    try:
+        gateway.send_closing("complete_job", params, may_commit=may_commit)
+    except psycopg.errors.DivisionByZero:
+        raise TransactionEnded from None
 
 
 def send_count_completed_jobs(gateway: Gateway, results: Sequence[AttemptResult]) -> None:

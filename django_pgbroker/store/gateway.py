@@ -11,9 +11,11 @@ import psycopg
 from django.db import DEFAULT_DB_ALIAS, DatabaseError, InterfaceError, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorWrapper
+from psycopg import generators
 from psycopg.abc import AdaptContext, Buffer
 from psycopg.adapt import Loader
-from psycopg.pq import Format, PipelineStatus, TransactionStatus
+from psycopg.pq import ExecStatus, Format, PipelineStatus, TransactionStatus
+from psycopg.pq.abc import PGresult
 
 from django_pgbroker.store.statement import statement
 
@@ -293,9 +295,21 @@ class CallerGateway:
         finally:
             _default_lock_timeout.reset(token)
 
-    def send_closing(self, name: str, params: Params) -> int:
-        """Run the last statement of the caller's transaction and return its row count. Errors are psycopg's."""
-        return int(self.connection.connection.execute(statement(name).text, params).rowcount)
+    def send_closing(self, name: str, params: Params, *, may_commit: bool) -> None:
+        """Run the last statement of an ``atomic()`` block. With ``may_commit``, add its COMMIT if possible.
+
+        The statement's errors are psycopg's. Those of the commit are Django's, as at the end of the block.
+        """
+        connection = self.connection
+        raw = connection.connection
+        commits = may_commit and connection.commit_on_exit and not (connection.savepoint_ids or self._binds_on_server)
+        try:
+            raw.execute(statement(name).text + ("; commit" if commits else ""), params)
+        except psycopg.Error:
+            if raw.pgconn.transaction_status == TransactionStatus.INERROR:
+                raise
+            with connection.wrap_database_errors:
+                raise
 
     def _open_cursor(self, name: str) -> AbstractContextManager[CursorWrapper]:
         """Return a cursor that reads times in UTC, whatever ``USE_TZ`` and the connection's time zone are."""
@@ -321,6 +335,15 @@ class CallerGateway:
             # The transaction is beyond repair, so Django must not commit it.
             if self.connection.in_atomic_block:
                 self.connection.needs_rollback = True
+
+
+def read_results(connection: psycopg.Connection[Any]) -> list[PGresult]:
+    """Wait for the results of a query string that was sent with ``connection.pgconn.send_query()``."""
+    results: list[PGresult] = connection.wait(generators.execute(connection.pgconn))
+    for result in results:
+        if result.status == ExecStatus.FATAL_ERROR:
+            raise psycopg.errors.error_from_result(result, encoding=connection.info.encoding)
+    return results
 
 
 @cache

@@ -29,7 +29,7 @@ JUDGED = "judged"
 ACKNOWLEDGING = "acknowledging"
 #: The commit has been sent, and its response has not been read.
 COMMITTING = "committing"
-#: A transactional job's closing statement has returned, and its commit has not been sent.
+#: A transactional job's closing statement has returned, and its atomic() block has not ended.
 CLOSING = "closing"
 #: A transactional job has committed, and the worker doesn't know yet.
 CLOSED = "closed"
@@ -117,11 +117,10 @@ class CrashingGateway(Gateway):
 class CrashingCallerGateway(CallerGateway):
     """Adds crash points to the statement that closes a transactional job on the handler's connection."""
 
-    def send_closing(self, name: str, params: Any) -> int:
-        rows = super().send_closing(name, params)
+    def send_closing(self, name: str, params: Any, *, may_commit: bool) -> None:
+        super().send_closing(name, params, may_commit=may_commit)
         reach(CLOSING)
         transaction.on_commit(lambda: reach(CLOSED), using=self.alias)
-        return rows
 
 
 def install() -> None:

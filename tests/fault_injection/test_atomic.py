@@ -26,7 +26,7 @@ for each row when (new.what = 'done') execute function wait_in_commit();
 
 COMMITTING = """
 select pid from pg_stat_activity
-where datname = current_database() and query ilike 'commit%%' and state = 'active' and wait_event = 'PgSleep'
+where datname = current_database() and query ilike '%%commit' and state = 'active' and wait_event = 'PgSleep'
 """
 
 

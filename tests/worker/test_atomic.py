@@ -1,6 +1,8 @@
 """Test atomic jobs: the handler's writes, its enqueued jobs and the acknowledgement commit together."""
 
 import logging
+import sys
+from functools import partial
 
 import pytest
 from django.db import DatabaseError, ProgrammingError, connection, transaction
@@ -67,6 +69,24 @@ def test_writes_enqueues_and_acknowledgement_commit_together(declare, start, gat
     assert outcomes(handle) == [Outcome.COMPLETED]
 
 
+@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="psycopg traces only on Linux")
+def test_transaction_adds_two_round_trips_to_the_handler(declare, run_until_empty, booked, tmp_path, monkeypatch):
+    monkeypatch.setattr("django_pgbroker.worker.handlers.atomic._uses_snapshot", set())
+
+    @declare(atomic=True)
+    def pay(ctx, is_first):
+        book(ctx)
+        pgconn = connection.connection.pgconn
+        transaction.on_commit(partial(pgconn.trace, trace.fileno()) if is_first else pgconn.untrace)
+
+    pay.enqueue(is_first=True)
+    pay.enqueue(is_first=False)
+    with (tmp_path / "trace").open("w") as trace:
+        run_until_empty(concurrency=1)
+
+    assert (booked(), (tmp_path / "trace").read_text().count("ReadyForQuery")) == (2, 3)
+
+
 def test_atomic_jobs_are_counted_once_and_worker_exits_cleanly(declare, run_until_empty):
     @declare(atomic=True)
     def pay(ctx):
@@ -109,6 +129,7 @@ def test_deferred_constraint_violation_fails_job_and_rolls_back(declare, run_unt
     handle = pay.enqueue()
     run_until_empty()
     assert (booked(), outcomes(handle), handle.status()) == (0, [Outcome.FAILED], JobState.DEAD)
+    assert ArchivedJob.objects.get().error_class == "django.db.utils.IntegrityError"
 
 
 def test_set_rollback_fails_job(declare, run_until_empty, booked):

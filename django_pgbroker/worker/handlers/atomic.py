@@ -134,7 +134,7 @@ class _AtomicRun:
         try:
             if self._is_extended:
                 self._transaction.avoid_table_scans()
-            complete_job(self._gateway, result, self._transaction.marker)
+            complete_job(self._gateway, result, self._transaction.marker, may_commit=self._transaction.may_commit)
         except psycopg.Error as error:
             is_known = self._type in _uses_snapshot
             if error.sqlstate != _SERIALIZATION_FAILURE or (is_known and not self._is_extended):
