@@ -1,14 +1,15 @@
 """Send ``NOTIFY`` to wake workers, outside the caller's transaction.
 
 A NOTIFY inside the transaction would serialize all commits in the database, and one after each commit would cost a
-round trip. So a background thread sends them, at most once per queue in a short window. If one is lost, workers find
-the job at their next poll.
+round trip. So they use a separate connection, at a limited rate, and only a background thread waits for the server. If
+one is lost, workers find the job at their next poll.
 """
 
 import atexit
 import os
 import threading
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -22,8 +23,8 @@ from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.runtime.listener import BREAKERS_CHANGED, CHANNEL
-from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.queues import notify_queues
+from django_pgbroker.store.gateway import Gateway, read_results
+from django_pgbroker.store.queues import send_notifications
 
 #: A queue is notified immediately, and then at most this often. The last job of a burst is always notified.
 WINDOW_SECONDS = 0.02
@@ -50,12 +51,16 @@ class Notification(NamedTuple):
 
 
 class Notifier:
-    """Collects notifications and sends them from a thread that runs only while there is work."""
+    """Sends notifications, with a thread that runs only while there is work."""
 
     def __init__(self) -> None:
         self._changed = threading.Condition()
         self._waiting: set[Notification] = set()
         self._sent_at: dict[Notification, float] = {}
+        #: Used by the thread while ``_is_sending`` is set, and otherwise by the holder of the lock.
+        self._gateways: dict[Database, Gateway] = {}
+        #: A notification that its caller sent. The thread reads the response.
+        self._unconfirmed: Notification | None = None
         self._is_running = False
         self._is_sending = False
         self._is_closing = False
@@ -65,11 +70,30 @@ class Notifier:
         if notification in self._waiting and self._is_running:
             return
         with self._changed:
-            self._waiting.add(notification)
+            if not self._send_now(notification):
+                self._waiting.add(notification)
             if not self._is_running:
                 threading.Thread(target=self._run, name="pgbroker-announcer", daemon=True).start()
                 self._is_running = True
             self._changed.notify_all()
+
+    def _send_now(self, notification: Notification) -> bool:
+        """Send from the caller's thread if the connection is free. A busy caller would keep the GIL from the thread."""
+        gateway, now = self._gateways.get(notification.database), time.monotonic()
+        if gateway is None or self._is_sending or self._due_at(notification) > now:
+            return False
+        self._is_sending, self._unconfirmed = True, notification
+        self._changed.notify_all()
+        self._record_sent(notification, now)
+        with suppress(psycopg.Error):  # The thread finds no response, and sends it again.
+            send_notifications(gateway, CHANNEL, [notification.queue])
+        return True
+
+    def _due_at(self, notification: Notification) -> float:
+        return self._sent_at.get(notification, -WINDOW_SECONDS) + WINDOW_SECONDS
+
+    def _record_sent(self, notification: Notification, now: float) -> None:
+        self._sent_at[notification] = now
 
     def flush(self, timeout: float) -> bool:
         """Wait until all notifications are sent. Return ``False`` on timeout."""
@@ -86,12 +110,13 @@ class Notifier:
             return is_closed
 
     def _run(self) -> None:
-        gateways: dict[Database, Gateway] = {}
+        gateways = self._gateways
         should_exit = False
         while not should_exit:
             due = self._take_due()
             try:
-                _send(due, gateways)
+                if not self._confirm():
+                    _send(due, gateways)
             except Exception as error:
                 telemetry.debug(
                     "notify.failed",
@@ -103,25 +128,36 @@ class Notifier:
                 _close(gateways)
             should_exit = self._finish(due)
 
+    def _confirm(self) -> bool:
+        """Return whether the caller has sent the due notification, and the server has accepted it."""
+        notification, self._unconfirmed = self._unconfirmed, None
+        if notification is None:
+            return False
+        with suppress(psycopg.Error):
+            if read_results(self._gateways[notification.database].connection):
+                return True
+        self._gateways.pop(notification.database).connection.close()
+        return False
+
     def _take_due(self) -> list[Notification]:
         """Wait for notifications that are due and return them. Return an empty list after the idle time."""
         with self._changed:
             idle_at = time.monotonic() + _idle_seconds()
-            while True:
+            while self._unconfirmed is None:
                 now = time.monotonic()
                 idle_at = now if self._is_closing else idle_at
-                due_at = {
-                    notification: self._sent_at.get(notification, -WINDOW_SECONDS) + WINDOW_SECONDS
-                    for notification in self._waiting
-                }
+                due_at = {notification: self._due_at(notification) for notification in self._waiting}
                 if due := [notification for notification, time_due in due_at.items() if time_due <= now]:
                     self._waiting.difference_update(due)
-                    self._sent_at.update(dict.fromkeys(due, now))
+                    for notification in due:
+                        self._record_sent(notification, now)
                     self._is_sending = True
                     return due
                 if not due_at and idle_at <= now:
+                    self._is_sending = True
                     return []
                 self._changed.wait(min(due_at.values(), default=idle_at) - now)
+            return [self._unconfirmed]
 
     def _finish(self, sent: list[Notification]) -> bool:
         """Mark ``sent`` as done. Return whether the thread should exit because it was idle and still is."""
@@ -136,7 +172,7 @@ class Notifier:
 
 
 def notify_workers(alias: str, queue: str, connection: BaseDatabaseWrapper | None = None) -> None:
-    """Notify a queue from the background thread. Never blocks or raises. Passing ``connection`` saves a lookup."""
+    """Notify a queue on the notifier's connection. Never blocks or raises. Passing ``connection`` saves a lookup."""
     try:
         _notifier.add(Notification(_identify(alias, connection), queue))
     except Exception as error:
@@ -204,14 +240,19 @@ def _send(due: list[Notification], gateways: dict[Database, Gateway]) -> None:
         queues = [notification.queue for notification in due if notification.database == database]
         if database in gateways:
             try:
-                notify_queues(gateways[database], CHANNEL, queues)
+                _notify(gateways[database], queues)
                 continue
             except psycopg.Error:  # The connection may date from before a restart or a failover.
                 gateways.pop(database).connection.close()
         if _identify(database.alias) != database:
             continue  # The alias now refers to another database.
         gateways[database] = open_gateway(database.alias, "announcer", statement_timeout="5s")
-        notify_queues(gateways[database], CHANNEL, queues)
+        _notify(gateways[database], queues)
+
+
+def _notify(gateway: Gateway, queues: list[str]) -> None:
+    send_notifications(gateway, CHANNEL, queues)
+    read_results(gateway.connection)
 
 
 def _close(gateways: dict[Database, Gateway]) -> None:

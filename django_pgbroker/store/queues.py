@@ -3,9 +3,10 @@
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from psycopg.pq import Escaping
+
 from django_pgbroker.domain.names import REORDER_JOB_TYPE
 from django_pgbroker.domain.validation import NOT_GIVEN, TimeSpec
-from django_pgbroker.store.arrays import array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 
@@ -85,6 +86,12 @@ def find_served_queues(gateway: CallerGateway) -> list[str]:
     return [name for (name,) in gateway.fetch("find_served_queues")]
 
 
-def notify_queues(gateway: Gateway, channel: str, queues: Iterable[str]) -> None:
-    """Send a notification on ``channel`` for each queue, with the queue's name as the payload."""
-    gateway.send("notify_queues", {"channel": channel, "queues": array_of_texts(queues)})
+def send_notifications(gateway: Gateway, channel: str, queues: Iterable[str]) -> None:
+    """Send a ``NOTIFY`` for each queue, with its name as the payload. Never blocks. Follow with ``read_results()``.
+
+    ``NOTIFY`` depends on no setting and needs no plan, so this is one transaction, even through a pooler.
+    """
+    connection = gateway.connection
+    quote, encoding = Escaping(connection.pgconn).escape_literal, connection.info.encoding
+    statements = (b"notify %b, %b" % (channel.encode(), quote(queue.encode(encoding))) for queue in queues)
+    connection.pgconn.send_query(b"; ".join(statements))

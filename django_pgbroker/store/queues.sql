@@ -257,14 +257,3 @@ where paused_at is null
   )
   and not exists (select from pgbroker.breaker where state > {{ breaker.closed }} and queue_id = queue.id)
 order by name;
-
-
--- name: notify_queues
--- purpose: notify listening workers that queues have work
--- params:  channel text, queues text[] (as a literal)
--- returns: nothing
--- moves:
--- locks:   the notification queue of the server, while the transaction commits
--- index:
-select pg_notify(%(channel)s::text, name)
-from unnest(%(queues)s::text[]) as name;

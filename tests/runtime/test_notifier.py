@@ -12,6 +12,7 @@ from django.core import mail
 from django.db import connection, transaction
 
 from django_pgbroker import enqueue, job, pause_queue, resume_queue
+from django_pgbroker.runtime import notifier
 from django_pgbroker.runtime.connections import open_connection
 from django_pgbroker.runtime.listener import CHANNEL
 from django_pgbroker.runtime.notifier import (
@@ -121,6 +122,19 @@ def test_burst_is_coalesced_into_first_and_last_notification(listener, monkeypat
         assert listener.receive(2 * WINDOW_SECONDS) is None
 
     assert listener.receive_all() == ["default"]
+
+
+def test_caller_sends_without_the_thread_once_connected(listener, monkeypatch):
+    monkeypatch.setattr(notifier, "IDLE_SECONDS_IN_TESTS", 60)
+    notify_workers("default", "first")
+    assert listener.receive_all() == ["first"]
+
+    with notifier._notifier._changed:  # The thread can't run while this is held.
+        notify_workers("default", "it's second")
+        assert listener.receive() == "it's second"
+
+    assert listener.receive_all() == []
+    assert close_notifier(60)
 
 
 def test_each_queue_gets_its_own_notification(listener):
