@@ -26,8 +26,10 @@ from django_pgbroker.runtime.listener import BREAKERS_CHANGED, CHANNEL
 from django_pgbroker.store.gateway import Gateway, read_results
 from django_pgbroker.store.queues import send_notifications
 
-#: A queue is notified immediately, and then at most this often. The last job of a burst is always notified.
-WINDOW_SECONDS = 0.02
+#: A queue is notified immediately up to ``BURST`` times in a row, and on average at most once per window. The last job
+#: is always notified. Each notification costs a transaction here, and two in every worker that listens.
+WINDOW_SECONDS = 0.03
+BURST = 4
 #: The thread exits and closes its connections after this idle time. Reconnecting delays a job by milliseconds.
 IDLE_SECONDS = 30.0
 #: Shorter in tests, where an idle connection would block the final DROP DATABASE.
@@ -56,7 +58,8 @@ class Notifier:
     def __init__(self) -> None:
         self._changed = threading.Condition()
         self._waiting: set[Notification] = set()
-        self._sent_at: dict[Notification, float] = {}
+        #: When each queue's allowance is a full burst again.
+        self._refilled_at: dict[Notification, float] = {}
         #: Used by the thread while ``_is_sending`` is set, and otherwise by the holder of the lock.
         self._gateways: dict[Database, Gateway] = {}
         #: A notification that its caller sent. The thread reads the response.
@@ -90,10 +93,10 @@ class Notifier:
         return True
 
     def _due_at(self, notification: Notification) -> float:
-        return self._sent_at.get(notification, -WINDOW_SECONDS) + WINDOW_SECONDS
+        return self._refilled_at.get(notification, 0.0) - (BURST - 1) * WINDOW_SECONDS
 
     def _record_sent(self, notification: Notification, now: float) -> None:
-        self._sent_at[notification] = now
+        self._refilled_at[notification] = max(self._refilled_at.get(notification, now), now) + WINDOW_SECONDS
 
     def flush(self, timeout: float) -> bool:
         """Wait until all notifications are sent. Return ``False`` on timeout."""
@@ -166,7 +169,7 @@ class Notifier:
             should_exit = not sent and not self._waiting
             if should_exit:
                 self._is_running = False
-                self._sent_at.clear()
+                self._refilled_at.clear()
             self._changed.notify_all()
             return should_exit
 

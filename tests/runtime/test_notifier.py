@@ -16,6 +16,7 @@ from django_pgbroker.runtime import notifier
 from django_pgbroker.runtime.connections import open_connection
 from django_pgbroker.runtime.listener import CHANNEL
 from django_pgbroker.runtime.notifier import (
+    BURST,
     IDLE_SECONDS_IN_TESTS,
     WINDOW_SECONDS,
     close_notifier,
@@ -111,12 +112,13 @@ def test_no_notify_is_sent_on_the_callers_connection(listener):
     assert connection.connection.info.backend_pid not in {after_commit.pid, in_autocommit.pid}
 
 
-def test_burst_is_coalesced_into_first_and_last_notification(listener, monkeypatch):
+def test_notifications_after_a_burst_are_coalesced(listener, monkeypatch):
     now = time.monotonic()
     with monkeypatch.context() as patch:
         patch.setattr("django_pgbroker.runtime.notifier.time", SimpleNamespace(monotonic=lambda: now, sleep=time.sleep))
-        notify_workers("default", "default")
-        assert listener.receive() == "default"
+        for _ in range(BURST):
+            notify_workers("default", "default")
+            assert listener.receive() == "default"
         for _ in range(500):
             notify_workers("default", "default")
         assert listener.receive(2 * WINDOW_SECONDS) is None
