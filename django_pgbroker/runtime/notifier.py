@@ -98,6 +98,9 @@ class Notifier:
     def _record_sent(self, notification: Notification, now: float) -> None:
         self._refilled_at[notification] = max(self._refilled_at.get(notification, now), now) + WINDOW_SECONDS
 
+    def is_waiting(self, notification: Notification) -> bool:
+        return notification in self._waiting
+
     def flush(self, timeout: float) -> bool:
         """Wait until all notifications are sent. Return ``False`` on timeout."""
         with self._changed:
@@ -216,6 +219,11 @@ def _is_registered(connection: BaseDatabaseWrapper, hook: _CommitCallback) -> bo
     """Return whether the latest callback is the same and in the same savepoint, so that a loop adds only one."""
     hooks = connection.run_on_commit
     return bool(hooks) and hooks[-1][1] == hook and hooks[-1][0] == set(connection.savepoint_ids)
+
+
+def is_notification_waiting(alias: str, queue: str) -> bool:
+    """Return whether this process has a notification for a queue that it has not sent yet."""
+    return _notifier.is_waiting(Notification(_identify(alias), queue))
 
 
 def flush_notifications(timeout: float = _FLUSH_SECONDS) -> bool:

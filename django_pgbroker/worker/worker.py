@@ -1,6 +1,8 @@
 """The worker's main loop: collect outcomes, run a poll cycle, and hand the claimed jobs to the pools."""
 
+import math
 import time
+from collections import deque
 from collections.abc import Callable, Container, Iterable, Sequence
 
 import django.db
@@ -11,7 +13,7 @@ from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.runtime.listener import make_listener
-from django_pgbroker.runtime.notifier import notify_workers
+from django_pgbroker.runtime.notifier import is_notification_waiting, notify_workers
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.store.errors import is_read_only
@@ -49,6 +51,11 @@ _COUNT_SECONDS = 0.05
 
 #: While its backlog lasts at least twice this long, a worker collects successes for this long before it commits them.
 _COLLECT_SECONDS = 0.02
+
+#: After this many notifications at shorter intervals on average, successes wait this long for the next one. They then
+#: share a commit with its claim.
+_STEADY_NOTIFICATIONS = 8
+_SHARE_SECONDS = 0.04
 
 _CONNECTION_ERRORS = (
     psycopg.OperationalError,
@@ -98,6 +105,7 @@ class Worker:
         self._found: list[PollResult] = []
         self._outage = Outage()
         self._last_cycle_at = time.monotonic()
+        self._notified_at = deque([-math.inf], maxlen=_STEADY_NOTIFICATIONS)
         self._late_commits = LateCommitRecovery()
         self._busy_backoff = BusyRowBackoff()
         self._run_groups = RunGroupUpdater()
@@ -243,6 +251,10 @@ class Worker:
             time.sleep(seconds)
             more_results, more_wakes = self._read_inbox(0)
             results, wakes = results + more_results, wakes + more_wakes
+        elif results and not wakes:
+            wakes = self._wait_for_next_claim(session, results)
+        if any(wake.queue in session.directory.queues.values() for wake in wakes):
+            self._notified_at.append(time.monotonic())
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         self._controller.apply_commands()
         for wake in wakes:
@@ -280,6 +292,33 @@ class Worker:
             return 0.0
         is_busy = self._dispatcher.is_busy_for(2 * _COLLECT_SECONDS)
         return seconds if is_busy and all(each.outcome is Outcome.COMPLETED for each in results) else 0.0
+
+    def _wait_for_next_claim(self, session: Session, results: list[AttemptResult]) -> list[Wake]:
+        """Collect more ``results`` while a notification is likely to come soon, and return the wakes that arrived."""
+        now = time.monotonic()
+        until = now + self._dispatcher.seconds_to_next_poll(now)
+        if until <= now:
+            return []
+        # A handler's own job needn't wait for the notifier's rate limit.
+        queues = session.directory.queues.values()
+        wakes = [Wake(name) for name in queues if is_notification_waiting(self.options.database, name)]
+        if now - self._notified_at[0] > _STEADY_NOTIFICATIONS * _SHARE_SECONDS:
+            return wakes
+        until = min(until, now + _SHARE_SECONDS)
+        while not wakes and self._can_delay(results) and (seconds := until - time.monotonic()) > 0:
+            more_results, wakes = self._read_inbox(seconds)
+            results += more_results
+        return wakes
+
+    def _can_delay(self, results: Sequence[AttemptResult]) -> bool:
+        """Return whether all outcomes are successes that no limit, sequence or run group is waiting for."""
+        if self._found or self.stopping.drain.is_set() or self._state.breakers.has_update:
+            return False
+        for result in results:
+            claim = self._state.in_flight.find(result.job_id)
+            if result.outcome is not Outcome.COMPLETED or not claim or claim.key_ids or claim.run_group_id:
+                return False
+        return True
 
     def _wait_seconds(self) -> float:
         if self._found or self._state.breakers.has_update:
@@ -392,6 +431,7 @@ class Worker:
 
     def _wake_queues(self, session: Session, queues: Iterable[str], skip: Container[QueuePoller] = ()) -> None:
         for name in queues:
+            self._notified_at.extend([-math.inf] * _STEADY_NOTIFICATIONS)  # Other jobs wait for acknowledgements.
             self._wake(session, Wake(name), skip)
             if self.options.settings.listen:
                 notify_workers(self.options.database, name)
