@@ -32,5 +32,8 @@ MIGRATE_LOCK = int.from_bytes(b"pgbroker")
 #: Allows one process at a time per database to create or drop partitions.
 PARTITION_LOCK = int.from_bytes(b"pgb:part")
 
+#: Allows one migration at a time per database to build indexes concurrently.
+INDEX_BUILD_LOCK = int.from_bytes(b"pgb:cidx")
+
 #: Allows one process at a time per database to rebuild indexes.
 REINDEX_LOCK = int.from_bytes(b"pgb:ridx")

@@ -1,5 +1,6 @@
 """Run the DDL in ``migrations/sql`` as a migration operation, or all at once if migrations are disabled."""
 
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import product
@@ -19,6 +20,7 @@ from django_pgbroker.domain.dbroles.comparison import Difference
 from django_pgbroker.domain.schema_locks import LOCK_TABLES, LOCK_TIMEOUT, MIGRATE_LOCK
 from django_pgbroker.migrations._schema_version import read_version, write_version
 from django_pgbroker.operations.setup.database_roles import apply_roles, read_access
+from django_pgbroker.operations.setup.partition_indexes import index_partitions
 from django_pgbroker.tenancy import all_tenants
 
 _FOLDER = Path(__file__).parent / "sql"
@@ -115,6 +117,44 @@ class SchemaChange(RunSQL):
         schema_editor.execute(f"select pg_advisory_xact_lock({MIGRATE_LOCK})", params=None)
         recorded = (app_label, self.migration) in MigrationRecorder(connection).applied_migrations()
         return recorded is applied
+
+
+class PartitionedIndexes(SchemaChange):
+    """Run a script of ``create index`` statements on partitioned tables, without blocking writes during the builds.
+
+    The migration needs ``atomic = False``. The script still runs in a transaction, where it adopts the indexes that
+    were built on the partitions.
+    """
+
+    atomic = False
+
+    def database_forwards(
+        self,
+        app_label: str,
+        schema_editor: BaseDatabaseSchemaEditor,
+        from_state: ProjectState,
+        to_state: ProjectState,
+    ) -> None:
+        connection = schema_editor.connection
+        if (
+            not (schema_editor.collect_sql or connection.in_atomic_block)
+            and self._is_due(app_label, schema_editor, applied=False)
+            and not self._is_in_schema(schema_editor)
+        ):
+            for index in re.findall(r"^create index (\w+) on (\S+) ([^;]+);", str(self.sql), re.MULTILINE):
+                index_partitions(connection, *index)
+        with transaction.atomic(connection.alias):
+            super().database_forwards(app_label, schema_editor, from_state, to_state)
+
+    def database_backwards(
+        self,
+        app_label: str,
+        schema_editor: BaseDatabaseSchemaEditor,
+        from_state: ProjectState,
+        to_state: ProjectState,
+    ) -> None:
+        with transaction.atomic(schema_editor.connection.alias):
+            super().database_backwards(app_label, schema_editor, from_state, to_state)
 
 
 def run_ddl(schema_editor: BaseDatabaseSchemaEditor, ddl: str, locks: Sequence[str] = ()) -> None:

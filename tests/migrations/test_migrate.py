@@ -109,7 +109,7 @@ def test_every_migration_operation_is_a_schema_change() -> None:
     for migration in ours:
         assert migration.operations
         for operation in migration.operations:
-            assert type(operation) is SchemaChange
+            assert isinstance(operation, SchemaChange)
             assert operation.migration == migration.name
 
 

@@ -19,7 +19,9 @@ select distinct relation::bigint from pg_locks
 where pid = pg_backend_pid() and mode not in ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock')
 """
 RELATIONS = """
-select oid::bigint, relname from pg_class where relnamespace = 'pgbroker'::regnamespace and relkind in ('r', 'p', 'S')
+select pg_class.oid::bigint, root.relname
+from pg_class join pg_class as root on root.oid = coalesce(pg_partition_root(pg_class.oid), pg_class.oid)
+where root.relnamespace = 'pgbroker'::regnamespace and root.relkind in ('r', 'p', 'S')
 """
 WAITING = "select exists (select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock')"
 

@@ -6,7 +6,7 @@ from django_pgbroker.store.doctor import find_busiest_queue, inspect_indexes, pl
 
 #: The indexes that the migrations create, by table. A test keeps this in sync.
 EXPECTED_INDEXES = {
-    "archived_job": {"archived_job_pkey", "archived_job_group"},
+    "archived_job": {"archived_job_pkey", "archived_job_group", "archived_job_tenant"},
     "audit_entry": {"audit_entry_pkey", "audit_entry_target"},
     "archived_job_dead": {"archived_job_dead_pkey", "archived_job_dead_fingerprint", "archived_job_dead_group"},
     "breaker": {"breaker_pkey", "breaker_name_key", "breaker_tripped"},
@@ -15,7 +15,7 @@ EXPECTED_INDEXES = {
     "error_delta": {"error_delta_pkey"},
     "error_group": {"error_group_pkey", "error_group_dead", "error_group_minded", "error_group_seen"},
     "error_group_member": {"error_group_member_pkey", "error_group_member_key"},
-    "execution": {"execution_pkey"},
+    "execution": {"execution_pkey", "execution_tenant"},
     "installation": {"installation_pkey"},
     "job": {
         "job_pkey",
