@@ -17,7 +17,7 @@ from django.utils.html import format_html
 from django_pgbroker import models
 from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.operations.actions.permissions import require_row_security, scope_of_user
-from django_pgbroker.tenancy import NO_TENANT, Scope, Scoped
+from django_pgbroker.tenancy import NO_TENANT, Scope, Scoped, current_tenant, is_limited
 
 #: All other pages show counts or settings that the tenants share.
 _TENANT_MODELS = (
@@ -40,6 +40,19 @@ def is_shared(model: type[Model]) -> bool:
 def can_access(request: HttpRequest, model: type[Model]) -> bool:
     scope = scope_of_user(request.user)
     return scope.is_all or (bool(scope.names) and not is_shared(model))
+
+
+def find_indexed_tenant(using: str) -> int | None:
+    """Return the ID of the tenant that the request is limited to, if there is one and the indexes by tenant have it.
+
+    No index serves a policy, so a query must also filter on this ID to avoid reading other tenants' rows.
+    """
+    if not (is_limited() and (name := current_tenant())):
+        return None
+    tenant_id: int | None = (
+        models.Tenant.objects.using(using).filter(name=name, pk__gt=1).values_list("pk", flat=True).first()
+    )
+    return tenant_id
 
 
 def in_user_tenants[R](site: AdminSite, view: Callable[..., R]) -> Callable[..., R]:

@@ -44,6 +44,8 @@ class ReadOnlyAdmin(_ModelAdmin):
     search_column = "id"
     #: Maps a filter's parameter to the column that precedes ``key`` in the filter's index.
     filter_order: ClassVar[Mapping[str, str]] = {}
+    #: Whether an index has ``tenant_id`` followed by ``key``.
+    has_tenant_index = False
     #: Columns that the list does not read.
     list_defer: Sequence[str] = ()
     #: The sentence above the list, and the sentence for an empty list.

@@ -41,6 +41,7 @@ class ExecutionAdmin(ReadOnlyAdmin):
     """Executions, newest job first."""
 
     key = ("job_id", "lease_token")
+    has_tenant_index = True
     search_column = "job_id"
     list_display = ("number", "attempt", "outcome_badge", job_type, "ran_for", "finished", "error")
     list_filter = (OutcomeFilter, SinceFilter, QueueFilter, JobTypeFilter, TenantFilter, WorkerFilter)

@@ -198,6 +198,7 @@ class ArchivedJobAdmin(BaseJobAdmin):
 
     kind = "archived job"
     states = FINISHED_STATES
+    has_tenant_index = True
 
     filter_order: ClassVar[Mapping[str, str]] = {"run_group": "run_group_id"}
     list_display = ["number", "state_badge", "summary", "queue", "attempts", "finished", "ending"]

@@ -1,6 +1,7 @@
 """Keyset pagination for admin lists. A page costs the same at any depth: no COUNT, no OFFSET and bounded scans."""
 
 from collections.abc import Mapping, Sequence
+from functools import cached_property
 from typing import Any, Literal, NamedTuple, Protocol, cast
 
 from django.contrib.admin import SimpleListFilter
@@ -10,7 +11,9 @@ from django.db.models import Max, Min, Q, QuerySet
 from django.http import HttpRequest
 from django.utils.text import capfirst
 
+from django_pgbroker.admin.access import find_indexed_tenant
 from django_pgbroker.domain.validation import MAX_ID
+from django_pgbroker.models.managers import in_tenant
 
 type Key = tuple[int, ...]
 
@@ -30,6 +33,7 @@ class KeysetAdmin(Protocol):
     key: Sequence[str]
     list_defer: Sequence[str]
     filter_order: Mapping[str, str]
+    has_tenant_index: bool
 
     def is_search_indexed(self, term: str) -> bool:
         """Return whether an index serves this search, so that it needs no window."""
@@ -51,6 +55,8 @@ class KeysetChangeList(ChangeList):
     newer_query: str | None = None
     older_query: str | None = None
     order: Sequence[str] = ()
+    #: The columns that precede the key in the index that the list reads.
+    leading: Sequence[str] = ()
     newest_query: str | None = None
     #: Continues with a larger window. Set if the window ended before the page was full.
     further_query: str | None = None
@@ -73,6 +79,9 @@ class KeysetChangeList(ChangeList):
                 positions[name] = self._parse_key(key)
         self.before: Key | None = positions.get(BEFORE)
         self.after: Key | None = None if self.before else positions.get(AFTER)
+        self.leading = [column for name, column in self.keyset_admin.filter_order.items() if request.GET.get(name)]
+        if self.keyset_admin.has_tenant_index and not self.leading and self.tenant_id:
+            self.leading, self.root_queryset = ["tenant_id"], in_tenant(self.root_queryset, self.tenant_id)
         queryset = super().get_queryset(request, exclude_parameters)
         return queryset.defer(*self.keyset_admin.list_defer) if self.keyset_admin.list_defer else queryset
 
@@ -80,11 +89,14 @@ class KeysetChangeList(ChangeList):
     def keyset_admin(self) -> KeysetAdmin:
         return cast("KeysetAdmin", self.model_admin)
 
+    @cached_property
+    def tenant_id(self) -> int | None:
+        return find_indexed_tenant(self.root_queryset.db)
+
     def get_ordering(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> list[Any]:
         """Order only by an index, because any other order would sort the table."""
-        leading = [column for name, column in self.keyset_admin.filter_order.items() if request.GET.get(name)]
         # The filtered columns are the same in all rows, but including them makes the order match the index.
-        self.order = [*leading, *self.keyset_admin.key]
+        self.order = [*self.leading, *self.keyset_admin.key]
         return [f"-{name}" for name in self.order]
 
     def get_ordering_field_columns(self) -> dict[int, Literal["asc", "desc"]]:
@@ -153,7 +165,8 @@ class KeysetChangeList(ChangeList):
         if not self.is_windowed:
             return Window(None, has_more=False)
         order, outermost = ("-", Min(self._lead)) if direction == "lt" else ("", Max(self._lead))
-        everything = self.root_queryset.select_related(None).order_by(*[order + name for name in self.keyset_admin.key])
+        columns = self.order if "tenant_id" in self.leading else self.keyset_admin.key
+        everything = self.root_queryset.select_related(None).order_by(*[order + name for name in columns])
         scanned = everything.filter(from_position).values(self._lead)[: self.window_rows]
         edge = scanned.aggregate(edge=outermost)["edge"]
         past_edge = Q(**{f"{self._lead}__{direction}": edge})

@@ -76,6 +76,12 @@ def in_group(jobs: models.QuerySet[Any, Any], group_id: int) -> models.QuerySet[
     return members
 
 
+def in_tenant(rows: models.QuerySet[Any, Any], tenant_id: int) -> models.QuerySet[Any, Any]:
+    """Filter on a tenant other than the first. Order the result by ``tenant_id`` first to match the index."""
+    own: models.QuerySet[Any, Any] = rows.filter(IndexPrefix("tenant_id", tenant_id), tenant_id__gt=1)
+    return own
+
+
 class ArchivedJobQuerySet(models.QuerySet[Any, Any]):
     def with_names(self) -> Self:
         """Fetch queue, job type and tenant in the same query."""

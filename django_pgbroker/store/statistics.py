@@ -49,10 +49,10 @@ def aggregate_stat_deltas(gateway: Gateway, batch: int) -> int:
 
 
 def read_activity_rows(
-    gateway: Gateway | CallerGateway, resolution: Resolution, queue_id: int | None, tenants: tuple[str, ...] = ()
+    gateway: Gateway | CallerGateway, resolution: Resolution, queue_id: int | None, tenant_ids: list[int] | None = None
 ) -> list[Row]:
     step, points = resolution
     params = {"step": step, "points": points, "queue_id": queue_id or 0, "bound": RECENT_ROWS}
-    if tenants:
-        return gateway.fetch("read_tenant_activity", {**params, "tenants": list(tenants)})
+    if tenant_ids is not None:
+        return gateway.fetch("read_tenant_activity", {**params, "tenant_ids": tenant_ids})
     return gateway.fetch("read_activity", params)

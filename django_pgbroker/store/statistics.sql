@@ -172,11 +172,14 @@ select count(*) from taken;
 
 -- name: read_tenant_activity
 -- purpose: as read_activity, from the newest executions of some tenants, because the statistics have no tenant
--- params:  step int (seconds), points int (steps), queue_id bigint (0: all), bound bigint (executions), tenants text[]
+-- params:  step int (seconds), points int (steps), queue_id bigint (0: all), bound bigint (executions),
+--          tenant_ids bigint[]
 -- returns: start, is_complete, starts_at, measure, bucket, jobs, microseconds (one row with nulls if nothing ran)
 -- moves:
 -- locks:   none
 -- index:
+-- The planner uses execution_tenant and archived_job_tenant if it sees that the IDs leave out the first tenant. The
+-- first condition on finished_at tells it the length of the range.
 -- The wait is known only for the attempt that finished its job.
 with period as materialized (
     {{ chart_period(%(step)s::integer, %(points)s::integer) }}
@@ -184,7 +187,8 @@ with period as materialized (
 recent as materialized (
     select job_id, leased_at, finished_at, outcome, coalesce(run_microseconds, 0) as run_microseconds
     from pgbroker.execution
-    where tenant_id = any (array(select id from pgbroker.tenant where name = any (%(tenants)s::text[])))
+    where tenant_id = any (%(tenant_ids)s::bigint[])
+      and finished_at >= pgbroker.clock() - %(points)s::integer * %(step)s::integer * interval '1 second'
       and finished_at >= (select start from period)
       and %(queue_id)s::bigint in (0, queue_id)
     order by finished_at desc
@@ -197,9 +201,9 @@ left join (
         sum(microseconds) as microseconds
     from recent
     left join lateral (
-        select (extract(epoch from recent.leased_at - available_at) * 1000000)::bigint as wait_microseconds
+        select (date_part('epoch', recent.leased_at - available_at) * 1000000)::bigint as wait_microseconds
         from pgbroker.archived_job
-        where id = recent.job_id and finished_at = recent.finished_at
+        where tenant_id = any (%(tenant_ids)s::bigint[]) and id = recent.job_id and finished_at = recent.finished_at
         limit 1
     ) as archived on true
     cross join lateral (

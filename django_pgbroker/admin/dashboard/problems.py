@@ -22,6 +22,7 @@ from django_pgbroker.operations.queries.activity import ERROR_BUDGET, Latency
 from django_pgbroker.operations.queries.overview import list_unknown_types
 from django_pgbroker.operations.queries.queue_status import SAMPLE_LIFETIME, QueueStatus
 from django_pgbroker.operations.schedules.overview import status_condition
+from django_pgbroker.tenancy import is_limited
 
 #: The maximum number of problems of one kind. A link leads to the rest.
 SHOWN = 5
@@ -77,7 +78,9 @@ def _queues_without_worker(viewer: Viewer, queues: Sequence[QueueStatus]) -> Ite
 
 def _unknown_types(viewer: Viewer) -> Iterator[Problem]:
     # Workers park these jobs within seconds, and parked jobs are found by index, so a small batch is enough.
-    for each in list_unknown_types(Job.objects.all().db, batch=10) if viewer.can_view(Job) else ():
+    # Limited staff read past other tenants' jobs to fill it.
+    batch = 1 if is_limited() else 10
+    for each in list_unknown_types(Job.objects.all().db, batch) if viewer.can_view(Job) else ():
         subject = viewer.link(each.name, Job, q=f"type:{each.name}")
         yield Problem(
             _("Unknown type"), "failed", subject, _("Its jobs are waiting, but no running worker accepts them.")

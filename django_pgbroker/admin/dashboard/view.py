@@ -11,7 +11,7 @@ from django.utils import timezone
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.access import Viewer
+from django_pgbroker.admin.access import Viewer, find_indexed_tenant
 from django_pgbroker.admin.dashboard.charts import build_charts
 from django_pgbroker.admin.dashboard.problems import find_problems
 from django_pgbroker.admin.databases import read_from_replica
@@ -21,7 +21,7 @@ from django_pgbroker.domain.actions import PAUSE_QUEUE, RESUME_QUEUE
 from django_pgbroker.domain.activity import RANGES
 from django_pgbroker.domain.formatting import describe_seconds
 from django_pgbroker.models import Breaker, DeadLetter, ErrorGroup, Execution, Job, Queue, Schedule
-from django_pgbroker.models.managers import replica_alias
+from django_pgbroker.models.managers import in_tenant, replica_alias
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.queries.activity import Latency, read_activity, read_latencies
 from django_pgbroker.operations.queries.queue_status import DEPTH_STATES, Depth, with_status
@@ -95,7 +95,10 @@ def _objective(latency: Latency | None) -> list[str]:
 
 
 def _link_dead_letters(viewer: Viewer) -> str:
-    count = viewer.rows(DeadLetter).order_by().values("pk")[: _COUNTED_DEAD_LETTERS + 1].count()
+    rows = viewer.rows(DeadLetter).order_by()
+    if tenant_id := find_indexed_tenant(rows.db):
+        rows = in_tenant(rows, tenant_id).order_by("tenant_id")
+    count = rows.values("pk")[: _COUNTED_DEAD_LETTERS + 1].count()
     depth = Depth(min(count, _COUNTED_DEAD_LETTERS), is_exact=count <= _COUNTED_DEAD_LETTERS)
     return viewer.link(_("Dead letters: %(count)s") % {"count": depth}, DeadLetter) if count else ""
 

@@ -122,7 +122,12 @@ class JobChangeList(KeysetChangeList):
         ]
         tables = {table: self._rows_of(table) for table in self.admins}
         self.finder = JobFinder(
-            tables, filters, self.active_filters, self.states if is_scanned else frozenset(), self.search
+            tables,
+            filters,
+            self.active_filters,
+            self.states if is_scanned else frozenset(),
+            self.search,
+            self.tenant_id,
         )
         self.cursor = self._read_cursor() if is_scanned else FIRST
         self.batch = self._find()

@@ -20,7 +20,7 @@ from django_pgbroker.domain.validation import read_fingerprint
 from django_pgbroker.models import Job, JobTag
 from django_pgbroker.models.index_scan import NO_MATCH, IndexScan, ScanResult, has_id, run_scans
 from django_pgbroker.models.jobs import PREFETCHED
-from django_pgbroker.models.managers import IndexPrefix, in_group
+from django_pgbroker.models.managers import IndexPrefix, in_group, in_tenant
 from django_pgbroker.operations.queries.job_list import find_recently_finished
 
 #: The list treats prefetched jobs as a state of their own.
@@ -33,7 +33,16 @@ TABLE_STATES: dict[str, frozenset[int]] = {
 }
 
 #: The rows that a batch checks per index. "lookup" is for scans that probe every partition for each row.
-SCAN_ROWS = {"live": 2_000, "state": 1_000, "listed": 5_000, "finished": 10_000, "dead": 2_000, "lookup": 500}
+#: A tenant with fewer waiting jobs than "tenant" has them read at once, instead of state by state among all tenants'.
+SCAN_ROWS = {
+    "live": 2_000,
+    "state": 1_000,
+    "listed": 5_000,
+    "finished": 10_000,
+    "dead": 2_000,
+    "lookup": 500,
+    "tenant": 30_000,
+}
 
 _STATE_INDEXES = {
     JobState.PENDING: ("queue_id", "claim_order", "id"),
@@ -42,6 +51,7 @@ _STATE_INDEXES = {
     JobState.BLOCKED: ("id",),
     JobState.PARKED: ("parked_on", "claim_order", "id"),
 }
+_RUNNING_INDEX = {JobState.RUNNING: _STATE_INDEXES[JobState.RUNNING]}
 
 
 class Cursor(NamedTuple):
@@ -82,6 +92,11 @@ class Batch:
         return Cursor({name: result.last_key for name, result in self.unfinished.items()}, self.live_below, scale)
 
 
+def _waiting(jobs: Rows, tenant_id: int) -> Rows:
+    """Return the jobs of a tenant that are in the index ``job_tenant``."""
+    return in_tenant(jobs, tenant_id).exclude(state=JobState.RUNNING)
+
+
 @dataclass
 class JobFinder:
     """Plan and run the scans for one page.
@@ -91,6 +106,7 @@ class JobFinder:
         filters: The active filters that apply to every state, except the period.
         params: The validated values of all active filters.
         listed: The states whose jobs the page needs. The others are only counted.
+        tenant_id: The result of ``find_indexed_tenant()``.
     """
 
     tables: Mapping[str, Rows]
@@ -98,9 +114,10 @@ class JobFinder:
     params: Mapping[str, str]
     listed: frozenset[int]
     search: JobSearch | None = None
+    tenant_id: int | None = None
 
     def find(self, cursor: Cursor = FIRST) -> Batch:
-        sources = dict(self._sources())
+        sources = dict(self._sources(cursor))
         scans = {
             name: replace(source.scan, start=cursor.starts.get(name, ()), limit=source.scan.limit * cursor.scale)
             for name, source in sources.items()
@@ -136,7 +153,7 @@ class JobFinder:
             for result in run_scans(scans).values():
                 batch.jobs |= result.labels
 
-    def _sources(self) -> Iterator[tuple[str, _Source]]:
+    def _sources(self, cursor: Cursor) -> Iterator[tuple[str, _Source]]:
         term = self.search.indexed_term if self.search else None
         tags = self.search.indexed_tags if self.search else []
         for number, tag in enumerate(tags):
@@ -149,7 +166,7 @@ class JobFinder:
             elif "run_group" in self.params:
                 scan = self._scan(table, in_group(rows, int(self.params["run_group"])), table, pinned=["run_group_id"])
             elif table == "live":
-                yield from self._live_sources(rows)
+                yield from self._live_sources(rows, cursor)
                 continue
             elif table == "dead" and "fingerprint" in self.params:
                 dead = rows.with_fingerprint(read_fingerprint(self.params["fingerprint"]))  # type: ignore[attr-defined]
@@ -157,18 +174,28 @@ class JobFinder:
             else:
                 is_listed = self.search or TABLE_STATES[table] & self.listed
                 scan = self._scan(table, rows, table if is_listed else "state")
+                if self.tenant_id:
+                    # Each row of a tenant is on a table page of its own, so it costs more to read.
+                    limit = min(scan.limit, SCAN_ROWS["listed"])
+                    scan = replace(scan, rows=in_tenant(rows, self.tenant_id), pinned=["tenant_id"], limit=limit)
             yield table, _Source(scan, TABLE_STATES[table])
 
-    def _live_sources(self, rows: Rows) -> Iterator[tuple[str, _Source]]:
+    def _live_sources(self, rows: Rows, cursor: Cursor) -> Iterator[tuple[str, _Source]]:
         live = TABLE_STATES["live"]
-        yield "newest", _Source(self._scan("live", rows, "live"), live, is_shortcut=True)
-        if (tenant := int(self.params.get("tenant", 0))) > 1:
-            waiting = rows.filter(IndexPrefix("tenant_id", tenant), ~Q(state=JobState.RUNNING), tenant_id__gt=1)
-            scan = self._scan("live", waiting, "live", can_be_claimed=False, pinned=["tenant_id"], key=())
-            yield "tenant", _Source(scan, live - CLAIMED, is_shortcut=True)
-        for state, key in _STATE_INDEXES.items():
-            if "worker" in self.params and state != JobState.RUNNING:
-                continue
+        indexes = _STATE_INDEXES
+        if "worker" in self.params:
+            indexes = _RUNNING_INDEX
+        elif self.tenant_id and (self._has_few_waiting(self.tenant_id) if cursor.is_first else "live" in cursor.starts):
+            indexes, limit = _RUNNING_INDEX, "live" if self.search else "tenant"
+            scan = self._scan("live", _waiting(rows, self.tenant_id), limit, can_be_claimed=False, pinned=["tenant_id"])
+            yield "live", _Source(scan, live - CLAIMED)
+        else:
+            yield "newest", _Source(self._scan("live", rows, "live"), live, is_shortcut=True)
+            if (tenant := int(self.params.get("tenant", 0))) > 1:
+                waiting = _waiting(rows, tenant)
+                scan = self._scan("live", waiting, "live", can_be_claimed=False, pinned=["tenant_id"], key=())
+                yield "tenant", _Source(scan, live - CLAIMED, is_shortcut=True)
+        for state, key in indexes.items():
             states = CLAIMED if state == JobState.RUNNING else frozenset({state})
             limit = "listed" if states & self.listed and not self.search else "state"
             scan = self._scan("live", rows.filter(state=state), limit, can_be_claimed=states == CLAIMED, key=key)
@@ -176,6 +203,10 @@ class JobFinder:
                 in_queue = scan.rows.filter(IndexPrefix("queue_id", int(self.params["queue"])))
                 scan = replace(scan, rows=in_queue, pinned=key[:1], key=key[1:])
             yield state.label, _Source(scan, states)
+
+    def _has_few_waiting(self, tenant_id: int) -> bool:
+        waiting = _waiting(Job.objects.using(self.tables["live"].db), tenant_id).order_by("tenant_id")
+        return not waiting.values("tenant_id")[SCAN_ROWS["tenant"] - 1 : SCAN_ROWS["tenant"]]
 
     def _tag_source(self, tag: str, without_tags: list[str]) -> _Source:
         labels = [

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from django_pgbroker.domain.dbroles.policies import (
     ALL_TENANTS_ONLY,
     HAS_ACTIVE_NAME,
+    HAS_VISIBLE_SCHEDULE,
     IN_ANY_TENANT,
     Policy,
     all_of,
@@ -144,7 +145,7 @@ TABLES = {
     "schedule": Access(by_tenant(), producer=f"select {_WRITE} update(name)"),
     "schedule_run": Access(
         policy(
-            sees("schedule", "schedule_id"),
+            HAS_VISIBLE_SCHEDULE,
             check=all_of(sees("schedule", "schedule_id"), *links(job_id="job", run_group_id="group")),
         ),
         producer="select",

@@ -62,6 +62,8 @@ def by_tenant(**parents: str) -> Policy:
 
 ALL_TENANTS_ONLY = policy()
 HAS_ACTIVE_NAME = f"(name = ANY ({_once('active_tenant_names')}::text[]))"
+#: A list of occurrences reads past those of other tenants, where ``sees()`` would run a query for each.
+HAS_VISIBLE_SCHEDULE = f"(schedule_id = ANY ({_once('visible_schedule_ids')}::bigint[]))"
 IN_ANY_TENANT = f"(cardinality({_once('active_tenant_names')}) > 0)"
 
 #: Statistics on the live tables are unreliable, and a sequential scan would stay in a function's plan cache.
@@ -92,6 +94,7 @@ def list_policy_functions(unrestricted_roles: list[str]) -> dict[str, PolicyFunc
             "array(select id from pgbroker.tenant where name = any ((select pgbroker.active_tenant_names())::text[]))",
             "bigint[]",
         ),
+        "visible_schedule_ids()": _returning("array(select id from pgbroker.schedule)", "bigint[]"),
         "sees_live_job(bigint)": _finding("job"),
         # Only a volatile function sees a row that the calling statement has inserted.
         "sees_new_job(bigint)": _finding("job")._replace(options=f"volatile {_BY_INDEX}"),

@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.activity import RANGES, Histogram, Resolution
-from django_pgbroker.models import Queue
+from django_pgbroker.models import Queue, Tenant
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.store.gateway import CallerGateway, Gateway, Row
 from django_pgbroker.store.statistics import read_activity_rows
@@ -45,8 +45,9 @@ class Activity:
 
 
 def read_activity(using: str, resolution: Resolution, queue_id: int | None = None) -> Activity:
-    tenants = active_scope.get().names if is_limited() else ()
-    return build_activity(read_activity_rows(open_caller_gateway(using), resolution, queue_id, tenants), resolution)
+    tenants = Tenant.objects.using(using).filter(name__in=active_scope.get().names)
+    ids = list(tenants.values_list("pk", flat=True)) if is_limited() else None
+    return build_activity(read_activity_rows(open_caller_gateway(using), resolution, queue_id, ids), resolution)
 
 
 def build_activity(rows: list[Row], resolution: Resolution) -> Activity:
