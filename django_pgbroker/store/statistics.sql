@@ -197,18 +197,21 @@ recent as materialized (
 select start, (select count(*) < %(bound)s::bigint from recent) as is_complete, starts_at, measure, bucket, jobs, microseconds
 from period
 left join (
-    select date_bin((select step from period), finished_at, 'epoch') as starts_at, measure, bucket, count(*) as jobs,
-        sum(microseconds) as microseconds
-    from recent
-    left join lateral (
-        select (date_part('epoch', recent.leased_at - available_at) * 1000000)::bigint as wait_microseconds
-        from pgbroker.archived_job
-        where tenant_id = any (%(tenant_ids)s::bigint[]) and id = recent.job_id and finished_at = recent.finished_at
-        limit 1
-    ) as archived on true
-    cross join lateral (
-        select {{ duration_bucket(wait_microseconds) }} as wait_bucket, {{ duration_bucket(run_microseconds) }} as run_bucket
-    ) as buckets
+    select starts_at, measure, bucket, sum(jobs)::bigint as jobs, sum(microseconds) as microseconds
+    from (
+        select date_bin((select step from period), finished_at, 'epoch') as starts_at, outcome,
+            {{ duration_bucket(wait_microseconds) }} as wait_bucket, {{ duration_bucket(run_microseconds) }} as run_bucket,
+            count(*) as jobs, sum(wait_microseconds::float8) as wait_microseconds,
+            sum(run_microseconds::float8) as run_microseconds
+        from recent
+        left join lateral (
+            select (date_part('epoch', recent.leased_at - available_at) * 1000000)::bigint as wait_microseconds
+            from pgbroker.archived_job
+            where tenant_id = any (%(tenant_ids)s::bigint[]) and id = recent.job_id and finished_at = recent.finished_at
+            limit 1
+        ) as archived on true
+        group by 1, 2, 3, 4
+    ) as grouped
     {{ stat_measures }}
     where microseconds is not null
     group by 1, 2, 3
