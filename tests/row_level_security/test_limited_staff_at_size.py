@@ -54,6 +54,7 @@ where relname ~ '^(job$|archived_job|execution)'
 PAGES = [
     "?since=1h",
     "?since=7d",
+    "job/",
     "job/?since=1h",
     "job/?state=2&since=1h",
     "job/?worker=1",
@@ -157,6 +158,7 @@ def test_paging_finds_each_of_their_jobs_once(jobs, roles, monkeypatch, names, t
     client = staff(*names)
 
     with roles.login("operator"):
+        assert follow_pages(client, "job/") == live[::-1]
         assert sorted(follow_pages(client, "job/?since=1h")) == live
         assert sorted(follow_pages(client, f"job/?state=0&q=type:{jobs.name}")) == pending
         assert sorted(follow_pages(client, "archivedjob/?since=1h")) == finished

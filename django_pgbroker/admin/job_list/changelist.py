@@ -48,6 +48,8 @@ from django_pgbroker.presenters.text import format_count
 
 _MODELS: dict[str, list[Any]] = {"live": [Job], "finished": [ArchivedJob], "dead": [DeadLetter, ArchivedJob]}
 ARCHIVE_SCALE = 10
+#: A tenant with this few live jobs has them read by ID. Filling a page in ID order could read the whole table.
+_FEW_JOBS = 2_000
 _MAX_TERMS = 12
 _MAX_SEARCH_LENGTH = 1_000
 _PARAMETERS = {*TAB_PARAMETERS, *(each.parameter_name for each in JOB_FILTERS)}
@@ -133,6 +135,10 @@ class JobChangeList(KeysetChangeList):
         self.batch = self._find()
         if is_scanned:
             return self._load(self._page_batch())
+        if self.tenant_id and self.model is Job and not self.states & self.batch.incomplete:
+            ids = [pk for pk, state in self.batch.jobs.items() if state in TABLE_STATES["live"]]
+            if len(ids) <= _FEW_JOBS:
+                self.queryset = self.queryset.filter(has_id(ids))
         self.queryset = self._with_columns(self.queryset)
         return super().read_page()
 
