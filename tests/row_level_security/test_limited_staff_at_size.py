@@ -95,7 +95,7 @@ def test_pages_read_few_rows_of_other_tenants(jobs, roles, statistics):
     with roles.login("operator"):
         read = {page: count_rows_read(client, page) for page in PAGES}
 
-    assert {page: rows for page, rows in read.items() if rows > 8 * OWN_ROWS} == {}
+    assert {page: rows for page, rows in read.items() if rows > 6 * OWN_ROWS} == {}
 
 
 def test_the_charts_read_only_indexes(jobs, roles):
