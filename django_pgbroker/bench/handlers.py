@@ -35,6 +35,11 @@ def make_arguments(number: int) -> dict[str, str]:
     return {**ARGUMENTS, "recipient": f"{number:08}@example.org"}
 
 
+def make_timed_arguments(number: int) -> dict[str, str]:
+    """Return about 200 bytes of arguments, whose note is the current time on the shared monotonic clock."""
+    return {**make_arguments(number), "note": f"{time.monotonic():0150f}"}
+
+
 def work_briefly(recipient: str, note: str) -> None:
     time.sleep(WORK_SECONDS)
 
@@ -99,6 +104,23 @@ def make_probe_handler(pipe: Connection) -> Handler:
         work_briefly(recipient, note)
 
     return probe
+
+
+def make_steady_handler(pipe: Connection, *, fails: bool) -> Handler:
+    """Return a handler that works for 1 ms, and sends the wait of a job from ``make_timed_arguments()``.
+
+    If it ``fails``, one call in ten raises. The wait of such a job lasts until its last attempt.
+    """
+    number = count(1)
+
+    def report_wait(recipient: str, note: str) -> None:
+        wait = time.monotonic() - float(note)
+        time.sleep(0.001)
+        if fails and next(number) % FAILS_EVERY == 0:
+            raise ValueError("The benchmark fails one job in ten on purpose.")
+        pipe.send(wait)
+
+    return report_wait
 
 
 def make_rows(gateway: Gateway) -> None:

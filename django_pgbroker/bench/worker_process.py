@@ -18,6 +18,7 @@ from django_pgbroker.bench.handlers import (
     make_failing_handler,
     make_orm_handler,
     make_probe_handler,
+    make_steady_handler,
     work_briefly,
 )
 from django_pgbroker.bench.scratch import HELD_TYPE, JOB_TYPE, QUEUE, settings_for_bench
@@ -57,6 +58,20 @@ _HELD_OPTIONS: dict[str, dict[str, Any]] = {
     "parked": {"concurrency": _PER_RECIPIENT},
 }
 
+STEADY_KEYS = 200
+
+#: By shape, the options of the job type under a steady load of the given rate. Rate limits allow twice that load.
+STEADY_OPTIONS: dict[str, Callable[[int], dict[str, Any]]] = {
+    "plain": lambda _: {},
+    "keyed": lambda _: {"concurrency": Concurrency(5, key="{recipient}")},
+    "one-key": lambda _: {"concurrency": Concurrency(5)},
+    "fair": lambda _: {},
+    "sequence": lambda _: {"sequence_key": "{recipient}"},
+    "rate": lambda rate: {"rate_limit": RateLimit(2 * rate)},
+    "unique": lambda _: {"unique": True},
+    "retries": lambda _: {"max_attempts": 100, "retry_policy": Constant(0.01)},
+}
+
 
 @dataclass(frozen=True)
 class WorkerConfig:
@@ -70,6 +85,7 @@ class WorkerConfig:
         reports_claims: Whether it reports how many seconds each claim took on the server.
         role: If set, it runs with this database role and with ``TENANCY`` on.
         metrics_port: If set, it serves ``/metrics`` on this loopback port.
+        rate: If set, ``handler`` is one of ``STEADY_OPTIONS``, for this many jobs per second.
     """
 
     alias: str
@@ -81,6 +97,7 @@ class WorkerConfig:
     reports_claims: bool = False
     role: str | None = None
     metrics_port: int | None = None
+    rate: int | None = None
 
 
 def run_worker(config: WorkerConfig, pipe: connection.Connection) -> None:
@@ -144,11 +161,13 @@ def _register(config: WorkerConfig, pipe: connection.Connection) -> None:
     handler = _make_handler(config, pipe)
     if config.handler in _HELD_OPTIONS:
         registry.register(JobType(name=HELD_TYPE, handler=work_briefly, queue=QUEUE, **_HELD_OPTIONS[config.handler]))
-    options = _OPTIONS.get(config.handler, {})
-    registry.register(JobType(name=JOB_TYPE, handler=handler, queue=QUEUE, retry_policy=Constant(0), **options))
+    options = STEADY_OPTIONS[config.handler](config.rate) if config.rate else _OPTIONS.get(config.handler, {})
+    registry.register(JobType(name=JOB_TYPE, handler=handler, queue=QUEUE, **{"retry_policy": Constant(0), **options}))
 
 
 def _make_handler(config: WorkerConfig, pipe: connection.Connection) -> Callable[..., Any]:
+    if config.rate:
+        return make_steady_handler(pipe, fails=config.handler == "retries")
     match config.handler:
         case "clock":
             return make_clock_handler(pipe)

@@ -20,8 +20,10 @@ from django_pgbroker.bench.idle import measure_idle
 from django_pgbroker.bench.interrupts import sigterm_interrupts
 from django_pgbroker.bench.isolation import BACKLOGS, measure_isolation
 from django_pgbroker.bench.latency import measure_latency
+from django_pgbroker.bench.long_transaction import measure_long_transaction
 from django_pgbroker.bench.report import Report
 from django_pgbroker.bench.schedules import measure_schedules
+from django_pgbroker.bench.worker_process import STEADY_OPTIONS
 from django_pgbroker.bench.workflow import SHAPES, measure_workflow
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import PgbrokerError
@@ -115,6 +117,15 @@ BENCHMARKS = {
             ),
         },
         measure_churn,
+    ),
+    "long-transaction": Benchmark(
+        "Measure whether a worker keeps up with a steady load while another connection holds a transaction open.",
+        "--shape fair --seconds 600",
+        {
+            "seconds": Option(120.0, 1, _DAY_SECONDS, "Hold the transaction open for this many seconds."),
+            "rate": Option(800, 100, 100_000, "Enqueue this many jobs per second."),
+        },
+        measure_long_transaction,
     ),
     "workflow": Benchmark(
         "Measure no-op jobs with dependencies or in a run group against independent jobs.",
@@ -218,6 +229,15 @@ class Command(PrintableCommand):
                     default="tenant",
                     help="Choose the backlog: one tenant's jobs in a fair queue (the default), jobs that were just "
                     "enqueued behind a full concurrency key, or the same jobs once they are parked.",
+                )
+            if what == "long-transaction":
+                subparser.add_argument(
+                    "--shape",
+                    choices=list(STEADY_OPTIONS),
+                    default="plain",
+                    help="Choose the jobs: plain (the default), with a concurrency limit for 200 keys or for one, in "
+                    "a fair queue with 17 tenants, in 200 sequences, with a rate limit, unique, or with one failure "
+                    "in ten attempts.",
                 )
             if what == "latency":
                 subparser.add_argument(
