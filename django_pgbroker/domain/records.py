@@ -53,6 +53,7 @@ class PollStatus(NamedTuple):
         limited: The number of jobs found that are subject to a limit or a sequence.
         token_seconds: The time until a rate limit lets another job of the queue start.
         parked, without_slot, busy_keys: Counts of the reasons why jobs were not admitted.
+        first_orders: The first ``claim_order`` that the claim found, by tenant ID. The key ``"0"`` is for all others.
     """
 
     is_fair: bool
@@ -63,6 +64,7 @@ class PollStatus(NamedTuple):
     busy_keys: int = 0
     parked_type_ids: frozenset[int] = frozenset()
     claim_seconds: float = 0.0
+    first_orders: dict[str, float | None] | None = None
 
 
 class ErrorRecord(NamedTuple):

@@ -38,8 +38,7 @@ def send_try_claim_permit(gateway: Gateway, queue_id: int, job_type_ids: str, ve
     return gateway.send("try_claim_permit", {"group": f"{queue_id}{job_type_ids}{versions}", "permits": CLAIM_PERMITS})
 
 
-def send_claim_jobs(
-    gateway: Gateway,
+def claim_params(
     *,
     queue_id: int,
     job_type_ids: str,
@@ -53,12 +52,12 @@ def send_claim_jobs(
     max_suspicion: int = ANY_SUSPICION,
     suspect_room: str = "{}",
     scan: int = 0,
-    fair_turn: FairTurn | None = None,
     needs_permit: bool = False,
-    is_prefetch: bool = False,
-) -> psycopg.Cursor[Any]:
-    """Send a claim without waiting. The statement ``claim_jobs`` describes the parameters."""
-    params = {
+    tenant_bounds: str = "{}",
+    job_ids: str = "{}",
+) -> dict[str, Any]:
+    """Return the parameters of a claim. The statements ``claim_jobs`` and ``claim_fair_jobs`` describe them."""
+    return {
         "queue_id": queue_id,
         "job_type_ids": job_type_ids,
         "scan": max(scan, batch),
@@ -69,12 +68,22 @@ def send_claim_jobs(
         "registration": registration,
         "versions": versions,
         "most_suspicion": max_suspicion,
+        "suspect_room": suspect_room,
+        "needs_permit": needs_permit,
+        "floor": lower_bound,
+        "tenant_floors": tenant_bounds,
+        "is_bounded": lower_bound != NO_LOWER_BOUND or tenant_bounds != "{}",
+        "job_ids": job_ids,
     }
-    if not is_prefetch:
-        params["suspect_room"] = suspect_room
+
+
+def send_claim_jobs(
+    gateway: Gateway, *, fair_turn: FairTurn | None = None, is_prefetch: bool = False, **options: Any
+) -> psycopg.Cursor[Any]:
+    """Send a claim without waiting. ``options`` are passed to ``claim_params()``."""
+    params = claim_params(**options)
     if fair_turn is None:
-        name = "prefetch_jobs" if is_prefetch else "claim_jobs"
-        return gateway.send(name, {**params, "floor": lower_bound, "needs_permit": needs_permit})
+        return gateway.send("prefetch_jobs" if is_prefetch else "claim_jobs", params)
     return gateway.send("claim_fair_jobs", {**params, **fair_turn._asdict(), "default_weight": DEFAULT_WEIGHT})
 
 

@@ -6,7 +6,7 @@
 
 -- fragment: candidate_columns
 -- The columns of a locked job that lease_candidates reads.
-id, ctid as row_version, claim_order, lapses, suspicion, {{ is_limited }} as is_limited
+id, ctid as row_version, tenant_id, claim_order, lapses, suspicion, {{ is_limited }} as is_limited
 
 
 -- fragment: claim_gate
@@ -77,6 +77,7 @@ and {{ is_known_version($1) }}
 -- fragment: lease_candidates
 -- The end of a claim: lease the jobs in the CTE "candidate" and the breakers' probes, and hand over those that need keys.
 -- Candidates have candidate_columns and "turn", which orders them before claim_order does.
+-- $1: for read_poll_status, a JSON object with the epoch of the first claim_order by tenant, and under 0 for any other
 -- A probe that has failed is no longer a probe, and this may be the transaction that records the failure.
 probe as materialized (
     select {{ candidate_columns }}, 0 as turn
@@ -142,17 +143,37 @@ where {{ hand_over(
     %(begin)s::bigint - (select count(*) from claimed where started_at is not null or suspicion > 0),
     (select jobs from left_behind)
 ) }}
+  and {{ note_pending_jobs(array(select id from known)) }}
+  and (select set_config('pgbroker.first_orders', ($1)::text, true)) is not null
 
 
 -- fragment: next_tenant
 -- The first tenant with an ID above $1 that has a job this worker can take from a fair queue, or null.
-(
+-- A scan can't skip from one tenant's dead entries to the next, so with lower bounds each tenant is probed.
+case when %(is_bounded)s::boolean then (
+    select tenant.id
+    from pgbroker.tenant
+    where tenant.id > $1
+      and (tenant.id in (select fair_tenant_id from known) or (select true {{ tenant_jobs(tenant.id) }} limit 1))
+    order by tenant.id
+    limit 1
+) else (
     select fair_tenant_id
     from pgbroker.job
     where fair_tenant_id > $1 and {{ is_claimable({{ payload_version }}) }}
     order by fair_tenant_id, claim_order, id
     limit 1
-)
+) end
+
+
+-- fragment: tenant_jobs
+-- The jobs that this worker can take from the tenant $1 in a fair queue, in order from its lower bound.
+-- With "=", the planner could choose job_claim and read every other tenant's jobs.
+from pgbroker.job
+where fair_tenant_id between $1 and $1
+  and claim_order >= {{ claim_floor($1) }}
+  and {{ is_claimable({{ payload_version }}) }}
+order by fair_tenant_id, claim_order, id
 
 
 -- name: try_claim_permit
@@ -180,24 +201,38 @@ select (set_config('pgbroker.claim_permit', array[exists (
 --          one of these), lease_seconds float8, worker_id bigint, registration text, versions bigint[] (see
 --          is_known_version), most_suspicion bigint (suspects above it are skipped), suspect_room bigint[] (how many
 --          suspects to take for each suspicion level, or 1 if it is not listed; all have the same suspicion, and the
---          worker records their start later), needs_permit boolean (scan no jobs unless try_claim_permit succeeded)
+--          worker records their start later), needs_permit boolean (scan no jobs unless try_claim_permit succeeded),
+--          is_bounded boolean (whether there is a floor), job_ids bigint[] (jobs to claim even below the floor)
 -- returns: one ClaimedJob per row, unordered
 -- moves:   pending -> running
 -- locks:   job rows in claim order, skipping locked rows; never waits
--- index:   job_claim
+-- index:   job_claim, job_pkey
 -- Jobs that are subject to a limit or a sequence are only locked. Only admit_jobs leases them.
 with {{ claim_gate }},
+{{ known_jobs(to_timestamp(%(floor)s::float8)) }},
 candidate as materialized (
-    select {{ candidate_columns }}, 0 as turn
-    from pgbroker.job
-    where claim_order >= to_timestamp(%(floor)s::float8)
-      and {{ has_claim_permit }}
-      and {{ is_claimable({{ payload_version }}) }}
-    order by claim_order, id
+    select *, 0 as turn
+    from (
+        {{ lock_known_jobs({{ has_claim_permit }}) }}
+        union all
+        select * from (
+            select {{ candidate_columns }}
+            from pgbroker.job
+            where claim_order >= to_timestamp(%(floor)s::float8)
+              and {{ has_claim_permit }}
+              and {{ is_claimable({{ payload_version }}) }}
+            order by claim_order, id
+            limit %(scan)s::bigint
+            for no key update skip locked
+        ) as above_floor
+    ) as found
     limit %(scan)s::bigint
-    for no key update skip locked
 ),
-{{ lease_candidates }};
+{{ lease_candidates((
+    select jsonb_build_object(0, date_part('epoch', min(claim_order)))
+    from candidate
+    where claim_order >= to_timestamp(%(floor)s::float8)
+)) }};
 
 
 -- name: prefetch_jobs
@@ -248,16 +283,18 @@ returning {{ claimed_columns(0, null) }};
 -- purpose: like claim_jobs, but share the batch among the queue's tenants by weight
 -- params:  queue_id bigint, job_type_ids bigint[], batch bigint, scan bigint, begin bigint, lease_seconds float8,
 --          worker_id bigint, registration text, versions bigint[], most_suspicion bigint,
---          suspect_room bigint[] (as in claim_jobs),
+--          suspect_room bigint[], floor float8, is_bounded boolean, job_ids bigint[] (as in claim_jobs),
+--          tenant_floors jsonb (see claim_floor),
 --          after_tenant bigint (the tenant served last), phase float8 (from 0 up to 1), default_weight bigint
 -- returns: one ClaimedJob per row, unordered
 -- moves:   pending -> running
 -- locks:   job rows, skipping locked rows; never waits
--- index:   job_fair
+-- index:   job_fair, job_pkey
 -- One index probe finds each of the next tenants that have work, whatever their backlog. Their weights are laid end to end
 -- and cut at equal distances, starting at the phase, so that each gets its exact share over several polls, even of one job.
 -- A limit may admit only the first few candidates. So tenants are ordered randomly, weighted by their share.
 with recursive {{ claim_gate }},
+{{ known_jobs({{ claim_floor(tenant_id) }}) }},
 ring (tenant_id, first_id) as (
     select id, id
     from (select coalesce({{ next_tenant(%(after_tenant)s::bigint) }}, {{ next_tenant(0) }}) as id offset 0) as first
@@ -291,16 +328,28 @@ candidate as materialized (
     select taken.*, (row_number() over (partition by shares.tenant_id order by claim_order, id) - 1 + delay) / jobs as turn
     from shares
     cross join lateral (
-        select {{ candidate_columns }}
-        from pgbroker.job
-        -- With "=", the planner could choose job_claim and read every other tenant's jobs.
-        where fair_tenant_id between shares.tenant_id and shares.tenant_id and {{ is_claimable({{ payload_version }}) }}
-        order by fair_tenant_id, claim_order, id
+        {{ lock_known_jobs(known.fair_tenant_id = shares.tenant_id) }}
+        union all
+        select * from (
+            select {{ candidate_columns }} {{ tenant_jobs(shares.tenant_id) }} limit shares.jobs for no key update skip locked
+        ) as above_floor
         limit shares.jobs
-        for no key update skip locked
     ) as taken
 ),
-{{ lease_candidates }};
+first_orders as materialized (
+    select tenant_id, coalesce(min(claim_order) filter (where id not in (select id from known)), min(claim_order)) as first
+    from candidate
+    group by tenant_id
+),
+-- The bound of the other tenants can move only if this claim has seen every tenant with jobs.
+{{ lease_candidates((
+    select coalesce(jsonb_object_agg(tenant_id, date_part('epoch', first)), '{}') || jsonb_build_object(
+        0, case when count(*) = (select count(*) from (select from ring limit (select count(*) + 1 from shares)) as seen) then
+            date_part('epoch', max(first))
+        end
+    )
+    from first_orders
+)) }};
 
 
 -- name: lease_again

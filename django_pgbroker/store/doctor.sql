@@ -315,7 +315,7 @@ with recursive blocked as materialized (
     select id, sequence_id, run_group_id from pgbroker.job where state = {{ job.blocked }} order by id limit %(batch)s::bigint
 ),
 heads as materialized (
-    select id, sequence_id from blocked where sequence_id is not null and id = {{ sequence_head(blocked.sequence_id) }}
+    select id, sequence_id from blocked where sequence_id is not null and id = {{ sequence_head(blocked.sequence_id, 0) }}
 ),
 behind as materialized (
     select later.*, heads.id as head_id

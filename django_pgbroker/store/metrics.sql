@@ -26,7 +26,7 @@ waited_for (id) as (
     where id is not null
 ),
 keys as materialized (
-    {{ key_usage(limit_key.id = any (array(select id from waited_for limit %(head)s::bigint))) }}
+    {{ key_usage(array(select id from waited_for limit %(head)s::bigint), true) }}
 ),
 movable as materialized (
     select stale.id as queue_id, {{ job.scheduled }} as state, due.available_at as since
@@ -52,7 +52,7 @@ movable as materialized (
         )
         from keys
         cross join lateral (
-            {{ parked_jobs(keys.id) }}
+            {{ parked_jobs(keys.id, keys.parked_from) }}
             limit least(floor(greatest(room, 0) / greatest(next_cost, 0.001)), %(bound)s::bigint)::bigint
         ) as parked
         where not is_sequence or (select parked_on from pgbroker.job where job.id = head_id) = keys.id
@@ -78,7 +78,7 @@ probes as materialized (
     select first.queue_id, probes_at
     from pgbroker.breaker
     cross join unnest(job_type_ids) as guarded (id)
-    cross join lateral ({{ parked_jobs(-guarded.id) }} limit 1) as first
+    cross join lateral ({{ parked_jobs(-guarded.id, '-infinity') }} limit 1) as first
     where breaker.state = {{ breaker.open }} and probes_at <= pgbroker.clock()
     union all
     select queue_id, changed_at

@@ -81,7 +81,8 @@ select
         limit 1
     ),
     (select extract(epoch from max(available_at))::float8 from due),
-    (select count(*) from put_off);
+    (select count(*) from put_off)
+where {{ note_pending_jobs(array(select id from promoted)) }};
 
 
 -- name: find_due_queues

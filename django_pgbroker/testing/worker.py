@@ -15,13 +15,14 @@ from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.clocks import DatabaseClock
 from django_pgbroker.runtime.signal_sender import HookCall, SignalCall, captured
 from django_pgbroker.store.arrays import array_of_integers
-from django_pgbroker.store.claim import NO_LOWER_BOUND, lease_again
+from django_pgbroker.store.claim import lease_again
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.names import find_job_type_ids
 from django_pgbroker.testing.isolation import worker_environment
 from django_pgbroker.testing.link import RecordingLink
 from django_pgbroker.testing.maintenance import run_maintenance
 from django_pgbroker.worker.cycle import run_cycle, run_cycle_safely
+from django_pgbroker.worker.fetching.bounds import Start
 from django_pgbroker.worker.fetching.poller import Poll, QueuePoller
 from django_pgbroker.worker.handlers.chunk import split_by_tenant
 from django_pgbroker.worker.handlers.events import send_outcome_signals
@@ -157,7 +158,7 @@ class InlineWorker:
                 poller,
                 batch=poller.chunk,
                 begin=poller.chunk,
-                lower_bound=NO_LOWER_BOUND,
+                start=Start(),
                 promote_lower_bound=None,
                 is_woken=False,
                 admits=True,

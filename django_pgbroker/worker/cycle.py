@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Collection, Sequence
 from functools import cached_property, partial
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import psycopg
 
@@ -17,7 +17,13 @@ from django_pgbroker.store.acknowledge import (
     send_omit_history,
 )
 from django_pgbroker.store.atomic_jobs import send_count_completed_jobs
-from django_pgbroker.store.claim import read_claimed_jobs, send_claim_jobs, send_try_claim_permit
+from django_pgbroker.store.claim import claim_params, read_claimed_jobs, send_claim_jobs, send_try_claim_permit
+from django_pgbroker.store.claim_bounds import (
+    read_pending_jobs,
+    read_skipped_jobs,
+    send_find_skipped_jobs,
+    send_read_pending_jobs,
+)
 from django_pgbroker.store.job_queries import find_job_identity
 from django_pgbroker.store.limits.admission import (
     read_poll_status,
@@ -29,7 +35,7 @@ from django_pgbroker.store.limits.admission import (
 from django_pgbroker.store.progress import send_record_progress
 from django_pgbroker.store.waiting_jobs import read_promotion, send_promote_jobs
 from django_pgbroker.store.workflows.dependents import Released, read_released, send_release_dependents
-from django_pgbroker.worker.fetching.poller import Poll
+from django_pgbroker.worker.fetching.poller import Poll, QueuePoller
 from django_pgbroker.worker.session import Session
 
 _NOTHING = AckReport(frozenset(), frozenset())
@@ -58,27 +64,32 @@ class PollResult:
         self._permit = None
         if poll.needs_permit:
             self._permit = send_try_claim_permit(gateway, poller.queue_id, poll.job_type_ids, poller.versions)
-        claim = send_claim_jobs(
-            gateway,
-            queue_id=poller.queue_id,
-            job_type_ids=poll.job_type_ids,
-            batch=poll.batch,
-            begin=poll.begin,
-            lease_seconds=lease_seconds,
-            worker_id=session.worker_id,
-            lower_bound=poll.lower_bound,
-            registration=session.registration,
-            versions=poller.versions,
-            max_suspicion=poll.max_suspicion,
-            suspect_room=poll.suspect_room,
-            scan=poll.scan,
-            fair_turn=poll.fair_turn,
-            needs_permit=poll.needs_permit,
-            is_prefetch=poll.is_prefetch,
-        )
-        self._admission = send_admit_jobs(gateway, session.worker_id, lease_seconds) if poll.admits else None
-        self._claims = [claim, self._admission.claims] if self._admission else [claim]
-        self._status = send_read_poll_status(gateway, poller.queue_id) if poll.reads_status else None
+        options: dict[str, Any] = {
+            "queue_id": poller.queue_id,
+            "job_type_ids": poll.job_type_ids,
+            "batch": poll.batch,
+            "begin": poll.begin,
+            "lease_seconds": lease_seconds,
+            "worker_id": session.worker_id,
+            "lower_bound": poll.start.lower_bound,
+            "tenant_bounds": poll.start.tenant_bounds,
+            "job_ids": poll.start.job_ids,
+            "registration": session.registration,
+            "versions": poller.versions,
+            "max_suspicion": poll.max_suspicion,
+            "suspect_room": poll.suspect_room,
+            "scan": poll.scan,
+            "needs_permit": poll.needs_permit,
+        }
+        self.search = poll.start.search and send_find_skipped_jobs(gateway, claim_params(**options), poll.start.search)
+        self._claims = [send_claim_jobs(gateway, fair_turn=poll.fair_turn, is_prefetch=poll.is_prefetch, **options)]
+        self._admission = self._status = None
+        is_slow = poller.bounds.is_slow
+        if poll.admits:
+            self._admission = send_admit_jobs(gateway, session.worker_id, lease_seconds, is_bounded=is_slow)
+            self._claims.append(self._admission.claims)
+        if poll.reads_status:
+            self._status = send_read_poll_status(gateway, poller.queue_id, is_bounded=is_slow)
 
     def __len__(self) -> int:
         return sum(cursor.rowcount for cursor in self._claims)
@@ -160,6 +171,7 @@ def run_cycle(  # noqa: PLR0917
     gateway = session.gateway
     progressed = released = woken = None
     acknowledged = []
+    bounded = [poller for poller in session.pollers if poller.bounds.is_slow]
     successes, others = _split_successes(results) if is_optimistic else ((), results)
     with gateway.pipelined_transaction(meanwhile):
         if reports:
@@ -177,8 +189,12 @@ def run_cycle(  # noqa: PLR0917
             released = send_release_dependents(gateway, sorted(completed))
         admitting = {poll.poller.queue_id for poll in polls if poll.admits}
         if freed_keys or admitting:
-            woken = send_wake_parked_jobs(gateway, freed_keys, admitting)
+            woken = send_wake_parked_jobs(gateway, freed_keys, admitting, is_bounded=bool(bounded))
         found = [PollResult(session, poll) for poll in polls]
+        pending = send_read_pending_jobs(gateway) if bounded else None
+    if pending:
+        requeued = {each.job_id for each in results if each.next_state is JobState.PENDING}
+        _remember_pending(bounded, found, read_pending_jobs(pending) | requeued)
     released_jobs = read_released(released) if released else Released([], [])
     return CycleReport(
         acknowledged=read_ack_report(*acknowledged),
@@ -187,6 +203,16 @@ def run_cycle(  # noqa: PLR0917
         progressed=read_ack_report(progressed) if progressed else _NOTHING,
         parents_to_retry=tuple(released_jobs.unfinished_parents),
     )
+
+
+def _remember_pending(pollers: Sequence[QueuePoller], found: Sequence[PollResult], job_ids: set[int]) -> None:
+    """Give pollers the jobs that may be below their bounds. A claim reports again those of its own that remain."""
+    for each in found:
+        each.poll.poller.bounds.job_ids.clear()
+        if each.search:
+            each.poll.poller.learn_search(read_skipped_jobs(each.search))
+    for poller in pollers:
+        poller.bounds.job_ids |= job_ids
 
 
 def _claimed_ids(found: Sequence[PollResult]) -> set[int]:

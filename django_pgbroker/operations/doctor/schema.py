@@ -28,6 +28,7 @@ EXPECTED_INDEXES = {
         "job_parked",
         "job_running",
         "job_sequence",
+        "job_sequence_commit",
         "job_tenant",
     },
     "job_dependency": {

@@ -357,7 +357,7 @@ fit as materialized (
       and (job.queue_id, job.job_type_id) in (select queue_id, job_type_id from served)
       and (job.state not in ({{ job.running }}, {{ job.scheduled }}, {{ job.blocked }}, {{ job.parked }}) or (job.parked_reason in ({{ parked.quarantine }}, {{ parked.breaker }}) and job.parked_on = -job.job_type_id))
       and job.expires_at > pgbroker.clock()
-      and (job.sequence_id is null or job.id = {{ sequence_head(job.sequence_id) }})
+      and (job.sequence_id is null or job.id = {{ sequence_head(job.sequence_id, 0) }})
       and job.id <> all (%(excluded)s::bigint[])
       and not guarded.is_barred
 ),

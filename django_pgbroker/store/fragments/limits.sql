@@ -1,6 +1,13 @@
 -- Shared fragments for the keys of limits and sequences.
 
 
+-- fragment: find_key
+-- The FROM clause that finds the row of limit_key with the ID $1.
+-- A long transaction keeps every old version of the row. The newest is normally the last in the index, so this reads
+-- backward and stops there. With "=", the planner would ignore the order.
+from pgbroker.limit_key where limit_key.id between $1 and $1 order by limit_key.id desc limit 1
+
+
 -- fragment: job_keys
 -- The keys that the jobs in the bigint[] $1 need, one row per job and key: job_id, position (in $1), key_id, limit_id (null
 -- for a sequence), tenant_id (null if tenants share the key), key and cost.
@@ -59,10 +66,11 @@ hashtextextended(($1)::text || ':' || ($2)::text || ':' || ($3), 0) & 9223372036
 
 
 -- fragment: key_usage
--- The usage of the rows of limit_key that match the condition $1. A key whose limit was removed has unlimited room.
+-- The usage of the keys in the bigint[] $1 that match the condition $2. A key whose limit was removed has unlimited room.
 -- kind is 0 for a sequence. room is the number of free slots or tokens, and burst the most tokens that a job waits for.
 -- A bucket holds 20 ms of tokens beyond its burst, so that a late poll loses none, and the period is 20 ms longer to pay
 -- for them. abs() keeps a clock that was set back from freezing the bucket.
+-- parked_from is a lower bound for parked_jobs, and oldest_id is the lowest ID in a sequence.
 select
     limit_key.id, coalesce(job_limit.kind, 0) as kind, job_limit.scope, job_limit.target_id, running.job_ids,
     bucket.rate, coalesce(job_limit.burst, 1) as burst, next_cost, wake_at, wake_queue_id,
@@ -76,9 +84,11 @@ select
         else 'infinity'
     end::float8 as room,
     limit_id is null as is_sequence,
-    case when limit_id is null then {{ sequence_head(limit_key.id) }} end as head_id,
-    used_at
-from pgbroker.limit_key
+    case when oldest.id is not null then {{ sequence_head(limit_key.id, oldest.id) }} end as head_id,
+    used_at, row_version, bounds.parked_from, oldest.id as oldest_id
+from unnest($1) as wanted_key (id)
+cross join lateral (select ctid as row_version, * {{ find_key(wanted_key.id) }}) as limit_key
+cross join lateral (select case when bounds_at = used_at then parked_from else '-infinity' end as parked_from) as bounds
 left join lateral (select * from pgbroker.job_limit where job_limit.id = limit_id offset 0) as job_limit on true
 cross join lateral (select job_limit.maximum / (job_limit.per_seconds + 0.02) as rate) as bucket
 cross join lateral (
@@ -87,7 +97,8 @@ cross join lateral (
     ) as job_ids
     offset 0
 ) as running
-where $1
+cross join lateral (select case when limit_id is null then {{ oldest_in_sequence }} end as id offset 0) as oldest
+where $2
 
 
 -- fragment: key_value
@@ -135,23 +146,57 @@ format(key_pattern, variadic array(
 ))
 
 
+-- fragment: oldest_in_sequence
+-- The lowest ID among the jobs of the sequence in the row "limit_key", without reading the entries of its finished jobs.
+-- Only a transaction that seen_snapshot doesn't include can have added a job below first_job_id, by committing late or
+-- with a redrive. A snapshot from the future comes from a dump of another server.
+case when bounds_at = used_at and pg_snapshot_xmax(seen_snapshot) <= pg_snapshot_xmax(pg_current_snapshot()) then least(
+    (select member.id {{ sequence_members(limit_key.id, first_job_id) }} order by member.sequence_id, member.id limit 1),
+    (
+        select min(late.id)
+        from (
+            select pg_snapshot_xmax(seen_snapshot), '9223372036854775807'::xid8
+            union all
+            select each, each from pg_snapshot_xip(seen_snapshot) as each
+            union all
+            select pg_current_xact_id_if_assigned(), pg_current_xact_id_if_assigned()
+        ) as unseen (first_id, last_id)
+        cross join lateral (
+            select member.id
+            from pgbroker.job as member
+            where member.sequence_id = limit_key.id and transaction_id between first_id and last_id and member.id < first_job_id
+            order by transaction_id
+            offset 0
+        ) as late
+    )
+) else
+    (select member.id {{ sequence_members(limit_key.id, 0) }} order by member.sequence_id, member.id limit 1)
+end
+
+
 -- fragment: parked_jobs
--- The jobs that are parked on the key $1, in the order in which they are woken. Jobs of paused queues can't use a slot.
+-- The jobs that are parked on the key $1, from the claim_order $2, in the order in which they are woken. Jobs of paused
+-- queues can't use a slot.
 select id, claim_order, queue_id
 from pgbroker.job
-where state = {{ job.parked }} and parked_on = $1
+where state = {{ job.parked }} and parked_on = $1 and claim_order >= $2
   and queue_id <> all (array(select queue.id from pgbroker.queue where paused_at is not null))
 order by claim_order, id
 
 
 -- fragment: sequence_head
--- The ID of the first unfinished job of the sequence $1. A blocked callback doesn't count: it is older than its group's members.
--- With "=", the planner could walk the primary key instead.
+-- The ID of the first unfinished job of the sequence $1, from the ID $2. A blocked callback doesn't count: it is older
+-- than its group's members.
 (
     select member.id
-    from pgbroker.job as member
-    where member.sequence_id between $1 and $1
+    {{ sequence_members($1, $2) }}
       and (member.unmet = 0 or (select count(callback) from pgbroker.job_dependency where job_id = member.id) = 0)
     order by member.sequence_id, member.id
     limit 1
 )
+
+
+-- fragment: sequence_members
+-- The jobs of the sequence $1, from the ID $2. With "=", the planner could walk the primary key instead.
+from pgbroker.job as member
+where (member.sequence_id, member.id) >= ($1, $2) and member.sequence_id <= $1

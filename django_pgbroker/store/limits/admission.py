@@ -25,24 +25,26 @@ class Admission(NamedTuple):
     woken: psycopg.Cursor[Any]
 
 
-def send_admit_jobs(gateway: Gateway, worker_id: int, lease_seconds: float) -> Admission:
+def send_admit_jobs(gateway: Gateway, worker_id: int, lease_seconds: float, *, is_bounded: bool = False) -> Admission:
     """Lease or park the jobs that the previous claim of this transaction handed over. This never waits for a lock."""
     return Admission(
         gateway.send("lock_job_keys"),
         gateway.send("admit_jobs", {"worker_id": worker_id, "lease_seconds": lease_seconds}),
-        gateway.send("wake_parked_jobs"),
+        gateway.send("wake_parked_jobs", {"is_bounded": is_bounded}),
     )
 
 
 def send_wake_parked_jobs(
-    gateway: Gateway, key_ids: Iterable[int], queue_ids: Iterable[int] = ()
+    gateway: Gateway, key_ids: Iterable[int], queue_ids: Iterable[int] = (), *, is_bounded: bool = False
 ) -> psycopg.Cursor[Any]:
     """Wake the jobs that fit on ``key_ids``, and those of ``queue_ids`` whose token is due.
 
-    Call this in a transaction, after its acknowledgements and before its claims.
+    Call this in a transaction, after its acknowledgements and before its claims. Pass ``is_bounded`` while claims need
+    a lower bound.
     """
-    gateway.send("lock_freed_keys", {"key_ids": array_of_integers(key_ids), "queue_ids": array_of_integers(queue_ids)})
-    return gateway.send("wake_parked_jobs")
+    ids = {"key_ids": array_of_integers(key_ids), "queue_ids": array_of_integers(queue_ids)}
+    gateway.send("lock_freed_keys", {**ids, "is_bounded": is_bounded})
+    return gateway.send("wake_parked_jobs", {"is_bounded": is_bounded})
 
 
 def read_woken(cursor: psycopg.Cursor[Any], claimed_ids: Callable[[], set[int]] = set) -> dict[str, int]:
@@ -53,20 +55,23 @@ def read_woken(cursor: psycopg.Cursor[Any], claimed_ids: Callable[[], set[int]] 
     return {queue: jobs for queue, jobs, ids in cursor.fetchall() if not (ids and claimed_ids().issuperset(ids))}
 
 
-def send_read_poll_status(gateway: Gateway, queue_id: int) -> psycopg.Cursor[Any]:
+def send_read_poll_status(gateway: Gateway, queue_id: int, *, is_bounded: bool = False) -> psycopg.Cursor[Any]:
     """Ask how to poll the queue next. Call this after a claim and its admission, if it has one."""
-    return gateway.send("read_poll_status", {"queue_id": queue_id})
+    return gateway.send("read_poll_status", {"queue_id": queue_id, "is_bounded": is_bounded})
 
 
 def read_poll_status(cursor: psycopg.Cursor[Any], admission: Admission | None) -> PollStatus:
     """Return the result of ``send_read_poll_status()``."""
-    [(is_fair, limited, token_seconds, not_admitted, claim_seconds)] = cursor.fetchall()
+    [(is_fair, limited, token_seconds, not_admitted, claim_seconds, first_orders)] = cursor.fetchall()
+    status = PollStatus(
+        bool(is_fair), limited or 0, token_seconds, claim_seconds=claim_seconds, first_orders=first_orders
+    )
     if admission is None:
-        return PollStatus(bool(is_fair), limited or 0, token_seconds, claim_seconds=claim_seconds)
+        return status
     [(busy_keys,)] = admission.busy_keys.fetchall()
     parked, without_slot, *parked_types = not_admitted
-    return PollStatus(
-        bool(is_fair), limited, token_seconds, parked, without_slot, busy_keys, frozenset(parked_types), claim_seconds
+    return status._replace(
+        parked=parked, without_slot=without_slot, busy_keys=busy_keys, parked_type_ids=frozenset(parked_types)
     )
 
 

@@ -2,6 +2,11 @@
 -- keys. admission.py explains keys and room.
 
 
+-- fragment: timers_from
+-- The earliest wake_at to scan. While claims need a lower bound, so do timers. Maintenance resets those that are missed.
+case when %(is_bounded)s::boolean then pgbroker.clock() - interval '2 seconds' else '-infinity' end
+
+
 -- name: lock_job_keys
 -- purpose: lock the keys of the jobs that a claim has handed over, and create the missing ones
 -- params:
@@ -18,16 +23,15 @@ wanted as materialized (
     select distinct key_id, limit_id, tenant_id, key from needed
 ),
 locked as materialized (
-    select id
-    from pgbroker.limit_key
-    where id = any (array(select key_id from wanted))
-    for no key update skip locked
+    select found.id
+    from wanted
+    cross join lateral (select id {{ find_key(key_id) }} for no key update skip locked) as found
 ),
 created as (
     insert into pgbroker.limit_key (id, limit_id, tenant_id, key)
     select key_id, limit_id, tenant_id, left(key, 200)
     from wanted
-    where case when key_id not in (select id from locked) and (select id from pgbroker.limit_key where id = key_id) is null then
+    where case when key_id not in (select id from locked) and (select id {{ find_key(key_id) }}) is null then
         pg_try_advisory_xact_lock(hashtext('pgbroker.limit_key'), (key_id & 15)::int)
     end
     on conflict (id) do nothing
@@ -57,18 +61,21 @@ from (
 with held as materialized (
     select usage.*, first.claim_order as first_parked_order, first.id as first_parked_id
     from (
-        {{ key_usage(limit_key.id = any ({{ passed('pgbroker.held_keys', bigint[]) }})) }}
+        {{ key_usage({{ passed('pgbroker.held_keys', bigint[]) }}, true) }}
     ) as usage
     left join lateral (
-        select * from ({{ parked_jobs(usage.id) }} limit 1) as parked where usage.kind = {{ limit.rate }} offset 0
+        select * from ({{ parked_jobs(usage.id, usage.parked_from) }} limit 1) as parked
+        where usage.kind = {{ limit.rate }}
+        offset 0
     ) as first on true
 ),
 demand as materialized (
     select
-        needed.*, kind, scope, room, job_ids, next_cost, held.id is not null as is_held, least(cost, burst) as price,
+        needed.*, kind, scope, room, job_ids, next_cost, row_version, parked_from, oldest_id,
+        held.id is not null as is_held, least(cost, burst) as price,
         sum(cost) over (partition by key_id order by position) - cost as cost_ahead,
         case
-            when is_sequence then job_id <> head_id
+            when is_sequence then job_id > head_id
             -- Otherwise new, cheap jobs could take every token from an expensive one.
             when first_parked_id is not null then
                 ((select claim_order from pgbroker.job where job.id = job_id), job_id) > (first_parked_order, first_parked_id)
@@ -123,20 +130,35 @@ parked as (
             else {{ parked.sequence }}
         end
     where id = any ((select ids from parking)::bigint[])
-    returning id, job_type_id
+    returning id, job_type_id, parked_on, claim_order
 ),
--- Every row exists. Unlike an update with a join, this always finds them by their primary key.
 saved as (
-    insert into pgbroker.limit_key (id, key, job_ids, tokens, next_cost)
-    select
-        key_id, '',
-        job_ids || array_agg(job_id) filter (where is_admitted and kind <> {{ limit.rate }}),
-        case when kind = {{ limit.rate }} then room_left end,
-        coalesce((min(array[position, price]) filter (where not is_admitted and not is_out_of_turn))[2], next_cost)
-    from decided
-    group by key_id, kind, job_ids, room_left, next_cost
-    on conflict (id) do update
-    set job_ids = excluded.job_ids, tokens = excluded.tokens, next_cost = excluded.next_cost, used_at = pgbroker.clock()
+    update pgbroker.limit_key
+    set job_ids = changed.job_ids, tokens = changed.tokens, next_cost = changed.next_cost,
+        used_at = pgbroker.clock(), bounds_at = pgbroker.clock(),
+        parked_from = least(
+            case when changed.parked_from < 'infinity' then (
+                select claim_order
+                from pgbroker.job
+                where state = {{ job.parked }} and parked_on = key_id and claim_order >= changed.parked_from
+                order by claim_order
+                limit 1
+            ) end,
+            case when key_id in (select parked_on from parked) then (select min(claim_order) from parked) end,
+            'infinity'
+        ),
+        first_job_id = oldest_id,
+        seen_snapshot = case when oldest_id is not null then pg_current_snapshot() end
+    from (
+        select
+            key_id, row_version, parked_from, oldest_id,
+            job_ids || array_agg(job_id) filter (where is_admitted and kind <> {{ limit.rate }}) as job_ids,
+            case when kind = {{ limit.rate }} then room_left end as tokens,
+            coalesce((min(array[position, price]) filter (where not is_admitted and not is_out_of_turn))[2], next_cost) as next_cost
+        from decided
+        group by key_id, row_version, parked_from, oldest_id, kind, job_ids, room_left, next_cost
+    ) as changed
+    where limit_key.ctid = changed.row_version
 ),
 leased as (
     {{ lease_jobs(
@@ -170,7 +192,8 @@ where (
 
 -- name: lock_freed_keys
 -- purpose: lock the keys that may have room again, for wake_parked_jobs
--- params:  key_ids bigint[], queue_ids bigint[] (also lock the keys whose next token is due for a job of these queues)
+-- params:  key_ids bigint[], queue_ids bigint[] (also lock the keys whose next token is due for a job of these queues),
+--          is_bounded boolean (see timers_from)
 -- returns: nothing
 -- moves:
 -- locks:   rows of limit_key by id, waited for, so this must come before any claim of the transaction
@@ -178,23 +201,23 @@ where (
 select set_config(
     'pgbroker.held_keys',
     array(
-        select id
-        from pgbroker.limit_key
-        where id = any ((
-            select %(key_ids)s::bigint[] || array(
-                select due.id
-                from unnest(%(queue_ids)s::bigint[]) as polled (id)
-                cross join lateral (
-                    select id
-                    from pgbroker.limit_key
-                    where wake_queue_id = polled.id and wake_at <= pgbroker.clock()
-                    order by wake_at
-                    limit 1000
-                ) as due
-            )
-        )::bigint[])
-        order by id
-        for no key update
+        select found.id
+        from (
+            select unnest(%(key_ids)s::bigint[]) as id
+            union
+            select due.id
+            from unnest(%(queue_ids)s::bigint[]) as polled (id)
+            cross join lateral (
+                select id
+                from pgbroker.limit_key
+                where wake_queue_id = polled.id and wake_at between {{ timers_from }} and pgbroker.clock()
+                order by wake_at
+                limit 1000
+            ) as due
+            order by id
+            offset 0
+        ) as freed
+        cross join lateral (select id {{ find_key(freed.id) }} for no key update) as found
     )::text,
     true
 ) is null;
@@ -202,30 +225,29 @@ select set_config(
 
 -- name: wake_parked_jobs
 -- purpose: make as many parked jobs pending as the held keys have room for, and set the time of each key's next token
--- params:
+-- params:  is_bounded boolean (whether a long transaction keeps old row versions)
 -- returns: the name of each queue whose workers should poll, how many of its jobs were woken, and their IDs if the only
 --          reason to poll is that they are next in their sequences
 -- moves:   parked -> pending
 -- locks:   job rows, skipping locked rows; the transaction holds the keys
 -- index:   limit_key_pkey, job_parked
 -- A woken job holds nothing. If another job takes the room first, it is parked again and keeps its place.
--- Usage is read only for keys that have parked jobs or a timer, or that are empty, as the key of a queue's limit is.
+-- Usage is read only for keys that may have parked jobs, have a timer, or are empty, as the key of a queue's limit is.
+-- Changing a timer adds a primary key entry, which checks every old version of the row. So with is_bounded, a key with 50
+-- or more tokens per second keeps a due timer for a second, and workers poll at a fixed interval meanwhile.
 with held as materialized (
     select *, least(floor(greatest(room, 0) / greatest(next_cost, 0.001)), 1000)::bigint as jobs
     from (
         {{ key_usage(
-            limit_key.id = any ({{ passed('pgbroker.held_keys', bigint[]) }})
-            and (
-                key = '' or wake_at is not null
-                or (select id from ({{ parked_jobs(limit_key.id) }} limit 1) as parked) is not null
-            )
+            {{ passed('pgbroker.held_keys', bigint[]) }},
+            key = '' or wake_at is not null or bounds.parked_from < 'infinity'
         ) }}
     ) as usage
 ),
 first_in_line as materialized (
     select parked.id, is_sequence
     from held
-    cross join lateral ({{ parked_jobs(held.id) }} limit held.jobs for no key update skip locked) as parked
+    cross join lateral ({{ parked_jobs(held.id, held.parked_from) }} limit held.jobs for no key update skip locked) as parked
     where not is_sequence
     union all
     select head.id, is_sequence
@@ -237,27 +259,30 @@ woken as (
     update pgbroker.job
     set {{ unpark }}
     where id = any (array(select id from first_in_line))
-    returning queue_id, case when (select bool_and(is_sequence) from first_in_line) then id end as head_id
+    returning id, queue_id, case when (select bool_and(is_sequence) from first_in_line) then id end as head_id
 ),
 timers as materialized (
     select
-        id, wake_at as old_wake_at, wake_queue_id as old_queue_id,
+        row_version, wake_at as old_wake_at, wake_queue_id as old_queue_id, rate >= 50 * next_cost as is_frequent,
         pgbroker.clock() + make_interval(secs => least(((jobs + 1) * next_cost - room) / rate + 0.0005, 3600)) as due_at,
         case
             when rate is null then null
             when scope = {{ scope.queue }} then case when jobs = 0 then target_id end
-            else (select (array_agg(queue_id))[held.jobs + 1] from ({{ parked_jobs(held.id) }} limit held.jobs + 1) as parked)
+            else (select (array_agg(queue_id))[held.jobs + 1] from ({{ parked_jobs(held.id, held.parked_from) }} limit held.jobs + 1) as parked)
         end as queue_id
     from held
     where rate is not null or wake_at is not null
 ),
--- Every row exists. Unlike an update with a join, this always finds them by their primary key.
 saved as (
-    insert into pgbroker.limit_key (id, key, wake_at, wake_queue_id)
-    select id, '', case when queue_id is not null then greatest(due_at, pgbroker.clock()) end, queue_id
+    update pgbroker.limit_key
+    set wake_at = case when queue_id is not null then greatest(due_at, pgbroker.clock()) end, wake_queue_id = queue_id
     from timers
-    where queue_id is not null or old_wake_at is not null
-    on conflict (id) do update set wake_at = excluded.wake_at, wake_queue_id = excluded.wake_queue_id
+    where limit_key.ctid = row_version
+      and (queue_id is not null or old_wake_at is not null)
+      and (
+          %(is_bounded)s::boolean and is_frequent and coalesce(queue_id, old_queue_id) = old_queue_id
+          and old_wake_at between pgbroker.clock() - interval '1 second' and greatest(due_at, pgbroker.clock())
+      ) is not true
 )
 select
     (select name from pgbroker.queue where queue.id = queue_id), sum(jobs)::bigint,
@@ -269,15 +294,17 @@ from (
     union all
     select target_id, 0, null from held where scope = {{ scope.queue }} and kind = {{ limit.concurrency }} and jobs > 0
 ) as news
+where {{ note_pending_jobs(array(select id from woken)) }}
 group by queue_id;
 
 
 -- name: read_poll_status
 -- purpose: read the data that a worker needs to plan its next poll of a queue, after a claim in the same transaction
--- params:  queue_id bigint
+-- params:  queue_id bigint, is_bounded boolean (see timers_from)
 -- returns: whether the queue is fair, how many jobs the claim handed over, the seconds until a token is due for one of the
 --          queue's jobs (or null), and an array from admit_jobs: how many jobs were parked, how many need a free slot,
---          and the job types of the parked ones; the seconds that the claim took
+--          and the job types of the parked ones; the seconds that the claim took, and the first claim_order that it
+--          found (see lease_candidates)
 -- moves:
 -- locks:   none
 -- index:   limit_key_due
@@ -287,12 +314,13 @@ select
     (
         select date_part('epoch', wake_at - pgbroker.clock())
         from pgbroker.limit_key
-        where wake_queue_id = %(queue_id)s::bigint and wake_at is not null
+        where wake_queue_id = %(queue_id)s::bigint and wake_at >= {{ timers_from }}
         order by wake_at
         limit 1
     ),
     {{ passed('pgbroker.not_admitted', bigint[]) }},
-    coalesce(({{ passed('pgbroker.claim_seconds', float8[]) }})[1], 0);
+    coalesce(({{ passed('pgbroker.claim_seconds', float8[]) }})[1], 0),
+    {{ passed('pgbroker.first_orders', jsonb) }};
 
 
 -- name: find_awaited_keys
@@ -324,14 +352,15 @@ select
     coalesce(array_agg(id), '{}'),
     coalesce(array_agg(id) filter (where not is_sequence and used_at < pgbroker.clock() - interval '2 seconds'), '{}')
 from (
-    {{ key_usage(limit_key.id = any (array(select id from seen))) }}
+    {{ key_usage(array(select id from seen), true) }}
 ) as usage
 where room >= next_cost
   and (not is_sequence or (select parked_on from pgbroker.job where job.id = head_id) = usage.id);
 
 
 -- name: wake_misplaced_jobs
--- purpose: wake the parked jobs of unused keys, and of each key whose first parked job no longer needs it
+-- purpose: wake the parked jobs of unused keys, and of each key whose first parked job no longer needs it or was moved
+--          below the key's lower bounds
 -- params:  key_ids bigint[], unused_ids bigint[], batch bigint
 -- returns: queue name, count
 -- moves:   parked -> pending
@@ -340,16 +369,20 @@ where room >= next_cost
 -- A key's room stays unused when no worker is free for the jobs that were woken, for example because their queue has none.
 -- Waking more takes those jobs out of the way of the others. Those that still have to wait are parked again by a claim.
 with outdated as materialized (
-    select waited_for.id
+    select waited_for.id, first.claim_order
     from unnest(%(key_ids)s::bigint[]) as waited_for (id)
-    cross join lateral ({{ parked_jobs(waited_for.id) }} limit 1) as first
+    cross join lateral ({{ parked_jobs(waited_for.id, '-infinity') }} limit 1) as first
     where waited_for.id = any (%(unused_ids)s::bigint[])
        or waited_for.id <> all (array(select key_id from ({{ job_keys(array[first.id]) }}) as keys))
+       or (
+           select bounds_at = used_at and (first.claim_order < parked_from or first.id < first_job_id)
+           {{ find_key(waited_for.id) }}
+       )
 ),
 misplaced as materialized (
     select parked.id
     from outdated
-    cross join lateral ({{ parked_jobs(outdated.id) }} limit %(batch)s::bigint for no key update skip locked) as parked
+    cross join lateral ({{ parked_jobs(outdated.id, outdated.claim_order) }} limit %(batch)s::bigint for no key update skip locked) as parked
     limit %(batch)s::bigint
 ),
 woken as (
@@ -375,7 +408,7 @@ with seen as materialized (
 idle as materialized (
     select id
     from (
-        {{ key_usage(limit_key.id = any (array(select id from seen))) }}
+        {{ key_usage(array(select id from seen), true) }}
     ) as usage
     where cardinality(job_ids) = 0
       and (rate is null or room >= burst)

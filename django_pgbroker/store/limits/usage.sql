@@ -63,7 +63,7 @@ cross join lateral (
     limit %(shown)s::int
 ) as busiest
 cross join lateral (
-    {{ key_usage(limit_key.id = busiest.id) }}
+    {{ key_usage(array[busiest.id], true) }}
     offset 0
 ) as usage;
 
@@ -97,7 +97,7 @@ cross join lateral (
     select id, parked_on, claim_order from pgbroker.job where id = job_key.job_id offset 0
 ) as own
 left join lateral (
-    {{ key_usage(limit_key.id = job_key.key_id) }}
+    {{ key_usage(array[job_key.key_id], true) }}
     offset 0
 ) as usage on true
 order by job_key.limit_id;

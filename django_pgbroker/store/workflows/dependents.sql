@@ -80,7 +80,9 @@ moved as (
     where id = any ((select job_ids from lowered)::bigint[]) and id = any (array(select id from child))
     returning id, queue_id, state
 )
-select distinct (select name from pgbroker.queue where queue.id = moved.queue_id), null::bigint from moved where state = {{ job.pending }}
+select distinct (select name from pgbroker.queue where queue.id = moved.queue_id), null::bigint
+from moved
+where state = {{ job.pending }} and {{ note_pending_jobs(array(select id from moved where state = {{ job.pending }})) }}
 union all
 select null, job_id from noted;
 

@@ -1,12 +1,7 @@
-"""Decide when to poll one queue next, and where in the claim index to start.
-
-A poll normally scans from the head (the start) of the index. While an old transaction keeps vacuum from removing the
-dead entries there, most polls start at a lower bound on ``claim_order`` instead.
-"""
+"""Decide when to poll one queue next, and with which statements."""
 
 import math
 import random
-from collections import deque
 from collections.abc import Iterable
 from typing import NamedTuple
 
@@ -15,7 +10,9 @@ from django_pgbroker.domain.records import ClaimedJob, PollStatus, Promotion
 from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.claim import ANY_SUSPICION, NO_LOWER_BOUND, FairTurn
+from django_pgbroker.store.claim_bounds import SkippedJobs
 from django_pgbroker.store.waiting_jobs import NO_BUDGET
+from django_pgbroker.worker.fetching.bounds import ClaimBounds, Start
 from django_pgbroker.worker.fetching.limit_mode import LimitMode
 
 #: Scheduled jobs are promoted at least this often.
@@ -29,28 +26,12 @@ _PROMOTE_HEAD_SECONDS = 10.0
 _FIRST_SPREAD_SECONDS = 0.001
 _MAX_SPREAD_SECONDS = 0.25
 
-#: A slower claim means that dead entries have piled up at the head of the claim index.
-_SLOW_SECONDS = 0.003
-
 #: The cost of locking one job. Subtracted, so that a large batch does not count as slow.
 _SECONDS_PER_JOB = 0.00002
 _SECONDS_PER_PREFETCHED_JOB = 0.000006
 
-#: This many polls of the head in a row must be slow. A single one may just have waited for a CPU.
-_SAMPLES = 3
-
-#: While the head is slow: the minimum time between polls of it, and the share of time that they may take.
-_HEAD_SECONDS = 1.0
-_HEAD_SHARE = 0.05
-
-#: On a busy queue, poll the head once in this many polls, but at least this often.
-_POLLS_PER_HEAD_POLL = 200
-_MAX_HEAD_SECONDS = 10.0
-_BUSY_POLLS_PER_SECOND = 4
-
-#: How far below the last claim a bounded poll starts. Urgent jobs and jobs that commit later than this
-#: are below the bound, and wait for a poll of the head.
-_MARGIN_SECONDS = 0.25
+#: While the head is slow, a rate limit's timer can stay due (see ``wake_parked_jobs``). Poll it at this interval.
+_TIMER_SECONDS = 0.01
 
 #: Claiming this many jobs from a backlog needs a permit, one of a few advisory locks that limit how many large claims
 #: run at once. After each refusal, the delay doubles within this range.
@@ -70,15 +51,15 @@ _SEARCH_SHARE = 0.1
 class Poll(NamedTuple):
     """One claim statement: claim ``batch`` jobs, of which ``begin`` start at once.
 
-    The lower bounds of the claim and the promotion are in epoch seconds. Nothing is promoted if
-    ``promote_lower_bound`` is ``None``. Jobs that are subject to a limit are claimed only if the poll ``admits``.
+    ``promote_lower_bound`` is in epoch seconds, or ``None`` to promote nothing.
+    Jobs that are subject to a limit are claimed only if the poll ``admits``.
     With ``is_prefetch``, the poll uses the cheaper ``prefetch_jobs``, which claims only ordinary jobs.
     """
 
     poller: "QueuePoller"
     batch: int
     begin: int
-    lower_bound: float
+    start: Start
     promote_lower_bound: float | None
     is_woken: bool
     max_suspicion: int = ANY_SUSPICION
@@ -92,6 +73,10 @@ class Poll(NamedTuple):
     is_prefetch: bool = False
 
     @property
+    def lower_bound(self) -> float:
+        return self.start.lower_bound
+
+    @property
     def job_type_ids(self) -> str:
         """The poller's job types, with 0 in place of each skipped one, so that its ``versions`` still line up."""
         if not self.skipped_type_ids:
@@ -102,7 +87,7 @@ class Poll(NamedTuple):
     @property
     def covers_queue(self) -> bool:
         """Whether the poll can find any due job: it promotes scheduled jobs and claims without a lower bound."""
-        return self.lower_bound == NO_LOWER_BOUND and self.promote_lower_bound is not None
+        return self.start.is_head and self.promote_lower_bound is not None
 
 
 class QueuePoller:
@@ -141,12 +126,12 @@ class QueuePoller:
         self.needs_free_slot = False
         self.next_poll_at = 0.0
         self.limits = LimitMode(is_fair=is_fair)
+        self.bounds = ClaimBounds()
         self._was_short = True
         self._prefetch_from = self._prefetch_until = -math.inf
         self._poll_min = poll_min_seconds
         self._poll_max = poll_max_seconds
         self._pause = poll_min_seconds
-        self._claim_bound = ClaimLowerBound()
         self._is_idle = True
         self._is_woken = False
         self._may_have_older_jobs = False
@@ -187,20 +172,20 @@ class QueuePoller:
         is_woken, may_have_older_jobs = self._is_woken, self._may_have_older_jobs
         self._is_woken = self._may_have_older_jobs = False
         self._expected_at = math.inf
-        lower_bound = self._claim_bound.choose(now, is_idle=self._is_idle, may_have_older_jobs=may_have_older_jobs)
+        start = self.bounds.choose(now, is_idle=self._is_idle, may_have_older_jobs=may_have_older_jobs)
         is_promotion_due = now >= min(self._next_due_at, self._promoted_at + _PROMOTE_SECONDS)
         promote_lower_bound = self._choose_promote_bound(now) if is_promotion_due else None
         admits, fair_turn, skipped = self.limits.admits(now), self.limits.next_turn(), self.limits.take_skipped_types()
         is_backlog = batch >= _LARGE_BATCH and not (admits or fair_turn or self._was_short)
-        is_prefetch = is_backlog and begin == 0 and self._prefetch_from <= now < self._prefetch_until
+        can_prefetch = self._prefetch_from <= now < self._prefetch_until and start.job_ids == "{}" and not start.search
+        is_prefetch = is_backlog and begin == 0 and can_prefetch
         # If the last poll filled its batch, it left no job for the admission statement, so the status can be skipped.
         needs_status = bool(admits or fair_turn or self._was_short or is_promotion_due or is_backlog)
         return Poll(
             self,
             batch,
             batch if begin is None else begin * self.chunk,
-            # Woken jobs, and the jobs of other tenants, are below the lower bound.
-            NO_LOWER_BOUND if admits or fair_turn else lower_bound,
+            start,
             promote_lower_bound,
             is_woken,
             admits=admits,
@@ -213,7 +198,8 @@ class QueuePoller:
         )
 
     def _choose_promote_bound(self, now: float) -> float:
-        if now - self._promote_head_at < _PROMOTE_HEAD_SECONDS:
+        # A sweep also finds overdue jobs.
+        if now - self._promote_head_at < (math.inf if self.bounds.uses_sweeps else _PROMOTE_HEAD_SECONDS):
             return self._promoted_to - _PROMOTE_MARGIN_SECONDS
         self._promote_head_at = now
         return NO_LOWER_BOUND
@@ -233,13 +219,13 @@ class QueuePoller:
         if promotion is not None:
             self._learn_promotion(poll, promotion, now)
             found_nothing = found_nothing and not promotion.moved
+        self._learn_bounds(poll, claims, status, now)
         if claims:
-            self._claim_bound.learn(poll, claims)
             self.needs_free_slot = claims[0].left_behind > 0
         if poll.is_woken and self._is_idle:
             self._spread = self._next_spread(found_nothing=found_nothing)
         self._is_idle = not claims
-        self.is_empty = not claims and poll.lower_bound == NO_LOWER_BOUND
+        self.is_empty = not claims and poll.start.is_head
         self._plan_next_poll(poll, len(claims), now)
         self._was_short = len(claims) < poll.batch
         if poll.is_prefetch and self._was_short:
@@ -266,8 +252,30 @@ class QueuePoller:
             self._ignores_wakes = True
             self.next_poll_at = now + min(claim_seconds / _SEARCH_SHARE, self._poll_max)
 
+    def learn_search(self, skipped: SkippedJobs) -> None:
+        """Record the result of a poll's search below the lower bound."""
+        self.bounds.learn_search(skipped)
+        if skipped.has_overdue:
+            self._promote_head_at, self._next_due_at = -math.inf, 0.0
+
+    def _learn_bounds(self, poll: Poll, claims: list[ClaimedJob], status: PollStatus | None, now: float) -> None:
+        if poll.skipped_type_ids:
+            return
+        if status and (status.limited or (poll.fair_turn and claims)):
+            # Jobs that were found but not claimed must stay above the bound.
+            orders, found, seconds = status.first_orders or {}, max(status.limited, len(claims)), status.claim_seconds
+        elif claims:
+            orders, found = {"0": claims[-1].claim_order}, len(claims)
+            seconds = min(claim.claim_seconds for claim in claims)
+        else:
+            return
+        per_job = _SECONDS_PER_PREFETCHED_JOB if poll.is_prefetch else _SECONDS_PER_JOB
+        self.bounds.learn(poll.start, orders, found, seconds - found * per_job, now)
+
     def _learn_status(self, poll: Poll, claims: list[ClaimedJob], status: PollStatus, now: float) -> None:
         token_at = self.limits.learn(status, claims, now, has_skipped=bool(poll.skipped_type_ids))
+        if token_at <= now and poll.admits and self.bounds.is_slow:
+            token_at = now + _TIMER_SECONDS
         self.next_poll_at = min(self.next_poll_at, token_at)
         self.needs_free_slot = self.needs_free_slot or status.without_slot > 0
         is_wrong_poll = status.is_fair != bool(poll.fair_turn) or (status.limited and not poll.admits)
@@ -302,55 +310,5 @@ class QueuePoller:
         jitter = 0.75 + random.random() / 2  # noqa: S311 - against herds, not a secret
         self.next_poll_at = min(now + self._pause * jitter, self._next_due_at)
         self._pause = min(self._pause * 2, self._poll_max)
-        if poll.lower_bound != NO_LOWER_BOUND:
-            self.next_poll_at = min(self.next_poll_at, self._claim_bound.next_head_at)
-
-
-class ClaimLowerBound:
-    """Skip the head of the claim index while an old transaction fills it with dead entries."""
-
-    def __init__(self) -> None:
-        self._claimed_to = NO_LOWER_BOUND
-        self._costs: deque[float] = deque(maxlen=_SAMPLES)
-        self._head_at = 0.0
-        self._polls_since_head = 0
-
-    @property
-    def next_head_at(self) -> float:
-        return self._head_at + _HEAD_SECONDS
-
-    @property
-    def _is_slow(self) -> bool:
-        return len(self._costs) == _SAMPLES and min(self._costs) > _SLOW_SECONDS
-
-    def choose(self, now: float, *, is_idle: bool, may_have_older_jobs: bool) -> float:
-        """Return the lowest ``claim_order`` for the next poll, in epoch seconds.
-
-        ``is_idle`` means that the last poll found nothing, and ``may_have_older_jobs`` refers to jobs below the bound.
-        """
-        if self._is_slow and not self._is_head_due(now, is_idle=is_idle, may_have_older_jobs=may_have_older_jobs):
-            self._polls_since_head += 1
-            return self._claimed_to - _MARGIN_SECONDS
-        self._polls_since_head = 0
-        self._head_at = now
-        return NO_LOWER_BOUND
-
-    def _is_head_due(self, now: float, *, is_idle: bool, may_have_older_jobs: bool) -> bool:
-        passed = now - self._head_at
-        fair_seconds = self._costs[-1] / _HEAD_SHARE
-        if is_idle:
-            return passed >= (min(fair_seconds, _HEAD_SECONDS) if may_have_older_jobs else _HEAD_SECONDS)
-        if passed < max(_HEAD_SECONDS, fair_seconds):
-            return passed >= _MAX_HEAD_SECONDS
-        is_rarely_claimed = self._polls_since_head < _BUSY_POLLS_PER_SECOND * passed
-        return is_rarely_claimed or self._polls_since_head >= _POLLS_PER_HEAD_POLL or passed >= _MAX_HEAD_SECONDS
-
-    def learn(self, poll: Poll, claims: list[ClaimedJob]) -> None:
-        """Record a poll that claimed at least one job."""
-        if poll.lower_bound != NO_LOWER_BOUND:
-            self._claimed_to = max(self._claimed_to, claims[-1].claim_order)
-            return
-        # The bound can also move down: after a batch of urgent jobs, the next poll continues from them.
-        self._claimed_to = claims[-1].claim_order
-        per_job = _SECONDS_PER_PREFETCHED_JOB if poll.is_prefetch else _SECONDS_PER_JOB
-        self._costs.append(min(claim.claim_seconds for claim in claims) - len(claims) * per_job)
+        if not poll.start.is_head:
+            self.next_poll_at = min(self.next_poll_at, max(self.bounds.next_check_at, now))
