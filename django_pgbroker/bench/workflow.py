@@ -96,11 +96,16 @@ def delete_workflows(gateway: Gateway) -> None:
     _run(gateway, _DELETE_WORKFLOWS)
 
 
-def make_chains(gateway: Gateway, _jobs: int) -> None:
-    """Link the pending jobs into chains of ten."""
+def make_chains(gateway: Gateway, _jobs: int, length: int = CHAIN_LENGTH) -> None:
+    """Link the pending jobs into chains."""
     link, block = _CHAIN
-    _run(gateway, (link,), {"length": CHAIN_LENGTH})
+    _run(gateway, (link,), {"length": length})
     _run(gateway, (block,))
+
+
+def make_sequence(gateway: Gateway, _jobs: int) -> None:
+    """Put the pending jobs into one sequence."""
+    _run(gateway, ("update pgbroker.job set sequence_id = 1", "truncate pgbroker.limit_key"))
 
 
 def make_group(gateway: Gateway, _jobs: int) -> None:
@@ -126,7 +131,12 @@ SHAPES: dict[str, Callable[[Gateway, int], None]] = {
     "group": make_group,
     "fan-in": make_fan_in,
     "blocked": make_blocked,
+    "one-chain": lambda gateway, jobs: make_chains(gateway, jobs, length=jobs),
+    "one-sequence": make_sequence,
 }
+
+#: These shapes run one job at a time, so they get a tenth of the jobs.
+_SERIAL_SHAPES = ("one-chain", "one-sequence")
 
 
 def make_shape(gateway: Gateway, shape: str, jobs: int) -> None:
@@ -180,7 +190,8 @@ def measure_workflow(
     """Drain ``jobs`` no-op jobs alternately without and with a workflow, ``runs`` times each.
 
     ``chains`` links them into chains of ten, ``group`` puts them into one run group, ``fan-in`` adds a job that waits
-    for that group, and ``blocked`` adds as many jobs that stay blocked.
+    for that group, and ``blocked`` adds as many jobs that stay blocked. ``one-chain`` and ``one-sequence`` run a
+    tenth of the jobs one after another.
 
     Raises:
         BenchError: Not every job completed.
@@ -190,7 +201,7 @@ def measure_workflow(
         config = WorkerConfig(alias, gateway.connection.info.dbname, "noop", concurrency)
         for number in range(1, runs + 1):
             plain = _drain(gateway, config, processes, jobs, None)["jobs_per_second"]
-            drained = _drain(gateway, config, processes, jobs, shape)
+            drained = _drain(gateway, config, processes, jobs // 10 if shape in _SERIAL_SHAPES else jobs, shape)
             ratio = drained["jobs_per_second"] / plain
             pairs.append({**drained, "plain_jobs_per_second": plain, "ratio": ratio})
             log(f"run {number}: {drained['jobs_per_second']:,.0f} jobs/s, baseline {plain:,.0f}, ratio {ratio:.2f}")

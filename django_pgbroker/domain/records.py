@@ -44,6 +44,8 @@ class ClaimedJob(NamedTuple):
     suspicion: int = 0
     #: The keys of concurrency limits and of the sequence that the job holds while it runs.
     key_ids: list[int] | None = None
+    #: The previous job of its sequence, if both were claimed together. This job may only start once that has succeeded.
+    follows: int | None = None
 
 
 class PollStatus(NamedTuple):

@@ -32,6 +32,21 @@ class Relay:
 
     def deliver(self, jobs: Sequence[ChunkJob]) -> None:
         """Deliver outbox messages."""
+        # A message is sent only after the previous one of its key was confirmed, so each round has one of each key.
+        followers = {job.claim.follows: job for job in jobs if job.claim.follows}
+        for job in followers.values():
+            job.is_released = True
+        deadline = monotonic() + self._destination.timeout
+        ready = [job for job in jobs if not job.is_released]
+        while ready:
+            self._deliver_at_once(ready)
+            if monotonic() >= deadline:
+                return
+            ready = [followers[job.id] for job in ready if job.error is None and job.id in followers]
+            for job in ready:
+                job.is_released = False
+
+    def _deliver_at_once(self, jobs: Sequence[ChunkJob]) -> None:
         pending = {}
         for job in jobs:
             if has_valid_headers(job.arguments):

@@ -1,6 +1,6 @@
 """Claim pending jobs. Each claim has a lease and a fencing token."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 import psycopg
@@ -85,6 +85,11 @@ def send_claim_jobs(
     if fair_turn is None:
         return gateway.send("prefetch_jobs" if is_prefetch else "claim_jobs", params)
     return gateway.send("claim_fair_jobs", {**params, **fair_turn._asdict(), "default_weight": DEFAULT_WEIGHT})
+
+
+def send_claim_followers(gateway: Gateway, params: Mapping[str, Any], most: int) -> psycopg.Cursor[Any]:
+    """After an admission, claim up to ``most`` jobs of each admitted sequence. See ``ClaimedJob.follows``."""
+    return gateway.send("claim_followers", {**params, "most": most})
 
 
 def read_claimed_jobs(*cursors: psycopg.Cursor[Any]) -> list[ClaimedJob]:

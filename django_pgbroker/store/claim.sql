@@ -136,7 +136,7 @@ claimed as (
         case when suspicion = 0 and id = any (array(select id from ranked where rank <= %(begin)s::bigint)) then pgbroker.clock() end
     ) }}
 )
-{{ claimed_jobs((select jobs from left_behind), null) }}
+{{ claimed_jobs((select jobs from left_behind), null, null) }}
 where {{ hand_over(
     array(select id from eligible where is_limited order by rank),
     %(batch)s::bigint - (select count(*) from claimed),
@@ -276,7 +276,7 @@ where job.ctid = payload.row_version
   and suspicion = 0
   and not {{ is_limited }}
   and {{ is_known_version(payload.version) }}
-returning {{ claimed_columns(0, null) }};
+returning {{ claimed_columns(0, null, null) }};
 
 
 -- name: claim_fair_jobs
@@ -362,7 +362,7 @@ first_orders as materialized (
 with claimed as (
     {{ lease_jobs(id = any (%(ids)s::bigint[]) and state = {{ job.pending }}, pgbroker.clock()) }}
 )
-{{ claimed_jobs(0, null) }};
+{{ claimed_jobs(0, null, null) }};
 
 
 -- name: find_job_status
@@ -429,5 +429,5 @@ with candidate as materialized (
 claimed as (
     {{ lease_jobs(ctid = (select row_version from candidate where not is_limited), pgbroker.clock()) }}
 )
-{{ claimed_jobs(0, null) }}
+{{ claimed_jobs(0, null, null) }}
 where {{ hand_over(array(select id from candidate where is_limited), 1, 1, 0) }};

@@ -17,7 +17,13 @@ from django_pgbroker.store.acknowledge import (
     send_omit_history,
 )
 from django_pgbroker.store.atomic_jobs import send_count_completed_jobs
-from django_pgbroker.store.claim import claim_params, read_claimed_jobs, send_claim_jobs, send_try_claim_permit
+from django_pgbroker.store.claim import (
+    claim_params,
+    read_claimed_jobs,
+    send_claim_followers,
+    send_claim_jobs,
+    send_try_claim_permit,
+)
 from django_pgbroker.store.claim_bounds import (
     read_pending_jobs,
     read_skipped_jobs,
@@ -88,6 +94,8 @@ class PollResult:
         if poll.admits:
             self._admission = send_admit_jobs(gateway, session.worker_id, lease_seconds, is_bounded=is_slow)
             self._claims.append(self._admission.claims)
+            if poller.batches_sequences:
+                self._claims.append(send_claim_followers(gateway, claim_params(**options), poller.chunk))
         if poll.reads_status:
             self._status = send_read_poll_status(gateway, poller.queue_id, is_bounded=is_slow)
 

@@ -13,7 +13,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.failures.breakers import StoredBreaker
-from django_pgbroker.domain.names import OUTBOX_QUEUE, is_delivery
+from django_pgbroker.domain.names import OUTBOX_PREFIX, OUTBOX_QUEUE, is_delivery
 from django_pgbroker.domain.version import __version__
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.clocks import DatabaseClock
@@ -219,6 +219,7 @@ def _make_pollers(options: WorkerOptions, directory: Directory, queue_ids: Mappi
             versions=array_of_integers(directory.job_types[type_id].version for type_id in type_ids),
             retry_share=settings.retry_share_of(name), chunk=directory.chunks.get(chunked, 1),
             is_fair=bool(settings.queues and settings.queues[name].fair),
+            batches_sequences=bool(chunked) and directory.job_types[chunked].name.startswith(OUTBOX_PREFIX),
         )
         for (name, kind, chunked), type_ids in sorted(
             types_of.items(), key=lambda each: (kinds.index(each[0][1]), shares[each[0][0]], each[0][2])

@@ -219,8 +219,9 @@ class Command(PrintableCommand):
                     "--shape",
                     choices=list(SHAPES),
                     default="chains",
-                    help="Choose the workflow: chains of ten jobs, one group, one group with a dependent job, or "
-                    "an equal number of extra jobs that stay blocked. Defaults to chains.",
+                    help="Choose the workflow: chains of ten jobs, one group, one group with a dependent job, "
+                    "an equal number of extra jobs that stay blocked, or a tenth of the jobs in one chain or one "
+                    "sequence. Defaults to chains.",
                 )
             if what == "isolation":
                 subparser.add_argument(

@@ -3,7 +3,7 @@
 
 
 -- fragment: claimed_columns
--- The fields of a ClaimedJob, from a leased job and the row "payload". $1: left_behind, $2: key_ids
+-- The fields of a ClaimedJob, from a leased job and the row "payload". $1: left_behind, $2: key_ids, $3: follows
 -- A restore can give the ID of a job or a tenant to a new one, so the job's creation time and the tenant's name are included.
 -- The first tenant's name is looked up once per statement instead of once per job.
 id, lease_token, job_type_id, tenant_id, queue_id, attempt, max_attempts, priority, timeout_seconds, interruptions,
@@ -25,12 +25,13 @@ case when tenant_id = 1 then (select name from pgbroker.tenant where tenant.id =
     else (select name from pgbroker.tenant where tenant.id = tenant_id)
 end as tenant_name,
 suspicion,
-($2)::bigint[] as key_ids
+($2)::bigint[] as key_ids,
+($3)::bigint as follows
 
 
 -- fragment: claimed_jobs
--- Return a ClaimedJob for each row of the CTE "claimed", which includes lease_jobs. $1: left_behind, $2: key_ids
-select {{ claimed_columns($1, $2) }}
+-- Return a ClaimedJob for each row of the CTE "claimed", which includes lease_jobs. $1: left_behind, $2: key_ids, $3: follows
+select {{ claimed_columns($1, $2, $3) }}
 from claimed
 left join lateral (
     select version, arguments::text, headers::text, correlation_id

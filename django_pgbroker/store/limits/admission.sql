@@ -169,7 +169,7 @@ leased as (
 claimed as (
     select leased.*, key_ids from leased full join admitted on job_id = leased.id
 )
-{{ claimed_jobs((select left_behind from slots), key_ids) }}
+{{ claimed_jobs((select left_behind from slots), key_ids, null) }}
 where (
     select set_config(
         'pgbroker.held_keys',

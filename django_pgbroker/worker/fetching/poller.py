@@ -94,7 +94,8 @@ class QueuePoller:
     """The polling state of one queue, for the job types of one pool. Times are monotonic seconds.
 
     ``job_type_ids`` and their ``versions`` are PostgreSQL array literals. ``retry_share`` limits the share of retries
-    in a promotion while new jobs wait. ``chunk`` is the number of jobs per handler call.
+    in a promotion while new jobs wait. ``chunk`` is the number of jobs per handler call. With
+    ``batches_sequences``, the handler can take consecutive jobs of a sequence in one call.
     """
 
     def __init__(
@@ -111,6 +112,7 @@ class QueuePoller:
         retry_share: float = NO_BUDGET,
         chunk: int = 1,
         is_fair: bool = False,
+        batches_sequences: bool = False,
     ) -> None:
         self.name = name
         self.weight = weight
@@ -120,6 +122,7 @@ class QueuePoller:
         self.versions = versions
         self.retry_share = retry_share
         self.chunk = chunk
+        self.batches_sequences = batches_sequences
         self.is_empty = False
         #: Whether an operator paused the queue on this worker.
         self.is_paused = False

@@ -1,12 +1,12 @@
 """Chunked handlers, which receive several jobs in one call and can set an outcome for each."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.attempt_results import interrupt
+from django_pgbroker.domain.attempt_results import interrupt, release
 from django_pgbroker.domain.errors import show_value
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import Stop
@@ -36,6 +36,8 @@ class ChunkJob:
         self.arguments = arguments
         self.claim = claim
         self.is_decided = False
+        #: Whether to return the job to its queue as if it had not been claimed.
+        self.is_released = False
         self.result: object = None
         self.error: BaseException | None = None
         self._make_context = make_context
@@ -91,6 +93,26 @@ def split_by_tenant(claims: Iterable[ClaimedJob]) -> list[list[ClaimedJob]]:
     return list(groups.values())
 
 
+def split_into_chunks(claims: Iterable[ClaimedJob], size: int) -> Iterator[list[ClaimedJob]]:
+    """Split claims into calls of at most ``size`` jobs. Consecutive jobs of a sequence stay together, in order."""
+    claims = list(claims)
+    ids = {claim.id for claim in claims}
+    followers = {claim.follows: claim for claim in claims if claim.follows in ids}
+    chunk: list[ClaimedJob] = []
+    for claim in claims:
+        if claim.follows in ids:
+            continue
+        together = [claim]
+        while follower := followers.get(together[-1].id):
+            together.append(follower)
+        if len(chunk) + len(together) > size:
+            yield chunk
+            chunk = []
+        chunk += together
+    if chunk:
+        yield chunk
+
+
 @dataclass(frozen=True)
 class ChunkResults:
     """Decide the outcome of each job of one call."""
@@ -114,6 +136,8 @@ class ChunkResults:
             return self.from_error(job.claim, error)
 
     def _build_one(self, job: ChunkJob, raised: BaseException | None, stops: Sequence[Stop]) -> AttemptResult:
+        if job.is_released:
+            return release(job.claim)
         if isinstance(raised, OpenTransaction):
             # The writes for all jobs of the chunk were rolled back.
             return self.from_error(job.claim, raised)

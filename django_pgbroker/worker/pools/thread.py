@@ -4,7 +4,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import batched, groupby
+from itertools import groupby
 from operator import attrgetter
 from queue import SimpleQueue
 from types import MappingProxyType
@@ -14,7 +14,7 @@ from django.db import connections
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import Stop
-from django_pgbroker.worker.handlers.chunk import split_by_tenant
+from django_pgbroker.worker.handlers.chunk import split_by_tenant, split_into_chunks
 from django_pgbroker.worker.handlers.interruption import Interruptible, StatementCanceller
 from django_pgbroker.worker.pools.base import Running, pop_all
 
@@ -113,7 +113,7 @@ class ThreadPool:
         for type_id, group in groupby(claims, key=attrgetter("job_type_id")):
             if size := self._chunks.get(type_id):
                 for part in split_by_tenant(group):
-                    yield from map(_Chunk, batched(part, size))
+                    yield from map(_Chunk, split_into_chunks(part, size))
             else:
                 yield from group
 
