@@ -12,7 +12,7 @@ from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.handlers import ARGUMENTS, Handler
 from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE, seed
 from django_pgbroker.store.arrays import array_of_integers
-from django_pgbroker.store.claim import NO_LOWER_BOUND
+from django_pgbroker.store.claim import claim_params
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.names import find_job_type_ids, find_queue_ids
 from django_pgbroker.store.statement import statement
@@ -27,21 +27,14 @@ def drain_by_statements(gateway: Gateway, jobs: int) -> float:
         BenchError: Another process is using the database.
     """
     seed(gateway, jobs)
-    claim = {
-        "queue_id": find_queue_ids(gateway, [QUEUE])[QUEUE],
-        "job_type_ids": array_of_integers(find_job_type_ids(gateway, [JOB_TYPE]).values()),
-        "floor": NO_LOWER_BOUND,
-        "batch": _BATCH,
-        "scan": _BATCH,
-        "begin": 0,
-        "lease_seconds": 60.0,
-        "registration": None,
-        "versions": "{}",
-        "most_suspicion": 1,
-        "suspect_room": "{}",
-        "needs_permit": False,
-        "worker_id": 0,
-    }
+    claim = claim_params(
+        queue_id=find_queue_ids(gateway, [QUEUE])[QUEUE],
+        job_type_ids=array_of_integers(find_job_type_ids(gateway, [JOB_TYPE]).values()),
+        batch=_BATCH,
+        begin=0,
+        lease_seconds=60.0,
+        worker_id=0,
+    )
     while rows := gateway.fetch("claim_jobs", claim):
         rows.sort()
         count = len(rows)

@@ -90,6 +90,7 @@ class Job(models.Model):
     is_tracked = models.BooleanField(default=False)
     snoozes = models.SmallIntegerField(default=0)
     suspicion = models.SmallIntegerField(default=0)
+    transaction_id = models.BigIntegerField(null=True, blank=True)
 
     objects = BrokerManager.from_queryset(JobQuerySet)()
 

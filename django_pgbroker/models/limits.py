@@ -10,6 +10,7 @@ from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.fields import UTCDateTimeField, foreign_key
 from django_pgbroker.models.identifiers import IdentifierList
 from django_pgbroker.models.managers import BrokerManager
+from django_pgbroker.models.never import TimestampOrNever
 
 
 class Limit(models.Model):
@@ -97,6 +98,11 @@ class LimitKey(models.Model):
     used_at = UTCDateTimeField(db_default=Clock())
     wake_at = UTCDateTimeField(null=True, blank=True)
     wake_queue_id = models.BigIntegerField(null=True, blank=True)
+    bounds_at = UTCDateTimeField(null=True, blank=True)
+    parked_from = TimestampOrNever(default=None, blank=True)
+    first_job_id = models.BigIntegerField(null=True, blank=True)
+    open_transaction_ids = IdentifierList(null=True, blank=True)
+    next_transaction_id = models.BigIntegerField(null=True, blank=True)
 
     objects = BrokerManager()
 

@@ -229,7 +229,7 @@ candidate as materialized (
     limit %(scan)s::bigint
 ),
 {{ lease_candidates((
-    select jsonb_build_object(0, date_part('epoch', min(claim_order)))
+    select jsonb_build_object(0, date_part('epoch', coalesce(min(claim_order), {{ present_order }})))
     from candidate
     where claim_order >= to_timestamp(%(floor)s::float8)
 )) }};
@@ -345,7 +345,7 @@ first_orders as materialized (
 {{ lease_candidates((
     select coalesce(jsonb_object_agg(tenant_id, date_part('epoch', first)), '{}') || jsonb_build_object(
         0, case when count(*) = (select count(*) from (select from ring limit (select count(*) + 1 from shares)) as seen) then
-            date_part('epoch', max(first))
+            date_part('epoch', coalesce(max(first), {{ present_order }}))
         end
     )
     from first_orders

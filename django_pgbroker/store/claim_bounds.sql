@@ -36,7 +36,7 @@ select
         order by available_at, id
         limit 1
     ) is not null,
-    date_part('epoch', clock_timestamp() - statement_timestamp())
+    date_part('epoch', clock_timestamp() - pgbroker.clock())
 where {{ note_pending_jobs(array(select id from skipped)) }};
 
 

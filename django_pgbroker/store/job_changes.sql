@@ -343,11 +343,18 @@ returning id;
 -- purpose: change the priority of waiting jobs
 -- params:  ids bigint[], priority int
 -- returns: id; no row for a job that has this priority already
--- moves:
+-- moves:   parked -> pending
 -- locks:   the jobs' rows, which the caller has locked
 -- index:   job_pkey
+-- A job that moves ahead on a key is woken, because it may now be below the key's lower bound. A claim parks it again.
 update pgbroker.job as job
 set priority = %(priority)s::int,
+    (state, parked_reason, parked_on) = (
+        select
+            case when stays then state else {{ job.pending }} end,
+            case when stays then parked_reason end, case when stays then parked_on end
+        from (select (parked_on > 0 and priority < %(priority)s::int) is not true as stays) as checked
+    ),
     claim_order = {{ claim_order(available_at, %(priority)s::int, {{ queue_ageing }}) }}
 where id = any (%(ids)s::bigint[]) and state <> {{ job.running }} and priority <> %(priority)s::int
 returning id;

@@ -19,7 +19,7 @@ class Claimer:
 
     def __init__(self, queue):
         self.session = open_session(WorkerOptions(parse_queues(queue), 1))
-        [self.poller] = self.session.pollers
+        *_, self.poller = self.session.pollers  # The outbox has a poller for its destination after the usual one.
         self.status = None
         self.woken = []
         self.busy = frozenset()

@@ -51,7 +51,7 @@ def test_limits_sequences_and_unique_keys_hold_in_long_histories(run):
 MUTANTS = [
     ("admit_jobs", "room - cost_ahead >= price", "room >= price"),
     ("admit_jobs", "having bool_and(", "having bool_or("),
-    ("admit_jobs", "then job_id <> head_id", "then false"),
+    ("admit_jobs", "then job_id > head_id", "then false"),
     ("admit_jobs", "then 1 - cardinality(running.job_ids)", "then 1"),
     ("admit_jobs", "job_ids || array_agg(job_id)", "job_ids[:0] || array_agg(job_id)"),
     ("admit_jobs", "set state = 4,", "set state = 4, attempt = attempt + 1,"),

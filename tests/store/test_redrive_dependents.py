@@ -74,7 +74,8 @@ def test_restored_job_keeps_its_run_time_and_options(gateway, flow):
 
     after = flow.live(child)
     unlike = {key for key in before if before[key] != after[key]}
-    assert unlike <= {"timeout_seconds"}  # a job without a timeout gets the one from the settings
+    # A job without a timeout gets the one from the settings.
+    assert unlike <= {"timeout_seconds", "transaction_id"}
     complete(flow, gateway, parent)
     assert flow.state(child) is JobState.SCHEDULED
 

@@ -1,11 +1,13 @@
 """Test when QueuePoller polls next and which lower bound it uses. The tests pass in the time explicitly."""
 
 import math
+from itertools import pairwise
 
 import pytest
 
-from django_pgbroker.domain.records import ClaimedJob, Promotion
+from django_pgbroker.domain.records import ClaimedJob, PollStatus, Promotion
 from django_pgbroker.store.claim import NO_LOWER_BOUND
+from django_pgbroker.store.claim_bounds import SkippedJobs
 from django_pgbroker.worker.fetching.poller import QueuePoller
 
 POLL_MIN, POLL_MAX = 0.01, 5.0
@@ -156,9 +158,54 @@ def test_full_scan_happens_at_least_every_ten_seconds(poller):
     assert full_scan_times(poller, times, claim_seconds=0.02) == [110.0, 120.0, 130.0]
 
 
-def test_full_scans_take_at_most_five_percent_of_time(poller):
-    times = [100 + step / 2 for step in range(1, 61)]
-    assert full_scan_times(poller, times, claim_seconds=0.2) == [101.0, 105.0, 109.0, 113.0, 117.0, 121.0, 125.0, 129.0]
+def sweep(poller, now, seconds=0.005, jobs=0):
+    """Poll at ``now`` until the sweep ends, if one is due, and return the ranges that it searched."""
+    ranges = []
+    while search := poll(poller, now, found=10).start.search:
+        ranges.append(search)
+        poller.learn_search(SkippedJobs(jobs, has_overdue=False, seconds=seconds if len(ranges) < 40 else 0))
+        if search.starts_at == -math.inf or jobs >= 1000:
+            break
+    return ranges
+
+
+def test_a_sweep_replaces_a_very_slow_full_scan_and_covers_the_whole_index(poller):
+    make_claims_slow(poller, 0.2)
+    ranges = sweep(poller, 110.0)
+    assert (ranges[0], ranges[-1].starts_at) == ((4999.0, math.inf), -math.inf)
+    assert all(later.ends_at == earlier.starts_at for earlier, later in pairwise(ranges))
+    assert not poller.poll(10, 110.1).start.is_head
+
+
+def test_sweeps_take_at_most_five_percent_of_time(poller):
+    make_claims_slow(poller, 0.2)
+    for _ in range(200):
+        poll(poller, 100.0, found=10)
+    assert not sweep(poller, 103.9)
+    assert sweep(poller, 104.0)
+
+
+def test_a_sweep_continues_at_once_although_the_queue_is_empty_for_a_moment(poller):
+    make_claims_slow(poller, 0.2)
+    poll(poller, 109.9, found=1)
+    for _ in range(2):
+        assert poll(poller, 110.0).start.search
+        assert poller.next_poll_at <= 110.0
+
+
+@pytest.mark.parametrize("result", [{"seconds": 0.0}, {"jobs": 9}, {"jobs": 1000}], ids=["fast", "most", "many"])
+def test_full_scan_follows_a_sweep_that_is_fast_or_finds_many_jobs(poller, result):
+    make_claims_slow(poller, 0.2)
+    assert sweep(poller, 110.0, **result)
+    if result.get("jobs") == 9:
+        assert sweep(poller, 120.0, **result)
+    assert poller.poll(10, 120.1).start.is_head
+
+
+def test_a_fast_full_scan_of_an_empty_queue_removes_lower_bound(poller):
+    make_claims_slow(poller)
+    poller.learn(poller.poll(10, 101.0), [], None, 101.0, PollStatus(False, 0, None, claim_seconds=0.001))
+    assert poller.poll(10, 101.1).start.is_head
 
 
 def test_waking_busy_poller_does_not_trigger_full_scan(poller):

@@ -41,3 +41,10 @@ where $1
     )
     from (select $1 as ids) as noted
 ) is not null
+
+
+-- fragment: present_order
+-- The claim_order that a claim reached if it found no job: now, or null if a pause or a breaker may have hidden jobs.
+case when (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bigint)
+    and (select open_types @> %(job_type_ids)s::bigint[] from gate)
+then pgbroker.clock() end

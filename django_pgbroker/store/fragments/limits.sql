@@ -146,20 +146,23 @@ format(key_pattern, variadic array(
 ))
 
 
+-- fragment: next_transaction_id
+-- No transaction from this ID on is visible to the statement.
+(select pg_snapshot_xmax(pg_current_snapshot())::text::bigint)
+
+
 -- fragment: oldest_in_sequence
 -- The lowest ID among the jobs of the sequence in the row "limit_key", without reading the entries of its finished jobs.
--- Only a transaction that seen_snapshot doesn't include can have added a job below first_job_id, by committing late or
--- with a redrive. A snapshot from the future comes from a dump of another server.
-case when bounds_at = used_at and pg_snapshot_xmax(seen_snapshot) <= pg_snapshot_xmax(pg_current_snapshot()) then least(
+-- Only a transaction that hadn't committed when first_job_id was saved can have added a lower ID, by committing late or
+-- with a redrive. Transaction IDs from the future come from a dump of another server.
+case when bounds_at = used_at and next_transaction_id <= {{ next_transaction_id }} then least(
     (select member.id {{ sequence_members(limit_key.id, first_job_id) }} order by member.sequence_id, member.id limit 1),
     (
         select min(late.id)
         from (
-            select pg_snapshot_xmax(seen_snapshot), '9223372036854775807'::xid8
+            select next_transaction_id, 9223372036854775807
             union all
-            select each, each from pg_snapshot_xip(seen_snapshot) as each
-            union all
-            select pg_current_xact_id_if_assigned(), pg_current_xact_id_if_assigned()
+            select open_id, open_id from unnest(open_transaction_ids) as open_id
         ) as unseen (first_id, last_id)
         cross join lateral (
             select member.id

@@ -148,7 +148,10 @@ saved as (
             'infinity'
         ),
         first_job_id = oldest_id,
-        seen_snapshot = case when oldest_id is not null then pg_current_snapshot() end
+        next_transaction_id = case when oldest_id is not null then {{ next_transaction_id }} end,
+        open_transaction_ids = case when oldest_id is not null then
+            (select (array(select pg_snapshot_xip(pg_current_snapshot())) || pg_current_xact_id())::text::bigint[])
+        end
     from (
         select
             key_id, row_version, parked_from, oldest_id,

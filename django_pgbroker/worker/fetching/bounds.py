@@ -46,6 +46,9 @@ _MAX_STEPS = 100
 _FIRST_WIDTH_SECONDS = 1.0
 _LAST_WIDTH_SECONDS = 86_400.0
 
+#: The bounds move down after this many sweeps in a row have found most of the jobs.
+_SKIPPED_SWEEPS = 2
+
 #: With more known jobs below the bound, it is cheaper to move the bound down.
 _MAX_KNOWN = 5_000
 
@@ -64,6 +67,22 @@ class Start(NamedTuple):
     @property
     def is_head(self) -> bool:
         return self.lower_bound == NO_LOWER_BOUND and self.tenant_bounds == "{}"
+
+
+class Reach(NamedTuple):
+    """How far a poll got.
+
+    Args:
+        orders: The ``claim_order`` that it reached, as in ``PollStatus.first_orders``.
+        found: The number of jobs that it locked.
+        seconds: The time that the claim took, apart from locking those jobs.
+        is_urgent: Whether its last job had a positive priority.
+    """
+
+    orders: Mapping[str, float | None]
+    found: int
+    seconds: float
+    is_urgent: bool
 
 
 class Sweep:
@@ -106,9 +125,10 @@ class ClaimBounds:
         self._costs: deque[float] = deque(maxlen=_SAMPLES)
         self._fair_costs: deque[float] = deque(maxlen=_SAMPLES)
         self._head_at = 0.0
-        self._found_at = -math.inf
+        self._follows_urgent_jobs = False
         self._polls_since_head = 0
         self._found_since_sweep = 0
+        self._mostly_skipped = 0
         self._needs_head = False
         self._sweep: Sweep | None = None
         self._sweep_seconds = 0.0
@@ -128,21 +148,19 @@ class ClaimBounds:
         """When to poll again after a bounded poll, at the latest."""
         if self._sweep or self._needs_head:
             return -math.inf
-        return (max(self._head_at, self._found_at) if self.uses_sweeps else self._head_at) + _HEAD_SECONDS
+        return math.inf if self.uses_sweeps else self._head_at + _HEAD_SECONDS
 
     def choose(self, now: float, *, is_idle: bool, may_have_older_jobs: bool) -> Start:
         """Return the start of the next poll.
 
         ``is_idle`` means that the last poll found nothing, and ``may_have_older_jobs`` refers to jobs below the bound.
         """
-        if self.uses_sweeps:
-            # A poll of the head would delay the next jobs of a queue that is only empty for a moment.
-            is_idle = now - self._found_at >= _HEAD_SECONDS
+        is_idle = is_idle and not self.uses_sweeps
         is_due = not self._sweep and self._is_head_due(now, is_idle=is_idle, may_have_older_jobs=may_have_older_jobs)
         needs_head = self._needs_head or len(self.job_ids) > _MAX_KNOWN or not (self.is_slow and self._claimed_to)
         if is_due or needs_head:
             self._head_at, self._polls_since_head = now, 0
-            if needs_head or is_idle or not self.uses_sweeps:
+            if needs_head or not self.uses_sweeps:
                 self._sweep, self._needs_head = None, False
                 return Start()
             self._sweep = Sweep(max(self._claimed_to.values()), self._sweep_seconds)
@@ -165,38 +183,40 @@ class ClaimBounds:
         is_rarely_claimed = self._polls_since_head < _BUSY_POLLS_PER_SECOND * passed
         return is_rarely_claimed or self._polls_since_head >= _POLLS_PER_HEAD_POLL or passed >= _MAX_HEAD_SECONDS
 
-    def learn(self, start: Start, orders: Mapping[str, float | None], found: int, cost: float, now: float) -> None:
-        """Record a poll that found jobs.
-
-        Args:
-            start: The result of ``choose()``.
-            orders: The ``claim_order`` that the poll reached, as in ``PollStatus.first_orders``.
-            found: The number of jobs.
-            cost: The seconds that the claim took, apart from locking those jobs.
-            now: The current time.
-        """
-        self._found_at = now
-        self._found_since_sweep += found
-        reached = {tenant: order for tenant, order in orders.items() if order is not None}
+    def learn(self, start: Start, reach: Reach) -> None:
+        """Record the result of a poll that began at ``start``."""
+        orders = {tenant: order for tenant, order in reach.orders.items() if order is not None}
+        self._found_since_sweep += reach.found
+        if reach.found and (start.is_head or not reach.is_urgent):
+            self._follows_urgent_jobs = reach.is_urgent
         if start.is_head:
-            self._costs.append(cost)
-            self._found_since_sweep = 0
-            self._sweep_seconds = cost if cost > _START_SWEEPS_SECONDS else 0.0
+            self._costs.append(reach.seconds)
+            self._sweep_seconds = reach.seconds if reach.seconds > _START_SWEEPS_SECONDS else 0.0
+            self._found_since_sweep = self._mostly_skipped = 0
+        elif start.tenant_bounds != "{}":
+            self._fair_costs.append(reach.seconds)
+        if not reach.found:
+            self._skip_to(orders.get(_QUEUE))
+        elif start.is_head:
             # The bounds can also move down: after a batch of urgent jobs, the next poll continues from them.
-            self._claimed_to = reached
-            return
-        if start.tenant_bounds != "{}":
-            self._fair_costs.append(cost)
-        for tenant, order in reached.items():
-            self._claimed_to[tenant] = max(self._claimed_to.get(tenant, order), order)
+            self._claimed_to = orders
+        else:
+            for tenant, order in orders.items():
+                self._claimed_to[tenant] = max(self._claimed_to.get(tenant, order), order)
+
+    def _skip_to(self, present: float | None) -> None:
+        """After an empty poll, skip the entries that other pollers have left. New urgent jobs sort before them."""
+        if present is not None and not self._follows_urgent_jobs:
+            later = {tenant: order for tenant, order in self._claimed_to.items() if order > present}
+            self._claimed_to = {_QUEUE: present, **later}
 
     def learn_search(self, skipped: SkippedJobs) -> None:
-        """Record a step of the sweep. If most jobs are below their bound, poll the head to move the bound down."""
+        """Record a step of the sweep. Poll the head if it is fast again, or to move the bounds down to the jobs."""
         if (sweep := self._sweep) is None:
             return
         sweep.learn(skipped)
         self._needs_head = skipped.jobs >= MAX_SKIPPED
         if sweep.is_done:
-            is_fast = sweep.seconds <= _STOP_SWEEPS_SECONDS
-            self._needs_head |= is_fast or 2 * sweep.found > self._found_since_sweep
+            self._mostly_skipped = self._mostly_skipped + 1 if 2 * sweep.found > self._found_since_sweep else 0
+            self._needs_head |= sweep.seconds <= _STOP_SWEEPS_SECONDS or self._mostly_skipped >= _SKIPPED_SWEEPS
             self._sweep, self._sweep_seconds, self._found_since_sweep = None, sweep.seconds, 0

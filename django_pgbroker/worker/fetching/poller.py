@@ -12,7 +12,7 @@ from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.claim import ANY_SUSPICION, NO_LOWER_BOUND, FairTurn
 from django_pgbroker.store.claim_bounds import SkippedJobs
 from django_pgbroker.store.waiting_jobs import NO_BUDGET
-from django_pgbroker.worker.fetching.bounds import ClaimBounds, Start
+from django_pgbroker.worker.fetching.bounds import ClaimBounds, Reach, Start
 from django_pgbroker.worker.fetching.limit_mode import LimitMode
 
 #: Scheduled jobs are promoted at least this often.
@@ -222,13 +222,13 @@ class QueuePoller:
         if promotion is not None:
             self._learn_promotion(poll, promotion, now)
             found_nothing = found_nothing and not promotion.moved
-        self._learn_bounds(poll, claims, status, now)
+        self._learn_bounds(poll, claims, status)
         if claims:
             self.needs_free_slot = claims[0].left_behind > 0
         if poll.is_woken and self._is_idle:
             self._spread = self._next_spread(found_nothing=found_nothing)
         self._is_idle = not claims
-        self.is_empty = not claims and poll.start.is_head
+        self.is_empty = not claims and (poll.start.is_head or self.bounds.uses_sweeps)
         self._plan_next_poll(poll, len(claims), now)
         self._was_short = len(claims) < poll.batch
         if poll.is_prefetch and self._was_short:
@@ -250,7 +250,7 @@ class QueuePoller:
 
     def yield_to_backlog(self, pollers: Iterable["QueuePoller"], claim_seconds: float, now: float) -> None:
         """Wait after a slow poll that found nothing, if the queue is full of jobs for another of the ``pollers``."""
-        is_wasted = self.is_empty and claim_seconds > _SLOW_SEARCH_SECONDS
+        is_wasted = self._is_idle and claim_seconds > _SLOW_SEARCH_SECONDS
         if is_wasted and any(other.queue_id == self.queue_id and not other._was_short for other in pollers):
             self._ignores_wakes = True
             self.next_poll_at = now + min(claim_seconds / _SEARCH_SHARE, self._poll_max)
@@ -261,10 +261,10 @@ class QueuePoller:
         if skipped.has_overdue:
             self._promote_head_at, self._next_due_at = -math.inf, 0.0
 
-    def _learn_bounds(self, poll: Poll, claims: list[ClaimedJob], status: PollStatus | None, now: float) -> None:
+    def _learn_bounds(self, poll: Poll, claims: list[ClaimedJob], status: PollStatus | None) -> None:
         if poll.skipped_type_ids:
             return
-        if status and (status.limited or (poll.fair_turn and claims)):
+        if status and (status.limited or poll.fair_turn or not claims):
             # Jobs that were found but not claimed must stay above the bound.
             orders, found, seconds = status.first_orders or {}, max(status.limited, len(claims)), status.claim_seconds
         elif claims:
@@ -272,8 +272,8 @@ class QueuePoller:
             seconds = min(claim.claim_seconds for claim in claims)
         else:
             return
-        per_job = _SECONDS_PER_PREFETCHED_JOB if poll.is_prefetch else _SECONDS_PER_JOB
-        self.bounds.learn(poll.start, orders, found, seconds - found * per_job, now)
+        seconds -= found * (_SECONDS_PER_PREFETCHED_JOB if poll.is_prefetch else _SECONDS_PER_JOB)
+        self.bounds.learn(poll.start, Reach(orders, found, seconds, is_urgent=bool(claims) and claims[-1].priority > 0))
 
     def _learn_status(self, poll: Poll, claims: list[ClaimedJob], status: PollStatus, now: float) -> None:
         token_at = self.limits.learn(status, claims, now, has_skipped=bool(poll.skipped_type_ids))
@@ -314,4 +314,4 @@ class QueuePoller:
         self.next_poll_at = min(now + self._pause * jitter, self._next_due_at)
         self._pause = min(self._pause * 2, self._poll_max)
         if not poll.start.is_head:
-            self.next_poll_at = min(self.next_poll_at, max(self.bounds.next_check_at, now))
+            self.next_poll_at = min(self.next_poll_at, self.bounds.next_check_at)
