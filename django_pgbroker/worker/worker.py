@@ -258,7 +258,7 @@ class Worker:
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         self._controller.apply_commands()
         for wake in wakes:
-            self._wake(session, wake)
+            self._wake(session, wake, is_notified=wake.queue is not None)
         self._dispatcher.measure(results)
         try:
             # The drain comes first, because the next statements keep raising during an outage.
@@ -464,11 +464,13 @@ class Worker:
         if self._state.breakers.has_update:
             self._breaker_reporter.adopt([claim for each in found for claim in each.claims])
 
-    def _wake(self, session: Session, wake: Wake, skip: Container[QueuePoller] = ()) -> None:
+    def _wake(
+        self, session: Session, wake: Wake, skip: Container[QueuePoller] = (), *, is_notified: bool = False
+    ) -> None:
         now = time.monotonic()
         for poller in session.pollers:
             if wake.queue in (None, poller.name) and poller not in skip:
-                poller.wake(now)
+                poller.wake(now, is_notified=is_notified)
 
     def _check_stopping(self) -> None:
         """Keep a hanging poll cycle from outlasting the drain. Called in a signal handler or by the lease keeper."""

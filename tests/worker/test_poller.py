@@ -71,6 +71,36 @@ def test_wake_polls_immediately_and_resets_interval(poller):
     assert poller.next_poll_at - 100.0 <= 1.26 * POLL_MIN
 
 
+def notify_idle_poller(poller, found):
+    """Simulate a long idle time, and then a notification at 101.0 whose poll finds ``found`` jobs."""
+    for _ in range(12):
+        poll(poller, 100.0)
+    poller.wake(101.0, is_notified=True)
+    assert poller.next_poll_at <= 101.0
+    poll(poller, 101.0, found, promotion=Promotion(0, None))
+
+
+@pytest.mark.parametrize("found", [0, 1])
+def test_notification_is_followed_by_a_poll_only_after_a_second(poller, found):
+    notify_idle_poller(poller, found)
+    assert 0.74 <= poller.next_poll_at - 101.0 <= 1.26
+
+
+def test_job_found_without_a_notification_resets_interval(poller):
+    notify_idle_poller(poller, 1)
+    poll(poller, 102.0, found=1)
+    assert poller.next_poll_at - 102.0 <= 1.26 * POLL_MIN
+
+
+@pytest.mark.parametrize(("found", "is_reset"), [(2, False), (4, True)])
+def test_notified_jobs_reset_interval_if_they_arrive_faster_than_polls(poller, found, is_reset):
+    notify_idle_poller(poller, 1)
+    now = 101.0 + 3 * POLL_MIN
+    poller.wake(now, is_notified=True)
+    poll(poller, now, found, promotion=Promotion(0, None))
+    assert (poller.next_poll_at - now <= 1.26 * POLL_MIN) is is_reset
+
+
 @pytest.mark.parametrize("found", [0, 3])
 @pytest.mark.parametrize("promotion", [None, Promotion(0, None), Promotion(0, 30.0)])
 def test_a_wake_during_a_poll_causes_another_poll(poller, found, promotion):

@@ -26,6 +26,9 @@ _PROMOTE_HEAD_SECONDS = 10.0
 _FIRST_SPREAD_SECONDS = 0.001
 _MAX_SPREAD_SECONDS = 0.25
 
+#: A notification shortens the poll interval only to this. The next job will probably be notified too.
+_NOTIFIED_SECONDS = 1.0
+
 #: The cost of locking one job. Subtracted, so that a large batch does not count as slow.
 _SECONDS_PER_JOB = 0.00002
 _SECONDS_PER_PREFETCHED_JOB = 0.000006
@@ -135,6 +138,7 @@ class QueuePoller:
         self._poll_min = poll_min_seconds
         self._poll_max = poll_max_seconds
         self._pause = poll_min_seconds
+        self._polled_at = -math.inf
         self._is_idle = True
         self._is_woken = False
         self._may_have_older_jobs = False
@@ -148,13 +152,13 @@ class QueuePoller:
         self._promoted_to = NO_LOWER_BOUND
         self._promote_head_at = -math.inf
 
-    def wake(self, now: float) -> None:
+    def wake(self, now: float, *, is_notified: bool = False) -> None:
         """Poll soon: at once, or after a random delay if other workers keep claiming the jobs first."""
         # Draw once. The minimum of a draw per wake would be close to zero.
         if not self._ignores_wakes and (not self._is_woken or not self._spread):
             self.next_poll_at = min(self.next_poll_at, now + self._spread * random.random())  # noqa: S311 - no secret
         self._next_due_at = 0.0
-        self._pause = self._poll_min
+        self._pause = min(self._pause, max(self._poll_min, _NOTIFIED_SECONDS)) if is_notified else self._poll_min
         self._is_woken = self._may_have_older_jobs = True
 
     def resume(self, now: float) -> None:
@@ -239,7 +243,7 @@ class QueuePoller:
         self.expect(self._expected_at)
         if self._is_woken:
             self._is_woken = False  # wake() schedules a poll only for the first wake.
-            self.wake(now)
+            self.wake(now, is_notified=True)  # Any other wake has already reset the interval.
 
     def back_off(self, poll: Poll, promotion: Promotion | None, now: float) -> None:
         """Wait after a poll that got no permit. Wakes don't shorten the wait, because other workers are claiming."""
@@ -305,8 +309,10 @@ class QueuePoller:
         return self._spread / 2 if self._spread > _FIRST_SPREAD_SECONDS else 0.0
 
     def _plan_next_poll(self, poll: Poll, found: int, now: float) -> None:
-        if found:
+        # Frequent polls pay only if jobs come without a notification, or faster than one per poll.
+        if found and (not poll.is_woken or found * self._poll_min > now - self._polled_at):
             self._pause = self._poll_min
+        self._polled_at = now
         if found >= poll.batch:
             self.next_poll_at = now
             return
