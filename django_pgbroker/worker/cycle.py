@@ -140,6 +140,7 @@ class CycleReport(NamedTuple):
 
     ``acknowledged`` and ``progressed`` list the jobs that were locked or stale. ``found`` has the result of each poll.
     ``parents_to_retry`` lists completed jobs with dependents that could not be released yet.
+    ``unblocked_queues`` has the queues of those that were, and is ``None`` if no job completed.
     """
 
     acknowledged: AckReport
@@ -147,6 +148,7 @@ class CycleReport(NamedTuple):
     woken_queues: list[str]
     progressed: AckReport = _NOTHING
     parents_to_retry: tuple[int, ...] = ()
+    unblocked_queues: frozenset[str] | None = None
 
 
 def run_cycle(  # noqa: PLR0917
@@ -203,13 +205,16 @@ def run_cycle(  # noqa: PLR0917
     if pending:
         requeued = {each.job_id for each in results if each.next_state is JobState.PENDING}
         _remember_pending(bounded, found, read_pending_jobs(pending) | requeued)
-    released_jobs = read_released(released) if released else Released([], [])
+    released_jobs = read_released(released) if released else Released({}, [])
+    claimed_ids = partial(_claimed_ids, found)
+    unclaimed = [queue for queue, ids in released_jobs.queues.items() if not claimed_ids().issuperset(ids)]
     return CycleReport(
         acknowledged=read_ack_report(*acknowledged),
         found=found,
-        woken_queues=[*released_jobs.queues, *(read_woken(woken, partial(_claimed_ids, found)) if woken else ())],
+        woken_queues=[*unclaimed, *(read_woken(woken, claimed_ids) if woken else ())],
         progressed=read_ack_report(progressed) if progressed else _NOTHING,
         parents_to_retry=tuple(released_jobs.unfinished_parents),
+        unblocked_queues=frozenset(released_jobs.queues) if released else None,
     )
 
 

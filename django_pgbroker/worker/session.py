@@ -125,6 +125,12 @@ class Session:
                 poller.limits.expect_limited_jobs(now)
                 poller.next_poll_at = now
 
+    def expect_dependents(self, queues: Container[str], now: float) -> None:
+        """Poll these queues now, so that the poll cycle that unblocks jobs also claims them."""
+        for poller in self.pollers:
+            if poller.name in queues:
+                poller.next_poll_at = now
+
     def has_unfinished_work(self) -> bool:
         """Return whether a queue has jobs that this worker could run, now or later."""
         versions = {type_id: job_type.version for type_id, job_type in self.directory.job_types.items()}

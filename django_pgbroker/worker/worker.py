@@ -106,6 +106,8 @@ class Worker:
         self._outage = Outage()
         self._last_cycle_at = time.monotonic()
         self._notified_at = deque([-math.inf], maxlen=_STEADY_NOTIFICATIONS)
+        #: The queues in which the last completed jobs unblocked others. The next ones probably will too.
+        self._unblocked_queues: frozenset[str] = frozenset()
         self._late_commits = LateCommitRecovery()
         self._busy_backoff = BusyRowBackoff()
         self._run_groups = RunGroupUpdater()
@@ -312,7 +314,7 @@ class Worker:
 
     def _can_delay(self, results: Sequence[AttemptResult]) -> bool:
         """Return whether all outcomes are successes that no limit, sequence or run group is waiting for."""
-        if self._found or self.stopping.drain.is_set() or self._state.breakers.has_update:
+        if self._found or self._unblocked_queues or self.stopping.drain.is_set() or self._state.breakers.has_update:
             return False
         for result in results:
             claim = self._state.in_flight.find(result.job_id)
@@ -347,6 +349,8 @@ class Worker:
                 self._dispatch_claims()
             holders = self._state.in_flight.key_holders(results)
             session.expect_limited_jobs({claim.queue_id for claim in holders}, time.monotonic())
+            if results or self._state.in_flight.has_recorded:
+                session.expect_dependents(self._unblocked_queues, time.monotonic())
             polls = self._plan_polls()
             if not (results or polls or reports or holders or self._is_count_due()):
                 return
@@ -406,6 +410,8 @@ class Worker:
         now = time.monotonic()
         self._busy_backoff.learn(bool(report.acknowledged.busy))
         woken = set(report.woken_queues)
+        if report.unblocked_queues is not None:
+            self._unblocked_queues = report.unblocked_queues
         finished = [*self._state.in_flight.end_cycle(report.acknowledged), *recorded]
         self._breaker_reporter.record_finished(finished, report.acknowledged.stale)
         # The server is idle until the next cycle, so most of the steps below skip plain successes.

@@ -27,7 +27,7 @@ def complete(flow, gateway, job_id):
     assert claim.id == job_id
     with gateway.transaction():
         acknowledge_jobs(gateway, [completed(claim)])
-        return read_released(send_release_dependents(gateway, [job_id])).queues
+        return list(read_released(send_release_dependents(gateway, [job_id])).queues)
 
 
 @pytest.mark.parametrize("action", [redrive_jobs, retry_jobs])

@@ -39,7 +39,7 @@ def short_lock_timeout(gateway, other_gateway):
 
 def acknowledge(gateway, claims):
     acknowledge_jobs(gateway, [completed(claim) for claim in claims])
-    return read_released(send_release_dependents(gateway, sorted(claim.id for claim in claims))).queues
+    return list(read_released(send_release_dependents(gateway, sorted(claim.id for claim in claims))).queues)
 
 
 def is_waiting(rows, gateway):

@@ -299,6 +299,8 @@ update pgbroker.job as job
 set state = case when state = {{ job.pending }} or parked_on > 0 then {{ job.scheduled }} else state end,
     parked_reason = case when parked_on < 0 then parked_reason end,
     parked_on = case when parked_on < 0 then parked_on end,
+    -- The job may join another sequence, below its lower bound.
+    transaction_id = default,
     (
         queue_id, job_type_id, priority, max_attempts, timeout_seconds, expires_at, deadline_at, available_at, claim_order,
         fair_tenant_id, sequence_id

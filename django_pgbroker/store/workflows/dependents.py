@@ -32,9 +32,9 @@ MAX_RELEASED = 2_000
 
 
 class Released(NamedTuple):
-    """The queues that have new pending jobs, and the parents that still have dependents to update."""
+    """The new pending jobs by queue, and the parents that still have dependents to update."""
 
-    queues: list[str]
+    queues: dict[str, list[int]]
     unfinished_parents: list[int]
 
 
@@ -49,7 +49,7 @@ def send_release_dependents(gateway: Gateway, ids: Iterable[int]) -> psycopg.Cur
 def read_released(cursor: psycopg.Cursor[Any]) -> Released:
     rows = cursor.fetchall()
     return Released(
-        [name for name, _ in rows if name is not None], [job_id for _, job_id in rows if job_id is not None]
+        {name: ids for name, ids in rows if name is not None}, [ids[0] for name, ids in rows if name is None]
     )
 
 

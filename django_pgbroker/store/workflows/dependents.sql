@@ -5,7 +5,8 @@
 -- purpose: unblock the jobs whose last unmet parent is among the given ones. This is a separate statement so that its
 --          snapshot includes every edge committed before the parents were locked.
 -- params:  ids bigint[] (jobs that have just completed), most bigint (edges, to keep the poll cycle short)
--- returns: the names of the queues that have new pending jobs, and the IDs of the parents that got a dependency update
+-- returns: the name of each queue with the IDs of its new pending jobs, and null with the ID of each parent that got a
+--          dependency update
 -- moves:   blocked -> pending | scheduled
 -- locks:   blocked jobs by id, then edges, skipping locked rows, so that a caller's transaction never blocks a worker
 -- index:   job_dependency_parent, job_pkey
@@ -80,11 +81,12 @@ moved as (
     where id = any ((select job_ids from lowered)::bigint[]) and id = any (array(select id from child))
     returning id, queue_id, state
 )
-select distinct (select name from pgbroker.queue where queue.id = moved.queue_id), null::bigint
+select (select name from pgbroker.queue where queue.id = moved.queue_id), array_agg(id)
 from moved
 where state = {{ job.pending }} and {{ note_pending_jobs(array(select id from moved where state = {{ job.pending }})) }}
+group by queue_id
 union all
-select null, job_id from noted;
+select null, array[job_id] from noted;
 
 
 -- name: lock_dependency_updates
