@@ -56,7 +56,7 @@ def claim_params(
     tenant_bounds: str = "{}",
     job_ids: str = "{}",
 ) -> dict[str, Any]:
-    """Return the parameters of a claim. The statements ``claim_jobs`` and ``claim_fair_jobs`` describe them."""
+    """Return the parameters of a claim. The claim statements describe them."""
     return {
         "queue_id": queue_id,
         "job_type_ids": job_type_ids,
@@ -72,7 +72,6 @@ def claim_params(
         "needs_permit": needs_permit,
         "floor": lower_bound,
         "tenant_floors": tenant_bounds,
-        "is_bounded": lower_bound != NO_LOWER_BOUND or tenant_bounds != "{}",
         "job_ids": job_ids,
     }
 
@@ -82,9 +81,13 @@ def send_claim_jobs(
 ) -> psycopg.Cursor[Any]:
     """Send a claim without waiting. ``options`` are passed to ``claim_params()``."""
     params = claim_params(**options)
+    is_bounded = params["floor"] != NO_LOWER_BOUND or params["tenant_floors"] != "{}"
+    if is_prefetch:
+        return gateway.send("prefetch_jobs", params)
     if fair_turn is None:
-        return gateway.send("prefetch_jobs" if is_prefetch else "claim_jobs", params)
-    return gateway.send("claim_fair_jobs", {**params, **fair_turn._asdict(), "default_weight": DEFAULT_WEIGHT})
+        return gateway.send("claim_jobs_from_bound" if is_bounded else "claim_jobs", params)
+    name = "claim_fair_jobs_from_bounds" if is_bounded else "claim_fair_jobs"
+    return gateway.send(name, {**params, **fair_turn._asdict(), "default_weight": DEFAULT_WEIGHT})
 
 
 def send_claim_followers(gateway: Gateway, params: Mapping[str, Any], most: int) -> psycopg.Cursor[Any]:

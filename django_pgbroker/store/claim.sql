@@ -143,37 +143,81 @@ where {{ hand_over(
     %(begin)s::bigint - (select count(*) from claimed where started_at is not null or suspicion > 0),
     (select jobs from left_behind)
 ) }}
-  and {{ note_pending_jobs(array(select id from known)) }}
   and (select set_config('pgbroker.first_orders', ($1)::text, true)) is not null
 
 
 -- fragment: next_tenant
 -- The first tenant with an ID above $1 that has a job this worker can take from a fair queue, or null.
--- A scan can't skip from one tenant's dead entries to the next, so with lower bounds each tenant is probed.
-case when %(is_bounded)s::boolean then (
-    select tenant.id
-    from pgbroker.tenant
-    where tenant.id > $1
-      and (tenant.id in (select fair_tenant_id from known) or (select true {{ tenant_jobs(tenant.id) }} limit 1))
-    order by tenant.id
-    limit 1
-) else (
+(
     select fair_tenant_id
     from pgbroker.job
     where fair_tenant_id > $1 and {{ is_claimable({{ payload_version }}) }}
     order by fair_tenant_id, claim_order, id
     limit 1
-) end
+)
+
+
+-- fragment: queue_candidates
+-- Lock the first jobs that this worker can take from the queue, starting at the parameter floor.
+select {{ candidate_columns }}
+from pgbroker.job
+where claim_order >= to_timestamp(%(floor)s::float8)
+  and {{ has_claim_permit }}
+  and {{ is_claimable({{ payload_version }}) }}
+order by claim_order, id
+limit %(scan)s::bigint
+for no key update skip locked
+
+
+-- fragment: tenant_candidates
+-- The CTE "candidate" of a fair claim. $1: a query that locks shares.jobs jobs of the tenant shares.tenant_id
+candidate as materialized (
+    select taken.*, (row_number() over (partition by shares.tenant_id order by claim_order, id) - 1 + delay) / jobs as turn
+    from shares
+    cross join lateral ($1) as taken
+)
 
 
 -- fragment: tenant_jobs
--- The jobs that this worker can take from the tenant $1 in a fair queue, in order from its lower bound.
+-- The jobs that this worker can take from the tenant $1 in a fair queue, in order from the claim_order $2.
 -- With "=", the planner could choose job_claim and read every other tenant's jobs.
 from pgbroker.job
-where fair_tenant_id between $1 and $1
-  and claim_order >= {{ claim_floor($1) }}
-  and {{ is_claimable({{ payload_version }}) }}
+where fair_tenant_id between $1 and $1 and claim_order >= $2 and {{ is_claimable({{ payload_version }}) }}
 order by fair_tenant_id, claim_order, id
+
+
+-- fragment: tenant_shares
+-- The recursive CTE "ring" with the tenants that have jobs, and "shares" with the number of jobs for each.
+-- The arguments find the first such tenant after $1: the parameter after_tenant, $2: ring.tenant_id, $3: 0.
+ring (tenant_id, first_id) as (
+    select id, id
+    from (select coalesce($1, $3) as id offset 0) as first
+    where id is not null
+    union all
+    select next.id, first_id
+    from ring
+    cross join lateral (select coalesce($2, $3) as id offset 0) as next
+    where next.id <> first_id
+),
+weighted as materialized (
+    select
+        tenant_id,
+        coalesce(
+            (select maximum from pgbroker.job_limit where scope = {{ scope.tenant }} and target_id = tenant_id and kind = {{ limit.weight }}),
+            (select maximum from pgbroker.job_limit where scope = {{ scope.tenant }} and target_id = 0 and kind = {{ limit.weight }}),
+            %(default_weight)s::bigint
+        )::float8 as weight
+    from ring
+    limit greatest(32, %(scan)s::bigint / 4)
+),
+shares as materialized (
+    select
+        tenant_id, -ln(1 - random()) as delay,
+        floor(%(scan)s::bigint * sum(weight) over up_to / sum(weight) over () + %(phase)s::float8)::bigint
+            - floor(%(scan)s::bigint * (sum(weight) over up_to - weight) / sum(weight) over () + %(phase)s::float8)::bigint as jobs
+    from weighted
+    window up_to as (order by tenant_id)
+)
 
 
 -- name: try_claim_permit
@@ -201,38 +245,17 @@ select (set_config('pgbroker.claim_permit', array[exists (
 --          one of these), lease_seconds float8, worker_id bigint, registration text, versions bigint[] (see
 --          is_known_version), most_suspicion bigint (suspects above it are skipped), suspect_room bigint[] (how many
 --          suspects to take for each suspicion level, or 1 if it is not listed; all have the same suspicion, and the
---          worker records their start later), needs_permit boolean (scan no jobs unless try_claim_permit succeeded),
---          is_bounded boolean (whether there is a floor), job_ids bigint[] (jobs to claim even below the floor)
+--          worker records their start later), needs_permit boolean (scan no jobs unless try_claim_permit succeeded)
 -- returns: one ClaimedJob per row, unordered
 -- moves:   pending -> running
 -- locks:   job rows in claim order, skipping locked rows; never waits
--- index:   job_claim, job_pkey
+-- index:   job_claim
 -- Jobs that are subject to a limit or a sequence are only locked. Only admit_jobs leases them.
 with {{ claim_gate }},
-{{ known_jobs(to_timestamp(%(floor)s::float8)) }},
 candidate as materialized (
-    select *, 0 as turn
-    from (
-        {{ lock_known_jobs({{ has_claim_permit }}) }}
-        union all
-        select * from (
-            select {{ candidate_columns }}
-            from pgbroker.job
-            where claim_order >= to_timestamp(%(floor)s::float8)
-              and {{ has_claim_permit }}
-              and {{ is_claimable({{ payload_version }}) }}
-            order by claim_order, id
-            limit %(scan)s::bigint
-            for no key update skip locked
-        ) as above_floor
-    ) as found
-    limit %(scan)s::bigint
+    select *, 0 as turn from ({{ queue_candidates }}) as found
 ),
-{{ lease_candidates((
-    select jsonb_build_object(0, date_part('epoch', coalesce(min(claim_order), {{ present_order }})))
-    from candidate
-    where claim_order >= to_timestamp(%(floor)s::float8)
-)) }};
+{{ lease_candidates({{ first_queue_order }}) }};
 
 
 -- name: prefetch_jobs
@@ -283,73 +306,23 @@ returning {{ claimed_columns(0, null, null) }};
 -- purpose: like claim_jobs, but share the batch among the queue's tenants by weight
 -- params:  queue_id bigint, job_type_ids bigint[], batch bigint, scan bigint, begin bigint, lease_seconds float8,
 --          worker_id bigint, registration text, versions bigint[], most_suspicion bigint,
---          suspect_room bigint[], floor float8, is_bounded boolean, job_ids bigint[] (as in claim_jobs),
---          tenant_floors jsonb (see claim_floor),
+--          suspect_room bigint[] (as in claim_jobs),
 --          after_tenant bigint (the tenant served last), phase float8 (from 0 up to 1), default_weight bigint
 -- returns: one ClaimedJob per row, unordered
 -- moves:   pending -> running
 -- locks:   job rows, skipping locked rows; never waits
--- index:   job_fair, job_pkey
+-- index:   job_fair
 -- One index probe finds each of the next tenants that have work, whatever their backlog. Their weights are laid end to end
 -- and cut at equal distances, starting at the phase, so that each gets its exact share over several polls, even of one job.
 -- A limit may admit only the first few candidates. So tenants are ordered randomly, weighted by their share.
 with recursive {{ claim_gate }},
-{{ known_jobs({{ claim_floor(tenant_id) }}) }},
-ring (tenant_id, first_id) as (
-    select id, id
-    from (select coalesce({{ next_tenant(%(after_tenant)s::bigint) }}, {{ next_tenant(0) }}) as id offset 0) as first
-    where id is not null
-    union all
-    select next.id, first_id
-    from ring
-    cross join lateral (select coalesce({{ next_tenant(ring.tenant_id) }}, {{ next_tenant(0) }}) as id offset 0) as next
-    where next.id <> first_id
-),
-weighted as materialized (
-    select
-        tenant_id,
-        coalesce(
-            (select maximum from pgbroker.job_limit where scope = {{ scope.tenant }} and target_id = tenant_id and kind = {{ limit.weight }}),
-            (select maximum from pgbroker.job_limit where scope = {{ scope.tenant }} and target_id = 0 and kind = {{ limit.weight }}),
-            %(default_weight)s::bigint
-        )::float8 as weight
-    from ring
-    limit greatest(32, %(scan)s::bigint / 4)
-),
-shares as materialized (
-    select
-        tenant_id, -ln(1 - random()) as delay,
-        floor(%(scan)s::bigint * sum(weight) over up_to / sum(weight) over () + %(phase)s::float8)::bigint
-            - floor(%(scan)s::bigint * (sum(weight) over up_to - weight) / sum(weight) over () + %(phase)s::float8)::bigint as jobs
-    from weighted
-    window up_to as (order by tenant_id)
-),
-candidate as materialized (
-    select taken.*, (row_number() over (partition by shares.tenant_id order by claim_order, id) - 1 + delay) / jobs as turn
-    from shares
-    cross join lateral (
-        {{ lock_known_jobs(known.fair_tenant_id = shares.tenant_id) }}
-        union all
-        select * from (
-            select {{ candidate_columns }} {{ tenant_jobs(shares.tenant_id) }} limit shares.jobs for no key update skip locked
-        ) as above_floor
-        limit shares.jobs
-    ) as taken
-),
-first_orders as materialized (
-    select tenant_id, coalesce(min(claim_order) filter (where id not in (select id from known)), min(claim_order)) as first
-    from candidate
-    group by tenant_id
-),
--- The bound of the other tenants can move only if this claim has seen every tenant with jobs.
-{{ lease_candidates((
-    select coalesce(jsonb_object_agg(tenant_id, date_part('epoch', first)), '{}') || jsonb_build_object(
-        0, case when count(*) = (select count(*) from (select from ring limit (select count(*) + 1 from shares)) as seen) then
-            date_part('epoch', coalesce(max(first), {{ present_order }}))
-        end
-    )
-    from first_orders
-)) }};
+{{ tenant_shares({{ next_tenant(%(after_tenant)s::bigint) }}, {{ next_tenant(ring.tenant_id) }}, {{ next_tenant(0) }}) }},
+{{ tenant_candidates(
+    select * from (
+        select {{ candidate_columns }} {{ tenant_jobs(shares.tenant_id, '-infinity') }} limit shares.jobs for no key update skip locked
+    ) as locked
+) }},
+{{ lease_candidates({{ first_tenant_orders(true) }}) }};
 
 
 -- name: lease_again

@@ -27,7 +27,16 @@ type Row = tuple[Any, ...]
 _SAVEPOINT = "pgbroker_guard"
 
 #: Statements that return many numbers, which are cheaper to send and to read in binary format.
-_BINARY_RESULTS = frozenset({"claim_jobs", "prefetch_jobs", "claim_fair_jobs", "admit_jobs"})
+_BINARY_RESULTS = frozenset(
+    {
+        "claim_jobs",
+        "prefetch_jobs",
+        "claim_fair_jobs",
+        "claim_jobs_from_bound",
+        "claim_fair_jobs_from_bounds",
+        "admit_jobs",
+    }
+)
 
 _default_lock_timeout: ContextVar[int | None] = ContextVar("pgbroker_lock_timeout", default=None)
 

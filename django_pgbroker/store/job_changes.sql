@@ -348,13 +348,10 @@ returning id;
 -- index:   job_pkey
 -- A job that moves ahead on a key is woken, because it may now be below the key's lower bound. A claim parks it again.
 update pgbroker.job as job
-set priority = %(priority)s::int,
-    (state, parked_reason, parked_on) = (
-        select
-            case when stays then state else {{ job.pending }} end,
-            case when stays then parked_reason end, case when stays then parked_on end
-        from (select (parked_on > 0 and priority < %(priority)s::int) is not true as stays) as checked
-    ),
+set state = case when parked_on > 0 and priority < %(priority)s::int then {{ job.pending }} else state end,
+    parked_reason = case when parked_on < 0 or priority > %(priority)s::int then parked_reason end,
+    parked_on = case when parked_on < 0 or priority > %(priority)s::int then parked_on end,
+    priority = %(priority)s::int,
     claim_order = {{ claim_order(available_at, %(priority)s::int, {{ queue_ageing }}) }}
 where id = any (%(ids)s::bigint[]) and state <> {{ job.running }} and priority <> %(priority)s::int
 returning id;

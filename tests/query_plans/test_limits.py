@@ -12,7 +12,7 @@ JOBS = 30_000
 # A good plan reads each row of its batch a few times, and a bad plan reads thousands of jobs or keys.
 MAX_ROWS = 30 * BATCH
 
-BOUNDS = {"is_bounded": True, "floor": 1.0, "tenant_floors": '{"1": 2}', "job_ids": "{1,2,3}"}
+BOUNDS = {"floor": 1.0, "tenant_floors": '{"1": 2}', "job_ids": "{1,2,3}"}
 
 SETUP = """
 truncate pgbroker.job_limit, pgbroker.limit_job_type, pgbroker.limit_key restart identity;
@@ -52,14 +52,16 @@ def environment(request, django_db_setup, django_db_blocker):
 
 
 @pytest.mark.parametrize("mode", ["custom", "generic"])
-@pytest.mark.parametrize("claim", ["claim_jobs", "claim_fair_jobs"])
-@pytest.mark.parametrize("bounds", [{}, BOUNDS], ids=["from the head", "with bounds"])
-def test_rows_read_are_bounded_by_the_batch(environment, claim, mode, bounds):
+@pytest.mark.parametrize(
+    "claim", ["claim_jobs", "claim_fair_jobs", "claim_jobs_from_bound", "claim_fair_jobs_from_bounds"]
+)
+def test_rows_read_are_bounded_by_the_batch(environment, claim, mode):
     gateway = environment.internal
     params = {
         **environment.work.params["claim_jobs"], "after_tenant": 7, "phase": 0.5, "default_weight": 10, "after": 0,
         "key_ids": "{1,2,11,12}", "queue_ids": f"{{{environment.tables.job_rows.queue}}}", "idle_seconds": 0.0,
-        "unused_ids": "{13}", "starts_at": 0.0, "ends_at": 1.0, "most": 10, **bounds,
+        "unused_ids": "{13}", "starts_at": 0.0, "ends_at": 1.0, "most": 10, **BOUNDS,
+        "is_bounded": "bound" in claim,
     }  # fmt: skip
     cycle = [
         "lock_freed_keys", "wake_parked_jobs", "find_skipped_jobs", claim, "lock_job_keys", "admit_jobs",

@@ -164,7 +164,7 @@ def make_params(tables: Tables, held: list[ClaimedJob], done: list[ClaimedJob]) 
             "queue_id": tables.job_rows.queue, "job_type_ids": array_of_integers([tables.job_rows.job_type]),
             "floor": float("-inf"), "batch": BATCH, "begin": BATCH // 2, "lease_seconds": 60.0, "worker_id": 1,
             "registration": None, "versions": "{2}", "most_suspicion": 1, "suspect_room": "{10}", "scan": BATCH,
-            "needs_permit": False, "is_bounded": False, "job_ids": "{}", "tenant_floors": "{}",
+            "needs_permit": False,
         },
         "acknowledge_jobs": {
             "ids": ids, "tokens": tokens, "outcomes": array_of_integers(2 if n % 4 == 3 else 1 for n in each),

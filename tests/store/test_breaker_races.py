@@ -292,7 +292,7 @@ def test_claim_reads_no_jobs_when_queue_breaker_is_open(gateway, job_rows, cache
     params = {
         "queue_id": job_rows.queue, "job_type_ids": f"{{{job_rows.job_type}}}", "floor": 0.0, "batch": 10, "begin": 10,
         "lease_seconds": 60.0, "worker_id": 1, "registration": None, "versions": "{}", "most_suspicion": 1,
-        "suspect_room": "{}", "needs_permit": False, "is_bounded": False, "job_ids": "{}",
+        "suspect_room": "{}", "needs_permit": False,
         "scan": 10,
     }  # fmt: skip
     assert plan_of(gateway, "claim_jobs", params, cache_mode).rows_read["job"] > 0

@@ -47,6 +47,17 @@ def wait_until_delayed(running):
     wait_until(lambda: running.worker._state.in_flight.results, "the outcome waits", seconds=30)
 
 
+def test_a_chain_takes_one_poll_cycle_per_step(declare, start_idle, cycles):
+    noop = declare("tests.noop")(lambda: None)
+    running = start_idle()
+    chain(*[noop.s() for _ in range(10)]).enqueue()
+    running.worker._state.inbox.wake()
+
+    wait_until(lambda: sum(results for results, _ in cycles) == 10, "the chain finishes")
+
+    assert cycles[cycles.index((1, 1)) :][:9] == [(1, 1)] * 8 + [(1, 0)]
+
+
 def test_success_shares_a_commit_with_the_next_claim_and_is_saved_by_a_drain(declare, start_idle, cycles):
     noop = declare("tests.noop")(lambda: None)
     running = start_idle()
