@@ -1,4 +1,4 @@
-"""Keep limits and sequences fast during long transactions. The DDL is in ``sql/0024_key_bounds.sql``."""
+"""Keep limits and sequences fast during long transactions. The DDL is in ``sql/0025_key_bounds.sql``."""
 
 from django.db import migrations, models
 
@@ -10,12 +10,12 @@ from django_pgbroker.models.never import TimestampOrNever
 class Migration(migrations.Migration):
     """Add ``job.transaction_id`` with its index, and the lower bounds in ``limit_key``."""
 
-    dependencies = [("django_pgbroker", "0023_tagged_enqueue")]
+    dependencies = [("django_pgbroker", "0024_tenant_history")]
 
     operations = [
         SchemaChange(
-            "0024_key_bounds",
-            migration="0024_key_bounds",
+            "0025_key_bounds",
+            migration="0025_key_bounds",
             locks=["job", "limit_key"],
             state_operations=[
                 migrations.AddField("job", "transaction_id", models.BigIntegerField(blank=True, null=True)),
