@@ -4,6 +4,7 @@ import time
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass, replace
+from typing import Any
 
 from django_pgbroker.bench.handlers import make_timed_arguments
 from django_pgbroker.bench.report import Report, milliseconds, read_environment
@@ -65,7 +66,7 @@ def measure_long_transaction(
         config = WorkerConfig(alias, gateway.connection.info.dbname, shape, runs_maintenance=True, rate=rate)
         with start_workers(gateway, config) as [worker]:
             before = producer.run(worker, min(seconds / _PERIODS, _BASELINE_SECONDS))
-            periods = []
+            periods: list[dict[str, Any]] = []
             with holder.transaction():
                 holder.execute("select txid_current()")
                 for number in range(1, _PERIODS + 1):

@@ -167,9 +167,8 @@ class ClaimBounds:
         self._polls_since_head += 1
         bounds = {tenant: order - _MARGIN_SECONDS for tenant, order in self._claimed_to.items()}
         lower_bound = bounds.pop(_QUEUE, NO_LOWER_BOUND)
-        return Start(
-            lower_bound, json.dumps(bounds), array_of_integers(self.job_ids), self._sweep and self._sweep.next_range
-        )
+        search = self._sweep.next_range if self._sweep else None
+        return Start(lower_bound, json.dumps(bounds), array_of_integers(self.job_ids), search)
 
     def _is_head_due(self, now: float, *, is_idle: bool, may_have_older_jobs: bool) -> bool:
         if not self.is_slow:
