@@ -1,4 +1,6 @@
-"""Compare tasks, tags, unique keys and typed arguments with plain jobs. Usage: python -m tools.bench_features
+"""Compare tasks, atomic jobs, tags, unique keys and typed arguments with plain jobs.
+
+Usage: python -m tools.bench_features
 
 It uses a temporary database, on the bundled server or on the one in DATABASE_URL. Pass parts of the measurements' names
 to run only those.
@@ -26,7 +28,8 @@ from django.test import override_settings  # noqa: E402
 from django_pgbroker import job  # noqa: E402
 from django_pgbroker.backend.results import write_header  # noqa: E402
 from django_pgbroker.bench.baselines import seconds_of_drain  # noqa: E402
-from django_pgbroker.bench.handlers import ARGUMENTS, do_nothing, make_arguments  # noqa: E402
+from django_pgbroker.bench.drain import drain_with_workers  # noqa: E402
+from django_pgbroker.bench.handlers import ARGUMENTS, do_nothing, make_arguments, make_rows  # noqa: E402
 from django_pgbroker.bench.scratch import QUEUE, empty_tables, scratch_database  # noqa: E402
 from django_pgbroker.bench.worker_process import WorkerConfig  # noqa: E402
 from django_pgbroker.bench.workers import start_workers, wait_until_completed  # noqa: E402
@@ -37,7 +40,7 @@ from django_pgbroker.operations.enqueue.prepare import prepare_job  # noqa: E402
 from django_pgbroker.registry import registry  # noqa: E402
 from django_pgbroker.store.gateway import Gateway  # noqa: E402
 
-DRAIN_PAIRS, DRAINED_JOBS = 5, 20_000
+DRAIN_PAIRS, DRAINED_JOBS, ORM_JOBS = 5, 20_000, 3_000
 ENQUEUE_PAIRS, SINGLE_JOBS, BULK_JOBS = 41, 100, 1_000
 
 #: Runs one side of a pair, and returns its jobs per second.
@@ -72,6 +75,12 @@ def drain(gateway: Gateway, new_job: NewJob) -> float:
         enqueue_jobs([new_job] * DRAINED_JOBS)
         wait_until_completed(gateway, DRAINED_JOBS, workers)
     return DRAINED_JOBS / seconds_of_drain(gateway, DRAINED_JOBS)
+
+
+def drain_orm(gateway: Gateway, handler: str) -> float:
+    make_rows(gateway)
+    config = WorkerConfig("default", gateway.connection.info.dbname, handler)
+    return drain_with_workers(gateway, config, 1, ORM_JOBS, lambda _: None)["jobs_per_second"]
 
 
 def enqueue_singly(enqueue: Callable[..., object]) -> float:
@@ -112,6 +121,7 @@ def main(wanted: Sequence[str]) -> None:
         bulk = ENQUEUE_PAIRS, partial(enqueue_in_bulk, plain_job.enqueue_many, make_plain_arguments)
         comparisons: dict[str, tuple[int, Measure, Measure]] = {
             "drain, task": (DRAIN_PAIRS, partial(drain, gateway, stored_job), partial(drain, gateway, stored_task)),
+            "drain, atomic": (DRAIN_PAIRS, partial(drain_orm, gateway, "orm"), partial(drain_orm, gateway, "atomic")),
             "single enqueue, task": (*single, partial(enqueue_singly, plain_task.enqueue)),
             "single enqueue, one tag": (*single, partial(enqueue_singly, enqueue_with_tag)),
             "bulk enqueue, unique": (*bulk, partial(enqueue_in_bulk, unique_job.enqueue_many, make_plain_arguments)),

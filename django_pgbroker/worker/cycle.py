@@ -97,7 +97,7 @@ class PollResult:
             if poller.batches_sequences:
                 self._claims.append(send_claim_followers(gateway, claim_params(**options), poller.chunk))
         if poll.reads_status:
-            self._status = send_read_poll_status(gateway, poller.queue_id, is_bounded=is_slow)
+            self._status = send_read_poll_status(gateway, poller.queue_id, poll.due_lower_bound, is_bounded=is_slow)
 
     def __len__(self) -> int:
         return sum(cursor.rowcount for cursor in self._claims)

@@ -110,7 +110,7 @@ def test_a_wake_during_a_poll_causes_another_poll(poller, found, promotion):
     assert poller.next_poll_at <= 100.0
 
     following = poll(poller, 100.0, promotion=Promotion(0, None))
-    assert following.promote_lower_bound is not None
+    assert following.covers_queue
     assert poller.next_poll_at > 100.0
 
 
@@ -122,6 +122,19 @@ def test_due_time_received_during_poll_is_kept(poller):
 
     poll(poller, 100.001, promotion=Promotion(0, None))
     assert poller.next_poll_at > 100.001
+
+
+@pytest.mark.parametrize(("due_seconds", "promotes_at"), [(-3.0, 101.0), (0.01, 101.01)])
+def test_a_woken_poll_only_checks_for_scheduled_jobs(poller, due_seconds, promotes_at):
+    poll(poller, 100.0, promotion=Promotion(0, None))
+    poller.wake(101.0)
+    woken = poller.poll(10, 101.0)
+    assert (woken.promote_lower_bound, woken.due_lower_bound, woken.reads_status) == (None, NO_LOWER_BOUND, True)
+
+    poller.learn(woken, [claim()], None, 101.0, PollStatus(False, 0, None, due_seconds=due_seconds))
+
+    assert max(poller.next_poll_at, 101.0) == promotes_at
+    assert poller.poll(10, promotes_at).promote_lower_bound == NO_LOWER_BOUND
 
 
 def test_expected_due_time_shortens_wait(poller):

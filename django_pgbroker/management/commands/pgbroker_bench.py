@@ -92,7 +92,7 @@ BENCHMARKS = {
         {
             "jobs": Option(200, 1, 100_000, "Enqueue this many jobs, one at a time."),
             "gap_seconds": Option(
-                0.07, 0, 600, "Pause this long on average before each job. Pauses vary from 2/7 to 12/7 of this value."
+                0.07, 0, 600, "Enqueue a job this often on average. Intervals vary from 2/7 to 12/7 of this value."
             ),
         },
         measure_latency,

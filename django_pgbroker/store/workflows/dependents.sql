@@ -5,8 +5,8 @@
 -- purpose: unblock the jobs whose last unmet parent is among the given ones. This is a separate statement so that its
 --          snapshot includes every edge committed before the parents were locked.
 -- params:  ids bigint[] (jobs that have just completed), most bigint (edges, to keep the poll cycle short)
--- returns: the name of each queue with the IDs of its new pending jobs, and null with the ID of each parent that got a
---          dependency update
+-- returns: each queue that has new pending jobs with the IDs of its unblocked jobs, and null with the ID of each parent
+--          that got a dependency update
 -- moves:   blocked -> pending | scheduled
 -- locks:   blocked jobs by id, then edges, skipping locked rows, so that a caller's transaction never blocks a worker
 -- index:   job_dependency_parent, job_pkey
@@ -83,8 +83,9 @@ moved as (
 )
 select (select name from pgbroker.queue where queue.id = moved.queue_id), array_agg(id)
 from moved
-where state = {{ job.pending }} and {{ note_pending_jobs(array(select id from moved where state = {{ job.pending }})) }}
+where state <> {{ job.blocked }} and {{ note_pending_jobs(array(select id from moved where state = {{ job.pending }})) }}
 group by queue_id
+having bool_or(state = {{ job.pending }})
 union all
 select null, array[job_id] from noted;
 

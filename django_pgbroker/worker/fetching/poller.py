@@ -74,6 +74,8 @@ class Poll(NamedTuple):
     skipped_type_ids: frozenset[int] = frozenset()
     needs_permit: bool = False
     is_prefetch: bool = False
+    #: If set, the status reports the next scheduled job from this time.
+    due_lower_bound: float | None = None
 
     @property
     def lower_bound(self) -> float:
@@ -89,8 +91,8 @@ class Poll(NamedTuple):
 
     @property
     def covers_queue(self) -> bool:
-        """Whether the poll can find any due job: it promotes scheduled jobs and claims without a lower bound."""
-        return self.start.is_head and self.promote_lower_bound is not None
+        """Whether the poll can find any due job: it looks for scheduled jobs and claims without a lower bound."""
+        return self.start.is_head and (self.promote_lower_bound is not None or self.due_lower_bound is not None)
 
 
 class QueuePoller:
@@ -157,7 +159,6 @@ class QueuePoller:
         # Draw once. The minimum of a draw per wake would be close to zero.
         if not self._ignores_wakes and (not self._is_woken or not self._spread):
             self.next_poll_at = min(self.next_poll_at, now + self._spread * random.random())  # noqa: S311 - no secret
-        self._next_due_at = 0.0
         self._pause = min(self._pause, max(self._poll_min, _NOTIFIED_SECONDS)) if is_notified else self._poll_min
         self._is_woken = self._may_have_older_jobs = True
 
@@ -180,8 +181,10 @@ class QueuePoller:
         self._is_woken = self._may_have_older_jobs = False
         self._expected_at = math.inf
         start = self.bounds.choose(now, is_idle=self._is_idle, may_have_older_jobs=may_have_older_jobs)
-        is_promotion_due = now >= min(self._next_due_at, self._promoted_at + _PROMOTE_SECONDS)
-        promote_lower_bound = self._choose_promote_bound(now) if is_promotion_due else None
+        # After a wake, the status reports the next scheduled job. A promotion would delay the claim.
+        only_checks_due = is_woken and self._was_short and now < self._next_due_at
+        is_promotion_due = is_woken or now >= min(self._next_due_at, self._promoted_at + _PROMOTE_SECONDS)
+        due_lower_bound = self._choose_promote_bound(now) if is_promotion_due else None
         admits, fair_turn, skipped = self.limits.admits(now), self.limits.next_turn(), self.limits.take_skipped_types()
         is_backlog = batch >= _LARGE_BATCH and not (admits or fair_turn or self._was_short)
         can_prefetch = self._prefetch_from <= now < self._prefetch_until and start.job_ids == "{}" and not start.search
@@ -193,7 +196,7 @@ class QueuePoller:
             batch,
             batch if begin is None else begin * self.chunk,
             start,
-            promote_lower_bound,
+            None if only_checks_due else due_lower_bound,
             is_woken,
             admits=admits,
             scan=batch if skipped else self.limits.scan(batch),
@@ -202,6 +205,7 @@ class QueuePoller:
             reads_status=needs_status and not is_prefetch,
             needs_permit=is_backlog,
             is_prefetch=is_prefetch,
+            due_lower_bound=due_lower_bound if only_checks_due else None,
         )
 
     def _choose_promote_bound(self, now: float) -> float:
@@ -226,6 +230,10 @@ class QueuePoller:
         if promotion is not None:
             self._learn_promotion(poll, promotion, now)
             found_nothing = found_nothing and not promotion.moved
+        elif status and poll.due_lower_bound is not None:
+            self._learn_promotion(poll, Promotion(0, status.due_seconds), now)
+            if self._next_due_at <= now and poll.due_lower_bound == NO_LOWER_BOUND:
+                self._promote_head_at = -math.inf
         self._learn_bounds(poll, claims, status)
         if claims:
             self.needs_free_slot = claims[0].left_behind > 0
