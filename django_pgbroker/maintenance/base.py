@@ -93,6 +93,8 @@ class MaintenanceTask(ABC):
     in_transaction: bool = True
     #: How long after a run the task can be skipped for lack of work. See ``OnDemandTask``.
     max_skip_seconds: float = 0
+    #: Whether it reads the dead index entries that a long transaction keeps. If so, it pauses longer after slow ticks.
+    scans_jobs: bool = False
     #: Whether the task waits for a service other than the database. It then gets its own thread and connection.
     calls_service: bool = False
 

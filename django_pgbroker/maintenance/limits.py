@@ -25,6 +25,7 @@ class LimitSweeper(OnDemandTask):
     name = "limit_sweeper"
     interval_seconds = 1
     batch_size = 2000
+    scans_jobs = True
     is_routine = True
     # Workers wait for these keys, so they are locked in one round trip, where a frozen process can't keep them.
     in_transaction = False
@@ -65,6 +66,7 @@ class FairIndexer(OnDemandTask):
 
     name = "fair_indexer"
     interval_seconds = 5
+    scans_jobs = True
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Check the first ``batch`` pending jobs of each fair queue."""

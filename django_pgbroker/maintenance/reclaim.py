@@ -113,6 +113,7 @@ class Reclaimer(OnDemandTask):
     """Requeue running jobs whose lease has expired, or make them dead letters if their attempts are exhausted."""
 
     name = "reclaimer"
+    scans_jobs = True
 
     def __init__(self) -> None:
         self.interval_seconds = get_settings().reclaim_interval_seconds

@@ -215,7 +215,8 @@ class MaintenanceRunner:
                 timer.due_at = self._work_check.expires_at
                 self._mark_connected()
             else:
-                timer.reschedule(has_more=self._run_ticks(gateway, timer))
+                has_more = self._run_ticks(gateway, timer)
+                timer.reschedule(has_more, tick_seconds=time.monotonic() - self._busy_since)
         except Exception as error:  # One failing task must not stop the others.
             if self._stopping.is_set():
                 return

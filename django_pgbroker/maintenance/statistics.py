@@ -22,6 +22,7 @@ class QueueSampler(OnDemandTask):
     interval_seconds = 5
     # A queue that is full in every state takes 0.1 to 0.2 s.
     batch_size = 10
+    scans_jobs = True
     is_routine = True
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:

@@ -20,6 +20,10 @@ _STAGGER_SECONDS = 2.0
 #: The pause after a task has used all its consecutive ticks and has more work. Other tasks run meanwhile.
 _BUSY_PAUSE_SECONDS = 0.1
 
+#: A task that scans jobs takes at most this share of the time, unless it would have to pause for longer than this.
+_SCAN_SHARE = 0.05
+_MAX_SCAN_PAUSE_SECONDS = 9.0
+
 #: The longest backoff of a failing task, and the interval at which its failures are logged.
 _FAILURE_CAP_SECONDS = 60.0
 
@@ -65,10 +69,12 @@ class TaskTimer:
         """The time until the next tick, or zero if it is due."""
         return max(self.due_at - time.monotonic(), 0.0)
 
-    def reschedule(self, has_more: bool) -> None:
+    def reschedule(self, has_more: bool, tick_seconds: float = 0.0) -> None:
         """Schedule the next tick, after this process or another has run the task."""
         self._has_more = has_more
         seconds = self.task.interval_seconds
+        if self.task.scans_jobs:
+            seconds = max(seconds, min(tick_seconds / _SCAN_SHARE, _MAX_SCAN_PAUSE_SECONDS))
         self._wait(min(_BUSY_PAUSE_SECONDS, seconds) if has_more else seconds * _jitter(0.9, 1.1))
 
     def record_success(self) -> bool:

@@ -57,10 +57,10 @@ def find_unserved_types(gateway: CallerGateway, batch: int) -> list[UnservedType
     return [UnservedTypeRow(*row) for row in gateway.fetch("find_unserved_types", params)]
 
 
-def find_unknown_types(gateway: CallerGateway, batch: int) -> list[UnknownTypeRow]:
+def find_unknown_types(gateway: CallerGateway, batch: int, *, only_parked: bool = False) -> list[UnknownTypeRow]:
     """Return the job types with waiting jobs that no live worker runs, most jobs first. Empty if there are no workers.
 
     Up to ``batch`` jobs are scanned in each queue, and among the parked jobs of each type.
     """
-    params = {"batch": batch, "lost_after": float(LOST_AFTER_HEARTBEATS)}
+    params = {"batch": batch, "head": 0 if only_parked else batch, "lost_after": float(LOST_AFTER_HEARTBEATS)}
     return [UnknownTypeRow(*row) for row in gateway.fetch("find_unknown_types", params)]

@@ -126,7 +126,8 @@ order by pending.waiting desc, pending.queue, job_type.name;
 -- name: find_unknown_types
 -- purpose: list the job types with waiting jobs that every live worker lacks or excludes; none if there are no live
 --          workers
--- params:  batch bigint (rows scanned: pending jobs per queue, parked jobs per type), lost_after float8 (heartbeats)
+-- params:  batch bigint (parked jobs scanned per type), head bigint (pending jobs scanned per queue), lost_after float8
+--          (heartbeats)
 -- returns: name, waiting (among the rows scanned)
 -- moves:
 -- locks:   none
@@ -147,7 +148,7 @@ pending as materialized (
         from pgbroker.job
         where queue_id = queue.id and state = {{ job.pending }}
         order by claim_order, id
-        limit %(batch)s::bigint
+        limit %(head)s::bigint
     ) as head
     where exists (select 1 from live)
     group by head.job_type_id

@@ -4,6 +4,7 @@
 """
 
 import threading
+import time
 from datetime import timedelta
 from types import SimpleNamespace
 
@@ -11,6 +12,7 @@ import pytest
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance import timing
+from django_pgbroker.maintenance.limits import LimitSweeper
 from django_pgbroker.maintenance.registry import ALL_TASKS
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.maintenance.statistics import QueueSampler
@@ -170,3 +172,13 @@ def test_a_failing_schedule_is_reported(gateway, rows, schedules):
     schedules.add(cron="* * * * *")
     rows.run("update pgbroker.schedule set failures = 1")
     assert "schedule_retrier" in find_work(gateway, 0).tasks
+
+
+@pytest.mark.parametrize(("tick_seconds", "pause"), [(0.01, 1), (0.2, 4), (60, 9)])
+def test_a_task_that_scans_jobs_pauses_longer_after_a_slow_tick(tick_seconds, pause):
+    timer = timing.TaskTimer(LimitSweeper())
+    before = time.monotonic()
+
+    timer.reschedule(has_more=False, tick_seconds=tick_seconds)
+
+    assert before + 0.9 * pause <= timer.due_at <= time.monotonic() + 1.1 * pause

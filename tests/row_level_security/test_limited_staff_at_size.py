@@ -98,6 +98,14 @@ def test_pages_read_few_rows_of_other_tenants(jobs, roles, statistics):
     assert {page: rows for page, rows in read.items() if rows > 6 * OWN_ROWS} == {}
 
 
+def test_the_dashboard_of_a_tenant_without_pending_jobs_skips_those_of_others(jobs, roles):
+    run_sql("delete from pgbroker.job where tenant_id = (select id from pgbroker.tenant where name = 'tenant5')")
+    client = staff("tenant5")
+
+    with roles.login("operator"):
+        assert count_rows_read(client, "?since=1h") <= 6 * OWN_ROWS
+
+
 def test_the_charts_read_only_indexes(jobs, roles):
     run_sql("vacuum analyze pgbroker.execution, pgbroker.archived_job")
 

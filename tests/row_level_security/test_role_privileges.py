@@ -317,7 +317,7 @@ def test_parked_jobs_are_found_by_their_index_under_a_policy(roles):
     with roles.connect("operator") as client:
         client.execute("set enable_seqscan = off")
         query = f"explain {statement('find_unknown_types').text}"
-        plan = psycopg.ClientCursor(client).execute(query, {"batch": 10, "lost_after": 3}).fetchall()
+        plan = psycopg.ClientCursor(client).execute(query, {"batch": 10, "head": 10, "lost_after": 3}).fetchall()
     assert any("Index Cond: (parked_on" in line for (line,) in plan)
 
 

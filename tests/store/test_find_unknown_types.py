@@ -33,7 +33,9 @@ def test_the_search_reads_the_live_table_by_its_indexes(statistics: str):
     factories.WorkerFactory()
     STATISTICS[statistics]()
     with connection.cursor() as cursor:
-        cursor.execute(f"explain {statement('find_unknown_types').text}", {"batch": 100, "lost_after": 5.0})
+        cursor.execute(
+            f"explain {statement('find_unknown_types').text}", {"batch": 100, "head": 100, "lost_after": 5.0}
+        )
         plan = "\n".join(line for (line,) in cursor.fetchall())
 
     assert "using job_claim on job" in plan

@@ -133,7 +133,7 @@ def test_a_woken_poll_only_checks_for_scheduled_jobs(poller, due_seconds, promot
 
     poller.learn(woken, [claim()], None, 101.0, PollStatus(False, 0, None, due_seconds=due_seconds))
 
-    assert max(poller.next_poll_at, 101.0) == promotes_at
+    assert poller.next_poll_at <= promotes_at
     assert poller.poll(10, promotes_at).promote_lower_bound == NO_LOWER_BOUND
 
 

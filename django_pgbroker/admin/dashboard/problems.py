@@ -78,9 +78,8 @@ def _queues_without_worker(viewer: Viewer, queues: Sequence[QueueStatus]) -> Ite
 
 def _unknown_types(viewer: Viewer) -> Iterator[Problem]:
     # Workers park these jobs within seconds, and parked jobs are found by index, so a small batch is enough.
-    # Limited staff read past other tenants' jobs to fill it.
-    batch = 1 if is_limited() else 10
-    for each in list_unknown_types(Job.objects.all().db, batch) if viewer.can_view(Job) else ():
+    # Limited staff would read past all other tenants' pending jobs to fill it.
+    for each in list_unknown_types(Job.objects.all().db, 10, only_parked=is_limited()) if viewer.can_view(Job) else ():
         subject = viewer.link(each.name, Job, q=f"type:{each.name}")
         yield Problem(
             _("Unknown type"), "failed", subject, _("Its jobs are waiting, but no running worker accepts them.")

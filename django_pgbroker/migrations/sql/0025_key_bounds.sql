@@ -18,4 +18,4 @@ alter table pgbroker.limit_key
     add column next_transaction_id bigint;
 
 -- An update that doesn't fit in its page makes the primary key check every older version of the row.
-alter table pgbroker.limit_key set (fillfactor = 20);
+alter table pgbroker.limit_key set (fillfactor = 10);

@@ -134,9 +134,10 @@ def read_overview(using: str | None = None) -> Overview:
     )
 
 
-def list_unknown_types(database: str, batch: int) -> tuple[UnknownType, ...]:
+def list_unknown_types(database: str, batch: int, *, only_parked: bool = False) -> tuple[UnknownType, ...]:
     """Return the job types that no live worker accepts, among parked jobs and the first ``batch`` of each queue."""
-    return tuple(UnknownType(*row) for row in find_unknown_types(open_caller_gateway(database), batch))
+    rows = find_unknown_types(open_caller_gateway(database), batch, only_parked=only_parked)
+    return tuple(UnknownType(*row) for row in rows)
 
 
 def _list_quarantined_errors(database: str) -> tuple[str, ...]:

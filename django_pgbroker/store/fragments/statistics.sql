@@ -76,21 +76,11 @@ sample as materialized (
            coalesce(spread.parked, 0) as parked
     from stale
     cross join lateral (
-        select count(*)
-        from (select * from (select 1 from pgbroker.job where queue_id = stale.id and state = {{ job.pending }} order by claim_order
-            limit (select %(bound)s::bigint)) as walked limit %(bound)s::bigint) as r
-    ) as pending
-    cross join lateral (
-        select count(*)
-        from (select * from (select 1 from pgbroker.job where queue_id = stale.id and state = {{ job.scheduled }} order by available_at
-            limit (select %(bound)s::bigint)) as walked limit %(bound)s::bigint) as r
-    ) as scheduled
-    cross join lateral (
-        select min(available_at) as oldest
+        select min(available_at) as oldest, min(claim_order) as first_order
         from (
-            select available_at
+            select available_at, claim_order
             from (
-                select available_at
+                select available_at, claim_order
                 from pgbroker.job
                 where queue_id = stale.id and state = {{ job.pending }}
                 order by claim_order
@@ -99,6 +89,17 @@ sample as materialized (
             limit %(head)s::bigint
         ) as r
     ) as head
+    cross join lateral (
+        select count(*)
+        from (select * from (select 1 from pgbroker.job where queue_id = stale.id and state = {{ job.pending }}
+            and claim_order >= first_order order by claim_order
+            limit (select %(bound)s::bigint)) as walked limit %(bound)s::bigint) as r
+    ) as pending
+    cross join lateral (
+        select count(*)
+        from (select * from (select 1 from pgbroker.job where queue_id = stale.id and state = {{ job.scheduled }} order by available_at
+            limit (select %(bound)s::bigint)) as walked limit %(bound)s::bigint) as r
+    ) as scheduled
     left join spread on spread.queue_id = stale.id
 )
 

@@ -32,7 +32,7 @@ MAX_RELEASED = 2_000
 
 
 class Released(NamedTuple):
-    """The unblocked jobs of each queue that has new pending ones, and the parents that still have dependents to update."""
+    """The unblocked jobs of each queue that has new pending ones, and the parents with dependents left to update."""
 
     queues: dict[str, list[int]]
     unfinished_parents: list[int]
