@@ -49,7 +49,9 @@ def send(request):
 
 def read_row(handle):
     row = model_to_dict(Job.objects.get(id=handle.id)) | model_to_dict(JobPayload.objects.get(pk=handle.id))
-    return {name: value for name, value in row.items() if name not in ("id", "job", "arguments", "state")}
+    return {
+        name: value for name, value in row.items() if name not in ("id", "job", "arguments", "state", "transaction_id")
+    }
 
 
 @pytest.mark.parametrize("declared", [REPLACE, DEBOUNCE], ids=["replace", "debounce"])

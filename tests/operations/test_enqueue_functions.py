@@ -44,7 +44,7 @@ def test_the_public_function_stores_the_same_job_as_python(observer, call, optio
     def columns(job_id):
         row = Job.objects.values().get(id=job_id) | JobPayload.objects.values().get(job_id=job_id)
         row["claim_order"] -= row["available_at"]
-        varying = {"id", "job_id", "created_at"} | (set() if options else {"available_at"})
+        varying = {"id", "job_id", "created_at", "transaction_id"} | (set() if options else {"available_at"})
         return {name: value for name, value in row.items() if name not in varying}
 
     assert columns(ids[0]) == columns(ids[1])

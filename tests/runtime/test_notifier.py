@@ -113,8 +113,10 @@ def test_no_notify_is_sent_on_the_callers_connection(listener):
 
 
 def test_notifications_after_a_burst_are_coalesced(listener, monkeypatch):
-    now = time.monotonic()
+    # These fractions add up without rounding, and the time is past that of any earlier notification.
+    now = (time.monotonic() * 4 // 1 + 2) / 4
     with monkeypatch.context() as patch:
+        patch.setattr("django_pgbroker.runtime.notifier.WINDOW_SECONDS", 1 / 32)
         patch.setattr("django_pgbroker.runtime.notifier.time", SimpleNamespace(monotonic=lambda: now, sleep=time.sleep))
         for _ in range(BURST):
             notify_workers("default", "default")

@@ -176,7 +176,7 @@ def add_child(job_rows, *parents, gateway=None):
 
 
 def release(gateway, *ids):
-    return read_released(send_release_dependents(gateway, sorted(ids))).queues
+    return list(read_released(send_release_dependents(gateway, sorted(ids))).queues)
 
 
 def test_dependency_committed_during_acknowledge_is_released(gateway, other_gateway, job_rows, gate):
@@ -231,7 +231,7 @@ def test_two_parents_finishing_concurrently_unblock_child(gateway, other_gateway
         connection.connection.execute("begin")
         assert not any(acknowledge_jobs(connection, [completed(parent)]))
     assert release(other_gateway, second.id) == []
-    assert read_released(send_release_dependents(gateway, [first.id])) == ([], [first.id])
+    assert read_released(send_release_dependents(gateway, [first.id])) == ({}, [first.id])
     for connection in (other_gateway, gateway):
         connection.connection.execute("commit")
     assert (job_rows.live(child)["unmet"], job_rows.rows.state_of(child)) == (1, JobState.BLOCKED)

@@ -115,7 +115,7 @@ def test_dependency_is_released_with_64_bit_ids(gateway, wide):
         "insert into pgbroker.job_dependency (job_id, depends_on_job_id) values (%s, %s)", child.id, parent.id
     )
     assert not any(acknowledge_jobs(gateway, [completed(parent)]))
-    assert read_released(send_release_dependents(gateway, [parent.id])) == (["default"], [])
+    assert read_released(send_release_dependents(gateway, [parent.id])) == ({"default": [child.id]}, [])
     assert wide.rows.state_of(child.id) is JobState.PENDING
 
 

@@ -74,7 +74,7 @@ TABLES = {
         by_tenant(run_group_id="group"),
         producer="select insert delete update(state, available_at, claim_order, parked_on, parked_reason, unmet, "
         "cancel_requested_at, cancel_requested_by, cancel_reason, queue_id, job_type_id, priority, max_attempts, "
-        "timeout_seconds, expires_at, deadline_at, fair_tenant_id, sequence_id)",
+        "timeout_seconds, expires_at, deadline_at, fair_tenant_id, sequence_id, transaction_id)",
         worker="update",
     ),
     "job_payload": Access(

@@ -141,7 +141,7 @@ def encode(value: object, root: str, limit: int = MAX_PAYLOAD_BYTES, classes: Kn
 
 def _encode_flat(value: object, limit: int) -> str | None:
     """The fast path for a dict of plain values and standard scalars. Returns the text of ``_TypedEncoder``, or None."""
-    if type(value) is not dict or not RESERVED_KEYS.isdisjoint(value):
+    if type(value) is not dict or len(value) > limit or not RESERVED_KEYS.isdisjoint(value):
         return None
     data, types = dict(value), {}
     for key, member in value.items():
