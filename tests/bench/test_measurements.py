@@ -2,6 +2,7 @@
 
 import pytest
 
+from django_pgbroker.bench.worker_process import STEADY_OPTIONS
 from tests.bench.processes import run_bench
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db]
@@ -113,7 +114,7 @@ def test_an_idle_worker():
     assert 0 < report["transactions_per_second"] < 100
 
 
-@pytest.mark.parametrize("shape", ["chains", "group", "fan-in", "blocked"])
+@pytest.mark.parametrize("shape", ["chains", "group", "fan-in", "blocked", "one-chain", "one-sequence"])
 @pytest.mark.drill
 def test_workflows_against_plain_jobs(shape):
     report = run_bench("workflow", "--shape", shape, "--jobs", "300", "--runs", "1", "--processes", "2")
@@ -124,6 +125,16 @@ def test_workflows_against_plain_jobs(shape):
         assert report["fire_ms"] > 0
     else:
         assert report["fire_ms"] is None
+
+
+@pytest.mark.parametrize("shape", STEADY_OPTIONS)
+@pytest.mark.drill
+def test_steady_load_during_a_transaction(shape):
+    report = run_bench("long-transaction", "--shape", shape, "--seconds", "10", "--rate", "100")
+    check_conditions(report, "long-transaction")
+    assert (report["shape"], len(report["periods"])) == (shape, 10)
+    assert 0 < report["p50_ms"] <= report["p99_ms"]
+    assert 0 < report["jobs_per_second"] == report["periods"][-1]["jobs_per_second"]
 
 
 @pytest.mark.drill
