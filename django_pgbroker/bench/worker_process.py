@@ -1,5 +1,6 @@
 """The entry point of a benchmark's worker process. It is imported before ``django.setup()``, so it uses no models."""
 
+import logging
 import os
 import threading
 from collections.abc import Callable, Sequence
@@ -64,7 +65,7 @@ STEADY_KEYS = 200
 STEADY_OPTIONS: dict[str, Callable[[int], dict[str, Any]]] = {
     "plain": lambda _: {},
     "keyed": lambda _: {"concurrency": Concurrency(5, key="{recipient}")},
-    "one-key": lambda _: {"concurrency": Concurrency(5)},
+    "one-key": lambda _: {"concurrency": Concurrency(100)},
     "fair": lambda _: {},
     "sequence": lambda _: {"sequence_key": "{recipient}"},
     "rate": lambda rate: {"rate_limit": RateLimit(2 * rate)},
@@ -108,6 +109,8 @@ def run_worker(config: WorkerConfig, pipe: connection.Connection) -> None:
     if config.role:
         connections[config.alias].settings_dict["OPTIONS"]["assume_role"] = config.role
     _register(config, pipe)
+    if config.handler == "retries":
+        logging.disable(logging.WARNING)  # Each planned failure would print a line.
     middleware = BUILT_IN_MIDDLEWARE if config.handler == "middleware" else []
     with settings_for_bench(LISTEN=config.listens, MIDDLEWARE=middleware, TENANCY=bool(config.role)):
         options = WorkerOptions((QueueShare(QUEUE),), config.concurrency, database=config.alias)

@@ -131,6 +131,9 @@ class Fetcher:
         free = max(self._concurrency - held, 0)
         # With two equal batches, the pool runs one while the server acknowledges and replaces the other.
         room = min(self.target - held, max(math.ceil(self.target / 2), free, _SMALL_BATCH))
+        if any(poller.limits.lacks_slots for poller in self.open_pollers):
+            # The others would be locked and checked for nothing. One more shows whether such jobs are still waiting.
+            room = min(room, free + 1)
         if self._is_strict:
             # Waiting for a permit would let a later queue go first.
             polls = [poller.poll(room, now, begin=min(room, free)) for poller in self._next_in_order(now)]

@@ -22,6 +22,8 @@ class LimitMode:
     """The state of one queue's limits and fairness, according to its last polls. Times are monotonic seconds."""
 
     def __init__(self, *, is_fair: bool) -> None:
+        #: Whether the last poll left rate-limited jobs pending, because they are only claimed into a free slot.
+        self.lacks_slots = False
         self._admits_until = -math.inf
         self._token_at = math.inf
         self._parked = 0
@@ -67,6 +69,7 @@ class LimitMode:
     def learn(self, status: PollStatus, claims: Sequence[ClaimedJob], now: float, *, has_skipped: bool) -> float:
         """Record the result of a poll, and return when a rate limit lets another of the queue's jobs start."""
         self._is_fair = status.is_fair
+        self.lacks_slots = status.without_slot > 0
         if not has_skipped:
             self._parked = status.parked
             if status.parked > _MAX_SCAN / 2 and not status.is_fair:
