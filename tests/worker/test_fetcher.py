@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from django_pgbroker.domain.records import Promotion
+from django_pgbroker.domain.records import PollStatus, Promotion
 from django_pgbroker.worker.fetching.fetcher import Fetcher, PoolFeeder, share_by_weight
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from tests.worker.claims import make_claim
@@ -271,3 +271,15 @@ def test_successes_are_only_collected_while_every_slot_has_work(handler_seconds,
     assert not made.lasts(backlog, 0.04)
     made.measure(1, handler_seconds)
     assert made.lasts(backlog, 0.04) is lasts
+
+
+def test_rate_limited_jobs_are_claimed_as_soon_as_a_slot_is_free_and_not_beyond():
+    poller = QueuePoller("default", 1, 1, 1.0, 5.0)
+    fetcher = Fetcher([poller], concurrency=10, prefetch_limit=500)
+    fetcher.measure(1000, 1.0)
+    poller.limits.expect_limited_jobs(0.0)
+    [poll] = fetcher.plan(0, 0.0)
+    poller.learn(poll, [make_claim()] * 10, None, 0.0, PollStatus(False, 30, None, without_slot=20))
+
+    assert fetcher.plan(10, 0.001) == []
+    assert [(poll.batch, poll.begin) for poll in fetcher.plan(7, 0.001)] == [(4, 3)]

@@ -295,9 +295,10 @@ class QueuePoller:
         self.needs_free_slot = self.needs_free_slot or status.without_slot > 0
         is_wrong_poll = status.is_fair != bool(poll.fair_turn) or (status.limited and not poll.admits)
         # A fair claim doesn't fill its batch when a tenant has fewer jobs than its share.
-        if is_wrong_poll or self.limits.is_parking or (status.is_fair and claims):
+        # Jobs without a slot are claimed as soon as one is free. Until then, needs_free_slot prevents polls.
+        if is_wrong_poll or self.limits.is_parking or status.without_slot or (status.is_fair and claims):
             self.next_poll_at = now
-        elif status.busy_keys or status.without_slot:
+        elif status.busy_keys:
             self._pause = self._poll_min
             self.next_poll_at = min(self.next_poll_at, now + self._poll_min)
 
