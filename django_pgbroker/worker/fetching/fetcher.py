@@ -63,6 +63,15 @@ class Fetcher:
     def open_pollers(self) -> list[QueuePoller]:
         return [poller for poller in self.pollers if not poller.is_paused]
 
+    @property
+    def lacks_slots(self) -> bool:
+        """Whether rate-limited jobs are waiting for a free slot."""
+        return any(poller.limits.lacks_slots for poller in self.open_pollers)
+
+    def awaits_slots(self, seconds: float) -> bool:
+        """Return whether it ``lacks_slots``, and its handlers usually finish within this time."""
+        return self.lacks_slots and (self._handler_seconds or math.inf) < seconds
+
     def resize(self, concurrency: int) -> None:
         self._concurrency = concurrency
 
@@ -131,7 +140,7 @@ class Fetcher:
         free = max(self._concurrency - held, 0)
         # With two equal batches, the pool runs one while the server acknowledges and replaces the other.
         room = min(self.target - held, max(math.ceil(self.target / 2), free, _SMALL_BATCH))
-        if any(poller.limits.lacks_slots for poller in self.open_pollers):
+        if self.lacks_slots:
             # The others would be locked and checked for nothing. One more shows whether such jobs are still waiting.
             room = min(room, free + 1)
         if self._is_strict:
@@ -248,6 +257,9 @@ class Dispatcher:
 
     def has_room(self, found: Sequence[PollResult]) -> bool:
         return any(feeder.fetcher.has_room(held) for feeder, held in self._count_held(found))
+
+    def awaits_slots(self, seconds: float) -> bool:
+        return any(feeder.fetcher.awaits_slots(seconds) for feeder in self._feeders.values())
 
     def is_busy_for(self, seconds: float) -> bool:
         """Return whether some pools have jobs, and each of them can go this long without new ones."""

@@ -285,6 +285,8 @@ class QueuePoller:
         else:
             return
         seconds -= found * (_SECONDS_PER_PREFETCHED_JOB if poll.is_prefetch else _SECONDS_PER_JOB)
+        if status and status.without_slot and poll.start.is_head:
+            seconds *= 2  # Use bounds sooner: without prefetching, every slot waits for each claim.
         self.bounds.learn(poll.start, Reach(orders, found, seconds, is_urgent=bool(claims) and claims[-1].priority > 0))
 
     def _learn_status(self, poll: Poll, claims: list[ClaimedJob], status: PollStatus, now: float) -> None:
