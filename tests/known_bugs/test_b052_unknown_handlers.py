@@ -111,6 +111,7 @@ ALLOWED_USES = {
     "runtime/discovery.py": {"import_module"},  # PGBROKER["JOB_MODULES"]
     "apps.py": {"import_module", "import_string"},  # a backend in TASKS
     "backend/settings.py": {"import_string"},  # a backend in TASKS
+    "backend/framework.py": {"import_string"},  # the same
     "backend/registration.py": {"import_module"},  # the tasks.py of an app in INSTALLED_APPS
     "backend/task.py": {"import_module"},  # a task that the project itself unpickles
     "operations/actions/results.py": {"import_string"},  # a function that domain/actions.py names
