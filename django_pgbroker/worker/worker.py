@@ -52,9 +52,6 @@ _COUNT_SECONDS = 0.05
 #: While its backlog lasts at least twice this long, a worker collects successes for this long before it commits them.
 _COLLECT_SECONDS = 0.02
 
-#: Rate-limited jobs aren't prefetched. If they are shorter than this, a poll cycle waits this long for all of them.
-_SLOTS_SECONDS = 0.003
-
 #: After this many notifications at shorter intervals on average, successes wait this long for the next one. They then
 #: share a commit with its claim.
 _STEADY_NOTIFICATIONS = 8
@@ -256,8 +253,6 @@ class Worker:
             time.sleep(seconds)
             more_results, more_wakes = self._read_inbox(0)
             results, wakes = results + more_results, wakes + more_wakes
-        elif results and self._dispatcher.awaits_slots(_SLOTS_SECONDS):
-            wakes += self._wait_for_slots(results)
         elif results and not wakes:
             wakes = self._wait_for_next_claim(session, results)
         if any(wake.queue in session.directory.queues.values() for wake in wakes):
@@ -299,18 +294,6 @@ class Worker:
             return 0.0
         is_busy = self._dispatcher.is_busy_for(2 * _COLLECT_SECONDS)
         return seconds if is_busy and all(each.outcome is Outcome.COMPLETED for each in results) else 0.0
-
-    def _wait_for_slots(self, results: list[AttemptResult]) -> list[Wake]:
-        """Collect the other ``results``, so that one poll cycle refills every slot. Return the wakes that arrived."""
-        if self._state.breakers.has_update or any(each.outcome is not Outcome.COMPLETED for each in results):
-            return []
-        self._dispatch_claims()
-        in_flight, wakes, until = self._state.in_flight, [], time.monotonic() + _SLOTS_SECONDS
-        while len(in_flight) > len(in_flight.results) and (seconds := until - time.monotonic()) > 0:
-            more_results, more_wakes = self._read_inbox(seconds)
-            results += more_results
-            wakes += more_wakes
-        return wakes
 
     def _wait_for_next_claim(self, session: Session, results: list[AttemptResult]) -> list[Wake]:
         """Collect more ``results`` while a notification is likely to come soon, and return the wakes that arrived."""
@@ -467,7 +450,7 @@ class Worker:
             found.update_poller(now)
             self.claim_stats.add(found.poll.poller.name, found.claims, now)
             self._state.in_flight.add(found.claims)
-            self._dispatcher.give(self._suspects.hold(found.poll.poller, found.claims))
+            self._dispatcher.give(self._suspects.hold(found.poll.poller, found.claims), is_early=found.poll.is_early)
 
     def _may_begin(self, claim: ClaimedJob) -> bool:
         """Return whether a job may start. Called by the pools, from their threads, just before each handler."""

@@ -1,6 +1,7 @@
 """Limits in running workers, without maintenance."""
 
 import threading
+from unittest.mock import Mock
 
 import pytest
 from django.core.management import CommandError, call_command
@@ -8,8 +9,10 @@ from django.core.management import CommandError, call_command
 from django_pgbroker import Concurrency, JobState, RateLimit
 from django_pgbroker.domain.limits.rules import LimitScope
 from django_pgbroker.domain.records import PollStatus
+from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Job
-from django_pgbroker.worker.fetching.fetcher import Fetcher
+from django_pgbroker.worker.claims import InFlightJobs
+from django_pgbroker.worker.fetching.fetcher import Dispatcher, Fetcher
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from tests.limit_enforcement.claimers import override
 from tests.maintenance.waiting import wait_until
@@ -115,3 +118,18 @@ def test_pgbroker_run_respects_concurrency_limit(declare, connect):
     worker.finish(claim)
     call_command("pgbroker_run", second.id)
     assert second.status() is JobState.COMPLETED
+
+
+def test_a_job_claimed_for_a_slot_that_stays_busy_is_released(declare, connect):
+    job = declare("tests.work", rate_limit=RateLimit(100, burst=10))(lambda: None)
+    worker, in_flight = connect(), InFlightJobs()
+    job.enqueue_many([{}] * 3)
+    in_flight.add(claims := worker.poll())
+    pool = Mock(capacity=3, backlog_size=1, running_ids=lambda: {0})
+
+    Dispatcher(worker.session, {worker.poller.kind: pool}, in_flight).give(claims, is_early=True)
+
+    pool.give.assert_called_once_with(claims[:1])
+    assert [(each.job_id, each.outcome) for each in in_flight.results] == [
+        (each.id, Outcome.RELEASED) for each in claims[1:]
+    ]

@@ -273,13 +273,25 @@ def test_successes_are_only_collected_while_every_slot_has_work(handler_seconds,
     assert made.lasts(backlog, 0.04) is lasts
 
 
-def test_rate_limited_jobs_are_claimed_as_soon_as_a_slot_is_free_and_not_beyond():
+def fill_slots_with_rate_limited_jobs(handler_seconds):
     poller = QueuePoller("default", 1, 1, 1.0, 5.0)
     fetcher = Fetcher([poller], concurrency=10, prefetch_limit=500)
-    fetcher.measure(1000, 1.0)
+    fetcher.measure(1000, 1000 * handler_seconds)
     poller.limits.expect_limited_jobs(0.0)
     [poll] = fetcher.plan(0, 0.0)
     poller.learn(poll, [make_claim()] * 10, None, 0.0, PollStatus(False, 30, None, without_slot=20))
+    return fetcher
+
+
+def test_rate_limited_jobs_are_claimed_as_soon_as_a_slot_is_free_and_not_beyond():
+    fetcher = fill_slots_with_rate_limited_jobs(0.005)
 
     assert fetcher.plan(10, 0.001) == []
-    assert [(poll.batch, poll.begin) for poll in fetcher.plan(7, 0.001)] == [(4, 3)]
+    assert [(poll.batch, poll.begin, poll.is_early) for poll in fetcher.plan(7, 0.001)] == [(4, 3, False)]
+
+
+def test_very_short_rate_limited_jobs_are_claimed_for_busy_slots():
+    fetcher = fill_slots_with_rate_limited_jobs(0.001)
+
+    assert fetcher.plan(11, 0.001) == []
+    assert [(poll.batch, poll.begin, poll.is_early) for poll in fetcher.plan(10, 0.001)] == [(11, 10, True)]

@@ -8,6 +8,7 @@ import random
 import time
 from collections.abc import Iterable, Sequence
 
+from django_pgbroker.domain.attempt_results import release
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.worker.claims import InFlightJobs, release_waiting
@@ -26,6 +27,9 @@ _SMALL_BATCH = 200
 #: Under a limit or in a fair queue, the prefetch, backlog and stall times shrink by this factor. A job is then
 #: prefetched only if it can start about as soon as a new poll could return it.
 _SHORT_FACTOR = 0.1
+
+#: Handlers that are shorter than this usually finish during the next poll cycle.
+_EARLY_SECONDS = 0.003
 
 #: Jobs that would wait longer than this are released, because another worker may have a free slot.
 _MAX_BACKLOG_SECONDS = 1.0
@@ -68,9 +72,11 @@ class Fetcher:
         """Whether rate-limited jobs are waiting for a free slot."""
         return any(poller.limits.lacks_slots for poller in self.open_pollers)
 
-    def awaits_slots(self, seconds: float) -> bool:
-        """Return whether it ``lacks_slots``, and its handlers usually finish within this time."""
-        return self.lacks_slots and (self._handler_seconds or math.inf) < seconds
+    def can_claim_early(self, held: int) -> bool:
+        """Return whether to claim rate-limited jobs for busy slots, which should be free when the poll returns."""
+        is_short = (self._handler_seconds or math.inf) < _EARLY_SECONDS and self.target > 2 * self._concurrency
+        has_chunks = any(poller.chunk > 1 for poller in self.pollers)
+        return self.lacks_slots and is_short and not has_chunks and 0 < held <= self._concurrency
 
     def resize(self, concurrency: int) -> None:
         self._concurrency = concurrency
@@ -122,7 +128,7 @@ class Fetcher:
 
         Some jobs can only be claimed into a free slot. While a queue has such jobs, nothing is prefetched.
         """
-        if held < self._concurrency:
+        if held < self._concurrency or self.can_claim_early(held):
             return True
         needs_free_slot = any(poller.needs_free_slot for poller in self.open_pollers)
         return not needs_free_slot and self.target - held >= max(self.target // 4, 1)
@@ -137,7 +143,8 @@ class Fetcher:
         if not self.has_room(held):
             self._position = 0
             return []
-        free = max(self._concurrency - held, 0)
+        is_early = self.can_claim_early(held)
+        free = self._concurrency if is_early else max(self._concurrency - held, 0)
         # With two equal batches, the pool runs one while the server acknowledges and replaces the other.
         room = min(self.target - held, max(math.ceil(self.target / 2), free, _SMALL_BATCH))
         if self.lacks_slots:
@@ -146,8 +153,9 @@ class Fetcher:
         if self._is_strict:
             # Waiting for a permit would let a later queue go first.
             polls = [poller.poll(room, now, begin=min(room, free)) for poller in self._next_in_order(now)]
-            return [poll._replace(needs_permit=False) for poll in polls]
-        return self._share(room, free, now)
+            return [poll._replace(needs_permit=False, is_early=is_early) for poll in polls]
+        polls = self._share(room, free, now)
+        return [poll._replace(is_early=True) for poll in polls] if is_early else polls
 
     def _next_in_order(self, now: float) -> list[QueuePoller]:
         """Return the next queue in strict order. Earlier queues are polled again first, even if they are not due."""
@@ -258,9 +266,6 @@ class Dispatcher:
     def has_room(self, found: Sequence[PollResult]) -> bool:
         return any(feeder.fetcher.has_room(held) for feeder, held in self._count_held(found))
 
-    def awaits_slots(self, seconds: float) -> bool:
-        return any(feeder.fetcher.awaits_slots(seconds) for feeder in self._feeders.values())
-
     def is_busy_for(self, seconds: float) -> bool:
         """Return whether some pools have jobs, and each of them can go this long without new ones."""
         active = [feeder for feeder, held in self._count_held(()) if held]
@@ -293,10 +298,19 @@ class Dispatcher:
     def _kind_of(self, claim: ClaimedJob) -> ExecutorKind:
         return self._kinds[claim.queue_id, claim.job_type_id]
 
-    def give(self, claims: Sequence[ClaimedJob]) -> None:
-        """Hand over the claims of one poll, which all run in the same pool."""
-        if claims:
-            self._feeders[self._kind_of(claims[0])].give(claims)
+    def give(self, claims: Sequence[ClaimedJob], *, is_early: bool = False) -> None:
+        """Hand over the claims of one poll, which all run in the same pool.
+
+        The jobs of an early poll start at once or are released, because a late start could exceed their rate limit.
+        """
+        if not claims:
+            return
+        feeder = self._feeders[self._kind_of(claims[0])]
+        if is_early:
+            free = max(feeder.pool.capacity - feeder.pool.backlog_size - len(feeder.pool.running_ids()), 0)
+            self._in_flight.accept(map(release, claims[free:]))
+            claims = claims[:free]
+        feeder.give(claims)
 
     def measure(self, results: Sequence[AttemptResult]) -> None:
         if self._only:

@@ -74,6 +74,8 @@ class Poll(NamedTuple):
     skipped_type_ids: frozenset[int] = frozenset()
     needs_permit: bool = False
     is_prefetch: bool = False
+    #: Whether ``begin`` counts slots that are still busy. See ``Fetcher.can_claim_early()``.
+    is_early: bool = False
     #: If set, the status reports the next scheduled job from this time.
     due_lower_bound: float | None = None
 
