@@ -356,6 +356,7 @@ class Worker:
                 return
             recorded = self._state.in_flight.take_recorded()
             is_optimistic = not (self._busy_backoff.is_busy or self.stopping.drain.is_set())
+            started_at = time.monotonic()
             report = run_cycle_safely(
                 session,
                 results,
@@ -371,6 +372,8 @@ class Worker:
             self._state.in_flight.put_back_recorded(recorded)
             self._state.progress.put_back()
             raise
+        if polls:
+            self._dispatcher.cycle_seconds.append(time.monotonic() - started_at)
         self._state.progress.end_cycle(report.progressed, self._state.in_flight.identify)
         self._after_cycle(session, report, recorded)
         self._sync_breakers([*self._found, *report.found])

@@ -295,3 +295,14 @@ def test_very_short_rate_limited_jobs_are_claimed_for_busy_slots():
 
     assert fetcher.plan(11, 0.001) == []
     assert [(poll.batch, poll.begin, poll.is_early) for poll in fetcher.plan(10, 0.001)] == [(11, 10, True)]
+
+
+@pytest.mark.parametrize(("cycle_seconds", "prefetched"), [(0.002, 4), (0.025, 20), (3.0, 40)])
+def test_prefetching_under_a_limit_covers_slow_poll_cycles(cycle_seconds, prefetched):
+    fetcher = make_fetcher(limited := poller())
+    limited.limits.expect_limited_jobs(0.0)
+    fetcher.measure(1000, 10.0)
+
+    fetcher.plan(0, 0.0, cycle_seconds)
+
+    assert fetcher.target == 4 + prefetched

@@ -6,6 +6,7 @@ A worker prefetches short jobs: it claims more than it has free slots for, and t
 import math
 import random
 import time
+from collections import deque
 from collections.abc import Iterable, Sequence
 
 from django_pgbroker.domain.attempt_results import release
@@ -25,8 +26,10 @@ _PREFETCH_SECONDS = 0.1
 _SMALL_BATCH = 200
 
 #: Under a limit or in a fair queue, the prefetch, backlog and stall times shrink by this factor. A job is then
-#: prefetched only if it can start about as soon as a new poll could return it.
+#: prefetched only if it can start about as soon as a new poll could return it. So they shrink less after this many slow
+#: poll cycles, or a busy server would get more, smaller claims.
 _SHORT_FACTOR = 0.1
+_CYCLE_SAMPLES = 3
 
 #: Handlers that are shorter than this usually finish during the next poll cycle.
 _EARLY_SECONDS = 0.003
@@ -136,10 +139,13 @@ class Fetcher:
     def seconds_to_next_poll(self, now: float) -> float:
         return max(0.0, min((poller.next_poll_at for poller in self.open_pollers), default=math.inf) - now)
 
-    def plan(self, held: int, now: float) -> list[Poll]:
-        """Return the polls of this cycle, given that ``held`` slots are filled. ``now`` is monotonic."""
+    def plan(self, held: int, now: float, cycle_seconds: float = 0.0) -> list[Poll]:
+        """Return the polls of this cycle, given that ``held`` slots are filled. ``now`` is monotonic.
+
+        ``cycle_seconds`` is the duration of a poll cycle. Two batches must each last that long.
+        """
         is_short = any(poller.limits.keeps_prefetch_short(now) for poller in self.pollers)
-        self._time_factor = _SHORT_FACTOR if is_short else 1.0
+        self._time_factor = min(max(_SHORT_FACTOR, 2 * cycle_seconds / _PREFETCH_SECONDS), 1.0) if is_short else 1.0
         if not self.has_room(held):
             self._position = 0
             return []
@@ -240,6 +246,8 @@ class Dispatcher:
     def __init__(self, session: Session, pools: Pools, in_flight: InFlightJobs) -> None:
         options, directory = session.options, session.directory
         self._in_flight = in_flight
+        #: The durations of the latest poll cycles.
+        self.cycle_seconds = deque([0.0], maxlen=_CYCLE_SAMPLES)
         self._feeders: dict[ExecutorKind, PoolFeeder] = {}
         for kind in dict.fromkeys(poller.kind for poller in session.pollers):
             pollers = [poller for poller in session.pollers if poller.kind is kind]
@@ -279,7 +287,7 @@ class Dispatcher:
 
     def plan(self, found: Sequence[PollResult], now: float) -> list[Poll]:
         counts = self._count_held(found)
-        return [poll for feeder, held in counts for poll in feeder.fetcher.plan(held, now)]
+        return [poll for feeder, held in counts for poll in feeder.fetcher.plan(held, now, min(self.cycle_seconds))]
 
     def _count_held(self, found: Sequence[PollResult]) -> list[tuple[PoolFeeder, int]]:
         """Count the filled slots of each pool. A job of a chunked type fills a fraction of a slot."""
