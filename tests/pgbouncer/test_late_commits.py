@@ -16,6 +16,7 @@ from django_pgbroker.models import ArchivedJob, Execution, Job
 from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.worker import recovery
 from django_pgbroker.worker.cycle import run_cycle
+from django_pgbroker.worker.fetching.bounds import Start
 from django_pgbroker.worker.fetching.poller import Poll
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from django_pgbroker.worker.recovery import LateCommitRecovery, recover_commit
@@ -60,7 +61,7 @@ def interrupt_cycle(session, rows):
                 run_cycle(
                     session,
                     [result],
-                    [Poll(session.pollers[0], 10, 0, float("-inf"), promote_lower_bound=None, is_woken=False)],
+                    [Poll(session.pollers[0], 10, 0, Start(), promote_lower_bound=None, is_woken=False)],
                     meanwhile=sent.set,
                 )
             except psycopg.Error as error:

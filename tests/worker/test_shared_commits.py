@@ -55,7 +55,7 @@ def test_a_chain_takes_one_poll_cycle_per_step(declare, start_idle, cycles):
 
     wait_until(lambda: sum(results for results, _ in cycles) == 10, "the chain finishes")
 
-    assert cycles[cycles.index((1, 1)) :][:9] == [(1, 1)] * 8 + [(1, 0)]
+    assert [cycle for cycle in cycles if cycle[0]][1:] == [(1, 1)] * 8 + [(1, 0)]
 
 
 def test_success_shares_a_commit_with_the_next_claim_and_is_saved_by_a_drain(declare, start_idle, cycles):
