@@ -93,6 +93,12 @@ logger = get_logger("django_pgbroker")
 logger.addFilter(end_error_loop)
 
 
+def find_handlers(found: logging.Logger) -> list[logging.Handler]:
+    """Return the handlers that receive a logger's records."""
+    inherited = find_handlers(found.parent) if found.propagate and found.parent else []
+    return [handler for handler in found.handlers if not isinstance(handler, logging.NullHandler)] + inherited
+
+
 def enable_loggers() -> None:
     """Undo ``disable_existing_loggers``, which only finds these loggers if the settings import django_pgbroker."""
     for name, each in list(logging.root.manager.loggerDict.items()):

@@ -58,6 +58,15 @@ def typed_job(order_id: UUID, amount: Decimal) -> None:
     """Do nothing with two typed arguments."""
 
 
+def read_context(context: object, recipient: str, note: str) -> None:
+    """Do nothing with a task's context."""
+
+
+# Its module is __mp_main__ in the worker process.
+read_context.__module__ = "tools.bench_features"
+context_task = task(queue_name=QUEUE, takes_context=True)(read_context)
+
+
 _numbers = count()
 
 
@@ -67,6 +76,11 @@ def make_plain_arguments() -> dict[str, Any]:
 
 def make_typed_arguments() -> dict[str, Any]:
     return {"order_id": uuid4(), "amount": Decimal(next(_numbers)) / 100}
+
+
+def prepare_task(declared: Any) -> NewJob:
+    header = write_header(declared, "default", [])
+    return prepare_job(registry.get(declared.module_path), ARGUMENTS, NO_OPTIONS, None, own_headers=header)
 
 
 def drain(gateway: Gateway, new_job: NewJob) -> float:
@@ -114,13 +128,12 @@ def compare(name: str, runs: int, measure_plain: Measure, measure: Measure) -> N
 
 def main(wanted: Sequence[str]) -> None:
     with scratch_database("default") as gateway:
-        header = write_header(plain_task, "default", [])
-        stored_task = prepare_job(registry.get(plain_task.module_path), ARGUMENTS, NO_OPTIONS, None, own_headers=header)
-        stored_job = prepare_job(plain_job, ARGUMENTS, NO_OPTIONS, None)
+        drains = DRAIN_PAIRS, partial(drain, gateway, prepare_job(plain_job, ARGUMENTS, NO_OPTIONS, None))
         single = ENQUEUE_PAIRS, partial(enqueue_singly, plain_job.enqueue)
         bulk = ENQUEUE_PAIRS, partial(enqueue_in_bulk, plain_job.enqueue_many, make_plain_arguments)
         comparisons: dict[str, tuple[int, Measure, Measure]] = {
-            "drain, task": (DRAIN_PAIRS, partial(drain, gateway, stored_job), partial(drain, gateway, stored_task)),
+            "drain, task": (*drains, partial(drain, gateway, prepare_task(plain_task))),
+            "drain, task with context": (*drains, partial(drain, gateway, prepare_task(context_task))),
             "drain, atomic": (DRAIN_PAIRS, partial(drain_orm, gateway, "orm"), partial(drain_orm, gateway, "atomic")),
             "single enqueue, task": (*single, partial(enqueue_singly, plain_task.enqueue)),
             "single enqueue, one tag": (*single, partial(enqueue_singly, enqueue_with_tag)),

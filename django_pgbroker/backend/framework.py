@@ -5,14 +5,20 @@ connect to the backport's signals and catch its exceptions.
 """
 
 import json
+import logging
 import sys
 from collections.abc import Mapping, Sequence
 from functools import cache
+from types import FunctionType
 from typing import TYPE_CHECKING, Any
 from weakref import ReferenceType
 
 import django
+from django.conf import settings
+from django.utils.log import RequireDebugTrue
 from django.utils.module_loading import import_string
+
+from django_pgbroker.telemetry import find_handlers
 
 if TYPE_CHECKING or django.VERSION >= (6, 0):
     from django.tasks import signals, task_backends
@@ -49,6 +55,7 @@ else:
 
 __all__ = [
     "DEFAULT_TASK_QUEUE_NAME",
+    "LOGGERS",
     "AnyResult",
     "AnyTask",
     "BaseTaskBackend",
@@ -67,6 +74,9 @@ __all__ = [
 #: The receivers in these modules read only the ``id``, ``status`` and ``task.module_path`` of a result.
 _LOGGING_MODULES = ("django.tasks.signals", "django_tasks.signals")
 
+#: The Tasks framework and its backport log each task here.
+LOGGERS = (logging.getLogger("django.tasks"), logging.getLogger("django_tasks"))
+
 _import_backend = cache(import_string)
 
 
@@ -84,7 +94,9 @@ def to_json_arguments(args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[l
 
 
 def send_signal(name: str, result: AnyResult) -> None:
-    """Send a task signal. Django logs exceptions from receivers."""
+    """Send a task signal, unless it would have no effect. Django logs exceptions from receivers."""
+    if not (result.status == TaskResultStatus.FAILED or has_receivers(name) or _is_logged()):
+        return
     # Not task_backends[alias], which creates a backend in each new context, and so for each job.
     sender = _import_backend(task_backends.settings[result.backend]["BACKEND"])
     for signal in _with_backport(getattr(signals, name), "signals", name):
@@ -99,6 +111,23 @@ def has_receivers(name: str) -> bool:
             if receiver is not None and getattr(receiver, "__module__", None) not in _LOGGING_MODULES:
                 return True
     return False
+
+
+def _is_logged() -> bool:
+    """Return whether anything would see the framework's INFO and DEBUG records.
+
+    With Django's default logging and ``DEBUG`` off, they are created and then dropped, which costs more than a job.
+    """
+    # Error trackers and monitoring agents replace this method to read records without a handler.
+    method = logging.Logger.callHandlers
+    if type(method) is not FunctionType or method.__globals__ is not vars(logging):
+        return True
+    return any(
+        handler.level <= logging.INFO and (settings.DEBUG or RequireDebugTrue not in map(type, handler.filters))
+        for logger in LOGGERS
+        if logger.isEnabledFor(logging.INFO)
+        for handler in find_handlers(logger)
+    )
 
 
 def missing_result(message: str) -> Exception:

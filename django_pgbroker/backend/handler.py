@@ -1,6 +1,5 @@
 """The job handler that runs a task, passes its context and sends its signals."""
 
-import logging
 from collections.abc import Callable
 from copy import deepcopy
 from dataclasses import replace
@@ -13,6 +12,7 @@ from django.utils import timezone
 
 from django_pgbroker import telemetry
 from django_pgbroker.backend.framework import (
+    LOGGERS,
     AnyResult,
     TaskContext,
     TaskResultStatus,
@@ -33,14 +33,15 @@ from django_pgbroker.domain.records import ErrorRecord
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.stops import JobStopped, StopKind
 from django_pgbroker.operations.handles import JobHandle
+from django_pgbroker.operations.queries.job_history import derive_history
 from django_pgbroker.registry import registry
 from django_pgbroker.signals import job_dead
 from django_pgbroker.worker.handlers.context import JobContext
 from django_pgbroker.worker.handlers.executor import take_value
 
 # The Tasks framework and its backport log each failed task as an error.
-for _name in ("django.tasks", "django_tasks"):
-    logging.getLogger(_name).addFilter(telemetry.end_error_loop)
+for _logger in LOGGERS:
+    _logger.addFilter(telemetry.end_error_loop)
 
 
 def make_handler(declaration: Declaration) -> Callable[..., Any]:
@@ -63,9 +64,11 @@ def make_handler(declaration: Declaration) -> Callable[..., Any]:
 
 
 def _start(declaration: Declaration, ctx: JobContext, arguments: dict[str, Any]) -> AnyResult:
-    """Send ``task_started``. The job's history is only read if the task or a receiver can see it."""
+    """Send ``task_started``. The job's history is only read if it has one that the task or a receiver can see."""
     if declaration.task.takes_context or has_receivers("task_started") or has_receivers("task_finished"):
-        result = read_result(JobHandle(ctx.id, ctx._database), arguments)
+        handle: JobHandle = JobHandle(ctx.id, ctx._database)
+        history = derive_history(ctx._claim, ctx.job_type, ctx._worker_id) or require_history(handle)
+        result = make_result(handle, history, arguments)
     else:
         result = outline_result(declaration, ctx.id, ctx._claim.headers, arguments)
     send_signal("task_started", result)

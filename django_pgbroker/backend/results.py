@@ -82,9 +82,9 @@ def write_header(task: AnyTask, alias: str, positional: Sequence[str]) -> dict[s
     return {TASK_HEADER: header}
 
 
-def read_result(handle: JobHandle, arguments: Mapping[str, Any] | None = None) -> AnyResult:
-    """Return a job's task result, or raise ``TaskResultDoesNotExist``. Pass ``arguments`` if they are loaded."""
-    return make_result(handle, require_history(handle), arguments)
+def read_result(handle: JobHandle) -> AnyResult:
+    """Return a job's task result, or raise ``TaskResultDoesNotExist``."""
+    return make_result(handle, require_history(handle))
 
 
 def outline_result(

@@ -46,6 +46,8 @@ class Declaration:
 
     def copy_task(self, changes: Mapping[str, Any]) -> AnyTask:
         """Like ``Task.using()`` without validation, so that stored tasks outlive a change to ``QUEUES``."""
+        if all(getattr(self.task, name) == value for name, value in changes.items()):
+            return self.task
         task = object.__new__(type(self.task))
         for each in fields(task):
             object.__setattr__(task, each.name, changes.get(each.name, getattr(self.task, each.name)))

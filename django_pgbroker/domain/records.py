@@ -46,6 +46,8 @@ class ClaimedJob(NamedTuple):
     key_ids: list[int] | None = None
     #: The previous job of its sequence, if both were claimed together. This job may only start once that has succeeded.
     follows: int | None = None
+    #: When the job was created and leased, if it has headers and is known to have no earlier execution.
+    first_run: list[float] | None = None
 
 
 class PollStatus(NamedTuple):

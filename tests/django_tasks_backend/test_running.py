@@ -1,12 +1,18 @@
 """Tasks run on a worker, and their results and signals report what happened."""
 
+import logging
+from functools import wraps
+
 import pytest
 from django.contrib.auth import get_user_model
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
+from django.utils.log import RequireDebugTrue
 
-from django_pgbroker import JobFailed, ResultNotStored, Unique, enqueue
+from django_pgbroker import Concurrency, JobFailed, ResultNotStored, Unique, enqueue, redrive_jobs
+from django_pgbroker.backend import handler
 from django_pgbroker.models import Worker
+from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.store.statement import statement
 from django_pgbroker.testing import run_jobs
 from tests.django_tasks_backend import functions
@@ -186,6 +192,49 @@ def test_a_task_without_context_or_receivers_is_logged_without_reading_its_histo
     ]
     result.refresh()
     assert result.return_value == [1, 2, [3], {}]
+
+
+@pytest.mark.parametrize("options", [{}, {"concurrency": Concurrency(1)}])
+def test_only_a_task_that_ran_before_reads_its_history(configure, finish, monkeypatch, options):
+    """Each run sees what ``get_result()`` returns at that time."""
+    configure(max_attempts=2, **options)
+    pairs, reads, read = [], [], handler.require_history
+    monkeypatch.setattr(handler, "require_history", lambda job: reads.append(str(job.id)) or read(job))
+
+    def receive(task_result, **kwargs):
+        pairs.append((task_result, task_result.task.get_result(task_result.id)))
+
+    flaky, snooze = (task(takes_context=True)(each) for each in (functions.flaky, functions.snooze_once))
+    results = [flaky.using(priority=3).enqueue(0), flaky.enqueue(2), snooze.enqueue()]
+    signals.task_started.connect(receive)
+    finish(*results)
+    flush_signals(30)
+    redrive_jobs([int(results[1].id)], actor="test")
+    finish(*results)
+    signals.task_started.disconnect(receive)
+
+    assert [[seen.id for seen, _ in pairs].count(each.id) for each in results] == [1, 3, 2]
+    assert [seen for seen, _ in pairs] == [stored for _, stored in pairs]
+    assert results[0].id not in reads
+
+
+@pytest.mark.parametrize("reader", ["debug", "handler", "agent", None])
+def test_a_task_is_logged_unless_nothing_reads_the_records(db, settings, monkeypatch, reader):
+    """The console handler is as in Django's default logging."""
+    console, logger, records = logging.StreamHandler(), logging.getLogger(PACKAGE), []
+    if reader != "handler":
+        console.addFilter(RequireDebugTrue())
+    if reader == "agent":
+        monkeypatch.setattr(logging.Logger, "callHandlers", wraps(logging.Logger.callHandlers)(lambda *_: None))
+    settings.DEBUG = reader == "debug"
+    for name, value in {"handlers": [console], "filters": [records.append], "propagate": False}.items():
+        monkeypatch.setattr(logger, name, value)
+    monkeypatch.setattr(logger, "isEnabledFor", lambda level: level >= logging.INFO)
+    task(functions.add).enqueue(1)
+
+    run_jobs()
+
+    assert len(records) == (2 if reader else 0)
 
 
 @pytest.mark.parametrize("connected", ["task_started", "task_finished", None])

@@ -1,23 +1,36 @@
 """Read a job's history without the models, for code that can be imported while apps are still loading."""
 
 from collections.abc import Callable
-from datetime import datetime
+from datetime import UTC, datetime
 
 from django.db import DatabaseError, InterfaceError
 
+from django_pgbroker.domain.records import ClaimedJob
+from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.enqueue.forwarded_jobs import find_real_history
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.store.errors import wrap_database_error
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.job_queries import JobHistory, find_enqueue_time, find_job_history
+from django_pgbroker.store.job_queries import JobHistory, Run, find_enqueue_time, find_job_history
 
-__all__ = ["JobHistory", "read_enqueue_time", "read_history"]
+__all__ = ["JobHistory", "derive_history", "read_enqueue_time", "read_history"]
 
 
 def read_history(handle: JobHandle) -> JobHistory | None:
     """Return the job and its executions, or ``None`` if it doesn't exist."""
     return _read(find_real_history, handle)
+
+
+def derive_history(claim: ClaimedJob, job_type: str, worker_id: int | None) -> JobHistory | None:
+    """Return the history of a job that is running for the first time, without a query. Otherwise return ``None``."""
+    if not (claim.first_run and claim.version and claim.arguments and worker_id):
+        return None
+    created_at, leased_at = (datetime.fromtimestamp(time, UTC) for time in claim.first_run)
+    return JobHistory(
+        claim.id, [Run(worker_id, leased_at)], JobState.RUNNING, job_type, created_at, None, None, claim.version,
+        claim.arguments, claim.headers, claim.correlation_id,
+    )  # fmt: skip
 
 
 def read_enqueue_time(handle: JobHandle) -> datetime | None:

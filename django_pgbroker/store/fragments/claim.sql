@@ -6,6 +6,7 @@
 -- The fields of a ClaimedJob, from a leased job and the row "payload". $1: left_behind, $2: key_ids, $3: follows
 -- A restore can give the ID of a job or a tenant to a new one, so the job's creation time and the tenant's name are included.
 -- The first tenant's name is looked up once per statement instead of once per job.
+-- Snoozes and redrives change available_at, so first_run is null for every job that has an execution.
 id, lease_token, job_type_id, tenant_id, queue_id, attempt, max_attempts, priority, timeout_seconds, interruptions,
 snoozes, deaths, run_group_id,
 date_part('epoch', claim_order) as claim_order,
@@ -26,7 +27,10 @@ case when tenant_id = 1 then (select name from pgbroker.tenant where tenant.id =
 end as tenant_name,
 suspicion,
 ($2)::bigint[] as key_ids,
-($3)::bigint as follows
+($3)::bigint as follows,
+case when payload.headers is not null and available_at = created_at and (attempt, lapses, interruptions) = (1, 0, 0) then
+    array[date_part('epoch', created_at), date_part('epoch', pgbroker.clock())]
+end as first_run
 
 
 -- fragment: claimed_jobs
@@ -71,7 +75,7 @@ update pgbroker.job as job
 {{ set_lease($2) }}
 where $1
 returning id, lease_token, job_type_id, tenant_id, queue_id, attempt, max_attempts, priority, timeout_seconds, interruptions,
-    snoozes, deaths, run_group_id, claim_order, deadline_at, started_at, created_at, suspicion
+    snoozes, deaths, run_group_id, claim_order, deadline_at, started_at, created_at, suspicion, available_at, lapses
 
 
 -- fragment: passed

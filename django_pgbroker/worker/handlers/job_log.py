@@ -21,7 +21,7 @@ class JobLog:
         """Log jobs in this process. Use standard error if the project has no logging handler for INFO messages."""
         logger, console = telemetry.logger, logging.StreamHandler()
         former_level = logger.level
-        handled_from = min((handler.level for handler in _find_handlers(logger)), default=logging.CRITICAL + 1)
+        handled_from = min((each.level for each in telemetry.find_handlers(logger)), default=logging.CRITICAL + 1)
         if handled_from > logging.INFO:
             console.addFilter(lambda record: record.levelno < handled_from)
             logger.addHandler(console)
@@ -48,12 +48,6 @@ class JobLog:
                 telemetry.info("job.cancelled", f"{name} was cancelled while it ran.", about=about)
             else:
                 telemetry.info("job.completed", f"{name} completed in {seconds:.3f}s.", about=about)
-
-
-def _find_handlers(logger: logging.Logger) -> Iterator[logging.Handler]:
-    yield from (handler for handler in logger.handlers if not isinstance(handler, logging.NullHandler))
-    if logger.propagate and logger.parent:
-        yield from _find_handlers(logger.parent)
 
 
 job_log = JobLog()
