@@ -63,7 +63,11 @@ def is_same_request(gateway: CallerGateway, key: JobKey, tenant: str, holder: Ho
     if (known := registry.find(call.job_type)) is None:
         return False
     forms = (None, load_key_arguments(known, call.arguments, call.version, tenant))
-    return any(key.request == hash_request(describe_request(known, each, call.run_group_id)[0]) for each in forms)
+    requests = [list(map(hash_request, describe_request(known, each, call.run_group_id))) for each in forms]
+    if any(key.request == each[0] for each in requests):
+        return True
+    # After an edit or a replacement, the job no longer has the arguments of that call, so only the hashes are left.
+    return holder.request in key.former and not any(holder.request in each for each in requests)
 
 
 def lock_and_find_holders(gateway: CallerGateway, keys: Iterable[tuple[JobKey, str]]) -> dict[str, Holder]:

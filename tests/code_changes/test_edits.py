@@ -3,7 +3,16 @@
 import pytest
 from django.db import transaction
 
-from django_pgbroker import ActionRefused, Debounce, Unique, clone_job, edit_job, redrive_jobs, retry_jobs
+from django_pgbroker import (
+    ActionRefused,
+    Debounce,
+    IdempotencyKeyReused,
+    Unique,
+    clone_job,
+    edit_job,
+    redrive_jobs,
+    retry_jobs,
+)
 from django_pgbroker.models import AuditEntry, JobPayload
 from django_pgbroker.testing import run_jobs
 from tests.admin.pages import list_url
@@ -71,12 +80,16 @@ def test_an_edit_frees_the_key_of_an_old_name_and_version(deploy):
     assert not deploy("old", unique=True).enqueue(1).is_duplicate
 
 
-def test_an_edit_keeps_the_idempotency_key_of_the_request(deploy):
-    sync = deploy("sync", unique=True).using(idempotency_key="request")
-    handle = sync.enqueue(1)
+@pytest.mark.parametrize(("name", "aliases"), [("sync", []), ("new", ["sync"])])
+def test_an_edit_keeps_the_idempotency_key_of_the_request(deploy, name, aliases):
+    handle = deploy("sync", unique=True).using(idempotency_key="request").enqueue(1)
 
     assert edit(handle, account=2)
+    sync = deploy(name, aliases=aliases, unique=True).using(idempotency_key="request")
+
     assert sync.enqueue(1) == handle
+    with pytest.raises(IdempotencyKeyReused):
+        sync.enqueue(3)
 
 
 def test_an_edit_and_an_enqueue_cannot_both_take_a_key(deploy, race):
