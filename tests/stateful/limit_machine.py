@@ -101,6 +101,7 @@ class LimitHistories(Histories):
             assert handle.is_duplicate == (holder is not None)
             if handle.is_duplicate:
                 assert handle.id == holder
+                self._extend_expiry(handle.id, None if order.delay else order.expires)
                 continue
             self.subjects[handle.id] = subject
             self.model.enqueue(
@@ -112,6 +113,11 @@ class LimitHistories(Histories):
                 expires=None if order.delay or order.expires is None else order.expires * SECOND,
                 max_attempts=order.max_attempts,
             )
+
+    def _extend_expiry(self, job_id: int, seconds: int | None) -> None:
+        job = self.model.live[job_id]
+        if job.row.state != JobState.RUNNING and job.row.expires_at is not None:
+            job.change(expires_at=seconds and max(job.row.expires_at, self.model.now + seconds * SECOND))
 
     def _find_holder(self, subject: Subject) -> int | None:
         """Return the job that holds the unique key of ``subject``. A job that can no longer start holds none."""
