@@ -48,7 +48,7 @@ with recursive {{ claim_gate }},
         {{ lock_known_jobs(known.fair_tenant_id = shares.tenant_id) }}
         union all
         select * from (
-            select {{ candidate_columns }} {{ tenant_jobs(shares.tenant_id, {{ claim_floor(shares.tenant_id) }}) }}
+            select {{ candidate_columns }} {{ tenant_jobs(shares.tenant_id, (select {{ claim_floor(shares.tenant_id) }})) }}
             limit shares.jobs
             for no key update skip locked
         ) as above_floor

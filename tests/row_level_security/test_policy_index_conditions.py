@@ -35,10 +35,10 @@ def count_index_conditions(text, role):
     return counts
 
 
-@pytest.mark.extended
-def test_no_statement_loses_an_index_condition(roles):
+@pytest.mark.parametrize("prefix", ["claim_", pytest.param("", marks=pytest.mark.extended)])
+def test_no_statement_loses_an_index_condition(roles, prefix):
     lost = {}
-    for name in statement_names():
+    for name in [name for name in statement_names() if name.startswith(prefix)]:
         text = statement(name).text
         if missing := count_index_conditions(text, "none") - count_index_conditions(text, roles.user("owner")):
             lost[name] = missing

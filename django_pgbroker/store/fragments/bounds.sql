@@ -4,7 +4,7 @@
 
 -- fragment: claim_floor
 -- The lowest claim_order that a claim scans for the tenant $1. The parameter tenant_floors maps tenant IDs to epoch
--- times, and floor applies to all other tenants.
+-- times, and floor applies to all other tenants. Under row-level security, an index can use it only from a subquery.
 to_timestamp(coalesce((%(tenant_floors)s::jsonb ->> ($1)::text)::float8, %(floor)s::float8))
 
 
@@ -64,7 +64,7 @@ where $1
     where tenant.id > $1
       and (
           tenant.id in (select fair_tenant_id from known)
-          or (select true {{ tenant_jobs(tenant.id, {{ claim_floor(tenant.id) }}) }} limit 1)
+          or (select true {{ tenant_jobs(tenant.id, (select {{ claim_floor(tenant.id) }})) }} limit 1)
       )
     order by tenant.id
     limit 1
