@@ -168,6 +168,11 @@ def test_fast_claims_use_no_lower_bound(poller):
     assert poller.poll(10, 100.001).lower_bound == NO_LOWER_BOUND
 
 
+def test_lower_bound_is_used_after_one_very_slow_claim(poller):
+    poll(poller, 100.0, found=10, claim_seconds=2.0)
+    assert not poller.poll(10, 100.1).start.is_head
+
+
 def test_lower_bound_is_used_after_three_slow_claims(poller):
     for now in (100.0, 100.1):
         poll(poller, now, found=10, claim_order=5000.0, claim_seconds=0.05)

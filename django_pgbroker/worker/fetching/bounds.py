@@ -19,8 +19,9 @@ from django_pgbroker.store.claim_bounds import MAX_SKIPPED, OrderRange, SkippedJ
 #: A slower claim means that dead entries have piled up at the head of the claim index.
 _SLOW_SECONDS = 0.003
 
-#: This many polls of the head in a row must be slow. A single one may just have waited for a CPU.
+#: This many polls of the head in a row must be slow. A single one may just have waited for a CPU, unless it took this long.
 _SAMPLES = 3
+_CERTAIN_SECONDS = 0.5
 
 #: While the head is slow: the minimum time between checks of it, and the share of time that they may take.
 _HEAD_SECONDS = 1.0
@@ -189,7 +190,7 @@ class ClaimBounds:
         if reach.found and (start.is_head or not reach.is_urgent):
             self._follows_urgent_jobs = reach.is_urgent
         if start.is_head:
-            self._costs.append(reach.seconds)
+            self._costs.extend([reach.seconds] * (_SAMPLES if reach.seconds > _CERTAIN_SECONDS else 1))
             self._sweep_seconds = reach.seconds if reach.seconds > _START_SWEEPS_SECONDS else 0.0
             self._found_since_sweep = self._mostly_skipped = 0
         elif start.tenant_bounds != "{}":
