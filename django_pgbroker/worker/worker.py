@@ -461,6 +461,7 @@ class Worker:
             self._outage.is_active
             or self._keeper.is_renewal_overdue
             or self._state.in_flight.is_lost(claim.lease_token)
+            or not self._dispatcher.may_begin(claim)
         ):
             return False
         return (

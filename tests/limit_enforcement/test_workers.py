@@ -12,6 +12,7 @@ from django_pgbroker.domain.records import PollStatus
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Job
 from django_pgbroker.worker.claims import InFlightJobs
+from django_pgbroker.worker.fetching import fetcher
 from django_pgbroker.worker.fetching.fetcher import Dispatcher, Fetcher
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from tests.limit_enforcement.claimers import override
@@ -120,16 +121,33 @@ def test_pgbroker_run_respects_concurrency_limit(declare, connect):
     assert second.status() is JobState.COMPLETED
 
 
-def test_a_job_claimed_for_a_slot_that_stays_busy_is_released(declare, connect):
+def test_a_job_claimed_for_a_slot_that_stays_busy_is_released(declare, connect, monkeypatch):
     job = declare("tests.work", rate_limit=RateLimit(100, burst=10))(lambda: None)
     worker, in_flight = connect(), InFlightJobs()
-    job.enqueue_many([{}] * 3)
+    job.enqueue_many([{}] * 5)
     in_flight.add(claims := worker.poll())
-    pool = Mock(capacity=3, backlog_size=1, running_ids=lambda: {0})
+    pool = Mock(capacity=2, backlog_size=0, running_ids=lambda: {0})
+    dispatcher = Dispatcher(worker.session, {worker.poller.kind: pool}, in_flight)
+    dispatcher.resize(2)
+    monkeypatch.setattr(fetcher, "time", clock := Mock(monotonic=lambda: 100.0))
 
-    Dispatcher(worker.session, {worker.poller.kind: pool}, in_flight).give(claims, is_early=True)
+    dispatcher.give(claims, is_early=True)
 
-    pool.give.assert_called_once_with(claims[:1])
+    pool.give.assert_called_once_with(claims[:3])
     assert [(each.job_id, each.outcome) for each in in_flight.results] == [
-        (each.id, Outcome.RELEASED) for each in claims[1:]
+        (each.id, Outcome.RELEASED) for each in claims[3:]
     ]
+    assert [dispatcher.may_begin(each) for each in claims[:3]] == [True, True, True]
+    clock.monotonic = lambda: 100.02
+    assert [dispatcher.may_begin(each) for each in claims[:3]] == [True, False, False]
+
+
+def test_a_worker_releases_a_job_that_is_late_for_its_rate_limit(declare, run_until_empty, monkeypatch):
+    tokens = []
+    job = declare("tests.work", rate_limit=RateLimit(100))(lambda ctx: ctx.lease_token)
+    monkeypatch.setattr(Dispatcher, "may_begin", lambda _, claim: tokens.append(claim.lease_token) or len(tokens) > 1)
+    handle = job.enqueue()
+
+    run_until_empty()
+
+    assert (handle.result(), ArchivedJob.objects.get().attempt) == (tokens[1], 1)

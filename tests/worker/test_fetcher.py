@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import PollStatus, Promotion
 from django_pgbroker.worker.fetching.fetcher import Fetcher, PoolFeeder, share_by_weight
 from django_pgbroker.worker.fetching.poller import QueuePoller
@@ -293,7 +294,9 @@ def test_rate_limited_jobs_are_claimed_as_soon_as_a_slot_is_free_and_not_beyond(
 def test_very_short_rate_limited_jobs_are_claimed_for_busy_slots():
     fetcher = fill_slots_with_rate_limited_jobs(0.001)
 
-    assert fetcher.plan(11, 0.001) == []
+    assert fetcher.plan(21, 0.001) == []
+    assert [(poll.batch, poll.begin, poll.is_early) for poll in fetcher.plan(20, 0.001)] == [(21, 20, True)]
+    fetcher.pollers[0].kind = ExecutorKind.PROCESS
     assert [(poll.batch, poll.begin, poll.is_early) for poll in fetcher.plan(10, 0.001)] == [(11, 10, True)]
 
 

@@ -19,8 +19,10 @@ from django_pgbroker.store.claim_bounds import MAX_SKIPPED, OrderRange, SkippedJ
 #: A slower claim means that dead entries have piled up at the head of the claim index.
 _SLOW_SECONDS = 0.003
 
-#: This many polls of the head in a row must be slow. A single one may just have waited for a CPU, unless it took this long.
+#: This many polls of the head in a row must be slow. A single one may just have waited for a CPU.
 _SAMPLES = 3
+
+#: One poll that takes longer than this is enough.
 _CERTAIN_SECONDS = 0.5
 
 #: While the head is slow: the minimum time between checks of it, and the share of time that they may take.

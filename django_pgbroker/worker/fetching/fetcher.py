@@ -34,6 +34,9 @@ _CYCLE_SAMPLES = 3
 #: Handlers that are shorter than this usually finish during the next poll cycle.
 _EARLY_SECONDS = 0.003
 
+#: A rate-limited job may wait this long behind such a handler. A later start could exceed its limit.
+_MAX_LATE_SECONDS = 0.01
+
 #: Jobs that would wait longer than this are released, because another worker may have a free slot.
 _MAX_BACKLOG_SECONDS = 1.0
 
@@ -79,7 +82,13 @@ class Fetcher:
         """Return whether to claim rate-limited jobs for busy slots, which should be free when the poll returns."""
         is_short = (self._handler_seconds or math.inf) < _EARLY_SECONDS and self.target > 2 * self._concurrency
         has_chunks = any(poller.chunk > 1 for poller in self.pollers)
-        return self.lacks_slots and is_short and not has_chunks and 0 < held <= self._concurrency
+        return self.lacks_slots and is_short and not has_chunks and held <= self.early_capacity
+
+    @property
+    def early_capacity(self) -> int:
+        """How many jobs an early poll claims: two per slot, or one if the pool can't check when they start."""
+        is_process = any(poller.kind is ExecutorKind.PROCESS for poller in self.pollers)
+        return self._concurrency if is_process else 2 * self._concurrency
 
     def resize(self, concurrency: int) -> None:
         self._concurrency = concurrency
@@ -150,7 +159,7 @@ class Fetcher:
             self._position = 0
             return []
         is_early = self.can_claim_early(held)
-        free = self._concurrency if is_early else max(self._concurrency - held, 0)
+        free = self.early_capacity if is_early else max(self._concurrency - held, 0)
         # With two equal batches, the pool runs one while the server acknowledges and replaces the other.
         room = min(self.target - held, max(math.ceil(self.target / 2), free, _SMALL_BATCH))
         if self.lacks_slots:
@@ -246,6 +255,8 @@ class Dispatcher:
     def __init__(self, session: Session, pools: Pools, in_flight: InFlightJobs) -> None:
         options, directory = session.options, session.directory
         self._in_flight = in_flight
+        #: By fencing token, the latest start of each job that an early poll left waiting for a slot.
+        self._start_by: dict[int, float] = {}
         #: The durations of the latest poll cycles.
         self.cycle_seconds = deque([0.0], maxlen=_CYCLE_SAMPLES)
         self._feeders: dict[ExecutorKind, PoolFeeder] = {}
@@ -309,16 +320,26 @@ class Dispatcher:
     def give(self, claims: Sequence[ClaimedJob], *, is_early: bool = False) -> None:
         """Hand over the claims of one poll, which all run in the same pool.
 
-        The jobs of an early poll start at once or are released, because a late start could exceed their rate limit.
+        The jobs of an early poll start very soon or are released, because a late start could exceed their rate limit.
         """
         if not claims:
             return
         feeder = self._feeders[self._kind_of(claims[0])]
         if is_early:
-            free = max(feeder.pool.capacity - feeder.pool.backlog_size - len(feeder.pool.running_ids()), 0)
-            self._in_flight.accept(map(release, claims[free:]))
-            claims = claims[:free]
+            busy = feeder.pool.backlog_size + len(feeder.pool.running_ids())
+            free, room = max(feeder.pool.capacity - busy, 0), max(feeder.fetcher.early_capacity - busy, 0)
+            self._in_flight.accept(map(release, claims[room:]))
+            claims = claims[:room]
+            held = {claim.lease_token for claim in self._in_flight.open_claims}
+            self._start_by = {token: at for token, at in self._start_by.items() if token in held} | {
+                claim.lease_token: time.monotonic() + _MAX_LATE_SECONDS for claim in claims[free:]
+            }
         feeder.give(claims)
+
+    def may_begin(self, claim: ClaimedJob) -> bool:
+        """Return whether a job is on time for its rate limit. Called from the pools' threads."""
+        start_by = self._start_by.get(claim.lease_token)
+        return start_by is None or time.monotonic() <= start_by
 
     def measure(self, results: Sequence[AttemptResult]) -> None:
         if self._only:
