@@ -75,7 +75,7 @@ __all__ = [
 _LOGGING_MODULES = ("django.tasks.signals", "django_tasks.signals")
 
 #: The Tasks framework and its backport log each task here.
-LOGGERS = (logging.getLogger("django.tasks"), logging.getLogger("django_tasks"))
+LOGGERS = [logging.getLogger(name) for name in ("django.tasks", "django_tasks")]
 
 _import_backend = cache(import_string)
 
