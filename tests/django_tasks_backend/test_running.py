@@ -221,15 +221,16 @@ def test_only_a_task_that_ran_before_reads_its_history(configure, finish, monkey
 @pytest.mark.parametrize("reader", ["debug", "handler", "agent", None])
 def test_a_task_is_logged_unless_nothing_reads_the_records(db, settings, monkeypatch, reader):
     """The console handler is as in Django's default logging."""
-    console, logger, records = logging.StreamHandler(), logging.getLogger(PACKAGE), []
+    console, records = logging.StreamHandler(), []
     if reader != "handler":
         console.addFilter(RequireDebugTrue())
     if reader == "agent":
         monkeypatch.setattr(logging.Logger, "callHandlers", wraps(logging.Logger.callHandlers)(lambda *_: None))
     settings.DEBUG = reader == "debug"
-    for name, value in {"handlers": [console], "filters": [records.append], "propagate": False}.items():
-        monkeypatch.setattr(logger, name, value)
-    monkeypatch.setattr(logger, "isEnabledFor", lambda level: level >= logging.INFO)
+    for logger in handler.LOGGERS:
+        for name, value in {"handlers": [console], "filters": [records.append], "propagate": False}.items():
+            monkeypatch.setattr(logger, name, value)
+        monkeypatch.setattr(logger, "isEnabledFor", lambda level: level >= logging.INFO)
     task(functions.add).enqueue(1)
 
     run_jobs()
