@@ -66,6 +66,15 @@ class Settings:
         "The alias in `DATABASES` of a read replica of `DATABASE`. The admin's dashboard, lists and searches read "
         "from it. Detail pages, actions and workers never do.",
     )
+    worker_in_process: bool = _setting(
+        False,
+        "Whether to run a worker for every queue, with schedules and maintenance, inside the web server.",
+    )
+    inline: bool = _setting(
+        False,
+        "Whether to run each job in the calling process when its transaction commits, without a worker or PostgreSQL. "
+        "For development only.",
+    )
     job_modules: tuple[str, ...] = _setting(
         ("jobs",),
         "The modules that define job types. A name without a dot is imported from every installed app that has it. A "

@@ -173,6 +173,11 @@ def _check_retention(values: Settings) -> None:
 def _check_combinations(values: Settings, databases: Iterable[str]) -> None:
     _check_aliases(values, databases)
     read_error_rules("the settings", values.retry_on, values.no_retry_on, "PGBROKER: ")
+    if values.inline and values.worker_in_process:
+        raise ConfigurationError(
+            "PGBROKER['INLINE'] and 'WORKER_IN_PROCESS' cannot both be True, because inline mode stores no jobs for a "
+            "worker to run. Remove one of them."
+        )
     if values.staff_tenants and not values.tenancy:
         raise ConfigurationError("PGBROKER['STAFF_TENANTS'] requires tenant isolation. Set 'TENANCY' to True.")
     if values.partition_period not in PARTITION_PERIODS:
