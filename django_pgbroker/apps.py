@@ -26,6 +26,7 @@ _CHECKS = [
     lazy_function(f"django_pgbroker.checks.{name}") for name in ("check_settings", "check_admin", "check_job_modules")
 ]
 _check_credentials = lazy_function("django_pgbroker.checks.check_credentials")
+_check_retry_defaults = lazy_function("django_pgbroker.checks.check_retry_defaults")
 _reconcile_schema = lazy_function("django_pgbroker.migrations._hooks.reconcile_schema")
 _prepare_migrated_schema = lazy_function("django_pgbroker.migrations._hooks.prepare_migrated_schema")
 
@@ -62,6 +63,7 @@ class PgbrokerConfig(AppConfig):
         for check in _CHECKS:
             checks.register(check)
         checks.register(_check_credentials, checks.Tags.security, deploy=True)
+        checks.register(_check_retry_defaults, deploy=True)
         pre_migrate.connect(_reconcile_schema, sender=self)
         post_migrate.connect(_prepare_migrated_schema, sender=self)
         tenant_cursors.install()

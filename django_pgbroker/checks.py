@@ -7,7 +7,8 @@ from pkgutil import resolve_name
 from typing import Any
 
 from django.apps import AppConfig, apps
-from django.core.checks import CheckMessage, Error
+from django.conf import settings as django_settings
+from django.core.checks import CheckMessage, Error, Info
 from django.core.checks import Warning as CheckWarning
 from django.db import connections, router
 
@@ -89,6 +90,22 @@ def check_job_modules(app_configs: Sequence[AppConfig] | None, **_: Any) -> list
 def check_credentials(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
     """Warn about arguments that look like credentials and are stored in plain text."""
     return _find_credentials(CheckWarning, "django_pgbroker.W020")
+
+
+def check_retry_defaults(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
+    """Mention the short default retries. Not a warning, so that ``--fail-level WARNING`` passes."""
+    given = getattr(django_settings, "PGBROKER", {})
+    if "DEFAULT_RETRY" in given or "DEFAULT_MAX_ATTEMPTS" in given:
+        return []
+    return [
+        Info(
+            "With the default retry settings, a failing job uses all its attempts within about three seconds, so a "
+            "short outage turns jobs into dead letters.",
+            hint="To retry for about a day, set PGBROKER['DEFAULT_RETRY'] to Exponential(cap_seconds=3600) and "
+            "PGBROKER['DEFAULT_MAX_ATTEMPTS'] to 60. Setting either one removes this message.",
+            id="django_pgbroker.I001",
+        )
+    ]
 
 
 def _find_credentials(level: type[Error | CheckWarning], check_id: str) -> list[CheckMessage]:
@@ -176,10 +193,14 @@ def _check_error_names() -> list[CheckMessage]:
     """Warn about misspelled exception paths, which never match. The class may exist only where workers run."""
     settings = get_settings()
     places = {"PGBROKER['RETRY_ON']": settings.retry_on, "PGBROKER['NO_RETRY_ON']": settings.no_retry_on}
+    policies = {"PGBROKER['DEFAULT_RETRY']": settings.default_retry}
     for each in registry.all():
         places[f"retry_on of job type {each.name!r}"] = each.error_rules.retry_on
         places[f"no_retry_on of job type {each.name!r}"] = each.error_rules.no_retry_on
-        places[f"ByError of job type {each.name!r}"] = tuple(name for name, _ in walk_error_policies(each.retry_policy))
+        if each.retry_policy is not settings.default_retry:
+            policies[f"job type {each.name!r}"] = each.retry_policy
+    for owner, policy in policies.items():
+        places[f"ByError of {owner}"] = tuple(name for name, _ in walk_error_policies(policy))
     return [
         CheckWarning(
             f"{place} refers to {name!r}, which {problem}.",

@@ -11,6 +11,7 @@ from django.apps import apps
 from django.conf import settings
 from django.utils.timezone import get_current_timezone
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.arguments import (
     ANY_ARGUMENTS,
     CONTEXT_ARGUMENT,
@@ -44,7 +45,7 @@ from django_pgbroker.domain.limits.declared import (
 from django_pgbroker.domain.limits.deduplication import Debounce, Deduplication, Unique, read_deduplication
 from django_pgbroker.domain.limits.key_template import KeyTemplate
 from django_pgbroker.domain.limits.rules import prefixing_errors
-from django_pgbroker.domain.names import check_job_type_name, suggest
+from django_pgbroker.domain.names import check_job_type_name, is_built_in, suggest
 from django_pgbroker.domain.sensitive import hiding_invalid, read_encrypted, read_sensitive
 from django_pgbroker.domain.text import abridge, bounded_str
 from django_pgbroker.domain.typed.annotations import KnownClasses
@@ -65,6 +66,23 @@ HOOKS = ("on_failure", "on_dead", "on_lost")
 
 #: The maximum number of jobs in one call of a chunked handler.
 MAX_CHUNK = 1_000
+
+
+class _RetryPolicyField:
+    """A dataclass field that returns the job type's own policy, or else the current ``DEFAULT_RETRY``."""
+
+    def __set__(self, job_type: "JobType", policy: RetryPolicy | Callable[..., Any] | None) -> None:
+        with prefixing_errors(f"Job type {job_type.name!r}"):
+            vars(job_type)["_retry_policy"] = None if policy is None else read_policy(policy)
+
+    def __get__(self, job_type: "JobType | None", owner: type) -> RetryPolicy:
+        if job_type is None:
+            return None  # type: ignore[return-value]  # @dataclass reads the field's default from the class.
+        policy: RetryPolicy | None = vars(job_type)["_retry_policy"]
+        if policy is not None:
+            return policy
+        # A project's long delays must not stall an operator's bulk action or a forwarded job.
+        return Exponential() if is_built_in(job_type.name) else get_settings().default_retry
 
 
 @dataclass(frozen=True, eq=False, repr=False)
@@ -90,7 +108,7 @@ class JobType:
     lock_timeout_seconds: float | None = None
     max_interruptions: int | None = None
     max_snoozes: int | None = None
-    retry_policy: RetryPolicy = Exponential()  # noqa: RUF009 - frozen
+    retry_policy: _RetryPolicyField = _RetryPolicyField()
     retry_on: ErrorNames = ()
     no_retry_on: ErrorNames = ()
     on_failure: Hook | None = None
@@ -194,11 +212,9 @@ class JobType:
 
     def _read_failure_options(self) -> None:
         try:
-            policy = read_policy(self.retry_policy)
             rules = read_error_rules("the job type", self.retry_on, self.no_retry_on)
         except ConfigurationError as error:
             raise ConfigurationError(f"Job type {self.name!r}: {error}") from None
-        object.__setattr__(self, "retry_policy", policy)
         object.__setattr__(self, "error_rules", rules)
         for option in HOOKS:
             _check_hook(self.name, option, getattr(self, option))
@@ -430,11 +446,11 @@ registry = Registry()
 
 
 def choose_retry_policy(job_type: JobType | None, headers: str | None) -> RetryPolicy:
-    """Return the retry policy in the job's headers, or else that of its job type, or else ``Exponential()``.
+    """Return the retry policy in the job's headers, or else that of its job type, or else ``DEFAULT_RETRY``.
 
     If the stored policy can't be read, the fallback adds a note to the reason for the failure.
     """
-    policy = Exponential() if job_type is None else job_type.retry_policy
+    policy = get_settings().default_retry if job_type is None else job_type.retry_policy
     try:
         return find_stored_policy(headers) or policy
     except ConfigurationError as error:

@@ -19,9 +19,9 @@ LAYERS = {
     "lazy": 0.5,
     "conf": 1,
     "telemetry": 1,
-    "registry": 1,
     "plugins": 1,
     "signals": 1,
+    "registry": 1.5,  # A job type reads DEFAULT_RETRY.
     "tenancy": 1.5,  # It reads the settings, and models read it.
     "models": 2,
     "store": 2,

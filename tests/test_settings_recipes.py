@@ -50,6 +50,7 @@ def run(recipe):
         "os": SimpleNamespace(environ=environment),
         "env": env,
         "global_settings": global_settings,
+        "Exponential": django_pgbroker.Exponential,
         "RateLimit": django_pgbroker.RateLimit,
         "CELERY_BROKER_URL": BROKER_URL,
         "DATABASES": {"default": {}, "replica": {}},

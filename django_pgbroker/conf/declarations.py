@@ -6,6 +6,7 @@ from functools import cached_property
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
+from django_pgbroker.domain.failures.backoff import Exponential, RetryPolicy
 from django_pgbroker.domain.failures.classification import ErrorName, ErrorRules, read_error_rules
 from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT, TenantSettings
 from django_pgbroker.domain.names import OUTBOX_QUEUE, find_route
@@ -121,6 +122,11 @@ class Settings:
     )
     default_max_attempts: int = _setting(
         3, "The number of attempts before a failing job becomes a dead letter.", 1, MAX_ATTEMPTS
+    )
+    default_retry: RetryPolicy = _setting(  # noqa: RUF009
+        Exponential(),
+        "The retry policy, or retry function, for job types that do not specify one. It sets the delay between "
+        "attempts, and `DEFAULT_MAX_ATTEMPTS` sets their number.",
     )
     retry_share: float = _setting(
         0.25,

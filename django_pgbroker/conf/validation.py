@@ -11,6 +11,7 @@ from django.views.decorators.debug import sensitive_variables
 from django_pgbroker.conf.declarations import MAX_PARTITIONS, PARTITION_PERIODS, Settings
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName, InvalidOption, show_value
 from django_pgbroker.domain.failures.classification import ErrorName, read_error_names, read_error_rules
+from django_pgbroker.domain.failures.retry_by_error import read_policy
 from django_pgbroker.domain.limits.tenant_settings import read_tenants
 from django_pgbroker.domain.names import OUTBOX_QUEUE, check_queue_name, suggest
 from django_pgbroker.domain.options import resolve_priority
@@ -222,6 +223,7 @@ _READERS: dict[str, Callable[[Any, int], Any]] = {
     "ROUTES": _read_routes,
     "PRIORITY_LEVELS": _read_levels,
     "MIDDLEWARE": _read_middleware,
+    "DEFAULT_RETRY": lambda value, _: read_policy(value, "PGBROKER['DEFAULT_RETRY']"),
     "RETRY_ON": _read_retry_on,
     "NO_RETRY_ON": _read_no_retry_on,
     "SCHEDULES": lambda value, _: _read_schedules(value),

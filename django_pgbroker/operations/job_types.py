@@ -22,9 +22,8 @@ from django_pgbroker.domain.errors import (
     InvalidPayload,
 )
 from django_pgbroker.domain.executor_kinds import ExecutorKind, read_executor
-from django_pgbroker.domain.failures.backoff import Exponential, RetryPolicy
+from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.failures.breakers import CircuitBreaker, read_breaker
-from django_pgbroker.domain.failures.retry_by_error import read_policy
 from django_pgbroker.domain.limits.declared import ConcurrencyOption, RateLimitOption
 from django_pgbroker.domain.limits.deduplication import Debounce, Unique
 from django_pgbroker.domain.limits.rules import prefixing_errors
@@ -86,7 +85,7 @@ def job(
     heartbeat_timeout: Duration | None = None,
     max_interruptions: int | None = None,
     max_snoozes: int | None = None,
-    retry: RetryPolicy | RetryFunction = Exponential(),  # noqa: B008 - frozen
+    retry: RetryPolicy | RetryFunction | None = None,
     retry_on: ErrorNames = (),
     no_retry_on: ErrorNames = (),
     on_failure: Hook | None = None,
@@ -137,6 +136,7 @@ def job(
         max_snoozes: How many times a job can raise `Snooze`. The next time, it becomes a dead letter. Defaults to
             `MAX_SNOOZES`.
         retry: A retry policy, or a function that takes `(attempt)` or `(attempt, error)` and returns the delay.
+            Defaults to `DEFAULT_RETRY`.
         retry_on: Exception classes, or their dotted paths, to retry. If set, other exceptions are not retried.
         no_retry_on: Exception classes, or their dotted paths, that make the job a dead letter without a retry.
         on_failure: A function called with a `JobFailure`, in a worker thread, after an attempt fails or times out.
@@ -232,7 +232,7 @@ def job(
             heartbeat_timeout_seconds=heartbeat_timeout_seconds,
             max_interruptions=max_interruptions,
             max_snoozes=max_snoozes,
-            retry_policy=_read_retry(name, retry),
+            retry_policy=retry,
             retry_on=retry_on,
             no_retry_on=no_retry_on,
             on_failure=on_failure,
@@ -297,13 +297,6 @@ def _check_defaults(name: str, queue: object, priority: object) -> None:
         if priority is not None and not isinstance(priority, str):
             resolve_priority(priority, {})  # type: ignore[arg-type]
     except (InvalidName, InvalidOption) as error:
-        raise ConfigurationError(f"Job type {name!r}: {error}") from None
-
-
-def _read_retry(name: str, value: object) -> RetryPolicy:
-    try:
-        return read_policy(value)
-    except ConfigurationError as error:
         raise ConfigurationError(f"Job type {name!r}: {error}") from None
 
 

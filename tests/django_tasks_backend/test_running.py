@@ -9,9 +9,10 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 from django.utils.log import RequireDebugTrue
 
-from django_pgbroker import Concurrency, JobFailed, ResultNotStored, Unique, enqueue, redrive_jobs
+from django_pgbroker import Concurrency, Constant, JobFailed, JobHandle, ResultNotStored, Unique, enqueue, redrive_jobs
 from django_pgbroker.backend import handler
 from django_pgbroker.models import Worker
+from django_pgbroker.registry import registry
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.store.statement import statement
 from django_pgbroker.testing import run_jobs
@@ -30,6 +31,14 @@ def finish(run_until_empty):
         return results[0]
 
     return finish
+
+
+def test_task_uses_the_default_retry_policy(broker_database, settings):
+    settings.TASKS = {"default": {"BACKEND": "django_pgbroker.backend.PgBrokerBackend"}}
+    result = task(functions.add).enqueue(2, b=3)
+    settings.PGBROKER = {"DEFAULT_RETRY": Constant(7)}
+
+    assert registry.get(JobHandle(int(result.id)).job_type()).retry_policy == Constant(7)
 
 
 @pytest.mark.parametrize("options", [{}, {"atomic": True}])

@@ -65,7 +65,7 @@ def test_credential_names(declare, configure):
     def handler(card, smtp_password, secret_id=1, page_token="", reset_password=False, **more): ...
 
     declare(handler)
-    assert (check_ids(), check_ids(include_deployment_checks=True)) == ([], ["W020"])
+    assert (check_ids(), check_ids(include_deployment_checks=True, tags=["security"])) == ([], ["W020"])
     configure(REFUSE_PLAIN_CREDENTIALS=True)
     assert check_ids() == ["E020"]
     charge = declare(handler, sensitive=["smtp_password"])

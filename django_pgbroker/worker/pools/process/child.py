@@ -23,9 +23,9 @@ from django.conf import ENVIRONMENT_VARIABLE
 from django.db import connections
 
 from django_pgbroker import telemetry
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.attempt_results import decide_after_error
 from django_pgbroker.domain.errors import ConfigurationError, UnknownJobType
-from django_pgbroker.domain.failures.backoff import Exponential
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import JobStopped, Stop
@@ -244,7 +244,7 @@ class Child:
             error = UnknownJobType(
                 f"Job type {name!r} is not registered in child processes. Define it in the jobs.py of an installed app."
             )
-            return decide_after_error(claim, error, 0, Exponential())
+            return decide_after_error(claim, error, 0, get_settings().default_retry)
         try:
             return self._executor.execute(claim, self._region)
         except JobStopped as stopped:  # The signal arrived just after the handler returned.
