@@ -10,7 +10,7 @@ from typing import Any, Literal, NamedTuple, Union, get_args, get_origin
 from django_pgbroker.domain.errors import ConfigurationError, InvalidArguments, show_value
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.names import suggest
-from django_pgbroker.domain.options import OPTION_NAMES
+from django_pgbroker.domain.options import OPTION_NAMES, find_replacement
 from django_pgbroker.domain.payload import RESERVED_KEYS
 from django_pgbroker.domain.typed.annotations import is_typed
 from django_pgbroker.domain.wrappers import find_parameters, inspect_signature
@@ -168,7 +168,10 @@ def _describe_unknown_argument(name: str, named: Sequence[str]) -> str:
             f"The handler has no such parameter. To set the job option, use .using({name}=...).enqueue(...) "
             f"or enqueue(job_type, arguments, {name}=...)."
         )
-    return f"The handler has no such parameter. {suggest(name, named)}".rstrip()
+    message = f"The handler has no such parameter. {suggest(name, named)}".rstrip()
+    if replacement := find_replacement(name):
+        return f"{message} Job options go in .using(...) or @job(...). {replacement}"
+    return message
 
 
 def _check_argument(job_type: str, parameter: Parameter, value: object) -> None:

@@ -1,6 +1,6 @@
 """The options of one job, including its priority and tags, and the error messages for unknown options."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import make_dataclass
 from datetime import datetime
 from itertools import islice
@@ -33,11 +33,14 @@ _OPTION_SYNONYMS = {
     "db": "using",
     "dependencies": "depends_on",
     "eta": "run_at",
+    "job_timeout": "timeout",
+    "max_tries": "max_attempts",
     "priority_level": "priority",
     "queue_name": "queue",
     "run_group": "group",
     "tenant_id": "tenant",
     "time_limit": "timeout",
+    "tries": "max_attempts",
 }
 
 LOWEST_PRIORITY = -100
@@ -109,21 +112,23 @@ OPTION_NAMES = (*EnqueueOptions.__annotations__, "using")
 def describe_unknown_job_option(name: str, place: str) -> str:
     """Describe an unknown option of one job. It may be an argument of the handler, which belongs in ``place``."""
     message = describe_unknown(name, OPTION_NAMES)
-    return (
-        message if name in _OPTION_SYNONYMS or name in JOB_HINTS else f"{message} Pass the handler's arguments {place}."
-    )
+    return message if find_replacement(name) else f"{message} Pass the handler's arguments {place}."
+
+
+def find_replacement(name: str, known: Collection[str] = OPTION_NAMES) -> str:
+    """Return a sentence with the replacement for an option of another library, or an empty string."""
+    synonym = _OPTION_SYNONYMS.get(name)
+    if synonym in known:
+        return f"Did you mean {synonym!r}?"
+    return JOB_HINTS.get(name, "") if "max_attempts" in known else ""  # Run groups and tenants have other options.
 
 
 def describe_unknown(name: str, known: Iterable[str]) -> str:
     """Return the error message for an unknown option, with a suggestion from ``known``."""
     options = sorted(known)
-    synonym = _OPTION_SYNONYMS.get(name)
-    if synonym in options:
-        hint = f"Did you mean {synonym!r}?"
-    elif name in JOB_HINTS and "max_attempts" in options:  # Run groups and tenants have other options.
-        hint = JOB_HINTS[name]
-    else:
-        hint = suggest(name, options)
+    # Another library's option is not a typo, so a similar name would be the wrong one.
+    is_foreign = name in _OPTION_SYNONYMS or name in JOB_HINTS
+    hint = find_replacement(name, options) if is_foreign else suggest(name, options)
     return f"Unknown option {show_value(name)}. {hint or 'Choices are: ' + ', '.join(map(repr, options)) + '.'}"
 
 

@@ -11,6 +11,7 @@ from asgiref.sync import sync_to_async
 from django.utils.module_loading import import_string
 
 from django_pgbroker.domain.arguments import MISSING
+from django_pgbroker.domain.celery_hints import JOB_TYPE_ATTRIBUTE_HINTS, make_getattr
 from django_pgbroker.domain.errors import InvalidArguments, InvalidOption
 from django_pgbroker.domain.options import (
     NO_OPTIONS,
@@ -35,6 +36,9 @@ class Producer[**P, R]:
     job_type: JobType
     options: JobOptions = NO_OPTIONS
     alias: str | None = None
+
+    if not TYPE_CHECKING:
+        __getattr__ = make_getattr(JOB_TYPE_ATTRIBUTE_HINTS)
 
     def using(self, *, using: str | None = None, **options: Unpack[EnqueueOptions]) -> "Producer[P, R]":
         """Return a copy with additional options, which override the ones already set.
@@ -98,6 +102,9 @@ class DeclaredJob[**P, R](JobType):
         name: The name of the job type.
         handler: The undecorated function.
     """
+
+    if not TYPE_CHECKING:
+        __getattr__ = make_getattr(JOB_TYPE_ATTRIBUTE_HINTS)
 
     @property
     def _producer(self) -> Producer[P, R]:

@@ -13,6 +13,7 @@ from django.core.exceptions import SynchronousOnlyOperation
 from django.db import DatabaseError, InterfaceError
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.celery_hints import HANDLE_ATTRIBUTE_HINTS, make_getattr
 from django_pgbroker.domain.errors import (
     CannotWait,
     JobFailed,
@@ -77,6 +78,9 @@ class JobHandle(Generic[Result_co]):  # noqa: UP046
     id: int
     using: str = ""
     is_duplicate: bool = field(default=False, compare=False, repr=False)
+
+    if not TYPE_CHECKING:
+        __getattr__ = make_getattr(HANDLE_ATTRIBUTE_HINTS)
 
     def __post_init__(self) -> None:
         if not self.using:

@@ -6,8 +6,9 @@ from typing import TYPE_CHECKING, Any, Generic
 
 from asgiref.sync import sync_to_async
 
+from django_pgbroker.domain.celery_hints import STEP_ATTRIBUTE_HINTS, make_getattr
 from django_pgbroker.domain.errors import InvalidOption, show_value
-from django_pgbroker.domain.options import NO_OPTIONS, JobOptions
+from django_pgbroker.domain.options import NO_OPTIONS, EnqueueOptions, JobOptions, describe_unknown
 from django_pgbroker.domain.sensitive import redact_stored
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.operations.enqueue.api import store_job
@@ -29,11 +30,8 @@ class Chainable:
         """Return a `Chain` of this step and the next one. `a | b` is the same as `chain(a, b)`."""
         return Chainable.make_chain(self, other)
 
-    if not TYPE_CHECKING:  # Otherwise, type checkers would accept any attribute.
-
-        def __getattr__(self, name: str) -> Any:
-            hint = ". Use .enqueue() instead." if name in ("delay", "apply_async") else ""
-            raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}{hint}")
+    if not TYPE_CHECKING:
+        __getattr__ = make_getattr(STEP_ATTRIBUTE_HINTS)
 
 
 @dataclass(frozen=True)
@@ -71,6 +69,8 @@ class Signature(Chainable, Generic[Result_co]):  # noqa: UP046
             InvalidOption: Two options conflict.
             TypeError: An option is unknown.
         """
+        for option in changes.keys() - EnqueueOptions.__annotations__:
+            raise TypeError(describe_unknown(option, EnqueueOptions.__annotations__))
         return replace(self, options=replace(self.options, **changes))
 
     def enqueue(self) -> JobHandle[Result_co]:

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import Any, NamedTuple
 
+from django_pgbroker.domain.celery_hints import suggest_attempts
 from django_pgbroker.domain.errors import ConfigurationError, show_value
 from django_pgbroker.domain.failures.backoff import MAX_DELAY_SECONDS, Exponential, RetryPolicy
 from django_pgbroker.domain.failures.classification import (
@@ -129,6 +130,7 @@ def read_policy(value: Any, place: str = "retry") -> RetryPolicy:
     raise ConfigurationError(
         f"{place} must be a retry policy such as Exponential() or Delays([5, 30, 300]), a function of the attempt "
         f"number, or an object with a delay_seconds(attempt, random) method, got {show_value(value)}."
+        f"{suggest_attempts(value)}"
     )
 
 

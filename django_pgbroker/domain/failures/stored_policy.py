@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from dataclasses import fields
 from typing import Any
 
+from django_pgbroker.domain.celery_hints import suggest_attempts
 from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, show_value
 from django_pgbroker.domain.failures.backoff import Constant, Decorrelated, Delays, Exponential, Linear, RetryPolicy
 from django_pgbroker.domain.failures.classification import dotted_error_name
@@ -33,7 +34,8 @@ def as_json(policy: object, *, depth: int = 0) -> dict[str, Any]:
     shown = show_value(policy.function if isinstance(policy, Computed) else policy)
     raise InvalidOption(
         f"The retry policy of a single job is stored in the database, and {shown} cannot be stored. Use Exponential, "
-        "Decorrelated, Constant, Linear, Delays or a ByError of these, or pass the policy to @job."
+        f"Decorrelated, Constant, Linear, Delays or a ByError of these, or pass the policy to @job."
+        f"{suggest_attempts(policy)}"
     )
 
 

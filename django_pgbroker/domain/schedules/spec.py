@@ -8,7 +8,7 @@ from enum import StrEnum
 from typing import Any
 from zoneinfo import ZoneInfo
 
-from django_pgbroker.domain.celery_hints import SCHEDULE_HINTS
+from django_pgbroker.domain.celery_hints import JOB_HINTS, SCHEDULE_HINTS
 from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, InvalidSchedule, PgbrokerError, show_value
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.schedules.misfire import MisfireRule
@@ -85,7 +85,7 @@ def read_schedule(given: Mapping[str, Any]) -> ScheduleSpec:
             shown = show_value(option).strip("'")
             hint = (
                 SCHEDULE_HINTS.get(shown)
-                or suggest(shown, SCHEDULE_OPTIONS)
+                or (shown not in JOB_HINTS and suggest(shown, SCHEDULE_OPTIONS))
                 or "See docs/reference/schedules.md for the available options."
             )
             raise InvalidSchedule(shown, f"Unknown schedule option. {hint}")

@@ -8,7 +8,7 @@ from typing import Any
 
 from django_pgbroker.domain.errors import InvalidOption, InvalidSchedule, PgbrokerError, show_value
 from django_pgbroker.domain.names import INTERNAL_JOB_TYPES, check_job_type_name, check_queue_name, suggest
-from django_pgbroker.domain.options import JobOptions, read_tags
+from django_pgbroker.domain.options import JobOptions, describe_unknown, read_tags
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, TYPES_KEY, encode_arguments
 from django_pgbroker.domain.typed.serialization import encode
 from django_pgbroker.domain.validation import MAX_TEXT_LENGTH, plain, read_integer, read_required_text, read_seconds
@@ -74,7 +74,7 @@ def read_job(given: Mapping[str, Any]) -> JobPlan:
     """
     for option in given:
         if option not in JOB_OPTIONS:
-            raise InvalidOption(f"Unknown option {show_value(option)}. {suggest(str(option), JOB_OPTIONS)}".rstrip())
+            raise InvalidOption(describe_unknown(str(option), JOB_OPTIONS))
     if given.get("job") is None:
         raise InvalidOption("job is required. Set it to the name of a job type.")
     values = {option: value for option, value in given.items() if value is not None}
@@ -213,8 +213,7 @@ def _read_options(place: str, given: object, known: tuple[str, ...]) -> dict[str
         raise InvalidSchedule(_GROUP_FIELD, f"{place}Expected a dict, got {show_value(given)}.")
     for option in given:
         if option not in known:
-            hint = suggest(show_value(option).strip("'"), known) or f"Choices are: {', '.join(map(repr, known))}."
-            raise InvalidSchedule(_GROUP_FIELD, f"{place}Unknown option {show_value(option)}. {hint}")
+            raise InvalidSchedule(_GROUP_FIELD, f"{place}{describe_unknown(str(option), known)}")
     return {option: plain(value) for option, value in given.items()}
 
 

@@ -3,12 +3,13 @@
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from asgiref.sync import sync_to_async
 from django.db import DatabaseError, InterfaceError
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.celery_hints import GROUP_HANDLE_ATTRIBUTE_HINTS, make_getattr
 from django_pgbroker.domain.errors import (
     GroupNotFound,
     InvalidOption,
@@ -55,6 +56,9 @@ class RunGroupHandle:
     name: str
     tenant: str = DEFAULT_TENANT
     using: str = ""
+
+    if not TYPE_CHECKING:
+        __getattr__ = make_getattr(GROUP_HANDLE_ATTRIBUTE_HINTS)
 
     def __post_init__(self) -> None:
         if not self.using:
