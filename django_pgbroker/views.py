@@ -21,6 +21,9 @@ def _make_view(endpoint: str) -> Callable[[HttpRequest], HttpResponse]:
         if not _has_token(request):
             reason = "Set PGBROKER['METRICS_TOKEN'] and send it in the header 'Authorization: Bearer <token>'."
             return JsonResponse({"status": "forbidden", "reason": reason}, status=HTTPStatus.FORBIDDEN)
+        if get_settings().inline:
+            reason = "PGBROKER['INLINE'] stores no jobs to monitor. Turn it off and use PostgreSQL."
+            return JsonResponse({"status": "unavailable", "reason": reason}, status=HTTPStatus.SERVICE_UNAVAILABLE)
         response = respond(endpoint, request.GET)
         return HttpResponse(response.body, content_type=response.content_type, status=response.status)
 

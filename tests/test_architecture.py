@@ -30,6 +30,7 @@ LAYERS = {
     "worker": 4,
     "maintenance": 5,
     "outbox": 5,
+    "inline": 5,
     "presenters": 5,
     "metrics": 5.5,
     "views": 6,

@@ -6,13 +6,15 @@ from functools import wraps
 from typing import Any
 from urllib.parse import urlencode
 
+from django.contrib import messages
 from django.contrib.admin import AdminSite
 from django.core.exceptions import PermissionDenied
 from django.db.models import Model, QuerySet
-from django.http import HttpRequest
+from django.http import HttpRequest, HttpResponseRedirect
 from django.template.response import SimpleTemplateResponse
 from django.urls import reverse
 from django.utils.html import format_html
+from django.utils.translation import gettext as _
 
 from django_pgbroker import models
 from django_pgbroker.conf import current_database, get_settings
@@ -38,8 +40,19 @@ def is_shared(model: type[Model]) -> bool:
 
 
 def can_access(request: HttpRequest, model: type[Model]) -> bool:
+    if get_settings().inline:
+        return False
     scope = scope_of_user(request.user)
     return scope.is_all or (bool(scope.names) and not is_shared(model))
+
+
+def redirect_if_inline(site: AdminSite, request: HttpRequest) -> HttpResponseRedirect | None:
+    """With ``INLINE``, send staff to the admin index and tell them why."""
+    if not (get_settings().inline and site.has_permission(request)):
+        return None
+    message = _("PGBROKER['INLINE'] stores no jobs. To use the job pages, turn it off and use PostgreSQL.")
+    messages.warning(request, message, fail_silently=True)
+    return HttpResponseRedirect(reverse("admin:index", current_app=site.name))
 
 
 def find_indexed_tenant(using: str) -> int | None:

@@ -23,6 +23,7 @@ from django_pgbroker.admin.navigation import NAVIGATION_MEDIA, related_pages, th
 from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.admin.rendering import DOWNLOAD, HtmlRenderer, download_section
 from django_pgbroker.admin.sites import extend_site
+from django_pgbroker.conf import get_settings
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.presenters.text import Text
 from django_pgbroker.presenters.values import Section
@@ -94,6 +95,10 @@ class ReadOnlyAdmin(_ModelAdmin):
     def is_search_indexed(self, term: str) -> bool:
         """Return whether an index serves this search. If not, each page scans a limited number of rows."""
         return True
+
+    @override
+    def has_module_permission(self, request: HttpRequest) -> bool:
+        return not get_settings().inline and super().has_module_permission(request)
 
     @override
     def has_view_permission(self, request: HttpRequest, obj: Model | None = None) -> bool:

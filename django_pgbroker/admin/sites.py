@@ -9,10 +9,10 @@ from typing import Any
 from weakref import WeakSet
 
 from django.contrib.admin import AdminSite
-from django.http import HttpRequest
+from django.http import HttpRequest, HttpResponse
 from django.template.response import TemplateResponse
 
-from django_pgbroker.admin.access import in_user_tenants
+from django_pgbroker.admin.access import in_user_tenants, redirect_if_inline
 from django_pgbroker.admin.dashboard.view import show_dashboard
 from django_pgbroker.admin.databases import in_selected_database
 from django_pgbroker.admin.navigation import arrange_menu
@@ -41,7 +41,9 @@ def extend_site(site: AdminSite) -> None:
         return response
 
     @wraps(site_app_index)
-    def app_index(request: HttpRequest, app_label: str, *args: Any, **kwargs: Any) -> TemplateResponse:
+    def app_index(request: HttpRequest, app_label: str, *args: Any, **kwargs: Any) -> HttpResponse:
+        if app_label == _APP and (redirect := redirect_if_inline(site, request)):
+            return redirect
         response = site_app_index(request, app_label, *args, **kwargs)
         if app_label == _APP and isinstance(response, TemplateResponse):
             response = in_selected_database(site, None, dashboard)(request, response)

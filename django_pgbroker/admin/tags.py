@@ -37,7 +37,7 @@ def jobs_link(site: admin.AdminSite = admin.site) -> Any:
             [tag] = read_tags(obj)
         except InvalidOption:  # The add page has an unsaved object.
             return NOTHING
-        if not site.is_registered(Job):
+        if get_settings().inline or not site.is_registered(Job):
             return NOTHING
         settings, search = get_settings(), tag_search(tag)
         if not settings.has_several_databases:

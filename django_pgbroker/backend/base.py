@@ -7,6 +7,7 @@ from typing import Any
 
 from django.apps import apps
 from django.core import checks
+from django.db import transaction
 from django.utils import timezone
 
 from django_pgbroker.backend.framework import (
@@ -77,6 +78,13 @@ class PgBrokerBackend(BaseTaskBackend):
 
     def enqueue(self, task: AnyTask, args: Sequence[Any], kwargs: Mapping[str, Any]) -> AnyResult:  # type: ignore[override]
         """Enqueue a task in your current transaction, if there is one."""
+        if (settings := get_settings()).inline:
+            # Without a transaction, the task would run before task_enqueued is sent.
+            with transaction.atomic(settings.database):
+                return self._enqueue(task, args, kwargs)
+        return self._enqueue(task, args, kwargs)
+
+    def _enqueue(self, task: AnyTask, args: Sequence[Any], kwargs: Mapping[str, Any]) -> AnyResult:
         self.validate_task(task)
         job_type = registry.get(job_type_name(task))
         declaration = job_type.handler.task_declaration  # type: ignore[attr-defined]

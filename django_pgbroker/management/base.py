@@ -9,6 +9,7 @@ import os
 import sys
 from argparse import SUPPRESS, ArgumentParser, Namespace, RawDescriptionHelpFormatter
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from io import TextIOWrapper
 from textwrap import fill
 from typing import Any, NoReturn
@@ -19,6 +20,7 @@ from django.db import Error, connections
 from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.domain.errors import (
     ActionRefused,
+    ConfigurationError,
     ErrorGroupNotFound,
     GroupNotFound,
     JobFinished,
@@ -69,6 +71,7 @@ class PrintableCommand(BaseCommand):
         flush_spans()
 
     def execute(self, *args: Any, **options: Any) -> Any:
+        _refuse_inline()
         try:
             with unless_active(ALL_TENANTS):
                 return super().execute(*args, **options)
@@ -77,6 +80,15 @@ class PrintableCommand(BaseCommand):
         except CommandError as error:
             error.args = (_clean(str(error)),)
             raise
+
+
+def _refuse_inline() -> None:
+    with suppress(ConfigurationError):  # The command reports invalid settings itself.
+        if get_settings().inline:
+            raise CommandError(
+                "This command is not available with PGBROKER['INLINE'], which runs each job in the process that "
+                "enqueues it and stores no jobs. To use it, turn INLINE off and use PostgreSQL."
+            )
 
 
 class PrintableParser(CommandParser):

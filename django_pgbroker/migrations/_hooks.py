@@ -13,10 +13,14 @@ from django.db.migrations.recorder import MigrationRecorder
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.schema_locks import MIGRATE_LOCK
+from django_pgbroker.lazy import lazy_function
 from django_pgbroker.migrations._schema_change import HOW_TO_DISCARD, build_schema, restore_roles
 from django_pgbroker.migrations._schema_version import read_version
+from django_pgbroker.operations.databases import ignoring_inline
 from django_pgbroker.operations.setup.database_roles import read_access
 from django_pgbroker.operations.setup.installation import has_stored_work, is_installed, prepare_database
+
+_forget_inline_jobs = lazy_function("django_pgbroker.inline.memory.forget_all")
 
 
 def reconcile_schema(*, sender: AppConfig, using: str, **_: Any) -> None:
@@ -49,10 +53,13 @@ def reconcile_schema(*, sender: AppConfig, using: str, **_: Any) -> None:
             )
 
 
+@ignoring_inline()
 def prepare_migrated_schema(
     *, sender: AppConfig, using: str, verbosity: int = 1, stdout: TextIO | None = None, **_: Any
 ) -> None:
     """Prepare the database for workers. Do nothing if our tables are missing, as after migrating to zero."""
+    if get_settings().inline:
+        _forget_inline_jobs()  # The signal also follows the flush at the end of a transactional test.
     if not (_is_ours(sender, using) and is_installed(using)):
         return
     for each in restore_roles(using):

@@ -19,6 +19,7 @@ from django.db.migrations.state import ProjectState
 from django_pgbroker.domain.dbroles.comparison import Difference
 from django_pgbroker.domain.schema_locks import LOCK_TABLES, LOCK_TIMEOUT, MIGRATE_LOCK
 from django_pgbroker.migrations._schema_version import read_version, write_version
+from django_pgbroker.operations.databases import ignoring_inline
 from django_pgbroker.operations.setup.database_roles import apply_roles, read_access
 from django_pgbroker.operations.setup.partition_indexes import index_partitions
 from django_pgbroker.tenancy import all_tenants
@@ -175,6 +176,7 @@ def run_ddl(schema_editor: BaseDatabaseSchemaEditor, ddl: str, locks: Sequence[s
         raw.prepare_threshold = threshold
 
 
+@ignoring_inline()
 def restore_roles(alias: str) -> list[Difference]:
     """If the roles are in use, give new objects their owner, grants and policies. Settings have no effect on this."""
     if "owner" not in read_access(alias).roles:

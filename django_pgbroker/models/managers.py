@@ -4,11 +4,11 @@ from contextvars import ContextVar
 from typing import Any, Self
 
 from django.apps import apps
-from django.db import models
+from django.db import connections, models
 from django.db.models import functions
 from django.db.models.functions import Coalesce
 
-from django_pgbroker.conf import current_database
+from django_pgbroker.conf import current_database, get_settings
 
 #: The replica that the current request reads from, if any.
 replica_alias: ContextVar[str | None] = ContextVar("pgbroker_replica_alias", default=None)
@@ -32,6 +32,8 @@ class BrokerManager(models.Manager[Any]):
             ConfigurationError: ``settings.PGBROKER`` is invalid.
         """
         rows = super().get_queryset()
+        if get_settings().inline and connections[self._db or current_database()].vendor != "postgresql":
+            rows = rows.none()  # The tables don't exist, and inline mode would store nothing in them.
         if self._db:
             return rows
         instance = self._hints.get("instance")  # type: ignore[attr-defined]

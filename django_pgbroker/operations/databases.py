@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
+from contextvars import ContextVar
 
 from django.db import connections
 
@@ -9,6 +10,7 @@ from django_pgbroker.conf import current_database, get_settings, selected_databa
 from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, UnknownJobType, UnknownQueue, show_value
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.validation import plain
+from django_pgbroker.lazy import lazy_function
 from django_pgbroker.runtime.django_connections import has_open_transaction
 from django_pgbroker.store.gateway import CallerGateway, autocommit
 
@@ -17,8 +19,38 @@ _ADDRESS_KEYS = {"NAME": "dbname", "HOST": "host", "PORT": "port"}
 
 _REQUEST_LOCK_TIMEOUT_MILLISECONDS = 3_000
 
+_open_inline_gateway = lazy_function("django_pgbroker.inline.gateway.InlineGateway")
+_ignores_inline: ContextVar[bool] = ContextVar("pgbroker_ignores_inline", default=False)
+
 
 def open_caller_gateway(alias: str) -> CallerGateway:
+    """Like ``open_table_gateway()``. With ``INLINE``, return a gateway to the jobs in memory instead."""
+    if get_settings().inline and not _ignores_inline.get():
+        gateway: CallerGateway = _open_inline_gateway(check_alias(alias))
+        return gateway
+    return open_table_gateway(alias)
+
+
+@contextmanager
+def ignoring_inline() -> Iterator[None]:
+    """Use the job tables even with ``INLINE``, so that ``migrate`` leaves them ready for workers."""
+    token = _ignores_inline.set(True)
+    try:
+        yield
+    finally:
+        _ignores_inline.reset(token)
+
+
+def check_alias(alias: str) -> str:
+    """Return the alias as a plain string, or raise ``ConfigurationError`` if it does not exist."""
+    alias = plain(alias)
+    if alias not in connections.settings:
+        hint = suggest(alias, connections.settings)
+        raise ConfigurationError(f"The database {show_value(alias)} is not defined in DATABASES. {hint}".rstrip())
+    return alias
+
+
+def open_table_gateway(alias: str) -> CallerGateway:
     """Return a gateway on Django's connection for ``alias``.
 
     Raises:
@@ -26,12 +58,12 @@ def open_caller_gateway(alias: str) -> CallerGateway:
     """
     alias = plain(alias)
     if alias not in connections.settings:
-        hint = suggest(alias, connections.settings)
-        raise ConfigurationError(f"The database {show_value(alias)} is not defined in DATABASES. {hint}".rstrip())
+        check_alias(alias)
     connection = connections[alias]
     if connection.vendor != "postgresql":
         raise ConfigurationError(
-            f"The database {alias!r} uses {connection.vendor}. django_pgbroker requires PostgreSQL."
+            f"The database {alias!r} uses {connection.vendor}. django_pgbroker requires PostgreSQL. For "
+            "development without it, set PGBROKER['INLINE'] to True."
         )
     return CallerGateway(alias, connection)
 

@@ -1,7 +1,7 @@
 """Assert which jobs are waiting to run."""
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -20,6 +20,7 @@ from django_pgbroker.domain.internal_headers import FORWARD_HEADER
 from django_pgbroker.domain.names import FORWARD_PREFIX, suggest
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.text import abridge, bounded_repr, make_printable
+from django_pgbroker.lazy import lazy_function
 from django_pgbroker.models import Job
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.encryption import decrypt_arguments
@@ -31,6 +32,8 @@ from django_pgbroker.testing.job_types import JobReference, find_job_type, find_
 __unittest = __tracebackhide__ = True
 
 _MAX_SHOWN = 10
+
+_load_inline_jobs: Callable[..., list["EnqueuedJob"]] = lazy_function("django_pgbroker.testing.inline.load_jobs")
 
 
 @dataclass(frozen=True)
@@ -132,6 +135,8 @@ def _in_utc(arguments: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _load_jobs(job_type: JobType | None) -> list[EnqueuedJob]:
+    if get_settings().inline:
+        return _load_inline_jobs(job_type)
     names = None if job_type is None else (job_type.name, *job_type.aliases)
     jobs = Job.objects.filter(payload__isnull=False).order_by("id")
     if names is not None:

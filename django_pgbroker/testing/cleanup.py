@@ -5,6 +5,7 @@ from psycopg import sql
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.names import DEFAULT_TENANT
+from django_pgbroker.lazy import lazy_function
 from django_pgbroker.operations.schedules.sync import sync_schedules
 from django_pgbroker.operations.setup.installation import is_installed
 from django_pgbroker.runtime.declarations import sync_limits
@@ -18,6 +19,8 @@ select relname from pg_class
 where relnamespace = 'pgbroker'::regnamespace and relkind in ('r', 'p') and not relispartition
 order by oid
 """
+
+_forget_inline_jobs = lazy_function("django_pgbroker.inline.memory.forget_all")
 
 
 def reset_broker() -> None:
@@ -35,6 +38,9 @@ def reset_broker() -> None:
                 self.addCleanup(reset_broker)
         ```
     """
+    if get_settings().inline:
+        _forget_inline_jobs()
+        return
     for alias in require_test_databases("reset_broker"):
         _reset(alias)
 
@@ -60,6 +66,9 @@ def _reset(alias: str) -> None:
 
 def reset_if_installed() -> None:
     """Call ``reset_broker()`` on the databases that this test run has set up, without connecting to any others."""
+    if get_settings().inline:
+        _forget_inline_jobs()
+        return
     for alias in get_settings().databases:
         if alias not in connections or connections[alias].vendor != "postgresql":
             continue

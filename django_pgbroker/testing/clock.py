@@ -1,5 +1,6 @@
 """Freeze and move the job queue's clock in tests, by replacing the SQL function ``pgbroker.clock()``."""
 
+from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import Self
@@ -11,9 +12,11 @@ from django.db.models.functions import Cast
 from psycopg import sql
 from psycopg.pq import TransactionStatus
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import InvalidOption, InvalidSchedule
 from django_pgbroker.domain.schedules.planning import read_definition
 from django_pgbroker.domain.validation import read_duration, read_time
+from django_pgbroker.lazy import lazy_function
 from django_pgbroker.models import Schedule
 from django_pgbroker.operations.queries.lookups import read_clock
 from django_pgbroker.operations.schedules.sync import sync_schedules
@@ -26,6 +29,8 @@ _DEFINITION = sql.SQL(
 )
 
 _active: list["FrozenClock"] = []
+
+_make_inline_clock: Callable[..., "FrozenClock"] = lazy_function("django_pgbroker.testing.inline.InlineClock")
 
 
 def freeze_clock(at: datetime | None = None) -> "FrozenClock":
@@ -47,7 +52,8 @@ def freeze_clock(at: datetime | None = None) -> "FrozenClock":
             run_jobs()
         ```
     """
-    return FrozenClock(None if at is None else read_time("at", at))
+    make_clock = _make_inline_clock if get_settings().inline else FrozenClock
+    return make_clock(None if at is None else read_time("at", at))
 
 
 class FrozenClock:

@@ -1,17 +1,19 @@
 """Run the jobs that a test has enqueued."""
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.attempt_results import release
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.validation import MAX_ID, read_integer
+from django_pgbroker.lazy import lazy_function
 from django_pgbroker.runtime.declarations import sync_limits
 from django_pgbroker.runtime.names import declare_names, rolling_back_new_names
 from django_pgbroker.tenancy import all_tenants
@@ -20,6 +22,8 @@ from django_pgbroker.testing.database import SharedGateway, require_test_databas
 from django_pgbroker.testing.job_types import JobReference, find_job_type
 from django_pgbroker.testing.maintenance import enqueue_due_schedules, promote_due_jobs, run_maintenance
 from django_pgbroker.testing.worker import InlineWorker, JobRun
+
+_run_inline_jobs: Callable[..., list[JobRun]] = lazy_function("django_pgbroker.testing.inline.run_jobs")
 
 
 def run_jobs(
@@ -57,6 +61,10 @@ def run_jobs(
     """
     max_jobs = read_integer("max_jobs", max_jobs, 1, MAX_ID)
     job_types = [find_job_type(each) for each in only]
+    if get_settings().inline:
+        return _run_inline_jobs(
+            job_types, max_jobs, schedules=schedules, raise_errors=raise_errors, deliver_twice=deliver_twice
+        )
     try:
         aliases = require_test_databases("run_jobs")
     except SynchronousOnlyOperation as error:

@@ -1,6 +1,6 @@
 """Store prepared jobs in the caller's transaction, then notify workers. ``store_jobs()`` lists the steps."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext, suppress
 
 from django.core.exceptions import SynchronousOnlyOperation
@@ -8,7 +8,8 @@ from django.db import DatabaseError, IntegrityError, InterfaceError, Operational
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.job_spec import NewJob
-from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.lazy import lazy_function
+from django_pgbroker.operations.databases import open_table_gateway
 from django_pgbroker.operations.enqueue.backpressure import check_moved_jobs, check_quotas, list_demands, record_usage
 from django_pgbroker.operations.enqueue.deduplicate import Deduplicator, Stored, accept_duplicate
 from django_pgbroker.operations.enqueue.insert import insert_new_jobs
@@ -31,6 +32,8 @@ from django_pgbroker.store.tags import insert_tags, tag_existing_jobs
 from django_pgbroker.tenancy import Scope, require_tenant, unless_active
 
 _NO_CONTEXT = nullcontext()
+
+_store_inline: Callable[[Sequence[NewJob]], Stored] = lazy_function("django_pgbroker.inline.gateway.store_jobs")
 
 
 def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
@@ -96,8 +99,10 @@ def store_as_tenants(jobs: Sequence[NewJob]) -> Stored:
     with unless_active(Scope(tenants)) if tenants else _NO_CONTEXT:
         for name in tenants:
             require_tenant(name)
-        gateway = open_caller_gateway(jobs[0].using)
         try:
+            if settings.inline:
+                return _store_inline(jobs)
+            gateway = open_table_gateway(jobs[0].using)
             if settings.has_several_databases:
                 jobs = [route(job, gateway.alias) for job in jobs]
             stored = store_jobs(gateway, jobs)
@@ -108,7 +113,7 @@ def store_as_tenants(jobs: Sequence[NewJob]) -> Stored:
             raise
         except (DatabaseError, InterfaceError) as error:
             subject = f"a job of type {jobs[0].spec.job_type!r}" if len(jobs) == 1 else f"{len(jobs):,} jobs"
-            where = f" in database {gateway.alias!r}" if settings.has_several_databases else ""
+            where = f" in database {jobs[0].using!r}" if settings.has_several_databases else ""
             raise wrap_database_error(error, f"enqueue {subject}{where}") from error
         ids = stored.ids
         if stored.duplicates:

@@ -1,0 +1,219 @@
+"""Stand in for the job tables: accept new jobs, answer the statements of handles, and refuse all other statements."""
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import astuple
+from datetime import timedelta
+from itertools import count
+from typing import Any, NoReturn
+
+from django.db import transaction
+from django.utils.asyncio import async_unsafe
+
+from django_pgbroker.domain import errors
+from django_pgbroker.domain.job_spec import NewJob
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.completion import Completion, GroupCounters
+from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Target, TargetKind
+from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, GroupState
+from django_pgbroker.inline.memory import MAX_KEPT, Group, Job, Node, lock, now
+from django_pgbroker.inline.runner import Change, current_memory, find_runner, list_uncommitted
+from django_pgbroker.operations.databases import check_alias
+from django_pgbroker.operations.enqueue.deduplicate import Stored
+from django_pgbroker.operations.enqueue.pipeline import send_job_enqueued
+from django_pgbroker.store.gateway import CallerGateway, Params, Row
+from django_pgbroker.store.job_queries import FoundJob, Run
+from django_pgbroker.store.workflows.run_groups import GroupSpec
+
+# An ID that the project has saved must not lead to another job after a restart, or after a move to PostgreSQL.
+_ids = count(time.time_ns() // 1_000)
+
+
+def refuse(subject: str = "This operation") -> NoReturn:
+    raise errors.ConfigurationError(
+        f"{subject} is not available with PGBROKER['INLINE'], which stores no jobs. To use it, turn INLINE off and run "
+        "a worker on PostgreSQL."
+    )
+
+
+def store_jobs(jobs: Sequence[NewJob]) -> Stored:
+    return InlineGateway(check_alias(jobs[0].using)).store_jobs(jobs)
+
+
+def list_nodes() -> list[Node]:
+    """Return the committed jobs and run groups, and those in this thread's open transactions, oldest first."""
+    with lock:
+        nodes = {key: node for change in list_uncommitted() for key, node in change.nodes.items()}
+        return [node for _, node in sorted((nodes | current_memory().nodes).items())]
+
+
+def _find[T: Node](kind: type[T], node_id: int | None) -> T | None:
+    node = current_memory().nodes.get(node_id or 0)
+    if node is None:
+        node = next((each.nodes[node_id] for each in list_uncommitted() if node_id in each.nodes), None)
+    return node if isinstance(node, kind) else None
+
+
+def _is_sealed(group: Group) -> bool:
+    return group.counters.is_sealed or any(each.sealed_id == group.id for each in list_uncommitted())
+
+
+class InlineGateway(CallerGateway):
+    """A method named ``_sql_<statement>`` returns the rows that the statement would return."""
+
+    @property
+    def is_in_transaction(self) -> bool:
+        """Always true, so that ``wait()`` asks whether the job can finish, and ``seal()`` needs only one statement."""
+        return True
+
+    @async_unsafe  # As a query is. Async code would not see the transactions of Django's thread.
+    def fetch(self, name: str, params: Params | None = None) -> list[Row]:
+        answer = getattr(self, f"_sql_{name}", None) or refuse()
+        with lock:
+            rows: list[Row] = answer(**params or {})
+        return rows
+
+    fetch_guarded = fetch
+
+    def execute(self, name: str, params: Params | None = None) -> int:
+        refuse()
+
+    def run_sql(self, text: str) -> list[Row]:
+        refuse()
+
+    @contextmanager
+    def all_or_nothing(self, *_: Any, **__: Any) -> Iterator[None]:
+        if not self.connection.settings_dict["AUTOCOMMIT"]:
+            refuse("A database with AUTOCOMMIT = False")
+        with transaction.atomic(using=self.alias):
+            yield
+
+    def store_jobs(self, jobs: Sequence[NewJob]) -> Stored:
+        """Run the jobs when the caller's transaction commits, or before returning if there is none."""
+        runner, created_at = find_runner(), now()
+        ancestors, nodes, previous_id = runner.ancestors if runner else frozenset(), dict[int, Node](), 0
+        for new in jobs:
+            links, start = new.links or NO_LINKS, new.spec.available
+            try:
+                edges = {self._check_parent(new, edge): edge for edge in links.edges}
+                self._check_group(links.group_id)
+            except errors.PgbrokerError as error:
+                error.index = new.item
+                raise
+            if new.follows is not None:
+                edges[previous_id] = Edge(Target(TargetKind.JOB, previous_id), new.follows)
+            run_at = start.at or created_at + timedelta(seconds=start.seconds or 0)
+            state = JobState.BLOCKED if edges else JobState.SCHEDULED if run_at > created_at else JobState.PENDING
+            job = Job(next(_ids), new, links.group_id, tuple(edges), edges, ancestors, created_at, run_at, state)
+            nodes[job.id], previous_id = job, job.id
+        with self.all_or_nothing():
+            self.connection.on_commit(Change(nodes))
+            send_job_enqueued(self.alias, jobs, list(nodes))
+        return Stored(list(nodes), created_at=created_at)
+
+    def _check_parent(self, new: NewJob, edge: Edge) -> int:
+        target = edge.target
+        if target.id is None:
+            refuse(f"A dependency on {target}, instead of on a handle or an ID,")
+        parent = _find(Job, target.id) if target.kind is TargetKind.JOB else _find(Group, target.id)
+        if parent is None:
+            raise errors.MissingDependency(_describe_missing(f"depends_on refers to {target}, which"))
+        if new.links and parent.id == new.links.group_id:
+            raise errors.SelfDependency(f"A member of {target} cannot depend on its own group.")
+        return parent.id
+
+    def _check_group(self, group_id: int | None) -> None:
+        if group_id is None:
+            return
+        if (group := _find(Group, group_id)) is None:
+            raise errors.GroupNotFound(_describe_missing(f"Run group {group_id}"))
+        if _is_sealed(group):
+            raise errors.GroupSealed(f"Run group {group.spec.name!r} is sealed. Add members before sealing it.")
+
+    def _sql_find_job(self, **params: Any) -> list[Row]:
+        if (job := _find(Job, params["id"])) is None:
+            raise errors.JobNotFound(_describe_missing(f"Job {params['id']}"))
+        error_class, message = job.error[:2] if job.error else (None, None)
+        return [astuple(FoundJob(job.state, job.new.spec.job_type, job.result, job.reason, error_class, message))]
+
+    def _sql_find_job_progress(self, **params: Any) -> list[Row]:
+        job = _find(Job, params["id"])
+        return [job.progress] if job and job.progress else []
+
+    def _sql_find_job_history(self, **params: Any) -> list[Row]:
+        if (job := _find(Job, params["id"])) is None:
+            return []
+        spec, runs = job.new.spec, job.runs or [Run(None, job.created_at)]
+        columns = (job.state, spec.job_type, job.created_at, job.finished_at, job.reason, spec.version)
+        columns_of_payload = (job.new.arguments, job.new.headers, spec.correlation_id)
+        return [(*columns, *columns_of_payload, None, runs[-1].leased_at, *run) for run in runs]
+
+    def _sql_inspect_job_visibility(self, **params: Any) -> list[Row]:
+        memory = current_memory()
+        job = memory.nodes.get(params["id"])
+        # Only another thread can finish the job while this one waits.
+        if isinstance(job, Job) and not job.state.is_finished and (find_runner() or not memory.runners):
+            hint = "Use chain() or depends_on instead" if find_runner() else "Use a worker, or run_jobs() in a test"
+            raise errors.CannotWait(
+                f"Job {job.id} is {job.state.label}, and PGBROKER['INLINE'] cannot run it while you wait. {hint}."
+            )
+        return [(job is None, "read committed")]
+
+    def _sql_find_tagged_jobs(self, *, tag: str, tenant: str | None, most: int | None) -> list[Row]:
+        jobs = (each for each in reversed(list_nodes()) if isinstance(each, Job) and tag in each.new.tags)
+        return [(job.id,) for job in jobs if tenant in (None, job.new.spec.tenant)][:most]
+
+    def _sql_create_run_group(self, *, tenant: str, name: str, parent_id: int | None, **params: Any) -> list[Row]:
+        # Generated names are unique, and a search for each group of a large workflow would be slow.
+        if not name.startswith(("group:", "chain:")) and self._sql_find_run_group(id=None, tenant=tenant, name=name):
+            raise errors.NameTaken(f"Tenant {tenant!r} already has a run group named {name!r}. Choose a unique name.")
+        group_id, policy, threshold = next(_ids), CompletionPolicy(params["completion_policy"]), params["threshold"]
+        spec = GroupSpec(tenant, name, Completion(policy, threshold), is_chain=params["is_chain"])
+        counters = GroupCounters(
+            group_id, name, GroupState.OPEN, policy, threshold, is_sealed=False,
+            fails_when_empty=params["fails_when_empty"], has_ended=False, parent_id=parent_id, culprit_id=None,
+            members=0, completed=0, failed=0, cancelled=0, expired=0,
+        )  # fmt: skip
+        self.connection.on_commit(Change({group_id: Group(group_id, spec, parent_id, counters)}))
+        return [(group_id,)]
+
+    def _sql_lock_parents(self, *, group_id: int | None, **_: Any) -> list[Row]:
+        group = _find(Group, group_id)
+        return [(group.id, group.spec.name, group.spec.tenant) if group and not _is_sealed(group) else (None,) * 3]
+
+    def _sql_seal_run_groups(self, *, ids: str, is_cancel: bool, **_: Any) -> list[Row]:
+        group = refuse() if is_cancel else _find(Group, int(ids.strip("{}")))
+        if group is None or _is_sealed(group):
+            return []
+        self.connection.on_commit(Change({}, group.id))
+        return [(group.id,)]
+
+    def _sql_find_run_group(self, **params: Any) -> list[Row]:
+        return [(*row[:3], None, None) for row in self._sql_find_run_groups(**params)]
+
+    def _sql_find_run_groups(self, *, name: str | None, tenant: str | None, **params: Any) -> list[Row]:
+        candidates = list_nodes() if name else [_find(Group, params["id"])]
+        return [
+            (each.id, each.spec.name, each.spec.tenant, each.counters.state, _is_sealed(each))
+            for each in candidates
+            if isinstance(each, Group) and name in (None, each.spec.name) and tenant in (None, each.spec.tenant)
+        ]
+
+    def _sql_count_group_members(self, *, ids: str, **_: Any) -> list[Row]:
+        if (group := _find(Group, int(ids.strip("{}")))) is None:
+            return []
+        members = {*group.members, *(each.id for each in list_nodes() if each.group_id == group.id)}
+        counts = group.counters
+        return [(group.id, len(members), counts.completed, counts.failed, counts.cancelled, 0, counts.culprit_id, True)]
+
+    def _sql_find_parent_results(self, *, group_id: int, **_: Any) -> list[Row]:
+        memory = current_memory()
+        return list(memory.list_results(group_id)) if group_id in memory.nodes else []
+
+
+def _describe_missing(subject: str) -> str:
+    return (
+        f"{subject} does not exist in this process. With PGBROKER['INLINE'], a process only knows the last "
+        f"{MAX_KEPT:,} jobs that it has committed. To keep jobs, use a worker on PostgreSQL."
+    )
