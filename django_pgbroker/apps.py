@@ -27,6 +27,7 @@ _CHECKS = [
 ]
 _check_credentials = lazy_function("django_pgbroker.checks.check_credentials")
 _check_retry_defaults = lazy_function("django_pgbroker.checks.check_retry_defaults")
+_check_inline = lazy_function("django_pgbroker.checks.check_inline")
 _reconcile_schema = lazy_function("django_pgbroker.migrations._hooks.reconcile_schema")
 _prepare_migrated_schema = lazy_function("django_pgbroker.migrations._hooks.prepare_migrated_schema")
 
@@ -64,6 +65,7 @@ class PgbrokerConfig(AppConfig):
             checks.register(check)
         checks.register(_check_credentials, checks.Tags.security, deploy=True)
         checks.register(_check_retry_defaults, deploy=True)
+        checks.register(_check_inline, deploy=True)
         pre_migrate.connect(_reconcile_schema, sender=self)
         post_migrate.connect(_prepare_migrated_schema, sender=self)
         tenant_cursors.install()

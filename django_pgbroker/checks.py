@@ -108,6 +108,19 @@ def check_retry_defaults(app_configs: Sequence[AppConfig] | None, **_: Any) -> l
     ]
 
 
+def check_inline(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
+    """Warn about inline mode in production."""
+    if not get_settings().inline:
+        return []
+    return [
+        CheckWarning(
+            "PGBROKER['INLINE'] is True. Jobs delay the request that enqueues them, and are lost if the process stops.",
+            hint="In production, turn INLINE off and run 'manage.py pgbroker_worker' on PostgreSQL.",
+            id="django_pgbroker.W023",
+        )
+    ]
+
+
 def _find_credentials(level: type[Error | CheckWarning], check_id: str) -> list[CheckMessage]:
     return [
         level(
@@ -224,6 +237,8 @@ def _find_import_problem(error_name: str) -> str | None:
 
 def _check_vendor(key: str, alias: str) -> list[CheckMessage]:
     connection = connections[alias]
+    if get_settings().inline and connection.vendor != "unknown":
+        return []
     if connection.vendor != "postgresql":
         cause = "has no ENGINE" if connection.vendor == "unknown" else f"uses {connection.vendor}"
         required = "PostgreSQL"
@@ -235,7 +250,7 @@ def _check_vendor(key: str, alias: str) -> list[CheckMessage]:
         Error(
             f"PGBROKER[{key!r}] refers to database {alias!r}, which {cause}. django_pgbroker requires {required}.",
             hint=f"Set PGBROKER[{key!r}] to a database whose ENGINE is 'django.db.backends.postgresql' or a backend "
-            "based on it.",
+            "based on it. For development without PostgreSQL, set PGBROKER['INLINE'] to True.",
             id="django_pgbroker.E002",
         )
     ]

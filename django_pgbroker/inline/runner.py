@@ -27,7 +27,7 @@ from django_pgbroker.worker.handlers.events import send_outcome_signals
 from django_pgbroker.worker.handlers.interruption import Interruptible
 from django_pgbroker.worker.handlers.link import StopRequests
 
-#: How often jobs may enqueue or snooze themselves without a delay after one commit.
+#: How often jobs may enqueue themselves without a delay after one commit.
 MAX_REPEATS = 10_000
 
 # Only needed if a transaction is still open after the commit: that of a test, or one on another database.
@@ -112,11 +112,13 @@ class Runner:
     def should_run(self, job: Job) -> bool:
         """Return whether to run a job now. A job that repeats itself could otherwise keep the caller forever."""
         spec = job.new.spec
-        if not (job.runs[-1].outcome not in FAILURES if job.runs else spec.job_type in job.ancestors):
+        is_repeat = job.runs[-1].outcome not in FAILURES if job.runs else spec.job_type in job.ancestors
+        if not is_repeat:
             return True
-        self._repeats += 1
-        if job.state is JobState.PENDING and self._repeats <= MAX_REPEATS:
-            return True
+        if job.state is JobState.PENDING:
+            self._repeats += 1
+            if self._repeats != MAX_REPEATS + 1:  # Only the first job over the limit is logged.
+                return self._repeats <= MAX_REPEATS
         cause = "after a delay" if job.state is JobState.SCHEDULED else f"more than {MAX_REPEATS:,} times"
         message = f"{spec.job_type} asked to run again {cause}, which PGBROKER['INLINE'] ignores. Use a worker."
         about = JobIdentity(job.id, spec.job_type, spec.queue, spec.tenant, job.failures + 1, None, spec.correlation_id)

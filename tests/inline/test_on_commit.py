@@ -94,8 +94,10 @@ def test_long_chains_and_jobs_that_enqueue_themselves_do_not_recurse():
     assert chain(count.s(-1), *[count.s(0)] * 1100).enqueue().status() is JobState.CANCELLED
 
 
-@pytest.mark.parametrize(("delay", "runs"), [(60, 1), (0, 6)])
-@pytest.mark.parametrize("how", ["enqueue", "indirectly", "snooze"])
+@pytest.mark.parametrize(
+    ("how", "delay", "runs"),
+    [("enqueue", 60, 1), ("enqueue", 0, 6), ("indirectly", 60, 1), ("indirectly", 0, 6), ("snooze", 60, 1)],
+)
 def test_a_job_that_always_repeats_is_stopped(monkeypatch, caplog, how, delay, runs):
     monkeypatch.setattr(runner, "MAX_REPEATS", 10 if how == "indirectly" else 5)
 

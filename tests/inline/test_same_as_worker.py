@@ -11,6 +11,7 @@ from django.utils import timezone, translation
 
 import django_pgbroker as broker
 from django_pgbroker import Constant, Dependency, GroupState, JobState, chain, chord, group, job, signals
+from django_pgbroker.inline.memory import forget_all
 from django_pgbroker.testing import assert_enqueued, assert_not_enqueued, run_jobs
 from tests.testing.support import write, written
 
@@ -28,7 +29,8 @@ def configure(request, settings):
         settings.PGBROKER = {"INLINE": request.param, **more}
 
     configure()
-    return configure
+    yield configure
+    forget_all()
 
 
 @pytest.fixture
