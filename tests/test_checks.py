@@ -36,6 +36,7 @@ def test_non_postgresql_database_is_an_error(settings: Settings) -> None:
     assert error.id == "django_pgbroker.E002"
     assert alias in error.msg
     assert "sqlite" in error.msg
+    assert "INLINE" in error.hint
 
 
 def test_non_postgresql_listen_database_is_an_error(settings: Settings) -> None:

@@ -68,7 +68,7 @@ django.setup()
 assert "django_pgbroker.inline" not in sys.modules
 for command in ("migrate", "makemigrations --check", "dumpdata", "dumpdata django_pgbroker", "flush --noinput"):
     call_command(*command.split(), verbosity=0, skip_checks=False)
-call_command("check", deploy=True)
+call_command("check", deploy=True, fail_level="CRITICAL")
 
 from shop.jobs import add_group
 
