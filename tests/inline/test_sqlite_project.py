@@ -63,6 +63,7 @@ import sys
 import django
 from django.core.management import call_command
 from django.db import transaction
+from django_pgbroker import job
 
 django.setup()
 assert "django_pgbroker.inline" not in sys.modules
@@ -74,7 +75,8 @@ from shop.jobs import add_group
 
 with transaction.atomic("other"):
     assert add_group.enqueue("staff").result() == "staff"
-    transaction.on_commit(lambda: print("other committed"), using="other")
+    assert job("shop.plain")(lambda: 1).enqueue().result() == 1
+    assert transaction.get_connection("other").in_atomic_block
 call_command("test", "shop")
 """
 
@@ -99,4 +101,3 @@ def test_a_new_project_works(tmp_path):
 
     assert done.returncode == 0, done.stderr
     assert mentions(done.stderr, "django_pgbroker.W023", "Ran 6 tests")
-    assert mentions(done.stdout, "other committed")
