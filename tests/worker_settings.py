@@ -6,3 +6,6 @@ from example_project.settings import *  # noqa: F403
 INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes", "django_pgbroker"]
 ROOT_URLCONF = None
 TEMPLATES = []
+
+# With DEBUG, workers make allowances for debuggers.
+DEBUG = False

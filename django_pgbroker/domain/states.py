@@ -95,6 +95,9 @@ UNCOUNTED_OUTCOMES = frozenset({Outcome.RELEASED, Outcome.SNOOZED, Outcome.INTER
 #: Starts the reason for postponing a job whose arguments don't fit the worker. ``acknowledge_jobs`` reads it.
 WAITING_FOR_DEPLOY = "waiting for a deploy: "
 
+#: The same, for a job whose handler could not connect because the database had no connection left.
+WAITING_FOR_CONNECTION = "waiting for a database connection: "
+
 _FINISHED_WITHOUT_RUNNING = frozenset({JobState.CANCELLED, JobState.EXPIRED})
 _REDRIVE_TARGETS = frozenset({JobState.PENDING, JobState.SCHEDULED, JobState.BLOCKED})
 

@@ -97,6 +97,8 @@ class MaintenanceTask(ABC):
     scans_jobs: bool = False
     #: Whether the task waits for a service other than the database. It then gets its own thread and connection.
     calls_service: bool = False
+    #: A task calls this before it opens another connection. A runner that may only have one then closes the gateway.
+    make_room: Callable[[], None] = staticmethod(lambda: None)
 
     @cached_property
     def grace(self) -> GracePeriod:

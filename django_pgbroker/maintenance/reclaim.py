@@ -21,6 +21,7 @@ from django_pgbroker.signals import job_dead, job_failed, job_lost, job_retried
 from django_pgbroker.store.failures.quarantine import QuarantinedType, count_crashes
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.leases import expire_extended_leases, find_overdue_jobs, reclaim_jobs, reclaim_overdue_jobs
+from django_pgbroker.worker.handlers.debugger import is_debugging_allowed
 
 #: The time, beyond the stop grace period, that a worker needs to notice a timeout and record the result.
 _OVERDUE_MARGIN_SECONDS = 30.0
@@ -199,7 +200,8 @@ def _report_quarantine(quarantined: QuarantinedType) -> partial[None]:
 class OverdueJobMonitor(OnDemandTask):
     """Handle jobs whose worker keeps renewing the lease long after the timeout.
 
-    They are reclaimed if ``TAKE_BACK_OVERDUE`` is set. Otherwise, each claim is logged once.
+    They are reclaimed if ``TAKE_BACK_OVERDUE`` is set. Otherwise, each claim is logged once. With ``DEBUG`` on they are
+    left alone, because they may be paused in a debugger.
     """
 
     name = "overdue"
@@ -214,7 +216,7 @@ class OverdueJobMonitor(OnDemandTask):
         self._logged_tokens: set[int] = set()
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        overdue = find_overdue_jobs(gateway, batch, self._margin_seconds)
+        overdue = [] if is_debugging_allowed() else find_overdue_jobs(gateway, batch, self._margin_seconds)
         if not overdue:
             self._logged_tokens.clear()
             return TickResult(0)

@@ -69,10 +69,17 @@ class MaintenanceRunner:
         tasks: The task classes.
         stopping: Set this to stop the loop.
         label: Shown in ``pg_stat_activity`` after ``pgbroker maintenance``.
+        has_one_connection: Disconnect while the scheduler uses a Django connection.
     """
 
     def __init__(
-        self, alias: str, tasks: Sequence[type[MaintenanceTask]], stopping: threading.Event, *, label: str = ""
+        self,
+        alias: str,
+        tasks: Sequence[type[MaintenanceTask]],
+        stopping: threading.Event,
+        *,
+        label: str = "",
+        has_one_connection: bool = False,
     ) -> None:
         self._alias = alias
         self._label = label
@@ -82,11 +89,14 @@ class MaintenanceRunner:
         self._grace = GracePeriod()
         for timer in self._timers:
             timer.task.grace = self._grace
+            if has_one_connection:
+                timer.task.make_room = self._make_room
         self._work_check = WorkCheck()
         self._stopping = stopping
         self._role = f"maintenance {label}".strip()
         self._gateway: Gateway | None = None
         self._is_disconnected = False
+        self._has_made_room = False
         self._succeeded_at = -math.inf
         self._busy_since = time.monotonic()
         self.totals = {timer.task.name: TaskTotals() for timer in self._timers}
@@ -215,19 +225,20 @@ class MaintenanceRunner:
                 timer.due_at = self._work_check.expires_at
                 self._mark_connected()
             else:
-                has_more = self._run_ticks(gateway, timer)
+                has_more = self._run_ticks(timer)
                 timer.reschedule(has_more, tick_seconds=time.monotonic() - self._busy_since)
         except Exception as error:  # One failing task must not stop the others.
             if self._stopping.is_set():
                 return
-            if gateway.connection.closed or is_read_only(error):
+            is_lost = not self._has_made_room and (self._gateway is None or self._gateway.connection.closed)
+            if is_lost or is_read_only(error):
                 self._wait_for_database(error)
             else:
                 self._back_off(timer, error)
 
-    def _run_ticks(self, gateway: Gateway, timer: TaskTimer) -> bool:
+    def _run_ticks(self, timer: TaskTimer) -> bool:
         for _ in range(_MAX_CONSECUTIVE_TICKS):
-            result = self._run_tick(gateway, timer)
+            result = self._run_tick(self._connect(), timer)
             self._mark_connected()
             if result is None or not result.has_more:
                 return False
@@ -283,12 +294,18 @@ class MaintenanceRunner:
 
     def _connect(self) -> Gateway:
         if self._gateway is None or self._gateway.connection.closed:
+            is_planned, self._has_made_room = self._has_made_room and not self._is_disconnected, False
             self._gateway = open_gateway(self._alias, self._role, lock_timeout=_LOCK_TIMEOUT)
             require_primary(self._gateway.connection)
-            self._work_check = WorkCheck()
-            outage_seconds = time.monotonic() - self._succeeded_at
-            self._grace.restart(is_after_outage=self._is_disconnected and outage_seconds > self._grace.seconds)
+            if not is_planned:
+                self._work_check = WorkCheck()
+                outage_seconds = time.monotonic() - self._succeeded_at
+                self._grace.restart(is_after_outage=self._is_disconnected and outage_seconds > self._grace.seconds)
         return self._gateway
+
+    def _make_room(self) -> None:
+        self._disconnect()
+        self._has_made_room = True
 
     def _disconnect(self) -> None:
         if self._gateway is not None:

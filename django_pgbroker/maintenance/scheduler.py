@@ -99,6 +99,7 @@ class Scheduler(OnDemandTask):
         if not self._replanner.is_done:
             return self._replan_page(gateway, batch)
         if self._is_due(gateway):
+            self.make_room()
             return _run_tick(gateway.alias, partial(create_due_occurrences, gateway.alias, batch))
         return TickResult(0)
 
@@ -166,6 +167,7 @@ class ScheduleRetrier(OnDemandTask):
         untried = sorted(failed - self._tried)[:batch]
         if not untried:
             return TickResult(0)
+        self.make_room()
         result = _run_tick(gateway.alias, partial(retry_failed_schedules, gateway.alias, [each for each, _ in untried]))
         self._tried.update(untried)
         return result
@@ -185,7 +187,9 @@ def _run_tick(alias: str, run: Callable[[], ScheduleTick | None]) -> TickResult:
             discard_connection(connection)
         raise
     finally:
-        connection.close_if_unusable_or_obsolete()
+        if not connection.in_atomic_block:
+            connection.close()
+            connection.queries_log.clear()
     if tick is None:
         return TickResult(0)
     reports = [partial(_log_failure, each) for each in tick.failed]

@@ -77,6 +77,15 @@ class Reindexer(MaintenanceTask):
                 telemetry.warning("reindex.failed", f"Index maintenance will be retried: {str(error).strip()}")
 
 
+class SkippedReindexer(Reindexer):
+    """Report a due rebuild, in a worker whose ``--max-connections`` leaves no room for it."""
+
+    def _run(self, alias: str, runner: threading.Thread) -> None:
+        self._paused_until = time.monotonic() + _UNAVAILABLE_SECONDS
+        message = "An index rebuild is due, but exceeds --max-connections. Run `manage.py pgbroker_reindex`."
+        telemetry.warning("reindex.skipped", message)
+
+
 def _log_change(change: IndexChange) -> None:
     name, before, after = change
     if before is None:

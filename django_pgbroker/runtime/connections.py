@@ -1,11 +1,12 @@
 """Open the internal connections of workers, maintenance and the listener, using Django's database settings."""
 
+import re
 from types import SimpleNamespace
 from typing import Any
 
 import psycopg
 from django.core.exceptions import ImproperlyConfigured
-from django.db import connections
+from django.db import OperationalError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg import sql
 from psycopg.types.numeric import Int8Dumper
@@ -15,6 +16,9 @@ from django_pgbroker.runtime.bounded_connection import BoundedConnection
 from django_pgbroker.runtime.pooled_gateway import PooledGateway
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.sessions import FROZEN_SECONDS
+
+#: A connection that is only needed for jobs is closed after this idle time. Reconnecting takes milliseconds.
+IDLE_SECONDS = 30.0
 
 #: PostgreSQL keeps 63 bytes of an application name.
 _NAME_LIMIT = 63
@@ -54,6 +58,13 @@ _SESSION_SETTINGS = {
 
 #: The SQLSTATEs for a prepared statement that already exists or is missing, which indicate a shared session.
 _PREPARED_STATEMENT_ERRORS = ("42P05", "26000")
+
+#: The messages of PostgreSQL, PgBouncer and psycopg_pool.
+_NO_CONNECTIONS = re.compile(
+    "too many (connections|clients)|remaining connection slots are reserved|no more connections allowed"
+    "|couldn't get a connection after",
+    re.IGNORECASE,
+)
 
 
 def open_connection(alias: str, role: str, **session_settings: str) -> psycopg.Connection[tuple[Any, ...]]:
@@ -141,6 +152,14 @@ def _set_up(connection: BoundedConnection, settings: sql.Composed) -> None:
         connection.close()
         raise
     connection.silence_seconds = seconds + min(seconds, _GRACE_SECONDS) if seconds else None
+
+
+def is_out_of_connections(error: BaseException) -> bool:
+    """Return whether the server, a pooler or Django's pool had no connection left.
+
+    libpq reports no SQLSTATE for a failed connection attempt, so this depends on the English message.
+    """
+    return isinstance(error, psycopg.OperationalError | OperationalError) and bool(_NO_CONNECTIONS.search(str(error)))
 
 
 def describe_error(error: Exception) -> str:

@@ -3,12 +3,17 @@
 import os
 import select
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+import psycopg
+from psycopg.pq import PGnotify
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import Settings
 from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.runtime.connections import open_connection, require_primary
+from django_pgbroker.store.gateway import Gateway
 
 #: The payload is a queue's name, a cancellation or ``BREAKERS_CHANGED``.
 CHANNEL = "pgbroker_wake"
@@ -40,20 +45,25 @@ def read_cancel(payload: str | None) -> int | None:
 class Listener(threading.Thread):
     """A thread that listens on its own connection and reconnects after any error.
 
+    Other threads can ``borrow()`` the connection for short statements.
+
     Args:
         name: Shown in ``pg_stat_activity``.
-        wake: Called with each payload, and with ``None`` after connecting, when notifications may have been missed.
+        wake: Called with each payload, and with ``None`` after connecting, when notifications may have been missed. It
+            is also called in the threads that borrow the connection.
     """
 
     def __init__(self, alias: str, name: str, wake: Callable[[str | None], None]) -> None:
         super().__init__(name="pgbroker-listener", daemon=True)
-        self._alias = alias
+        self.alias = alias
         self._label = f"listener {name}"
         self._wake = wake
         self._stopped = threading.Event()
         self._stop_reader, self._stop_writer = os.pipe()
         self._backoff = BackoffTimer()
         self._is_lost = False
+        self._lock = threading.Lock()
+        self._gateway: Gateway | None = None
 
     def stop(self) -> None:
         """Stop the thread immediately, unless it is connecting."""
@@ -62,11 +72,25 @@ class Listener(threading.Thread):
             os.write(self._stop_writer, b".")
             self._stopped.set()
 
+    @contextmanager
+    def borrow(self) -> Iterator[Gateway]:
+        """Use the connection exclusively. It is opened if necessary, and closed after a database error."""
+        with self._lock:
+            if self._stopped.is_set():
+                raise psycopg.OperationalError("The listener has stopped.")
+            try:
+                yield self._gateway or self._connect()
+            except psycopg.Error:
+                self._disconnect()
+                raise
+
     def run(self) -> None:
         try:
             while not self._stopped.is_set():
                 self._listen_until_error()
         finally:
+            with self._lock:
+                self._disconnect()
             os.close(self._stop_reader)
             os.close(self._stop_writer)
 
@@ -74,7 +98,7 @@ class Listener(threading.Thread):
         try:
             self._listen()
         except Exception as error:
-            if not self._is_lost:
+            if not (self._is_lost or self._stopped.is_set()):
                 telemetry.warning(
                     "listener.lost", f"Lost the LISTEN connection. Polling until it is restored. Error: {error}".strip()
                 )
@@ -82,20 +106,39 @@ class Listener(threading.Thread):
             self._stopped.wait(self._backoff.next_seconds())
 
     def _listen(self) -> None:
-        with open_connection(self._alias, self._label, statement_timeout=_PROBE_TIMEOUT) as connection:
-            require_primary(connection)
-            connection.execute(f"listen {CHANNEL}", prepare=False)
-            self._backoff.reset()
-            if self._is_lost:
-                telemetry.info("listener.back", "LISTEN connection restored.")
-            self._is_lost = False
-            self._wake(None)
-            while not self._stopped.is_set():
-                is_readable = self._wait(connection.fileno())
-                for notify in connection.notifies(timeout=0):
-                    self._wake(notify.payload)
-                if not is_readable and not self._stopped.is_set():
-                    require_primary(connection)
+        is_readable = True
+        while not self._stopped.is_set():
+            with self.borrow() as gateway:
+                pgconn = gateway.connection.pgconn
+                pgconn.consume_input()
+                while notify := pgconn.notifies():
+                    self._receive(notify)
+                if not is_readable:
+                    require_primary(gateway.connection)
+                fileno = pgconn.socket
+            is_readable = self._wait(fileno)
+
+    def _connect(self) -> Gateway:
+        connection = open_connection(self.alias, self._label, statement_timeout=_PROBE_TIMEOUT)
+        self._gateway = Gateway(connection, self.alias)
+        # Notifications can also arrive during a statement. psycopg's own handling of those differs between versions.
+        connection.pgconn.notify_handler = self._receive
+        require_primary(connection)
+        connection.execute(f"listen {CHANNEL}", prepare=False)
+        self._backoff.reset()
+        if self._is_lost:
+            telemetry.info("listener.back", "LISTEN connection restored.")
+        self._is_lost = False
+        self._wake(None)
+        return self._gateway
+
+    def _disconnect(self) -> None:
+        if self._gateway is not None:
+            self._gateway.connection.close()
+            self._gateway = None
+
+    def _receive(self, notify: PGnotify) -> None:
+        self._wake(notify.extra.decode(errors="replace"))
 
     def _wait(self, connection_fileno: int) -> bool:
         """Wait for data from the server or a stop request. Return ``False`` on timeout."""

@@ -3,13 +3,16 @@
 A NOTIFY inside the transaction would serialize all commits in the database, and one after each commit would cost a
 round trip. So they use a separate connection, at a limited rate, and only a background thread waits for the server. If
 one is lost, workers find the job at their next poll.
+
+Where connections are scarce, ``share_connections()`` avoids that separate connection.
 """
 
 import atexit
 import os
 import threading
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -21,8 +24,9 @@ from psycopg.pq import TransactionStatus
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
-from django_pgbroker.runtime.connections import open_gateway
-from django_pgbroker.runtime.listener import BREAKERS_CHANGED, CHANNEL
+from django_pgbroker.runtime.connections import IDLE_SECONDS, open_gateway
+from django_pgbroker.runtime.django_connections import transaction_status
+from django_pgbroker.runtime.listener import BREAKERS_CHANGED, CHANNEL, Listener
 from django_pgbroker.store.gateway import Gateway, read_results
 from django_pgbroker.store.queues import send_notifications
 
@@ -30,9 +34,7 @@ from django_pgbroker.store.queues import send_notifications
 #: is always notified. Each notification costs a transaction here, and two in every worker that listens.
 WINDOW_SECONDS = 0.03
 BURST = 4
-#: The thread exits and closes its connections after this idle time. Reconnecting delays a job by milliseconds.
-IDLE_SECONDS = 30.0
-#: Shorter in tests, where an idle connection would block the final DROP DATABASE.
+#: The thread closes its connections after ``IDLE_SECONDS``. In tests, they would block the final DROP DATABASE.
 IDLE_SECONDS_IN_TESTS = 0.5
 _PAUSE_AFTER_ERROR_SECONDS = 1.0
 _FLUSH_SECONDS = 1.0
@@ -180,13 +182,38 @@ class Notifier:
 def notify_workers(alias: str, queue: str, connection: BaseDatabaseWrapper | None = None) -> None:
     """Notify a queue on the notifier's connection. Never blocks or raises. Passing ``connection`` saves a lookup."""
     try:
-        _notifier.add(Notification(_identify(alias, connection), queue))
+        if not (_shares_connections and alias not in _listeners and _notify_directly(connections[alias], queue)):
+            _notifier.add(Notification(_identify(alias, connection), queue))
     except Exception as error:
         telemetry.debug(
             "notify.failed",
             f"Could not notify workers. They will find the jobs by polling. Error: {error}".strip(),
             queue=queue,
         )
+
+
+def share_connections() -> None:
+    """From now on, notify on the caller's Django connection if it is idle. That costs the caller a round trip."""
+    global _shares_connections  # noqa: PLW0603
+    _shares_connections = True
+
+
+@contextmanager
+def notifying_through(listener: Listener) -> Iterator[None]:
+    """During the block, send the notifications of the listener's database on its connection."""
+    _listeners[listener.alias] = listener
+    try:
+        yield
+    finally:
+        flush_notifications()
+        _listeners.pop(listener.alias, None)
+
+
+def _notify_directly(wrapper: BaseDatabaseWrapper, queue: str) -> bool:
+    if transaction_status(wrapper) != TransactionStatus.IDLE or not wrapper.connection.autocommit:
+        return False
+    _notify(Gateway(wrapper.connection), [queue])
+    return True
 
 
 def notify_on_commit(alias: str, queue: str, connection: BaseDatabaseWrapper | None = None) -> None:
@@ -249,6 +276,10 @@ def _identify(alias: str, connection: BaseDatabaseWrapper | None = None) -> Data
 def _send(due: list[Notification], gateways: dict[Database, Gateway]) -> None:
     for database in {notification.database for notification in due}:
         queues = [notification.queue for notification in due if notification.database == database]
+        if listener := _listeners.get(database.alias):
+            with listener.borrow() as gateway:
+                _notify(gateway, queues)
+            continue
         if database in gateways:
             try:
                 _notify(gateways[database], queues)
@@ -276,9 +307,12 @@ def _reset_after_fork() -> None:
     """Replace the notifier in a forked child, which has no notifier thread and must not use its parent's sockets."""
     global _notifier  # noqa: PLW0603
     _notifier = Notifier()
+    _listeners.clear()
 
 
 _notifier = Notifier()
+_listeners: dict[str, Listener] = {}
+_shares_connections = False
 if hasattr(os, "register_at_fork"):  # Windows cannot fork.
     os.register_at_fork(after_in_child=_reset_after_fork)
 atexit.register(flush_notifications)

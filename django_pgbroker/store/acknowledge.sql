@@ -19,7 +19,8 @@ id not in (select unnest({{ passed('pgbroker.without_history', bigint[]) }}))
 -- locks:   job rows by id, skipping locked rows; then only this worker's statistics rows
 -- index:   job_pkey
 -- A job whose cancellation was requested is cancelled, whatever its next state would have been.
--- Waiting for an encryption key or a deploy doesn't count against the job's snoozes.
+-- Waiting for an encryption key, a deploy or a connection doesn't count against the job's snoozes. A job that waits
+-- for a connection has started, so is_tracked keeps a duplicate from replacing its arguments.
 -- A job whose next state is parked is quarantined on the fingerprint of its error.
 -- Run group deltas and dependency updates are only appended here, and processed later.
 -- Progress moves to the archive, where a completed job is at its total. A dead letter keeps its steps, so that a
@@ -171,8 +172,10 @@ returned as (
         interruptions = interruptions + ((%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.interrupted }})::int,
         snoozes = snoozes + (
             (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.snoozed }}
-            and ((%(reasons)s::text[])[width_bucket(id, %(ids)s::bigint[])] ~ '^waiting for (an encryption key|a deploy): ') is not true
+            and ((%(reasons)s::text[])[width_bucket(id, %(ids)s::bigint[])] ~ '^waiting for (an encryption key|a deploy|a database connection): ') is not true
         )::int,
+        is_tracked = is_tracked
+            or starts_with((%(reasons)s::text[])[width_bucket(id, %(ids)s::bigint[])], 'waiting for a database connection: ') is true,
         parked_reason = case when (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ job.parked }} then {{ parked.quarantine }} end,
         parked_on = case when (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ job.parked }} then
             -((%(errors)s::text[])[width_bucket(id, %(ids)s::bigint[])]::jsonb ->> 'fingerprint')::bigint

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
-from django_pgbroker.store.arrays import array_of_texts
+from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway, separate_transaction
 
 LOCK_TIMEOUT_MILLISECONDS = 2000
@@ -69,6 +69,11 @@ def find_queue_names(gateway: CallerGateway) -> list[str]:
 def find_queue_ids(gateway: Gateway, names: Iterable[str]) -> dict[str, int]:
     """Map queue names to IDs. Unknown names are left out."""
     return dict(gateway.fetch("find_queue_ids", {"names": array_of_texts(names)}))
+
+
+def find_other_queues(gateway: Gateway, known_ids: Iterable[int]) -> dict[str, int]:
+    """Map the names of all other queues to their IDs."""
+    return dict(gateway.fetch("find_other_queues", {"ids": array_of_integers(known_ids)}))
 
 
 def find_job_type_ids(gateway: Gateway, names: Iterable[str]) -> dict[str, int]:

@@ -78,6 +78,16 @@ order by name;
 select name, id from pgbroker.queue where name = any (%(names)s::text[]);
 
 
+-- name: find_other_queues
+-- purpose: find the queues that a worker with --queues '*' doesn't serve yet
+-- params:  ids bigint[] (the queues that it serves)
+-- returns: name, id
+-- moves:
+-- locks:   none
+-- index:   queue_pkey
+select name, id from pgbroker.queue where id <> all (%(ids)s::bigint[]) order by id;
+
+
 -- name: find_job_type_ids
 -- purpose: look up job type IDs by name
 -- params:  names text[]

@@ -44,6 +44,12 @@ def register_worker(
     return worker_id, epoch_seconds
 
 
+def set_worker_queues(gateway: Gateway, worker_id: int, registration: str | None, queues: Mapping[str, int]) -> bool:
+    """Store a worker's queues and their weights. Return ``False`` if its row is missing or locked."""
+    params = {"worker_id": worker_id, "registration": registration, "queues": json.dumps(queues)}
+    return bool(gateway.execute("set_worker_queues", params))
+
+
 def record_heartbeat(
     gateway: Gateway,
     worker_id: int,

@@ -19,6 +19,19 @@ values (
 returning id, extract(epoch from pgbroker.clock())::float8;
 
 
+-- name: set_worker_queues
+-- purpose: record the queues that a worker with --queues '*' now serves
+-- params:  worker_id bigint, registration text, queues text (JSON: name to weight)
+-- returns: nothing; no row is changed if the worker's row is missing or locked
+-- moves:
+-- locks:   the worker's row, skipped if it is locked
+-- index:   worker_pkey
+update pgbroker.worker
+set queues = %(queues)s::jsonb
+where id = (select id from pgbroker.worker where id = %(worker_id)s::bigint for no key update skip locked)
+  and {{ is_registered }};
+
+
 -- name: record_heartbeat
 -- purpose: record a worker's heartbeat, and read its control commands and the current suspensions
 -- params:  worker_id bigint, registration text, running_count int, concurrency int, wall_clock float8 (the worker's own

@@ -1,22 +1,30 @@
-"""Check at startup that the server allows as many connections as the workers can need."""
+"""Count the connections that workers can need, fit them to a limit, and compare them with the server's limits."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from django.db import connections
 
-from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.domain.errors import ConfigurationError, InvalidOption
 from django_pgbroker.domain.executor_kinds import ExecutorKind
+from django_pgbroker.registry import registry
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.sessions import ConnectionLimit, find_connection_limits
+from django_pgbroker.worker.handlers.events import has_outcome_callbacks
 from django_pgbroker.worker.options import WorkerOptions
 
 #: Every worker process has one connection each for poll cycles, heartbeats and sending notifications.
 _BASE_CONNECTIONS = 3
 
+#: With ``max_connections``, heartbeats and notifications use the listener's connection.
+_SHARED_CONNECTIONS = 2
+
 #: This many processes of a supervisor run maintenance tasks, so that the tasks survive one crash.
 MAINTENANCE_PROCESSES = 2
+
+#: Web processes and commands need this many connections, or half of a smaller limit.
+_HEADROOM = 10
 
 #: The default size of psycopg's pool.
 _POOL_SIZE = 4
@@ -41,22 +49,29 @@ class Budget:
             return
         raise ConfigurationError(
             f"The workers need up to {self.needed:,} connections, but {_describe(lowest)} allows "
-            f"{lowest.allowed:,}. Lower --processes, --concurrency or --child-processes, "
+            f"{lowest.allowed:,}. Set --max-connections, lower --processes, --concurrency or --child-processes, "
             f"{_HOW_TO_RAISE[lowest.kind].format(name=lowest.name)}, or share connections with OPTIONS['pool'] in "
             "DATABASES."
         )
 
     def warning(self) -> str:
-        """Return a warning if fewer connections are free right now than may be needed, or an empty string."""
+        """Return a warning if too few connections are free now or are left for other processes, or an empty string."""
         if not self.limits:
             return ""
+        lowest = min(self.limits, key=lambda limit: limit.allowed)
+        if self.needed > (share := lowest.allowed - min(lowest.allowed // 2, _HEADROOM)):
+            return (
+                f"The workers need up to {self.needed:,} connections, and {_describe(lowest)} allows "
+                f"{lowest.allowed:,}. That leaves {max(lowest.allowed - self.needed, 0):,} for your web processes and "
+                f"commands. Use --max-connections to limit the workers to {share:,} in total."
+            )
         lowest = min(self.limits, key=lambda limit: limit.allowed - limit.used)
         free = max(lowest.allowed - lowest.used, 0)
         if self.needed <= free:
             return ""
         return (
             f"The workers need up to {self.needed:,} connections, but {_describe(lowest)} has only {free:,} of "
-            f"{lowest.allowed:,} free. Jobs may fail to connect."
+            f"{lowest.allowed:,} free. Jobs may have to wait for a connection."
         )
 
     def __str__(self) -> str:
@@ -71,18 +86,68 @@ def make_budget(
     options: WorkerOptions, processes: int = 1, *, with_maintenance: bool, query_limits: bool = True
 ) -> Budget:
     """Count the connections of ``processes`` workers. Limits are not queried behind a pooler, which owns them."""
-    alias, settings = options.database, options.settings
-    pool = connections[alias].settings_dict["OPTIONS"].get("pool")
-    needed = count_connections(
-        _count_slots(options),
-        processes,
-        children=options.child_processes if ExecutorKind.PROCESS in options.kinds else 0,
-        has_listener=settings.listen and settings.listening_alias(alias) == alias,
-        has_maintenance=with_maintenance,
-        pool=pool,
+    if options.max_connections is None:
+        needed = _count(options, _size_pools(options), processes, with_maintenance=with_maintenance)
+    else:
+        needed = processes * (options.max_connections - options.spare_connections)
+    is_known = query_limits and not options.settings.is_pooled(options.database)
+    return Budget(needed, find_connection_limits(CallerGateway(options.database)) if is_known else ())
+
+
+def fit_connections(options: WorkerOptions, *, with_maintenance: bool, with_metrics: bool = False) -> WorkerOptions:
+    """Shrink the pools, largest first, until one worker process fits ``max_connections``.
+
+    Each slot then has a connection, so jobs wait in their queue and not while their timeout runs. Raises
+    ``InvalidOption`` if the limit is too low for one slot in each pool.
+    """
+    if (limit := options.max_connections) is None:
+        return options
+    fitted = shrink_pools(options, limit, with_maintenance=with_maintenance, with_metrics=with_metrics)
+    if fitted.max_connections != limit:
+        has_pool = connections[options.database].settings_dict["OPTIONS"].get("pool")
+        raise InvalidOption(
+            f"--max-connections must be at least {fitted.max_connections} for this worker, got {limit}."
+            + (" Lower 'min_size' in OPTIONS['pool'] to need fewer." if has_pool else "")
+        )
+    return fitted
+
+
+def shrink_pools(
+    options: WorkerOptions, limit: int, *, with_maintenance: bool, with_metrics: bool = False
+) -> WorkerOptions:
+    """Like ``fit_connections()``, but raise ``max_connections`` above ``limit`` if necessary."""
+    settings = options.settings
+    others = (
+        with_metrics
+        + has_outcome_callbacks(registry.all() if with_maintenance else map(registry.get, options.job_type_names()))
+        + (with_maintenance and settings.payload_storage is not None)
+        - (_SHARED_CONNECTIONS if options.can_share_listener else 0)
     )
-    is_known = query_limits and not settings.is_pooled(alias)
-    return Budget(needed, find_connection_limits(CallerGateway(alias)) if is_known else ())
+    sizes = _size_pools(options)
+    while (needed := others + _count(options, sizes, 1, with_maintenance=with_maintenance)) > limit:
+        largest = max(sizes, key=sizes.__getitem__)
+        if sizes[largest] == 1:
+            break
+        sizes[largest] -= 1
+    return replace(
+        options,
+        concurrency=sizes.get(ExecutorKind.THREAD, options.concurrency),
+        child_processes=sizes.get(ExecutorKind.PROCESS, options.child_processes),
+        settings=replace(settings, async_database_threads=sizes.get(ExecutorKind.ASYNC, 1)),
+        max_connections=max(needed, limit),
+        spare_connections=max(limit - needed, 0),
+    )
+
+
+def _count(options: WorkerOptions, sizes: Mapping[ExecutorKind, int], processes: int, *, with_maintenance: bool) -> int:
+    return count_connections(
+        sizes.get(ExecutorKind.THREAD, 0) + sizes.get(ExecutorKind.ASYNC, 0),
+        processes,
+        children=sizes.get(ExecutorKind.PROCESS, 0),
+        has_listener=options.can_share_listener,
+        has_maintenance=with_maintenance,
+        pool=connections[options.database].settings_dict["OPTIONS"].get("pool"),
+    )
 
 
 def count_connections(
@@ -104,12 +169,12 @@ def count_connections(
     return processes * per_process + (min(processes, MAINTENANCE_PROCESSES) if has_maintenance else 0)
 
 
-def _count_slots(options: WorkerOptions) -> int:
-    """Count the threads in which handlers use the database. Async handlers share a few."""
-    threads = options.concurrency if ExecutorKind.THREAD in options.kinds else 0
-    if ExecutorKind.ASYNC not in options.kinds:
-        return threads
-    return threads + min(options.async_concurrency, options.settings.async_database_threads)
+def _size_pools(options: WorkerOptions) -> dict[ExecutorKind, int]:
+    """Count the threads or processes of each pool in which handlers use the database. Async handlers share a few."""
+    sizes = {kind: options.capacity_of(kind) for kind in options.kinds}
+    if ExecutorKind.ASYNC in sizes:
+        sizes[ExecutorKind.ASYNC] = min(options.async_concurrency, options.settings.async_database_threads)
+    return sizes
 
 
 def _count_handler_connections(concurrency: int, pool: Mapping[str, Any] | bool | None) -> int:

@@ -5,6 +5,7 @@ import random
 import threading
 import time
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from typing import Protocol
 
 import psycopg
@@ -12,10 +13,12 @@ import psycopg
 from django_pgbroker import telemetry
 from django_pgbroker.domain.records import ControlCommands
 from django_pgbroker.runtime.clocks import AwakeClock, BackoffTimer
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.connections import IDLE_SECONDS, is_out_of_connections, open_gateway
+from django_pgbroker.runtime.listener import Listener
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.leases import renew_leases
 from django_pgbroker.store.workers import record_heartbeat
+from django_pgbroker.worker.handlers.debugger import keep_running
 from django_pgbroker.worker.session import Session
 from django_pgbroker.worker.state import WorkerState
 
@@ -51,6 +54,8 @@ class LeaseKeeper:
 
     A failed heartbeat is retried long before a lease can expire. ``on_heartbeat`` receives the number of running
     handlers and whether the worker is draining.
+
+    It uses the listener's connection instead while the worker is idle, has ``max_connections``, or can't get another.
     """
 
     def __init__(
@@ -69,12 +74,16 @@ class LeaseKeeper:
         self._stopped = threading.Event()
         self._wakeup = threading.Event()
         self._gateway: Gateway | None = None
+        self._listener: Listener | None = None
+        self._busy_at = time.monotonic()
         self._failures = 0
         self._renewed_at = time.monotonic()
         self._tried_since: float | None = None
         self._refused_since: float | None = None
         self._outage_at = -math.inf
         self.has_given_up = False
+        #: Whether the last heartbeat failed because the server had no connection left.
+        self.lacks_connection = False
 
     @property
     def is_renewal_overdue(self) -> bool:
@@ -115,7 +124,7 @@ class LeaseKeeper:
         self._session.ping()
         # Just after an outage, the renewal may simply not have been retried yet.
         is_urgent = is_running and self._outage_at < self._renewed_at
-        if not (is_urgent or self._is_refused()):
+        if not (is_urgent or (not self.lacks_connection and self._is_refused())):
             return False
         self.has_given_up = True
         telemetry.error("worker.gave_up", "Could not renew leases. Stopping all jobs and exiting.")
@@ -134,9 +143,10 @@ class LeaseKeeper:
         self._outage_at = time.monotonic()
         self._refused_since = None
 
-    def start(self, owner: LeaseOwner) -> None:
+    def start(self, owner: LeaseOwner, listener: Listener | None = None) -> None:
+        self._listener = listener
         self._thread = threading.Thread(target=self._run, args=(owner,), name="pgbroker-lease-keeper", daemon=True)
-        self._thread.start()
+        keep_running(self._thread).start()
 
     def stop(self) -> None:
         self._stopped.set()
@@ -160,7 +170,8 @@ class LeaseKeeper:
             started = time.monotonic()
             self._tried_since = self.awake_clock() if self._tried_since is None else self._tried_since
             try:
-                self._send_heartbeat(owner)
+                with self._choose_connection() as gateway:
+                    self._send_heartbeat(gateway, owner)
             except Exception as error:
                 self._fail(error)
                 wait = self._backoff.next_seconds()
@@ -172,15 +183,30 @@ class LeaseKeeper:
     def _next_interval(self) -> float:
         return self._heartbeat_seconds * (1 - _JITTER * random.random())  # noqa: S311 - jitter, not a secret
 
-    def _send_heartbeat(self, owner: LeaseOwner) -> None:
+    def _choose_connection(self) -> AbstractContextManager[Gateway]:
+        options = self._session.options
+        if not self._state.in_flight.is_empty:
+            self._busy_at = time.monotonic()
+        if self._listener and (options.max_connections or time.monotonic() - self._busy_at > IDLE_SECONDS):
+            self._disconnect()
+            return self._listener.borrow()
         if self._gateway is None:
             timeout = f"{max(1000, int(self._heartbeat_seconds * 1000))}ms"
-            alias, label = self._session.options.database, f"heartbeat {self._session.options.name}"
-            self._gateway = open_gateway(alias, label, statement_timeout=timeout, lock_timeout=timeout)
-        self._renew(self._gateway, owner)
+            try:
+                self._gateway = open_gateway(
+                    options.database, f"heartbeat {options.name}", statement_timeout=timeout, lock_timeout=timeout
+                )
+            except psycopg.OperationalError as error:
+                if self._listener and is_out_of_connections(error):
+                    return self._listener.borrow()
+                raise
+        return nullcontext(self._gateway)
+
+    def _send_heartbeat(self, gateway: Gateway, owner: LeaseOwner) -> None:
+        self._renew(gateway, owner)
         running, is_draining = len(owner.running_ids()), self._state.stopping.drain.is_set()
         commands = record_heartbeat(
-            self._gateway,
+            gateway,
             self._session.worker_id,
             running_count=running,
             concurrency=owner.capacity,
@@ -193,7 +219,7 @@ class LeaseKeeper:
         if commands is not None:
             self._session.clock.learn(commands.epoch_seconds)
             owner.receive(commands)
-        elif not (is_draining or self._session.ensure_registered(self._gateway)):
+        elif not (is_draining or self._session.ensure_registered(gateway)):
             message = "The database was restored or replaced, and the IDs of queues or job types have changed. Exiting."
             telemetry.error("worker.database_replaced", message)
             self.has_given_up = True
@@ -215,6 +241,7 @@ class LeaseKeeper:
     def _succeed(self, started: float) -> None:
         self._renewed_at = started
         self._tried_since = None
+        self.lacks_connection = False
         if self._failures:
             telemetry.info("lease.renewal_resumed", "Lease renewal recovered.", failures=self._failures)
         self._failures = 0
@@ -222,6 +249,7 @@ class LeaseKeeper:
 
     def _fail(self, error: Exception) -> None:
         self._failures += 1
+        self.lacks_connection = is_out_of_connections(error)
         if self._failures == 1:
             telemetry.warning("lease.renewal_failed", f"Could not renew leases. Retrying. Error: {error}".strip())
         if isinstance(error, psycopg.Error):

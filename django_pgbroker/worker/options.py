@@ -5,17 +5,23 @@ import socket
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
+from functools import cached_property
 
 from django_pgbroker.conf import Settings, get_settings
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.executor_kinds import ExecutorKind, choose_executor
+from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.names import check_queue_name, suggest
 from django_pgbroker.registry import JobType, registry
+from django_pgbroker.runtime.cpus import count_usable_cpus
 
 MAX_SLOTS = 1000
 MAX_COROUTINES = 10_000
 MAX_CHILDREN = 64
 MAX_WEIGHT = 1000
+
+#: In place of a queue's name: every queue that isn't listed, including those created later.
+ALL_QUEUES = "*"
 
 #: The maximum number of handlers that a pool of each kind can run at once.
 MAX_CAPACITY = {
@@ -24,7 +30,11 @@ MAX_CAPACITY = {
     ExecutorKind.PROCESS: MAX_CHILDREN,
 }
 
-_CAPACITY_UNITS = {ExecutorKind.THREAD: "slots", ExecutorKind.ASYNC: "tasks", ExecutorKind.PROCESS: "child processes"}
+_CAPACITY_UNITS = {
+    ExecutorKind.THREAD: ("slot",),
+    ExecutorKind.ASYNC: ("task",),
+    ExecutorKind.PROCESS: ("child process", "child processes"),
+}
 
 
 @dataclass(frozen=True)
@@ -36,8 +46,8 @@ class QueueShare:
 
 
 def count_children() -> int:
-    """Return the default number of child processes: one per CPU."""
-    return min(os.cpu_count() or 1, MAX_CHILDREN)
+    """Return the default number of child processes: one per CPU that this process may use."""
+    return min(count_usable_cpus(), MAX_CHILDREN)
 
 
 @dataclass(frozen=True)
@@ -57,6 +67,8 @@ class WorkerOptions:
         max_jobs: Exit after running this many jobs.
         max_memory_mb: Exit when resident memory exceeds this many MiB.
         max_hung: Exit when this many abandoned handlers are still running. Defaults to half of ``concurrency``.
+        max_connections: Share internal connections. ``connection_budget.fit_connections()`` also sizes the pools.
+        spare_connections: How many of ``max_connections`` the pools leave unused.
         name: A label. A worker is identified by its row, which is new at every start.
     """
 
@@ -74,6 +86,8 @@ class WorkerOptions:
     max_hung: int | None = None
     name: str = field(default_factory=lambda: f"{socket.gethostname()}:{os.getpid()}")
     settings: Settings = field(default_factory=get_settings)
+    max_connections: int | None = None
+    spare_connections: int = 0
 
     def __post_init__(self) -> None:
         if not 1 <= self.concurrency <= MAX_SLOTS:
@@ -88,6 +102,7 @@ class WorkerOptions:
             (self.max_jobs, "--max-jobs"),
             (self.max_memory_mb, "--max-memory"),
             (self.max_hung, "max_hung"),
+            (self.max_connections, "--max-connections"),
         ):
             if limit is not None and limit < 1:
                 raise InvalidOption(f"{name} must be at least 1, got {limit}. Omit it for no limit.")
@@ -102,15 +117,35 @@ class WorkerOptions:
 
     def describe_queues(self) -> str:
         """Return text such as ``default (weight 1), critical (weight 5)``."""
+        names = {ALL_QUEUES: "all other queues" if self.named_queues else "all queues"}
         if self.is_strict:
-            return ", then ".join(share.name for share in self.queues)
-        return ", ".join(f"{share.name} (weight {share.weight})" for share in self.queues)
+            return ", then ".join(names.get(share.name, share.name) for share in self.queues)
+        return ", ".join(f"{names.get(share.name, share.name)} (weight {share.weight})" for share in self.queues)
+
+    @cached_property
+    def serves_all_queues(self) -> bool:
+        return any(share.name == ALL_QUEUES for share in self.queues)
+
+    @property
+    def named_queues(self) -> list[str]:
+        return [share.name for share in self.queues if share.name != ALL_QUEUES]
+
+    def position_of(self, queue: str) -> int:
+        """Return the index in ``queues`` of the entry that covers a served queue."""
+        names = [share.name for share in self.queues]
+        return names.index(queue if queue in names else ALL_QUEUES)
+
+    def weight_of(self, queue: str) -> int:
+        return self.queues[self.position_of(queue)].weight
 
     @property
     def kinds(self) -> list[ExecutorKind]:
         """The kinds of pool that the job types need. Threads if there are no job types."""
         job_types = [registry.get(name) for name in self.job_type_names()]
-        needed = {self.kind_of(job_type, share.name) for job_type in job_types for share in self.queues}
+        queues = [share.name for share in self.queues]
+        if self.serves_all_queues:
+            queues += self.settings.queues or ()
+        needed = {self.kind_of(job_type, queue) for job_type in job_types for queue in queues}
         return [kind for kind in ExecutorKind if kind in needed] or [ExecutorKind.THREAD]
 
     @property
@@ -119,7 +154,7 @@ class WorkerOptions:
 
     def describe_capacity(self) -> str:
         """Return text such as ``10 slots, 100 tasks, 2 child processes``."""
-        return ", ".join(f"{self.capacity_of(kind)} {_CAPACITY_UNITS[kind]}" for kind in self.kinds)
+        return ", ".join(counted(self.capacity_of(kind), *_CAPACITY_UNITS[kind]) for kind in self.kinds)
 
     def kind_of(self, job_type: JobType, queue: str) -> ExecutorKind:
         declared = (self.settings.queues or {}).get(queue)
@@ -133,6 +168,17 @@ class WorkerOptions:
             case ExecutorKind.PROCESS:
                 return self.child_processes
         return self.concurrency
+
+    def max_capacity_of(self, kind: ExecutorKind) -> int:
+        """Return the largest size that an operator can give a pool."""
+        if self.max_connections is None or kind is ExecutorKind.ASYNC:
+            return MAX_CAPACITY[kind]
+        return min(self.capacity_of(kind) + self.spare_connections, MAX_CAPACITY[kind])
+
+    @property
+    def can_share_listener(self) -> bool:
+        """Whether the worker has a ``LISTEN`` connection that can also run its other statements."""
+        return self.settings.listen and self.settings.listening_alias(self.database) == self.database
 
     def job_type_names(self) -> list[str]:
         """Return the names and aliases of the job types to run."""
@@ -150,7 +196,8 @@ def parse_queues(text: str) -> tuple[QueueShare, ...]:
             raise InvalidOption(
                 f"Invalid queue weight in {part!r}. Use an integer between 1 and {MAX_WEIGHT:,}, for example {name}:5."
             )
-        check_queue_name(name)
+        if name != ALL_QUEUES:
+            check_queue_name(name)
         shares.append(QueueShare(name, int(weight)))
     names = [share.name for share in shares]
     if not names:

@@ -4,7 +4,6 @@ import os
 import socket
 from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, field
-from functools import partial
 from uuid import uuid4
 
 from django.db import connections
@@ -24,7 +23,7 @@ from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.database_roles import require_worker_access
 from django_pgbroker.store.failures.breakers import declare_breakers
 from django_pgbroker.store.gateway import CallerGateway, Gateway
-from django_pgbroker.store.names import find_job_type_ids, find_queue_ids
+from django_pgbroker.store.names import find_job_type_ids, find_other_queues, find_queue_ids
 from django_pgbroker.store.unknown_types import wake_known_jobs
 from django_pgbroker.store.workers import (
     find_pending_types,
@@ -32,6 +31,7 @@ from django_pgbroker.store.workers import (
     is_registered,
     mark_worker_stopped,
     register_worker,
+    set_worker_queues,
     terminate_backend,
 )
 from django_pgbroker.tenancy import all_tenants
@@ -67,8 +67,16 @@ class Session:
     register: Callable[[Gateway], tuple[int, float]] | None = None
 
     def __post_init__(self) -> None:
+        self._has_unrecorded_queues = False
         self.directory.worker_id = self.worker_id
         self.process_id = self.gateway.process_id
+
+    @property
+    def kinds(self) -> list[ExecutorKind]:
+        """The kinds of pool to start. A queue that is created later can need any that the job types use."""
+        if self.options.serves_all_queues:
+            return self.options.kinds
+        return list(dict.fromkeys(poller.kind for poller in self.pollers))
 
     def reconnect(self) -> None:
         """Replace a lost connection and terminate its backend.
@@ -104,6 +112,26 @@ class Session:
         message = "The worker's row was missing, for example after a restore or a failover. Registered again."
         telemetry.warning("worker.registered_again", message, worker=self.worker_id)
         return True
+
+    def add_new_queues(self) -> list[QueuePoller]:
+        """Start to serve the queues that were created since the last call, and return their pollers."""
+        pollers = []
+        if queue_ids := find_other_queues(self.gateway, self.directory.queues):
+            # Replaced and not changed, because other threads read it.
+            self.directory.queues = {**self.directory.queues, **{each: name for name, each in queue_ids.items()}}
+            pollers = _make_pollers(self.options, self.directory, queue_ids)
+            self.pollers += pollers
+            self._has_unrecorded_queues = True
+            telemetry.info("worker.queues_added", "Serving new queues.", queues=", ".join(queue_ids))
+        return pollers
+
+    def record_queues(self) -> None:
+        """Show new queues in the worker's row. If it is locked, the next call tries again."""
+        if self._has_unrecorded_queues:
+            weights = _list_weights(self.options, self.directory)
+            self._has_unrecorded_queues = not set_worker_queues(
+                self.gateway, self.worker_id, self.registration, weights
+            )
 
     def ping(self) -> None:
         self.gateway.connection.execute("select 1", prepare=False)
@@ -163,12 +191,14 @@ def open_session(options: WorkerOptions) -> Session:
     _check_limits(options)
     require_worker_access(CallerGateway(options.database))
     with all_tenants():
-        declare_names(options.database, queues=[share.name for share in options.queues])
+        declare_names(options.database, queues=options.named_queues)
         sync_limits(options.database)
     if not connections[options.database].in_atomic_block:
         connections[options.database].close()
     gateway = _open(options)
-    queue_ids = find_queue_ids(gateway, [share.name for share in options.queues])
+    queue_ids = (
+        find_other_queues(gateway, ()) if options.serves_all_queues else find_queue_ids(gateway, options.named_queues)
+    )
     type_ids = find_job_type_ids(gateway, options.job_type_names())
     directory = Directory(
         job_types={type_id: registry.get(name) for name, type_id in type_ids.items()},
@@ -179,23 +209,30 @@ def open_session(options: WorkerOptions) -> Session:
     breakers = _declare_breakers(gateway)
     clock = DatabaseClock()
     registration = str(uuid4())
-    register = partial(
-        register_worker,
-        registration=registration,
-        name=options.name,
-        hostname=socket.gethostname(),
-        process_id=os.getpid(),
-        version=__version__,
-        queues={share.name: share.weight for share in options.queues},
-        job_type_ids=type_ids.values(),
-        concurrency=sum(options.capacity_of(kind) for kind in {poller.kind for poller in pollers}),
-        heartbeat_seconds=options.settings.heartbeat_seconds,
-    )
+
+    def register(gateway: Gateway) -> tuple[int, float]:
+        return register_worker(
+            gateway,
+            registration=registration,
+            name=options.name,
+            hostname=socket.gethostname(),
+            process_id=os.getpid(),
+            version=__version__,
+            queues=_list_weights(options, directory),
+            job_type_ids=type_ids.values(),
+            concurrency=sum(options.capacity_of(kind) for kind in {poller.kind for poller in pollers}),
+            heartbeat_seconds=options.settings.heartbeat_seconds,
+        )
+
     worker_id, epoch_seconds = register(gateway)
     clock.learn(epoch_seconds)
     wake_known_jobs(gateway, _WAKE_BATCH)
     telemetry.info("worker.started", "Worker started.", worker=worker_id, name=options.name, job_types=len(type_ids))
     return Session(options, gateway, worker_id, directory, pollers, clock, breakers, registration, register)
+
+
+def _list_weights(options: WorkerOptions, directory: Directory) -> dict[str, int]:
+    return {name: options.weight_of(name) for name in directory.queues.values()}
 
 
 def _declare_breakers(gateway: Gateway) -> list[StoredBreaker]:
@@ -206,29 +243,29 @@ def _declare_breakers(gateway: Gateway) -> list[StoredBreaker]:
 def _make_pollers(options: WorkerOptions, directory: Directory, queue_ids: Mapping[str, int]) -> list[QueuePoller]:
     """Return a poller per queue and pool. Chunked job types get their own, because many claims fill one slot."""
     types_of: dict[tuple[str, ExecutorKind, int], list[int]] = {}
-    for share in options.queues:
+    for name in queue_ids:
         for type_id, job_type in directory.job_types.items():
             # Otherwise each outbox or forwarding job type would add a claim to every poll of every queue.
-            if is_delivery(job_type.name) and share.name != OUTBOX_QUEUE:
+            if is_delivery(job_type.name) and name != OUTBOX_QUEUE:
                 continue
-            kind = options.kind_of(job_type, share.name)
-            types_of.setdefault((share.name, kind, type_id if job_type.chunk else 0), []).append(type_id)
+            kind = options.kind_of(job_type, name)
+            types_of.setdefault((name, kind, type_id if job_type.chunk else 0), []).append(type_id)
     if not types_of:
-        types_of = {(share.name, ExecutorKind.THREAD, 0): [] for share in options.queues}
+        types_of = {(name, options.kinds[0], 0): [] for name in queue_ids}
     settings = options.settings
-    shares = {share.name: position for position, share in enumerate(options.queues)}
+    fair = {name for name, declared in (settings.queues or {}).items() if declared.fair}
     kinds = list(ExecutorKind)
     return [
         QueuePoller(
-            name, options.queues[shares[name]].weight, queue_ids[name], settings.poll_min_seconds,
+            name, options.weight_of(name), queue_ids[name], settings.poll_min_seconds,
             settings.poll_max_seconds, kind=kind, job_type_ids=array_of_integers(type_ids),
             versions=array_of_integers(directory.job_types[type_id].version for type_id in type_ids),
             retry_share=settings.retry_share_of(name), chunk=directory.chunks.get(chunked, 1),
-            is_fair=bool(settings.queues and settings.queues[name].fair),
+            is_fair=name in fair,
             batches_sequences=bool(chunked) and directory.job_types[chunked].name.startswith(OUTBOX_PREFIX),
         )
         for (name, kind, chunked), type_ids in sorted(
-            types_of.items(), key=lambda each: (kinds.index(each[0][1]), shares[each[0][0]], each[0][2])
+            types_of.items(), key=lambda each: (kinds.index(each[0][1]), options.position_of(each[0][0]), each[0][2])
         )
     ]  # fmt: skip
 
@@ -254,7 +291,7 @@ def _check_limits(options: WorkerOptions) -> None:
 
 def _check_queues(options: WorkerOptions) -> None:
     declared = options.settings.queues
-    unknown = [share.name for share in options.queues if declared is not None and share.name not in declared]
+    unknown = [name for name in options.named_queues if declared is not None and name not in declared]
     if unknown:
         raise ConfigurationError(
             f"Unknown queue {unknown[0]!r}. Add it to PGBROKER['QUEUES'] or use one of: "

@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from django_pgbroker import telemetry
 from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.runtime.stopping import Stopping
+from django_pgbroker.worker.handlers.debugger import subprocess_stdin
 from django_pgbroker.worker.shutdown import RECYCLED
 
 MAX_PROCESSES = 64
@@ -56,11 +57,17 @@ class Supervisor:
     """
 
     def __init__(
-        self, processes: int, command: Callable[[int, int], Sequence[str]], *, until_empty: bool = False
+        self,
+        processes: int,
+        command: Callable[[int, int], Sequence[str]],
+        *,
+        until_empty: bool = False,
+        shares_stdin: bool = False,
     ) -> None:
         self.stopping = Stopping()
         self._command = command
         self._until_empty = until_empty
+        self._stdin = None if shares_stdin else subprocess_stdin()
         self._slots = [WorkerSlot(number) for number in range(1, processes + 1)]
         self._sent_commands: set[bytes] = set()
 
@@ -108,9 +115,9 @@ class Supervisor:
             self._schedule_restart(slot, f"Could not start a worker process: {error}", status=1)
             return
         try:
-            # A separate process group, so that Ctrl-C reaches only the supervisor.
+            # A separate session, so that Ctrl-C reaches only the supervisor, and a debugger can read the terminal.
             slot.process = subprocess.Popen(  # noqa: S603 - the command line of this process
-                self._command(slot.number, reader), stdin=subprocess.DEVNULL, pass_fds=[reader], process_group=0
+                self._command(slot.number, reader), stdin=self._stdin, pass_fds=[reader], start_new_session=True
             )
             slot.control_pipe = writer
         except OSError as error:

@@ -29,6 +29,7 @@ class TimeoutMonitor(threading.Thread):
     """Stop a handler in three steps: ask it, interrupt it after half of the grace period, then abandon it.
 
     ``make_result`` builds an abandoned job's outcome from its claim, the stop and its run time in microseconds.
+    While ``is_paused`` returns true, because a debugger is waiting, time doesn't count for any handler.
     """
 
     def __init__(
@@ -41,6 +42,8 @@ class TimeoutMonitor(threading.Thread):
         identify: Callable[[ClaimedJob], JobIdentity],
         make_result: Callable[[ClaimedJob, Stop, int], AttemptResult],
         deliver: Callable[[AttemptResult], None],
+        is_paused: Callable[[], bool] = bool,
+        beat: Callable[[int], None] = lambda _token: None,
     ) -> None:
         super().__init__(name="pgbroker-timeout-monitor", daemon=True)
         self._pools = pools
@@ -50,6 +53,11 @@ class TimeoutMonitor(threading.Thread):
         self._make_result = make_result
         self._deliver = deliver
         self._identify = identify
+        self._is_paused = is_paused
+        self._beat = beat
+        self._checked_at = time.monotonic()
+        #: By fencing token.
+        self._paused_seconds: dict[int, float] = {}
         self._escalations: dict[int, _Escalation] = {}
         self._wakeup = threading.Event()
         self._is_stopped = False
@@ -76,12 +84,18 @@ class TimeoutMonitor(threading.Thread):
 
     def _check(self, now: float) -> None:
         running = self._pools.running()
+        seconds, self._checked_at = now - self._checked_at, now
+        tokens = [each.claim.lease_token for each in running]
+        if running and self._is_paused():
+            self._paused_seconds = {token: self._paused_seconds.get(token, 0.0) + seconds for token in tokens}
+            for token in tokens:
+                self._beat(token)
+            return
         # Request all stops before interrupting anything, because the jobs of a chunk end together.
         stopped = [(each, stop) for each in running if (stop := self._find_stop(each, now))]
         for each, stop in stopped:
             self._escalate(each, stop, now)
         if self._escalations:
-            tokens = {each.claim.lease_token for each in running}
             for token in self._escalations.keys() - tokens:
                 del self._escalations[token]
 
@@ -96,7 +110,7 @@ class TimeoutMonitor(threading.Thread):
     def _find_timeout(self, running: Running, now: float) -> Stop | None:
         claim, begun_at = running
         limit = math.inf if claim.timeout_seconds is None else claim.timeout_seconds
-        if now - begun_at >= limit:
+        if now - begun_at - self._paused_seconds.get(claim.lease_token, 0.0) >= limit:
             return Stop(StopKind.TIMED_OUT, f"timeout of {limit:,}s exceeded")
         if claim.deadline_at is not None:
             left = self._clock.seconds_until(claim.deadline_at)

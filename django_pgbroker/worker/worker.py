@@ -4,6 +4,7 @@ import math
 import time
 from collections import deque
 from collections.abc import Callable, Container, Iterable, Sequence
+from contextlib import ExitStack
 
 import django.db
 import psycopg
@@ -13,7 +14,7 @@ from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.runtime.listener import make_listener
-from django_pgbroker.runtime.notifier import is_notification_waiting, notify_workers
+from django_pgbroker.runtime.notifier import is_notification_waiting, notify_workers, notifying_through
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.store.errors import is_read_only
@@ -23,6 +24,7 @@ from django_pgbroker.worker.control import Controller, WorkerLink
 from django_pgbroker.worker.cycle import CycleReport, PollResult, run_cycle_safely
 from django_pgbroker.worker.fetching.fetcher import Dispatcher
 from django_pgbroker.worker.fetching.poller import Poll, QueuePoller
+from django_pgbroker.worker.handlers.debugger import is_paused, keep_running
 from django_pgbroker.worker.handlers.events import call_lost_hooks, send_outcome_signals
 from django_pgbroker.worker.handlers.executor import AsyncExecutor
 from django_pgbroker.worker.handlers.hygiene import check_pooled_connections, protect_forks
@@ -104,7 +106,7 @@ class Worker:
         #: Claims of the last poll cycle that are not dispatched yet.
         self._found: list[PollResult] = []
         self._outage = Outage()
-        self._last_cycle_at = time.monotonic()
+        self._last_cycle_at = self._queues_checked_at = time.monotonic()
         self._notified_at = deque([-math.inf], maxlen=_STEADY_NOTIFICATIONS)
         #: The queues in which the last completed jobs unblocked others. The next ones probably will too.
         self._unblocked_queues: frozenset[str] = frozenset()
@@ -119,6 +121,7 @@ class Worker:
         )
         self.claim_stats = self._state.claim_stats
         self._session: Session | None = None
+        self._sharing = ExitStack()
         #: The number of handlers still running when ``run`` returned. Their jobs were released.
         self.left_running = 0
         #: Whether an operator asked the worker to exit. Set when ``run`` returns.
@@ -185,6 +188,8 @@ class Worker:
             identify=session.directory.identify,
             make_result=executor.result_of_abandoned,
             deliver=state.inbox.put,
+            is_paused=lambda: is_paused() or any(pool.has_paused_child for pool in pools),
+            beat=state.heartbeats.beat,
         )
         self._controller = Controller(
             session, state, keeper, pools=pools, dispatcher=self._dispatcher, timeouts=self._timeouts
@@ -200,8 +205,11 @@ class Worker:
         protect_forks()
         check_pooled_connections()
         pools.start()
-        self._timeouts.start()
-        keeper.start(self._controller)
+        keep_running(self._timeouts).start()
+        shared = self._listener if options.can_share_listener else None
+        if shared and options.max_connections:
+            self._sharing.enter_context(notifying_through(shared))
+        keeper.start(self._controller, shared)
         if self._listener:
             self._listener.start()
 
@@ -209,8 +217,6 @@ class Worker:
         self.health.record_iteration()
         timeout = 1.0 if self._outage.is_active else 5.0
         self._keeper.stop()
-        if self._listener:
-            self._listener.stop()
         self._timeouts.stop()
         self._pools.close(timeout_seconds=1.0)
         self.left_running = len(self._pools.running_ids()) + self._pools.hung_count
@@ -221,9 +227,11 @@ class Worker:
             session.end("aborted" if self.stopping.abort.is_set() else "stopped")
         except psycopg.Error:
             session.close()
-        if self._listener:
-            self._listener.join(timeout)
         flush_signals(timeout)
+        self._sharing.close()
+        if self._listener:
+            self._listener.stop()
+            self._listener.join(timeout)
         telemetry.info("worker.stopped", "Worker stopped.", worker=session.worker_id)
 
     def _is_done(self, session: Session) -> bool:
@@ -236,7 +244,7 @@ class Worker:
         if not self.options.until_empty or not all(poller.is_empty or poller.is_paused for poller in session.pollers):
             return False
         try:
-            if session.has_unfinished_work():
+            if self._add_new_queues(session) or session.has_unfinished_work():
                 return False
             session.log_remaining_jobs()
         except psycopg.Error as error:
@@ -271,6 +279,8 @@ class Worker:
             if self._keeper.should_give_up(is_running=bool(self._pools.running_ids())):
                 self.stopping.request_drain()
             self._sync_breakers(self._found)
+            if self._is_queue_check_due(session, wakes):
+                self._add_new_queues(session)
             self._run_cycle(session)
             self._advance_suspects(session)
             self._update_groups(session)
@@ -280,6 +290,23 @@ class Worker:
                 self._late_commits.check(session, self._state.in_flight.claims)
         except psycopg.Error as error:
             self._recover(session, error)
+
+    def _is_queue_check_due(self, session: Session, wakes: Sequence[Wake]) -> bool:
+        if not self.options.serves_all_queues:
+            return False
+        known = session.directory.queues.values()
+        is_late = time.monotonic() - self._queues_checked_at >= self.options.settings.poll_max_seconds
+        return is_late or any(wake.queue not in known for wake in wakes)
+
+    def _add_new_queues(self, session: Session) -> bool:
+        """With ``--queues '*'``, look for new queues and return whether there are any."""
+        if not self.options.serves_all_queues:
+            return False
+        self._queues_checked_at = time.monotonic()
+        if pollers := session.add_new_queues():
+            self._dispatcher.add_pollers(pollers)
+        session.record_queues()
+        return bool(pollers)
 
     def _read_inbox(self, wait_seconds: float) -> tuple[list[AttemptResult], list[Wake]]:
         results, wakes = self._state.inbox.read(wait_seconds)
@@ -394,7 +421,8 @@ class Worker:
 
     def _may_claim(self) -> bool:
         is_exiting = self.stopping.drain.is_set() or self._recycler.is_exhausted
-        return not (is_exiting or self._keeper.is_renewal_overdue or self._suspects.is_exclusive)
+        can_renew = not (self._keeper.is_renewal_overdue or self._keeper.lacks_connection)
+        return can_renew and not (is_exiting or self._suspects.is_exclusive)
 
     def _advance_suspects(self, session: Session) -> None:
         """Start the suspects that can run. Poll again when some start or end, because the last poll skipped jobs."""

@@ -16,7 +16,7 @@ from django.db import connection
 from django_pgbroker.domain.schema_locks import LOCK_TABLES, MIGRATE_LOCK
 from django_pgbroker.maintenance.base import MaintenanceTask, TickResult
 from django_pgbroker.maintenance.runner import MaintenanceRunner
-from django_pgbroker.maintenance.tables import Reindexer
+from django_pgbroker.maintenance.tables import Reindexer, SkippedReindexer
 from django_pgbroker.operations import reindex
 from django_pgbroker.operations.doctor.finding import Level
 from django_pgbroker.store.database_health import count_lock_waits
@@ -71,8 +71,8 @@ def logged(caplog):
     return [record.event for record in caplog.records if getattr(record, "event", "").startswith("reindex.")]
 
 
-def run_task(ticks=2):
-    task = Reindexer()
+def run_task(ticks=2, kind=Reindexer):
+    task = kind()
     with connected() as gateway:
         for _ in range(ticks):
             task.tick(gateway, 1)
@@ -94,6 +94,13 @@ def open_transaction(statement="set transaction isolation level repeatable read;
     with connected() as gateway, gateway.transaction():
         gateway.connection.execute(f"{statement}; set idle_in_transaction_session_timeout = 0", prepare=False)
         yield
+
+
+def test_worker_without_spare_connections_reports_a_due_rebuild_once(caplog):
+    bloated = list_bloated()
+    run_task(ticks=3, kind=SkippedReindexer)
+    assert logged(caplog) == ["reindex.skipped"]
+    assert list_bloated() == bloated != []
 
 
 def test_racing_processes_rebuild_each_index_once(caplog):

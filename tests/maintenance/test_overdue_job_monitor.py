@@ -47,6 +47,13 @@ def test_job_far_past_timeout_is_reclaimed_despite_valid_lease(gateway, rows, ru
     assert (record.event, record.fields["job"]) == ("job.overdue", overdue)
 
 
+def test_overdue_job_is_left_alone_with_debug_because_it_may_be_in_a_debugger(gateway, rows, run_since, settings):
+    settings.DEBUG = True
+    job = run_since(10_000)
+    assert OverdueJobMonitor().tick(gateway, batch=10).reports == ()
+    assert rows.state_of(job) is JobState.RUNNING
+
+
 def test_reclaim_invalidates_lease_token(gateway, rows, run_since):
     job = run_since(10_000)
     token = rows.one("select lease_token from pgbroker.job where id = %s", job)

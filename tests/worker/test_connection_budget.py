@@ -3,10 +3,11 @@
 import pytest
 from django.db import connections
 
-from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.domain.errors import ConfigurationError, InvalidOption
+from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.sessions import ConnectionLimit, find_connection_limits
-from django_pgbroker.worker.connection_budget import Budget, count_connections, make_budget
+from django_pgbroker.worker.connection_budget import Budget, count_connections, fit_connections, make_budget
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from tests.messages import mentioning, mentions, numbers_in
 
@@ -108,6 +109,57 @@ def test_too_few_free_connections_is_only_a_warning():
     budget.check()
     assert mentions(budget.warning(), 5, 50, "shop_db")
     assert Budget(5, [SERVER, ROLE, DATABASE]).warning() == ""
+
+
+@pytest.mark.parametrize(("allowed", "most"), [(20, 10), (10, 5), (97, 87)])
+def test_warning_when_workers_leave_no_headroom(allowed, most):
+    limits = [ConnectionLimit("role", "shop", allowed, used=0)]
+    assert Budget(most, limits).warning() == ""
+    assert mentions(Budget(most + 1, limits).warning(), "--max-connections", most, allowed, "shop")
+
+
+@pytest.fixture
+def fit(broker_database, declare):
+    """Return a function that fits a worker for some job types to a limit."""
+    declare("tests.thread")(lambda: None)
+    declare("tests.process", executor="process")(lambda: None)
+    declare("tests.hook", on_dead=lambda failure: None)(lambda: None)
+
+    @declare("tests.async")
+    async def on_a_loop(): ...
+
+    def fit(limit, *names, **more):
+        types = tuple(f"tests.{name}" for name in names)
+        options = WorkerOptions(parse_queues("default"), child_processes=4, types=types, max_connections=limit)
+        return fit_connections(options, **{"with_maintenance": False, **more})
+
+    return fit
+
+
+@pytest.mark.parametrize(("limit", "sizes"), [(5, (1, 1, 1)), (11, (3, 3, 3)), (17, (6, 5, 4)), (50, (10, 5, 4))])
+def test_limit_shrinks_the_largest_pool_first(fit, limit, sizes):
+    options = fit(limit, "thread", "async", "process")
+    assert (options.concurrency, options.settings.async_database_threads, options.child_processes) == sizes
+    assert options.async_concurrency == 100
+    assert make_budget(options, 3, with_maintenance=False, query_limits=False).needed == 3 * (2 + sum(sizes))
+
+
+def test_limit_reserves_connections_for_hooks_metrics_and_unshared_statements(fit, settings):
+    assert fit(8, "thread").concurrency == 6
+    assert fit(8, "hook").concurrency == 5
+    assert fit(8, "thread", with_metrics=True).concurrency == 5
+    settings.PGBROKER = {"LISTEN": False}
+    assert fit(8, "thread").concurrency == 5
+
+
+def test_limit_below_the_minimum_is_rejected_with_the_minimum(fit):
+    with pytest.raises(InvalidOption, match=mentioning("--max-connections", 5, 4)):
+        fit(4, "thread", "async", "process")
+
+
+def test_operator_can_only_grow_a_pool_within_the_limit(fit):
+    assert fit(8, "thread").max_capacity_of(ExecutorKind.THREAD) == 6
+    assert fit(30, "thread").max_capacity_of(ExecutorKind.THREAD) == 28
 
 
 def test_budget_passes_when_limits_are_unknown():

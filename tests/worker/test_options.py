@@ -40,7 +40,7 @@ def test_duplicate_queue_is_rejected(text):
         parse_queues(text)
 
 
-@pytest.mark.parametrize("name", ["Größe", "with space", ":5", "a:b:5", "x" * 500, "*", "a;drop", "\x00"])
+@pytest.mark.parametrize("name", ["Größe", "with space", ":5", "a:b:5", "x" * 500, "mail*", "a;drop", "\x00"])
 def test_invalid_queue_name_is_rejected(name):
     with pytest.raises(InvalidName):
         parse_queues(name)

@@ -54,6 +54,8 @@ class ManageProcess:
         settings: Overrides for the ``PGBROKER`` setting.
         database: The ``DATABASES`` entry to use.
         extra_environment: Additional environment variables, such as another settings module.
+        program: The interpreter's arguments before ``arguments``.
+        stdin: Use ``subprocess.PIPE`` to type into the process.
     """
 
     def __init__(
@@ -62,10 +64,13 @@ class ManageProcess:
         settings: dict[str, Any],
         database: dict[str, Any],
         extra_environment: dict[str, str] | None = None,
+        *,
+        program: tuple[str, ...] = ("manage.py",),
+        stdin: int = subprocess.DEVNULL,
     ) -> None:
         environment = {key: value for key, value in os.environ.items() if key != "DATABASE_URL"}
         self.process = subprocess.Popen(
-            [sys.executable, "manage.py", *arguments],
+            [sys.executable, *program, *arguments],
             cwd=PROJECT,
             env={
                 **environment,
@@ -74,7 +79,7 @@ class ManageProcess:
                 "SCENARIO_PGBROKER": json.dumps({**QUICK, **settings}),
                 **(extra_environment or {}),
             },
-            stdin=subprocess.DEVNULL,
+            stdin=stdin,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,

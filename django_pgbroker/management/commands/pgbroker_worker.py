@@ -3,7 +3,6 @@
 import logging
 import os
 import sys
-import threading
 from argparse import SUPPRESS, ArgumentParser
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
@@ -17,9 +16,6 @@ from django.db import Error, connections
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.formatting import counted
-from django_pgbroker.maintenance.registry import ALL_TASKS
-from django_pgbroker.maintenance.runner import MaintenanceRunner
-from django_pgbroker.maintenance.statistics import take_final_samples
 from django_pgbroker.management.base import PrintableCommand
 from django_pgbroker.management.startup.checks import check_connections, check_database, load_lazy_modules
 from django_pgbroker.management.startup.health import (
@@ -28,6 +24,7 @@ from django_pgbroker.management.startup.health import (
     read_health_address,
     serving_health,
 )
+from django_pgbroker.management.startup.maintenance import REINDEX_CONNECTIONS, MaintainedWorker
 from django_pgbroker.management.startup.processes import divide_queues, find_newest_waiting, own_command_line, set_title
 from django_pgbroker.management.startup.reloading import DRAIN_SECONDS, ReloadingSupervisor
 from django_pgbroker.management.startup.report import checking_setup, report_job_types
@@ -36,7 +33,7 @@ from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.runtime.notifier import flush_notifications
 from django_pgbroker.runtime.stopping import exit_after, ignore_signals
 from django_pgbroker.runtime.tracing import exit_delay, flush_spans
-from django_pgbroker.worker.connection_budget import MAINTENANCE_PROCESSES
+from django_pgbroker.worker.connection_budget import MAINTENANCE_PROCESSES, fit_connections
 from django_pgbroker.worker.handlers.job_log import job_log
 from django_pgbroker.worker.leases import LEASES_NOT_KEPT
 from django_pgbroker.worker.options import WorkerOptions, count_children, parse_patterns
@@ -77,8 +74,9 @@ class Command(PrintableCommand):
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument(
             "--queues",
-            help="Serve these queues, as a comma-separated list of name[:weight]. Defaults to 'default', the "
-            "queues of Django tasks and QUEUE_DATABASES, and 'outbox' if it is used.",
+            help="Serve these queues, as a comma-separated list of name[:weight]. '*' means all other queues, "
+            "including those created later. Defaults to 'default', the queues of Django tasks and QUEUE_DATABASES, "
+            "and 'outbox' if it is used.",
         )
         parser.add_argument(
             "--strict",
@@ -105,7 +103,15 @@ class Command(PrintableCommand):
         parser.add_argument(
             "--child-processes",
             type=int,
-            help="Use this many child processes for handlers with executor='process'. Defaults to the number of CPUs.",
+            help="Use this many child processes for handlers with executor='process'. Defaults to the number of CPUs "
+            "that the worker may use.",
+        )
+        parser.add_argument(
+            "--max-connections",
+            type=int,
+            metavar="N",
+            help="Open at most N database connections per worker process, including those of its handlers. Fewer jobs "
+            "run at once if necessary.",
         )
         parser.add_argument(
             "--processes",
@@ -160,7 +166,11 @@ class Command(PrintableCommand):
         try:
             refuse_windows()
             refuse_green_threads()
-            workers = _read_options(**options)
+            with_metrics = options["health_port"] is not None
+            workers = [
+                fit_connections(each, with_maintenance=not no_maintenance, with_metrics=with_metrics)
+                for each in _read_options(**options)
+            ]
             if probe:
                 return
             self._health = read_health_address(process.number if process else 1, **options)
@@ -271,15 +281,9 @@ class Command(PrintableCommand):
         worker = Worker(options, on_heartbeat=update_title, on_expiry=lambda: os._exit(LEASES_NOT_KEPT))
         if position:
             follow_control_pipe(position.control_pipe, worker.stopping)
-        worker_exited = threading.Event()
-        runner = (
-            MaintenanceRunner(options.database, ALL_TASKS, worker_exited, label=options.name)
-            if with_maintenance
-            else None
-        )
-        if runner:
-            worker.health.maintenance_failure = runner.describe_failure
-        exporter = Exporter(options.database, elects=True, claims=worker.claim_stats, runner=runner)
+        can_reindex = options.max_connections is None or options.spare_connections >= REINDEX_CONNECTIONS
+        maintained = MaintainedWorker(worker, with_maintenance=with_maintenance, can_reindex=can_reindex)
+        exporter = Exporter(options.database, elects=True, claims=worker.claim_stats, runner=maintained.runner)
         # A supervised worker ignores a second signal: one Ctrl-C can arrive as a signal and as a control command.
         with (
             serving_health(self._health, worker.health, exporter, self.stdout),
@@ -287,16 +291,7 @@ class Command(PrintableCommand):
             self._reporting([options], connections.close_all) if reports else nullcontext(),
             job_log.enabled() if self._is_verbose else nullcontext(),
         ):
-            if runner:
-                runner.start()
-            try:
-                status = worker.run()
-            finally:
-                worker_exited.set()
-                if runner:
-                    runner.join(1.0 if worker.left_running else 10.0)
-            if runner and not status:
-                take_final_samples(options.database, options.name)
+            status = maintained.run()
             self.stdout.write(f"pgbroker worker {options.name} stopped.")
         if position and worker.is_stopped_by_operator:
             status = STOPPED_BY_OPERATOR
@@ -336,6 +331,7 @@ def _read_options(
     database: str | None,
     max_jobs: int | None,
     max_memory: int | None,
+    max_connections: int | None,
     reload: bool,
     **_options: Any,
 ) -> list[WorkerOptions]:
@@ -357,6 +353,7 @@ def _read_options(
             max_jobs=max_jobs,
             max_memory_mb=max_memory,
             settings=settings,
+            max_connections=max_connections,
         )
         for alias, shares in divide_queues(queues, database).items()
     ]

@@ -4,14 +4,14 @@ import sys
 from collections.abc import Sequence
 
 from django.core.management.base import CommandError
-from django.db.models import Max
+from django.db.models import Max, Q
 
 from django_pgbroker.apps import default_worker_queues
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Job
 from django_pgbroker.tenancy import all_tenants
-from django_pgbroker.worker.options import QueueShare, WorkerOptions, parse_queues
+from django_pgbroker.worker.options import ALL_QUEUES, QueueShare, WorkerOptions, parse_queues
 
 try:
     from setproctitle import setproctitle
@@ -52,7 +52,9 @@ def divide_queues(queues: str | None, database: str | None) -> dict[str, tuple[Q
     if database and queues is not None:
         return {database: shares}
     divided = {
-        alias: tuple(share for share in shares if settings.database_of(share.name, alias) == alias)
+        alias: tuple(
+            share for share in shares if share.name == ALL_QUEUES or settings.database_of(share.name, alias) == alias
+        )
         for alias in ([database] if database else settings.databases)
     }
     return {alias: own for alias, own in divided.items() if own}
@@ -64,8 +66,8 @@ def find_newest_waiting(workers: Sequence[WorkerOptions]) -> set[int]:
         newest = {
             Job.objects.using(options.database)
             .filter(
+                Q() if options.serves_all_queues else Q(queue__name__in=options.named_queues),
                 state__in=(JobState.PENDING, JobState.SCHEDULED),
-                queue__name__in=[share.name for share in options.queues],
                 job_type__name__in=options.job_type_names(),
             )
             .aggregate(newest=Max("id"))["newest"]

@@ -32,6 +32,7 @@ class ReloadingSupervisor:
             processes,
             lambda number, control_pipe: [*self._command, "--process", f"{number}/{processes}:{control_pipe}"],
             until_empty=until_empty,
+            shares_stdin=True,
         )
         self._has_changed = False
 

@@ -18,15 +18,15 @@ from django_pgbroker.operations.doctor.workers import find_unserved_queues
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.tenancy import all_tenants
-from django_pgbroker.worker.options import WorkerOptions
+from django_pgbroker.worker.options import ALL_QUEUES, WorkerOptions
 
 _MAX_LISTED = 20
 
 #: Workers that start together have this long to register before their queues count as unserved.
 _GRACE_SECONDS = 3.0
 
-#: How long an ``--until-empty`` worker waits for the checks before it exits.
-_EXIT_SECONDS = 2.0
+#: The longest that a worker waits for the checks.
+_WAIT_SECONDS = 2.0
 
 
 def report_job_types(options: WorkerOptions, write: Callable[[str], object], *, is_verbose: bool) -> None:
@@ -55,14 +55,17 @@ def _is_internal(job_type: str) -> bool:
 
 @contextmanager
 def checking_setup(workers: Sequence[WorkerOptions], disconnect: Callable[[], None]) -> Iterator[None]:
-    """Run the setup checks once in a background thread, so that they cannot delay or stop the worker."""
+    """Run the setup checks once in a background thread, so that they cannot delay or stop the worker.
+
+    With ``max_connections`` they run first, because their connection would exceed the limit later.
+    """
     worker_exited, options = threading.Event(), workers[0]
     served = {each.database: [share.name for share in each.queues] for each in workers}
     # Check every database, because each needs a worker to forward its jobs.
     databases = options.settings.databases if options.database in options.settings.databases else [options.database]
 
     def run() -> None:
-        if worker_exited.wait(_GRACE_SECONDS) and not options.until_empty:
+        if not options.max_connections and worker_exited.wait(_GRACE_SECONDS) and not options.until_empty:
             return
         checks: list[Callable[[str], None]] = [partial(_check_queues, served), _check_schedules]
         for database, check in product(databases, checks):
@@ -75,16 +78,19 @@ def checking_setup(workers: Sequence[WorkerOptions], disconnect: Callable[[], No
 
     thread = threading.Thread(target=run, name="pgbroker-setup-checks", daemon=True)
     thread.start()
+    if options.max_connections:
+        thread.join(_WAIT_SECONDS)
     try:
         yield
     finally:
         worker_exited.set()
         if options.until_empty:
-            thread.join(_EXIT_SECONDS)
+            thread.join(_WAIT_SECONDS)
 
 
 def _check_queues(served: Mapping[str, Sequence[str]], database: str) -> None:
-    if queues := find_unserved_queues(database, served.get(database, ())):
+    own = served.get(database, ())
+    if ALL_QUEUES not in own and (queues := find_unserved_queues(database, own)):
         option = f" --database {database}" if get_settings().has_several_databases else ""
         telemetry.warning(
             "worker.unserved_queues",

@@ -15,7 +15,6 @@ from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.worker.claims import InFlightJobs, release_waiting
 from django_pgbroker.worker.cycle import PollResult
 from django_pgbroker.worker.fetching.poller import Poll, QueuePoller
-from django_pgbroker.worker.options import MAX_CAPACITY
 from django_pgbroker.worker.pools.base import Pool, Pools
 from django_pgbroker.worker.session import Session
 
@@ -254,30 +253,39 @@ class Dispatcher:
 
     def __init__(self, session: Session, pools: Pools, in_flight: InFlightJobs) -> None:
         options, directory = session.options, session.directory
+        self._options = options
         self._in_flight = in_flight
         #: By fencing token, the latest start of each job that an early poll left waiting for a slot.
         self._start_by: dict[int, float] = {}
         #: The durations of the latest poll cycles.
         self.cycle_seconds = deque([0.0], maxlen=_CYCLE_SAMPLES)
         self._feeders: dict[ExecutorKind, PoolFeeder] = {}
-        for kind in dict.fromkeys(poller.kind for poller in session.pollers):
-            pollers = [poller for poller in session.pollers if poller.kind is kind]
+        for kind in session.kinds:
             prefetch_limit = options.settings.prefetch_limit
-            fetcher = Fetcher(pollers, options.capacity_of(kind), prefetch_limit, is_strict=options.is_strict)
+            fetcher = Fetcher([], options.capacity_of(kind), prefetch_limit, is_strict=options.is_strict)
             self._feeders[kind] = PoolFeeder(pools[kind], fetcher)
-        self._kinds = {
-            (queue_id, type_id): options.kind_of(job_type, name)
-            for queue_id, name in directory.queues.items()
-            for type_id, job_type in directory.job_types.items()
-        }
+        self._job_types = directory.job_types
+        self._kinds: dict[tuple[int, int], ExecutorKind] = {}
+        self.add_pollers(session.pollers)
         self._chunks = directory.chunks
         #: Fast path: with one pool and no chunked job types, every claim fills one slot of this feeder.
         self._only = next(iter(self._feeders.values())) if len(self._feeders) == 1 and not self._chunks else None
 
+    def add_pollers(self, pollers: Sequence[QueuePoller]) -> None:
+        options = self._options
+        for kind, feeder in self._feeders.items():
+            own = [*feeder.fetcher.pollers, *(poller for poller in pollers if poller.kind is kind)]
+            feeder.fetcher.pollers = sorted(own, key=lambda poller: options.position_of(poller.name))
+        self._kinds |= {
+            (queue_id, type_id): options.kind_of(job_type, name)
+            for queue_id, name in {poller.queue_id: poller.name for poller in pollers}.items()
+            for type_id, job_type in self._job_types.items()
+        }
+
     def resize(self, concurrency: int) -> int:
         """Resize the first pool (threads, otherwise asyncio, otherwise processes). Return its capped capacity."""
         kind, feeder = next(iter(self._feeders.items()))
-        capacity = min(concurrency, MAX_CAPACITY[kind])
+        capacity = min(concurrency, self._options.max_capacity_of(kind))
         feeder.pool.resize(capacity)
         feeder.fetcher.resize(capacity)
         return capacity

@@ -20,6 +20,7 @@ from django_pgbroker.store.errors import find_sqlstate
 from django_pgbroker.store.gateway import CallerGateway, autocommit
 from django_pgbroker.store.leases import extend_lease
 from django_pgbroker.store.progress import archive_progress
+from django_pgbroker.worker.handlers.debugger import is_debugging_allowed
 from django_pgbroker.worker.handlers.link import Directory, JobLink
 
 _STOPS = {
@@ -80,7 +81,8 @@ class _AtomicRun:
         self._directory = directory
         self._claim = claim
         self._gateway = gateway
-        idle_seconds = claim.timeout_seconds and claim.timeout_seconds + get_settings().stop_grace_seconds
+        timeout = None if is_debugging_allowed() else claim.timeout_seconds
+        idle_seconds = timeout and timeout + get_settings().stop_grace_seconds
         kind = JobSavepoint if gateway.connection in simulated else JobTransaction
         self._transaction = kind(gateway.connection, claim.lease_token, idle_seconds)
         self._type = (gateway.alias, claim.job_type_id)

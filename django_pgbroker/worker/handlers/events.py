@@ -79,6 +79,12 @@ def _describe_running(ctx: JobContext) -> dict[str, Any]:
     }
 
 
+def has_outcome_callbacks(job_types: Iterable[JobType]) -> bool:
+    """Return whether any receivers or hooks would run in the signal thread."""
+    has_hooks = any(each.on_failure or each.on_dead or each.on_lost for each in job_types)
+    return has_hooks or any(signal.receivers for signal in _OUTCOME_SIGNALS)
+
+
 def send_outcome_signals(
     finished: Iterable[tuple[AttemptResult, ClaimedJob]],
     directory: Directory,

@@ -1,7 +1,8 @@
 """Run the handler of a claimed job. Whatever the handler returns or raises becomes an outcome."""
 
 import os
-from asyncio import CancelledError
+import time
+from asyncio import CancelledError, sleep
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from contextvars import copy_context
@@ -51,6 +52,7 @@ from django_pgbroker.worker.handlers.hygiene import (
 from django_pgbroker.worker.handlers.interruption import Region
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, JobLink
 from django_pgbroker.worker.handlers.middleware import load_chain
+from django_pgbroker.worker.handlers.missing_connection import ConnectionWaits, pause_seconds
 from django_pgbroker.worker.handlers.missing_key import KeyMissing, KeyWaits
 from django_pgbroker.worker.handlers.steps import StepStore
 
@@ -104,6 +106,7 @@ class Executor:
         self._chain = load_chain()
         self._tracer = find_tracer()
         self._key_waits = KeyWaits()
+        self._connection_waits = ConnectionWaits()
         self._arguments = ArgumentLoader(directory, _load_arguments)
 
     def execute(self, claim: ClaimedJob, region: Region) -> AttemptResult:
@@ -157,7 +160,10 @@ class Executor:
             find_stop=self._link.find_stop,
             max_interruptions=job_type.max_interruptions,
         )
-        return results + builder.build(jobs, raised)
+        results += builder.build(jobs, raised)
+        if raised is not None and (seconds := pause_seconds(results[-1])):
+            time.sleep(seconds)
+        return results
 
     def _prepare_chunked(self, job_type: JobType, claim: ClaimedJob) -> ChunkJob:
         assert job_type.arguments is not None, "checked where it was declared"
@@ -211,7 +217,10 @@ class Executor:
                 raise OpenTransaction(_describe_open(aliases))
             return self._result_of_value(job_type, claim, started, value)
         except BaseException as error:
-            return self._result_of_error(job_type, claim, error, microseconds_since(started))
+            result = self._result_of_error(job_type, claim, error, microseconds_since(started))
+        if seconds := pause_seconds(result):
+            time.sleep(seconds)
+        return result
 
     def _run_atomic(self, job_type: JobType, claim: ClaimedJob, region: Region, started: float) -> AttemptResult:
         call = partial(self._call, job_type, claim)
@@ -296,6 +305,8 @@ class Executor:
                 return error.result
             if type(error) is KeyMissing:
                 return self._key_waits.postpone(self._directory.identify(claim), claim, str(error))
+            if postponed := self._connection_waits.postpone(self._directory.identify(claim), claim, error):
+                return postponed
             result = self._classify_error(job_type, claim, error, run_microseconds)
         except BaseException as broken:
             error = broken
@@ -440,9 +451,13 @@ class AsyncExecutor(Executor):
                 end_fork(process_id)
             return self._result_of_value(job_type, claim, started, take_value(value))
         except BaseException as error:
-            return self._result_of_error(
+            result = self._result_of_error(
                 job_type, claim, self._translate_cancellation(claim, error), microseconds_since(started)
             )
+        if seconds := pause_seconds(result):
+            with suppress(CancelledError):
+                await sleep(seconds)
+        return result
 
     def _translate_cancellation(self, claim: ClaimedJob, error: BaseException) -> BaseException:
         """Treat a cancelled task as a stopped job if a stop was requested, and otherwise as a failure."""

@@ -1,16 +1,18 @@
 """Keep Django's connections usable from job to job, also when a handler leaves a transaction open or forks.
 
-Connections stay open regardless of ``CONN_MAX_AGE``, because connecting takes milliseconds. The checks run no query
-on PostgreSQL.
+Connections stay open between jobs regardless of ``CONN_MAX_AGE``, until their thread has been idle for a while. The
+checks run no query on PostgreSQL.
 """
 
 import os
 import select
 import sys
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from functools import cache, partial
+from queue import Empty, SimpleQueue
 from typing import Any
 
 import psycopg
@@ -20,6 +22,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.pq import TransactionStatus
 
 from django_pgbroker.domain.failures.tracebacks import summarize_traceback
+from django_pgbroker.runtime.connections import IDLE_SECONDS
 from django_pgbroker.runtime.django_connections import (
     drain_pool,
     has_open_transaction,
@@ -51,12 +54,14 @@ def clean_up_connections(error: BaseException | None = None, *, closes_all: bool
     """Discard this thread's connections with an open transaction and return their aliases.
 
     Pooled connections go back to their pool. ``closes_all`` discards every connection. If the handler's ``error`` came
-    from a standby, its PostgreSQL connections are discarded too.
+    from a standby, its PostgreSQL connections are discarded too. The query log that ``DEBUG`` keeps is reset.
     """
     left_open = []
     leave_standby(error)
     for wrapper in connections.all(initialized_only=True):
         leave_tenant_schema(wrapper)
+        if wrapper.queries_log and not wrapper.force_debug_cursor:  # Tests force it in order to count queries.
+            wrapper.queries_log.clear()
         if wrapper.connection is None and not wrapper.in_atomic_block:
             continue
         roll_back_read_transaction(wrapper)
@@ -68,6 +73,21 @@ def clean_up_connections(error: BaseException | None = None, *, closes_all: bool
         elif wrapper.settings_dict.get("OPTIONS", {}).get("pool"):
             wrapper.close()
     return left_open
+
+
+def wait_for_work[T](queue: SimpleQueue[T], idle_since: float) -> T:
+    """Return the next item. Close this thread's connections once ``IDLE_SECONDS`` have passed since ``idle_since``."""
+    with suppress(Empty):
+        return queue.get(timeout=max(idle_since + IDLE_SECONDS - time.monotonic(), 0.0))
+    _close_connections()
+    _cleanup_thread.close_connections()
+    return queue.get()
+
+
+def _close_connections() -> None:
+    for wrapper in connections.all(initialized_only=True):
+        with suppress(Exception):
+            wrapper.close()
 
 
 def _is_dead(wrapper: BaseDatabaseWrapper) -> bool:
@@ -122,8 +142,17 @@ def _discard(wrapper: BaseDatabaseWrapper) -> None:
 class _CleanupThread(ThreadPoolExecutor):
     """A thread that checks its connections before and after every call."""
 
+    _is_used = False
+
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
+        self._is_used = True
         return super().submit(_call_and_clean_up, fn, *args, **kwargs)
+
+    def close_connections(self) -> None:
+        if self._is_used:
+            self._is_used = False
+            with suppress(RuntimeError):  # The process is exiting.
+                super().submit(_close_connections)
 
 
 def _call_and_clean_up(function: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
@@ -143,7 +172,7 @@ def _call_and_clean_up(function: Callable[..., Any], *args: Any, **kwargs: Any) 
 
 
 _cleanup_context = ThreadSensitiveContext()
-SyncToAsync.context_to_thread_executor[_cleanup_context] = _CleanupThread(1, "pgbroker-asyncio")
+_cleanup_thread = SyncToAsync.context_to_thread_executor[_cleanup_context] = _CleanupThread(1, "pgbroker-asyncio")
 
 
 def clean_up_after_asyncio_run() -> None:

@@ -17,6 +17,7 @@ from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import Stop
+from django_pgbroker.worker.handlers.debugger import is_paused
 from django_pgbroker.worker.handlers.interruption import StatementCanceller
 from django_pgbroker.worker.pools.base import Running, pop_all
 from django_pgbroker.worker.pools.sync_threads import SyncThreads, job_token
@@ -115,6 +116,7 @@ class AsyncioPool:
     """
 
     kind = ExecutorKind.ASYNC
+    has_paused_child = False
 
     def __init__(
         self,
@@ -213,7 +215,7 @@ class AsyncioPool:
         """Warn once about a handler that blocks the loop, and replace the loop if that handler was abandoned."""
         loop_thread = self._current_loop
         seconds = loop_thread.silent_seconds
-        if seconds < _BLOCKED_SECONDS:
+        if seconds < _BLOCKED_SECONDS or is_paused():
             self._has_logged_block = False
             return
         task = loop_thread.current_task

@@ -39,6 +39,10 @@ class Pool(Protocol):
     def hung_count(self) -> int:
         """The number of abandoned handlers that are still running."""
 
+    @property
+    def has_paused_child(self) -> bool:
+        """Whether a child process is waiting in a debugger."""
+
     def start(self) -> None: ...
 
     def resize(self, capacity: int) -> None:

@@ -48,7 +48,7 @@ def make_pools(
             case ExecutorKind.PROCESS:
                 return ProcessPool(
                     capacity,
-                    make_child_config(session.directory, settings),
+                    make_child_config(session.directory, settings, shares_connections=bool(options.max_connections)),
                     session.directory,
                     state.heartbeats,
                     link=link,
@@ -58,4 +58,4 @@ def make_pools(
                 )
         return ThreadPool(capacity, execute, deliver, execute_chunk, session.directory.chunks)
 
-    return Pools({kind: make_pool(kind) for kind in dict.fromkeys(poller.kind for poller in session.pollers)})
+    return Pools({kind: make_pool(kind) for kind in session.kinds})

@@ -21,6 +21,7 @@ from django_pgbroker.worker.handlers.hygiene import (
     clean_up_connections,
     drop_dead_connections,
     end_fork,
+    wait_for_work,
 )
 from django_pgbroker.worker.handlers.interruption import Interruptible, StatementCanceller
 
@@ -90,7 +91,7 @@ class _SyncThread:
             self._thread.join(timeout_seconds)
 
     def _work(self, state: _ThreadState) -> None:
-        while state is self.state and (call := self._calls.get()):
+        while state is self.state and (call := wait_for_work(self._calls, time.monotonic())):
             if call.future.set_running_or_notify_cancel():
                 self._perform(call, state)
         connections.close_all()

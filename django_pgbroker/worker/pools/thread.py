@@ -15,6 +15,7 @@ from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.worker.handlers.chunk import split_by_tenant, split_into_chunks
+from django_pgbroker.worker.handlers.hygiene import wait_for_work
 from django_pgbroker.worker.handlers.interruption import Interruptible, StatementCanceller
 from django_pgbroker.worker.pools.base import Running, pop_all
 
@@ -40,6 +41,7 @@ class ThreadPool:
     """
 
     kind = ExecutorKind.THREAD
+    has_paused_child = False
 
     def __init__(
         self,
@@ -177,13 +179,16 @@ class ThreadPool:
 
     def _work(self, slot: _Slot) -> None:
         backlog, running, region = self._backlog, self._running, slot.region
+        idle_since = 0.0
         while not (self._surplus and self._should_exit(slot.number)):
             try:
                 claim = backlog.popleft()
             except IndexError:
-                if self._wakeups.get():
+                idle_since = idle_since or time.monotonic()
+                if wait_for_work(self._wakeups, idle_since):
                     continue
                 break
+            idle_since = 0.0
             if isinstance(claim, _Chunk):
                 if not self._run_chunk(claim, slot):
                     break

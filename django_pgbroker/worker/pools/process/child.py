@@ -9,6 +9,7 @@ import signal
 import socket
 import sys
 import threading
+import time
 import traceback
 from collections import deque
 from collections.abc import Callable
@@ -31,10 +32,12 @@ from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import JobStopped, Stop
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.discovery import discover
+from django_pgbroker.runtime.notifier import share_connections
 from django_pgbroker.runtime.stopping import exit_after
 from django_pgbroker.runtime.tracing import exit_delay, flush_spans
+from django_pgbroker.worker.handlers.debugger import is_debugging_allowed, is_paused, keep_running
 from django_pgbroker.worker.handlers.executor import Executor
-from django_pgbroker.worker.handlers.hygiene import check_pooled_connections, protect_forks
+from django_pgbroker.worker.handlers.hygiene import check_pooled_connections, protect_forks, wait_for_work
 from django_pgbroker.worker.handlers.interruption import StatementCanceller, release_logging_locks
 from django_pgbroker.worker.handlers.job_log import job_log
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, find_deadline
@@ -52,6 +55,7 @@ from django_pgbroker.worker.pools.process.protocol import (
 )
 
 _PROGRESS_SECONDS = 0.2
+_DEBUGGER_SECONDS = 0.1
 
 try:
     import resource
@@ -177,6 +181,8 @@ class Child:
             self._send(pack(Frame.FAILED, "".join(traceback.format_exception_only(error)).strip().encode()))
             exit_after(_EXIT_SECONDS, 1)
             raise SystemExit(1) from None
+        if is_debugging_allowed():
+            keep_running(threading.Thread(target=self._watch_debugger, name="pgbroker-debugger", daemon=True)).start()
         self._send(pack(Frame.READY))
         with job_log.enabled() if config.logs_jobs else nullcontext():
             self._work(config)
@@ -199,9 +205,10 @@ class Child:
             if alias in connections.settings:
                 connections.settings[alias].update(overrides)
         check_pooled_connections()
+        if config.shares_connections:
+            share_connections()
         discover()
         self._statements.start()
-        self._directory.queues = config.queues
         self._directory.job_types = {
             type_id: registry.get(name)
             for type_id, (name, module) in config.job_types.items()
@@ -223,7 +230,7 @@ class Child:
             try:
                 claim = self._waiting.popleft()
             except IndexError:
-                if self._wakeups.get():
+                if wait_for_work(self._wakeups, time.monotonic()):
                     continue
                 return
             result = self._perform(claim)
@@ -259,6 +266,11 @@ class Child:
         except OSError:
             os._exit(1)  # The worker is gone.
 
+    def _watch_debugger(self) -> None:
+        while True:
+            self._page.set_paused(is_paused())
+            time.sleep(_DEBUGGER_SECONDS)
+
     # -------------------------------------------------------------------------------------------- the reader
 
     def _read(self) -> None:
@@ -276,6 +288,8 @@ class Child:
         match frame:
             case Frame.CONFIG:
                 self._configs.put(unpack_object(content))
+            case Frame.QUEUES:
+                self._directory.queues = unpack_object(content)
             case Frame.CLAIMS:
                 self._directory.worker_id = self._page.worker_id
                 self._waiting.extend(unpack_claims(content))

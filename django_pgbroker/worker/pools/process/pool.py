@@ -118,6 +118,10 @@ class ProcessPool:
     def backlog_size(self) -> int:
         return len(self._backlog) + sum(max(len(child.held) - 1, 0) for child in list(self._children))
 
+    @property
+    def has_paused_child(self) -> bool:
+        return any(child.page.is_paused for child in list(self._children))
+
     def running(self) -> list[Running]:
         found = [child.running for child in list(self._children)]
         return [Running(each[0], each[1].begun_at) for each in found if each]
@@ -264,7 +268,7 @@ class ProcessPool:
             share = -(-len(self._backlog) // (len(short) - position))
             if claims := self._take_claims(min(depth - len(child.held), share)):
                 child.page.set_worker_id(self._directory.worker_id)
-                child.give(claims)
+                child.give(claims, self._directory.queues)
 
     def _take_claims(self, count: int) -> list[ClaimedJob]:
         claims: list[ClaimedJob] = []

@@ -23,14 +23,15 @@ _REASON = slice(128, 640)
 _KINDS = list(StopKind)
 
 #: Indexes of the integers (bytes 0 to 63) and of the times (bytes 64 to 127).
-_RUNNING, _STOPPED, _KIND, _INTERRUPTS, _REASON_SIZE, _WORKER_ID = range(6)
+_RUNNING, _STOPPED, _KIND, _INTERRUPTS, _REASON_SIZE, _WORKER_ID, _PAUSED = range(7)
 _BEGUN_AT, _HEARTBEAT_AT, _CLOCK_OFFSET = range(3)
 
 
 class Frame(Enum):
-    """The worker sends CONFIG, CLAIMS and RECALL. The child sends the rest, and RECALL as its reply."""
+    """The worker sends CONFIG, QUEUES, CLAIMS and RECALL. The child sends the rest, and RECALL as its reply."""
 
     CONFIG = b"b"
+    QUEUES = b"q"
     CLAIMS = b"c"
     RECALL = b"r"
     READY = b"y"
@@ -53,12 +54,12 @@ class ChildConfig(NamedTuple):
     python_path: str | None
     databases: dict[str, dict[str, Any]]
     job_types: dict[int, tuple[str, str]]
-    queues: dict[int, str]
     database: str
     result_limit_bytes: int
     memory_limit_mb: int | None
     max_jobs: int | None
     logs_jobs: bool = False
+    shares_connections: bool = False
 
 
 def pack(frame: Frame, content: bytes = b"") -> bytes:
@@ -159,6 +160,9 @@ class SharedPage:
     def beat(self) -> None:
         self._times[_HEARTBEAT_AT] = time.monotonic()
 
+    def set_paused(self, is_paused: bool) -> None:
+        self._numbers[_PAUSED] = is_paused
+
     def find_stop(self, token: int) -> Stop | None:
         if self._numbers[_STOPPED] != token:
             return None
@@ -190,6 +194,11 @@ class SharedPage:
     @property
     def heartbeat_at(self) -> float:
         return self._times[_HEARTBEAT_AT]
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether the child is waiting in a debugger."""
+        return bool(self._numbers[_PAUSED])
 
     def request_stop(self, token: int, stop: Stop) -> None:
         """Store a stop request for the handler to read."""

@@ -7,8 +7,9 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from pathlib import Path
 
 from django.conf import ENVIRONMENT_VARIABLE
 from django.db import connections
@@ -20,6 +21,7 @@ from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.runtime.clocks import BackoffTimer
+from django_pgbroker.worker.handlers.debugger import subprocess_stdin
 from django_pgbroker.worker.handlers.job_log import job_log
 from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.pools.process.protocol import (
@@ -31,6 +33,7 @@ from django_pgbroker.worker.pools.process.protocol import (
     make_page_file,
     pack,
     pack_claims,
+    pack_object,
 )
 
 _READ_BYTES = 262_144
@@ -44,6 +47,12 @@ _DEATH_SECONDS = 1.0
 
 #: Connection settings that can differ from the settings module, for example in tests.
 _CONNECTION_SETTINGS = ("NAME", "USER", "PASSWORD", "HOST", "PORT")
+
+
+def _find_python() -> str:
+    """uWSGI sets ``sys.executable`` to its own program."""
+    is_uwsgi = "uwsgi" in Path(sys.executable).name
+    return f"{sys.prefix}/bin/python{sys.version_info.major}.{sys.version_info.minor}" if is_uwsgi else sys.executable
 
 
 class ChildProcess:
@@ -63,6 +72,7 @@ class ChildProcess:
         self.killed_for: int | None = None
         #: The error that it reported at startup.
         self.failure: str | None = None
+        self._queue_count = 0
         self._frames = FrameReader()
         self._outgoing = bytearray(config)
         self._stop_lock = threading.Lock()
@@ -71,8 +81,8 @@ class ChildProcess:
         try:
             self.page = SharedPage(page_file)
             self.process = subprocess.Popen(  # noqa: S603 - our own program
-                [sys.executable, "-m", _PROGRAM, str(child_end.fileno()), str(page_file)],
-                stdin=subprocess.DEVNULL,
+                [_find_python(), "-m", _PROGRAM, str(child_end.fileno()), str(page_file)],
+                stdin=subprocess_stdin(),
                 pass_fds=(child_end.fileno(), page_file),
                 start_new_session=True,
                 env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},
@@ -94,7 +104,11 @@ class ChildProcess:
 
     # ------------------------------------------------------------------------------------------- frames
 
-    def give(self, claims: Sequence[ClaimedJob]) -> None:
+    def give(self, claims: Sequence[ClaimedJob], queues: Mapping[int, str]) -> None:
+        """Send claims, and before them the names of the queues if the child doesn't know them all."""
+        if len(queues) != self._queue_count:
+            self._queue_count = len(queues)
+            self._outgoing += pack_object(Frame.QUEUES, dict(queues))
         self.held.update((claim.lease_token, claim) for claim in claims)
         self._outgoing += pack_claims(claims)
         self.flush()
@@ -247,7 +261,7 @@ class ProcessSpawner:
         self.children.clear()
 
 
-def make_child_config(directory: Directory, settings: Settings) -> ChildConfig:
+def make_child_config(directory: Directory, settings: Settings, *, shares_connections: bool = False) -> ChildConfig:
     """Return the configuration for this process's children. They need a settings module to set up Django."""
     settings_module = os.environ.get(ENVIRONMENT_VARIABLE)
     if not settings_module:
@@ -266,10 +280,10 @@ def make_child_config(directory: Directory, settings: Settings) -> ChildConfig:
         job_types={
             type_id: (job_type.name, job_type.handler.__module__) for type_id, job_type in directory.job_types.items()
         },
-        queues=dict(directory.queues),
         database=directory.database,
         result_limit_bytes=settings.result_limit_bytes,
         memory_limit_mb=settings.child_memory_limit_mb,
         max_jobs=settings.child_max_jobs,
         logs_jobs=job_log.is_enabled,
+        shares_connections=shares_connections,
     )

@@ -1,0 +1,76 @@
+"""Postpone a job whose handler failed because the database had no connection left."""
+
+import math
+import random
+import time
+from contextlib import suppress
+
+from django.db import Error
+
+from django_pgbroker import telemetry
+from django_pgbroker.domain.attempt_results import REASON_LIMIT
+from django_pgbroker.domain.directives import Directive
+from django_pgbroker.domain.failures.tracebacks import walk_leaves
+from django_pgbroker.domain.job_identity import JobIdentity
+from django_pgbroker.domain.payload import sanitise_text
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
+from django_pgbroker.domain.states import WAITING_FOR_CONNECTION, JobState, Outcome
+from django_pgbroker.runtime.connections import is_out_of_connections
+
+#: How long the job keeps its slot. Otherwise the slots without a connection would take most jobs, and fail them fast.
+_PAUSE_SECONDS = 1.0
+
+#: The delay grows with the length of the shortage, within this range.
+_MIN_DELAY_SECONDS = 1.0
+_MAX_DELAY_SECONDS = 60.0
+
+_LOG_INTERVAL_SECONDS = 60.0
+_MAX_CAUSES = 10
+
+
+class ConnectionWaits:
+    """Postpone such jobs without counting an attempt, and log the shortage at most once a minute."""
+
+    def __init__(self) -> None:
+        self._first_at = self._last_at = self._logged_at = -math.inf
+
+    def postpone(self, about: JobIdentity, claim: ClaimedJob, error: BaseException) -> AttemptResult | None:
+        """Return the job's outcome, or ``None`` if the error has another cause."""
+        refusals = [_find_refusal(each) for each in walk_leaves(error)]
+        if any(each is None for each in refusals):
+            return None
+        now, problem = time.monotonic(), str(refusals[0]).strip()
+        if now - self._last_at > 2 * _MAX_DELAY_SECONDS:
+            self._first_at = now
+        self._last_at = now
+        if now - self._logged_at >= _LOG_INTERVAL_SECONDS:
+            self._logged_at = now
+            with suppress(Exception):
+                message = f"Jobs are waiting for database connections. Lower --max-connections. Error: {problem}"
+                telemetry.warning("job.connection_unavailable", message, about=about)
+        delay = min(max((now - self._first_at) / 4, _MIN_DELAY_SECONDS), _MAX_DELAY_SECONDS)
+        return AttemptResult(
+            claim.id,
+            claim.lease_token,
+            Outcome.SNOOZED,
+            JobState.SCHEDULED,
+            delay * random.uniform(0.5, 1),  # noqa: S311 - jitter, not a secret
+            reason=sanitise_text(WAITING_FOR_CONNECTION + problem, REASON_LIMIT),
+        )
+
+
+def pause_seconds(result: AttemptResult) -> float:
+    """Return how long a slot waits before it delivers this outcome."""
+    return _PAUSE_SECONDS if (result.reason or "").startswith(WAITING_FOR_CONNECTION) else 0.0
+
+
+def _find_refusal(error: BaseException | None) -> BaseException | None:
+    """Return the refusal of a Django connection that caused the error. A handler's own directive takes precedence."""
+    for _ in range(_MAX_CAUSES):
+        # Not isinstance(): an exception can override __class__.
+        if error is None or issubclass(type(error), Directive):
+            break
+        if issubclass(type(error), Error) and is_out_of_connections(error):
+            return error
+        error = error.__cause__
+    return None

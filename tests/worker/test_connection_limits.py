@@ -1,0 +1,258 @@
+"""Test how many connections a worker holds, and what happens when the server has none left."""
+
+import asyncio
+import threading
+from datetime import timedelta
+from secrets import token_hex
+
+import psycopg
+import pytest
+from django.db import OperationalError, connection, connections, transaction
+from django.db.backends.postgresql.base import DatabaseWrapper
+
+from django_pgbroker import Discard
+from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.management.startup.maintenance import MaintainedWorker
+from django_pgbroker.models import Execution, Job, Queue, Worker
+from django_pgbroker.runtime import notifier
+from django_pgbroker.worker import leases
+from django_pgbroker.worker.connection_budget import fit_connections
+from django_pgbroker.worker.handlers import hygiene, missing_connection
+from django_pgbroker.worker.options import WorkerOptions, parse_queues
+from django_pgbroker.worker.worker import Worker as RunningWorker
+from tests.fixtures.schedules import Schedules
+from tests.maintenance.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+QUICK = {"POLL_MAX_SECONDS": 0.1, "HEARTBEAT_SECONDS": 0.5, "LEASE_SECONDS": 120, "REINDEX_HOUR": None}
+
+
+class Opened:
+    """Counts the connections of all other threads. The server's own count lags behind a disconnect."""
+
+    def __init__(self):
+        self.peak = 0
+        #: The application names that the server has no connection for.
+        self.refused = ()
+        self._all = []
+
+    @property
+    def names(self):
+        return sorted(name for name, each in self._all if not each.closed)
+
+    def connect(self, wrapper, params, connect):
+        if threading.current_thread() is threading.main_thread():
+            return connect(wrapper, params)
+        name = [*params.get("application_name", "").split(), "handler", "handler"][1]
+        if name in self.refused:
+            raise psycopg.OperationalError('connection failed: FATAL:  too many connections for role "shop"')
+        opened = connect(wrapper, params)
+        self._all.append((name, opened))
+        self.peak = max(self.peak, len(self.names))
+        return opened
+
+
+@pytest.fixture
+def opened(monkeypatch, settings, broker_database, tolerate_late_heartbeats):
+    settings.PGBROKER = QUICK
+    counter, connect = Opened(), DatabaseWrapper.get_new_connection
+    monkeypatch.setattr(DatabaseWrapper, "get_new_connection", lambda *args: counter.connect(*args, connect))
+    return counter
+
+
+@pytest.fixture
+def start_maintained(opened, gate):
+    """Return a function that starts a worker with maintenance, as ``pgbroker_worker`` does."""
+    started = []
+
+    def start(**more):
+        options = WorkerOptions(parse_queues("default"), types=("tests.*",), **more)
+        worker = RunningWorker(fit_connections(options, with_maintenance=True))
+        started.append((worker, threading.Thread(target=MaintainedWorker(worker).run, daemon=True)))
+        started[-1][1].start()
+        wait_until(lambda: {"listener", "maintenance"} <= set(opened.names), "the worker has connected")
+
+    yield start
+    gate.open()
+    for worker, thread in started:
+        worker.stopping.request_drain()
+        thread.join(60)
+
+
+def wait_for_heartbeat():
+    before = Worker.objects.get().heartbeat_at
+    wait_until(lambda: Worker.objects.get().heartbeat_at > before, "a heartbeat arrives")
+
+
+def test_idle_worker_falls_to_three_connections_and_still_runs_jobs(
+    declare, opened, start_maintained, gate, monkeypatch
+):
+    for module in (hygiene, leases):
+        monkeypatch.setattr(module, "IDLE_SECONDS", 0.2)
+
+    @declare()
+    def in_a_thread():
+        asyncio.run(Queue.objects.acount())
+        Queue.objects.count()
+        gate.wait()
+
+    @declare()
+    async def on_a_loop():
+        await Queue.objects.acount()
+
+    start_maintained()
+    for _ in range(2):
+        in_a_thread.enqueue_many([{}] * 3)
+        on_a_loop.enqueue()
+        gate.wait_until_arrived(3)
+        wait_until(lambda: opened.peak >= 8, "each thread has a connection")
+        gate.open()
+        wait_until(lambda: not Job.objects.exists(), "the jobs finish")
+        wait_until(lambda: opened.names == ["listener", "maintenance", "worker"], "three connections are left")
+        wait_for_heartbeat()
+    assert set(Execution.objects.values_list("outcome", flat=True)) == {Outcome.COMPLETED}
+
+
+def test_max_connections_holds_with_hooks_schedules_enqueues_and_a_restart(declare, opened, start_maintained, rows):
+    hooks = []
+
+    @declare(max_attempts=1, on_dead=lambda failure: hooks.append(Queue.objects.count()))
+    def child():
+        Queue.objects.count()
+        raise ValueError
+
+    @declare()
+    def parent():
+        with transaction.atomic():
+            child.enqueue()
+
+    notifier.close_notifier(60)
+    start_maintained(max_connections=6)
+    schedules = Schedules(rows)
+    at = schedules.now.replace(microsecond=0) + timedelta(seconds=2)
+    schedules.add("once", at, job="tests.parent", at=at)
+    for count in (21, 41):
+        parent.enqueue_many([{}] * 20)
+        wait_until(lambda count=count: len(hooks) >= count and not Job.objects.exists(), "all jobs have run")
+        rows.run(
+            "select pg_terminate_backend(pid, 60000) from pg_stat_activity"
+            " where datname = current_database() and application_name like 'pgbroker listener%%'"
+        )
+        wait_for_heartbeat()
+    assert 5 <= opened.peak <= 6
+
+
+def test_shared_connection_still_delivers_notifications(declare, opened, start_maintained, settings):
+    settings.PGBROKER = {**QUICK, "POLL_MIN_SECONDS": 60, "POLL_MAX_SECONDS": 3600}
+    quick = declare("tests.quick")(lambda: None)
+    start_maintained(max_connections=4)
+    for _ in range(2):
+        wait_for_heartbeat()
+        handle = quick.enqueue()
+        wait_until(lambda handle=handle: handle.status() is JobState.COMPLETED, "the job runs", seconds=30)
+    assert opened.peak <= 4
+
+
+def test_leases_are_renewed_when_the_heartbeat_gets_no_connection(declare, opened, start, gate):
+    opened.refused = ("heartbeat",)
+    handle = declare("tests.gated")(gate.wait).enqueue()
+    start()
+    gate.wait_until_arrived()
+    expires_at = Job.objects.get().lease_expires_at
+    wait_until(lambda: Job.objects.get().lease_expires_at > expires_at, "the lease is renewed")
+    gate.open()
+    wait_until(lambda: handle.status() is JobState.COMPLETED, "the job completes")
+
+
+def test_worker_that_cannot_renew_leases_waits_instead_of_claiming(declare, opened, start, caplog):
+    opened.refused = ("heartbeat", "listener")
+    quick = declare("tests.quick", max_attempts=1)(lambda: None)
+    worker = start().worker
+    wait_until(lambda: "lease.renewal_failed" in caplog.text, "a heartbeat fails")
+    handle = quick.enqueue()
+    failures = worker._keeper._failures
+    wait_until(lambda: worker._keeper._failures > failures + 3, "more heartbeats fail")
+    assert handle.status() is JobState.PENDING
+    opened.refused = ()
+    wait_until(lambda: handle.status() is JobState.COMPLETED, "the job completes")
+
+
+@pytest.fixture
+def connect_as_full_role(rows, monkeypatch):
+    """Return a function that connects as a role without connections, and a function that lifts its limit."""
+    monkeypatch.setattr(missing_connection, "_PAUSE_SECONDS", 0.01)
+    monkeypatch.setattr(missing_connection, "_MIN_DELAY_SECONDS", 0.05)
+    name = f"pgbroker_{token_hex(6)}"
+    rows.run(f"create role {name} login connection limit 0")
+
+    def connect():
+        wrapper = connections["default"].copy()
+        wrapper.settings_dict["USER"] = name
+        wrapper.ensure_connection()
+        wrapper.close()
+
+    yield connect, lambda: rows.run(f"alter role {name} connection limit -1")
+    rows.run(f"drop role {name}")
+
+
+def test_refused_django_connection_costs_no_attempt_and_no_snooze(declare, start, connect_as_full_role, caplog):
+    connect, lift_limit = connect_as_full_role
+    options = {"max_attempts": 1, "max_snoozes": 1}
+
+    @declare(**options)
+    def wrapped():
+        try:
+            connect()
+        except OperationalError as error:
+            raise RuntimeError("Could not load the order.") from error
+
+    @declare(**options)
+    async def on_a_loop():
+        async with asyncio.TaskGroup() as group:
+            group.create_task(asyncio.to_thread(connect))
+
+    plain = declare("tests.plain", **options)(connect)
+    atomic = declare("tests.atomic", atomic=True, **options)(connect)
+    handles = [each.enqueue() for each in (plain, wrapped, atomic, on_a_loop)]
+    start(concurrency=3)
+    for handle in handles:
+        waits = Execution.objects.filter(job_id=handle.id, outcome=Outcome.SNOOZED)
+        wait_until(lambda waits=waits: waits.count() >= 2, "the job has waited twice")
+    assert set(Job.objects.values_list("snoozes", "is_tracked")) == {(0, True)}
+    lift_limit()
+    wait_until(lambda: not Job.objects.exists(), "the jobs finish")
+    assert {handle.status() for handle in handles} == {JobState.COMPLETED}
+    assert "job.connection_unavailable" in caplog.text
+
+
+def test_other_errors_and_directives_still_count(declare, run_until_empty, connect_as_full_role):
+    connect, _ = connect_as_full_role
+
+    @declare(max_attempts=1)
+    def fail(how):
+        if how == "another service":
+            raise ConnectionError("too many connections")
+        if how == "another database error":
+            raise OperationalError("connection refused")
+        try:
+            connect()
+        except OperationalError as error:
+            raise Discard from error
+
+    handles = [fail.enqueue(how) for how in ("another service", "another database error", "discard")]
+    run_until_empty()
+    assert {handle.status() for handle in handles} == {JobState.DEAD}
+
+
+def test_query_log_is_reset_between_jobs_with_debug(declare, run_until_empty, settings):
+    settings.DEBUG = True
+
+    @declare()
+    def query():
+        Queue.objects.count()
+        return len(connection.queries)
+
+    handles = [query.enqueue() for _ in range(3)]
+    run_until_empty(concurrency=1)
+    assert [handle.result() for handle in handles] == [1, 1, 1]
