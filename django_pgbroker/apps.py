@@ -69,6 +69,8 @@ class PgbrokerConfig(AppConfig):
         pre_migrate.connect(_reconcile_schema, sender=self)
         post_migrate.connect(_prepare_migrated_schema, sender=self)
         tenant_cursors.install()
+        if get_settings().worker_in_process:
+            import_module("django_pgbroker.in_process.servers").install()
         discover()
         if tasks := _import_task_registration():
             tasks.discover_tasks()

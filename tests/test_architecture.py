@@ -39,6 +39,7 @@ LAYERS = {
     "jobs": 6,
     "admin": 6,
     "management": 6,
+    "in_process": 6,
     "middleware": 6,
     "checks": 6,
     "apps": 6,
