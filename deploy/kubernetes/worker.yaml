@@ -1,4 +1,5 @@
-# Copy this file for each set of queues. Change worker-default, --queues and the queues in the URL.
+# These workers serve every queue. To scale sets of queues separately, copy this file for each set. Change
+# worker-default, list the queues in --queues, and add them to the URL, as in /backlog?queues=default,mail.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -23,7 +24,7 @@ spec:
             - python
             - manage.py
             - pgbroker_worker
-            - --queues=default
+            - "--queues=*"
             - --concurrency=10
             - --no-maintenance
             - --health-host=0.0.0.0
@@ -68,7 +69,7 @@ spec:
       name: age
       metricType: Value
       metadata:
-        url: http://reaper.shop.svc:8081/backlog?queues=default
+        url: http://reaper.shop.svc:8081/backlog
         valueLocation: oldest_pending_age_seconds
         targetValue: "120"  # Replaced by the target of the formula.
   advanced:

@@ -22,12 +22,17 @@ def test_probes_can_reach_the_health_port(name):
     assert service.option("--health-host") == "0.0.0.0"
 
 
+@pytest.mark.parametrize("name", running("pgbroker_worker"))
+def test_workers_serve_every_queue(name):
+    assert SERVICES[name].option("--queues") == "*"
+
+
 def test_keda_asks_the_reapers_about_the_queues_of_its_workers():
     service, pod = MANIFESTS["Service", "reaper"], MANIFESTS["Deployment", "reaper"]["spec"]["template"]
     [port] = service["spec"]["ports"]
     queues = SERVICES[f"kubernetes-{SCALER['scaleTargetRef']['name']}"].option("--queues")
-    url = f"http://reaper.{service['metadata']['namespace']}.svc:{port['port']}/backlog?queues={queues}"
-    assert SCALER["triggers"][0]["metadata"]["url"] == url
+    url = f"http://reaper.{service['metadata']['namespace']}.svc:{port['port']}/backlog"
+    assert SCALER["triggers"][0]["metadata"]["url"] == (url if queues == "*" else f"{url}?queues={queues}")
     assert service["spec"]["selector"] == pod["metadata"]["labels"]
     assert port["targetPort"] == pod["spec"]["containers"][0]["ports"][0]["name"]
 
