@@ -40,6 +40,7 @@ nav:
   - Get started:
       - index.md
       - tutorial.md
+      - how-to/local-development.md
       - how-to/django-tasks.md
       - how-to/migrate-from-celery.md
       - glossary.md
@@ -68,6 +69,7 @@ nav:
       - Deploy:
           - how-to/configure.md
           - how-to/deploy.md
+          - how-to/small-hosts.md
           - how-to/change-jobs.md
           - how-to/pgbouncer.md
       - Monitor:
