@@ -57,7 +57,8 @@ class _Lifecycle:
         self._stopped = threading.Event()
         self._workers: Any = None
 
-    def start(self, is_ready: Callable[[], bool] = lambda: apps.ready) -> None:
+    def start(self, is_ready: Callable[[], bool] = apps.ready_event.is_set) -> None:
+        """Start once ``is_ready``. Not ``apps.ready``, which runserver also sets if the project failed to load."""
         with self._lock:
             if self._is_started or _is_testing():
                 return

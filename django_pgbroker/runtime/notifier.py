@@ -87,6 +87,8 @@ class Notifier:
         gateway, now = self._gateways.get(notification.database), time.monotonic()
         if gateway is None or self._is_sending or self._due_at(notification) > now:
             return False
+        if notification.database.alias in _listeners:
+            return False
         self._is_sending, self._unconfirmed = True, notification
         self._changed.notify_all()
         self._record_sent(notification, now)
@@ -202,6 +204,7 @@ def share_connections() -> None:
 def notifying_through(listener: Listener) -> Iterator[None]:
     """During the block, send the notifications of the listener's database on its connection."""
     _listeners[listener.alias] = listener
+    close_notifier(_FLUSH_SECONDS)  # Maintenance or a request may already have opened its connection.
     try:
         yield
     finally:
@@ -277,6 +280,8 @@ def _send(due: list[Notification], gateways: dict[Database, Gateway]) -> None:
     for database in {notification.database for notification in due}:
         queues = [notification.queue for notification in due if notification.database == database]
         if listener := _listeners.get(database.alias):
+            if own := gateways.pop(database, None):
+                own.connection.close()
             with listener.borrow() as gateway:
                 _notify(gateway, queues)
             continue

@@ -58,21 +58,21 @@ class Budget:
         """Return a warning if too few connections are free now or are left for other processes, or an empty string."""
         if not self.limits:
             return ""
+        problems = []
+        busiest = min(self.limits, key=lambda limit: limit.allowed - limit.used)
+        if self.needed > (free := max(busiest.allowed - busiest.used, 0)):
+            problems.append(
+                f"Right now, {_describe(busiest)} has only {free:,} of {busiest.allowed:,} free, so jobs may have to "
+                "wait."
+            )
         lowest = min(self.limits, key=lambda limit: limit.allowed)
         if self.needed > (share := lowest.allowed - min(lowest.allowed // 2, _HEADROOM)):
-            return (
-                f"The workers need up to {self.needed:,} connections, and {_describe(lowest)} allows "
-                f"{lowest.allowed:,}. That leaves {max(lowest.allowed - self.needed, 0):,} for your web processes and "
-                f"commands. Use --max-connections to limit the workers to {share:,} in total."
+            problems.append(
+                f"Of the {lowest.allowed:,} that {_describe(lowest)} allows, they leave "
+                f"{max(lowest.allowed - self.needed, 0):,} for your web processes and commands. Use --max-connections "
+                f"to limit the workers to {share:,} in total."
             )
-        lowest = min(self.limits, key=lambda limit: limit.allowed - limit.used)
-        free = max(lowest.allowed - lowest.used, 0)
-        if self.needed <= free:
-            return ""
-        return (
-            f"The workers need up to {self.needed:,} connections, but {_describe(lowest)} has only {free:,} of "
-            f"{lowest.allowed:,} free. Jobs may have to wait for a connection."
-        )
+        return " ".join([f"The workers need up to {self.needed:,} connections.", *problems]) if problems else ""
 
     def __str__(self) -> str:
         text = f"Uses up to {self.needed:,} connections"

@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("broker_database")]
 def run(monkeypatch, caplog, settings):
     """Remove the project's job types, and return a function that runs a worker and returns an event's records."""
     settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1}
-    monkeypatch.setattr(report, "_EXIT_SECONDS", 60)
+    monkeypatch.setattr(report, "_WAIT_SECONDS", 60)
     caplog.set_level(logging.DEBUG, "django_pgbroker")
 
     def run(event, *arguments):

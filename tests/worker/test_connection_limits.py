@@ -114,7 +114,10 @@ def test_idle_worker_falls_to_three_connections_and_still_runs_jobs(
     assert set(Execution.objects.values_list("outcome", flat=True)) == {Outcome.COMPLETED}
 
 
-def test_max_connections_holds_with_hooks_schedules_enqueues_and_a_restart(declare, opened, start_maintained, rows):
+def test_max_connections_holds_with_hooks_schedules_enqueues_and_a_restart(
+    declare, opened, start_maintained, rows, monkeypatch
+):
+    monkeypatch.setattr(notifier, "IDLE_SECONDS_IN_TESTS", 60)
     hooks = []
 
     @declare(max_attempts=1, on_dead=lambda failure: hooks.append(Queue.objects.count()))
@@ -127,7 +130,8 @@ def test_max_connections_holds_with_hooks_schedules_enqueues_and_a_restart(decla
         with transaction.atomic():
             child.enqueue()
 
-    notifier.close_notifier(60)
+    notifier.notify_workers("default", "default")  # As a schedule does while the worker is starting.
+    notifier.flush_notifications(60)
     start_maintained(max_connections=6)
     schedules = Schedules(rows)
     at = schedules.now.replace(microsecond=0) + timedelta(seconds=2)
@@ -141,6 +145,8 @@ def test_max_connections_holds_with_hooks_schedules_enqueues_and_a_restart(decla
         )
         wait_for_heartbeat()
     assert 5 <= opened.peak <= 6
+    assert "announcer" not in opened.names
+    notifier.close_notifier(60)
 
 
 def test_shared_connection_still_delivers_notifications(declare, opened, start_maintained, settings):

@@ -115,6 +115,30 @@ def test_another_process_takes_over_after_a_crash_but_not_after_an_operator_drai
     assert (Worker.objects.count(), Job.objects.count()) == (2, 1)
 
 
+@pytest.mark.extended
+def test_runserver_runs_no_jobs_while_the_project_fails_to_load(site, tracker, tmp_path):
+    (tmp_path / "broken.py").write_text(BROKEN_APP)
+    handle = tracker.enqueue(jobs.quick)
+    server = site.start(RUNSERVER, DJANGO_SETTINGS_MODULE="broken", PYTHONPATH=str(tmp_path))
+    wait_until(lambda: server.has_logged("still waiting") or tracker.count("done"), "it could have run the job")
+    assert handle.status() is JobState.PENDING
+
+
+BROKEN_APP = """
+import threading
+from django.apps import AppConfig
+from tests.worker_processes.web import *
+
+class Broken(AppConfig):
+    name = "broken"
+
+    def ready(self):
+        threading.Timer(5, print, ["still waiting"], {"flush": True}).start()
+        raise SyntaxError
+
+INSTALLED_APPS = [*INSTALLED_APPS, "broken.Broken"]
+"""
+
 SERVE_ONE_REQUEST = """
 import threading
 from wsgiref.simple_server import make_server

@@ -46,7 +46,10 @@ class ConnectionWaits:
         if now - self._logged_at >= _LOG_INTERVAL_SECONDS:
             self._logged_at = now
             with suppress(Exception):
-                message = f"Jobs are waiting for database connections. Lower --max-connections. Error: {problem}"
+                message = (
+                    "Jobs are waiting for database connections. Raise the limit, or give workers and web servers fewer "
+                    f"threads. Error: {problem}"
+                )
                 telemetry.warning("job.connection_unavailable", message, about=about)
         delay = min(max((now - self._first_at) / 4, _MIN_DELAY_SECONDS), _MAX_DELAY_SECONDS)
         return AttemptResult(
