@@ -35,6 +35,8 @@ class Opened:
         self.peak = 0
         #: The application names that the server has no connection for.
         self.refused = ()
+        #: The connections that were open whenever the scheduler connected.
+        self.beside_scheduler = set()
         self._all = []
 
     @property
@@ -47,6 +49,8 @@ class Opened:
         name = [*params.get("application_name", "").split(), "handler", "handler"][1]
         if name in self.refused:
             raise psycopg.OperationalError('connection failed: FATAL:  too many connections for role "shop"')
+        if name == "handler" and threading.current_thread().name == "pgbroker-maintenance":
+            self.beside_scheduler.update(self.names)
         opened = connect(wrapper, params)
         self._all.append((name, opened))
         self.peak = max(self.peak, len(self.names))
@@ -81,6 +85,7 @@ def start_maintained(opened, gate):
 
 
 def wait_for_heartbeat():
+    wait_until(Worker.objects.exists, "the worker has registered")
     before = Worker.objects.get().heartbeat_at
     wait_until(lambda: Worker.objects.get().heartbeat_at > before, "a heartbeat arrives")
 
@@ -133,6 +138,7 @@ def test_max_connections_holds_with_hooks_schedules_enqueues_and_a_restart(
     notifier.notify_workers("default", "default")  # As a schedule does while the worker is starting.
     notifier.flush_notifications(60)
     start_maintained(max_connections=6)
+    wait_for_heartbeat()
     schedules = Schedules(rows)
     at = schedules.now.replace(microsecond=0) + timedelta(seconds=2)
     schedules.add("once", at, job="tests.parent", at=at)
@@ -146,6 +152,7 @@ def test_max_connections_holds_with_hooks_schedules_enqueues_and_a_restart(
         wait_for_heartbeat()
     assert 5 <= opened.peak <= 6
     assert "announcer" not in opened.names
+    assert opened.beside_scheduler & {"worker", "maintenance"} == {"worker"}
     notifier.close_notifier(60)
 
 

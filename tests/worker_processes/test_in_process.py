@@ -167,6 +167,31 @@ def test_unknown_server_starts_it_on_the_first_request_but_shells_and_tests_neve
     assert {"shell False", f"request {not is_test}"} <= set(shell.lines)
 
 
+COMPETE = """
+import os, threading
+from django_pgbroker.in_process.election import elected
+
+def compete():
+    if os.fork() == 0:
+        stopped = threading.Event()
+        stopped.wait = lambda seconds: stopped.set() or True
+        with elected(stopped):
+            print("waited" if stopped.is_set() else "elected", flush=True)
+        os._exit(0)
+    os.wait()
+
+with elected(threading.Event()):
+    compete()
+compete()
+"""
+
+
+def test_only_one_process_of_a_server_is_elected_at_a_time(site):
+    shell = site.start("manage.py shell --verbosity 0 -c", COMPETE)
+    assert shell.wait() == 0
+    assert shell.lines == ["waited", "elected"]
+
+
 @pytest.mark.parametrize(
     ("name", "module", "hint"),
     [
