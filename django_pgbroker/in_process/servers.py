@@ -33,7 +33,7 @@ from django_pgbroker.runtime.stopping import Stopping, exit_after
 # Commands need none of these modules, and only the elected process needs the worker.
 _elected = lazy_function("django_pgbroker.in_process.election.elected")
 _make_workers = lazy_function("django_pgbroker.in_process.runner.InProcessWorkers")
-_share_connections = lazy_function("django_pgbroker.runtime.notifier.share_connections")
+_adapt_connections = lazy_function("django_pgbroker.in_process.connections.adapt_connections")
 _refuse_in_web_server = lazy_function("django_pgbroker.worker.platforms.refuse_in_web_server")
 
 #: How long the reloader's parent process waits for the server to exit.
@@ -78,7 +78,7 @@ class _Lifecycle:
         except ConfigurationError as error:
             telemetry.error("worker.start_failed", str(error))
             return
-        _share_connections()
+        _adapt_connections()
         with _elected(self._stopped):
             if not self._stopped.is_set():
                 self._workers = _make_workers()

@@ -86,6 +86,17 @@ def test_notification_is_sent_only_after_commit(listener):
     assert listener.receive() == "default"
 
 
+def test_shared_connections_notify_without_a_second_connection(listener, monkeypatch):
+    monkeypatch.setattr(notifier, "_shares_connections", True)
+    monkeypatch.setattr(notifier, "open_gateway", None)
+    with transaction.atomic():
+        work.enqueue()
+        assert listener.receive_all() == []
+    work.using(queue="critical").enqueue()
+
+    assert listener.receive_all() == ["default", "critical"]
+
+
 def test_rollback_sends_no_notification(listener):
     with suppress(Rollback), transaction.atomic():
         work.enqueue()

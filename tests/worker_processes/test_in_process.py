@@ -8,12 +8,16 @@ from contextlib import suppress
 from types import SimpleNamespace
 from urllib.request import ProxyHandler, build_opener
 
+import psycopg
 import pytest
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.in_process import connections
 from django_pgbroker.models import Execution, Job, Worker
 from django_pgbroker.operations.actions.workers import drain_worker
+from django_pgbroker.runtime import notifier
 from django_pgbroker.worker.platforms import refuse_in_web_server
 from tests.maintenance.waiting import wait_until
 from tests.ports import reserved_port
@@ -165,6 +169,30 @@ def test_unknown_server_starts_it_on_the_first_request_but_shells_and_tests_neve
     site.request()
     assert shell.wait() == 0
     assert {"shell False", f"request {not is_test}"} <= set(shell.lines)
+
+
+def test_request_waits_for_a_free_connection_but_not_forever(monkeypatch):
+    errors, full = [], psycopg.OperationalError("FATAL:  sorry, too many clients already")
+
+    def connect(wrapper):
+        if errors:
+            raise errors.pop()
+
+    monkeypatch.setattr(BaseDatabaseWrapper, "connect", connect)
+    monkeypatch.setattr(notifier, "_shares_connections", False)
+    connections.adapt_connections.__wrapped__()
+
+    errors[:] = [full, full]
+    BaseDatabaseWrapper.connect(None)
+    assert not errors
+
+    errors[:] = [full, psycopg.OperationalError("Connection refused")]
+    with pytest.raises(psycopg.OperationalError, match="refused"):
+        BaseDatabaseWrapper.connect(None)
+
+    monkeypatch.setattr(connections, "WAIT_SECONDS", 0)
+    with pytest.raises(psycopg.OperationalError, match="too many"):
+        BaseDatabaseWrapper.connect(None)
 
 
 COMPETE = """
