@@ -1,12 +1,11 @@
 """Choose the one process of a web server that runs the worker. More would only use up connections and memory."""
 
-import fcntl
 import os
 import sys
 import tempfile
 import threading
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from hashlib import blake2b
 from pathlib import Path
 
@@ -14,6 +13,9 @@ from django.conf import settings
 from django.db import connections
 
 from django_pgbroker.conf import get_settings
+
+with suppress(ImportError):  # Windows has no such module, and runs no worker.
+    import fcntl
 
 _RETRY_SECONDS = 0.25
 

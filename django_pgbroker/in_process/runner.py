@@ -68,16 +68,17 @@ class InProcessWorkers:
             thread.join(max(self._stop_by - time.monotonic(), 0.0))
 
     def _supervise(self, alias: str) -> None:
-        backoff, last_problem = BackoffTimer(first_seconds=1.0), None
+        backoff = BackoffTimer(first_seconds=1.0)
+        logged: type | None = None
         while not self._stopped.is_set():
             try:
                 with all_tenants():
                     if self._run_worker(alias).is_stopped_by_operator:
                         return
-                last_problem = None
+                logged = None
             except Exception as error:  # For example, the migrations are not applied yet.
-                if str(error) != last_problem:
-                    last_problem = str(error)
+                if type(error) is not logged:
+                    logged = type(error)
                     telemetry.error(
                         "worker.start_failed",
                         f"The in-process worker can't run, and will keep trying. {error}",

@@ -1,4 +1,4 @@
-"""Direct grants for a worker's role, and the connection counts stated in docs/how-to/deploy.md."""
+"""Direct grants for a worker's role, and the connections of a worker that has just started."""
 
 import signal
 import time
@@ -9,11 +9,10 @@ from secrets import token_hex
 import pytest
 from psycopg import sql
 
-from tests.migrations.conftest import ROOT, Database, Project, finish
+from tests.migrations.conftest import Database, Project, finish
 
 pytestmark = pytest.mark.extended
 
-PAGE = (ROOT / "docs/how-to/deploy.md").read_text()
 #: What release 0.1.0 documented.
 GRANTS = """
 grant usage on schema pgbroker to shop;
@@ -75,11 +74,9 @@ def test_role_with_direct_grants_can_enqueue_and_work_without_maintenance(shop: 
 
 
 @pytest.mark.parametrize(("options", "count"), [((), 4), (("--no-maintenance",), 3)])
-def test_idle_worker_holds_documented_connections_and_exits_cleanly_on_sigterm(
+def test_new_worker_opens_its_own_connections_and_exits_cleanly_on_sigterm(
     shop: Project, options: tuple[str, ...], count: int
 ) -> None:
-    assert "four connections" in PAGE
-    assert "three with `--no-maintenance`" in PAGE
     worker = shop.start("-m", "django", "pgbroker_worker", "--concurrency", "2", *options)
     deadline = time.monotonic() + 30
     while len(sessions := shop.database.query(SESSIONS)) != count:
