@@ -29,7 +29,7 @@ from django_pgbroker.admin.display import (
     shorten_error,
 )
 from django_pgbroker.admin.failures.error_group import FingerprintFilter
-from django_pgbroker.admin.job_detail import JobDetailAdmin
+from django_pgbroker.admin.job_detail import JobDetailAdmin, with_stack_button
 from django_pgbroker.admin.job_list.changelist import JobChangeList, table_of, viewable_admins
 from django_pgbroker.admin.job_list.filters import ANY_TIME, JOB_FILTERS, PrefetchedFilter
 from django_pgbroker.admin.job_list.preview import describe_arguments
@@ -123,6 +123,7 @@ class BaseJobAdmin(JobDetailAdmin):
         return format_html('<span title="{0}">{0}</span>', text) if text else NOTHING
 
 
+@with_stack_button
 @with_enqueue
 @with_reveal
 @with_edit_and_clone

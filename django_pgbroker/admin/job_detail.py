@@ -1,63 +1,132 @@
-"""The detail page of a live or archived job, with the timeline of its attempts."""
+"""The detail page of a live or archived job, with its log, its stack and its timeline."""
 
-from dataclasses import replace
+from datetime import UTC
 from typing import Any, override
 
+from django.contrib import messages
+from django.core.exceptions import PermissionDenied
 from django.db.models import Model
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.template.loader import render_to_string
+from django.template.response import TemplateResponse
 from django.urls import reverse
 from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.actions.base import ActionAdmin
-from django_pgbroker.admin.audit_entry import audit_sections
+from django_pgbroker.admin.actions.buttons import PostHandler
 from django_pgbroker.admin.display import is_id
 from django_pgbroker.admin.rendering import HtmlRenderer
 from django_pgbroker.domain.actions import REDRIVE_JOB, RETRY_JOB
-from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.errors import PgbrokerError
+from django_pgbroker.domain.job_logs import MAX_RECORDS
+from django_pgbroker.domain.text import make_lines_printable
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job
-from django_pgbroker.operations.queries.audit_log import AuditQuery
-from django_pgbroker.operations.queries.job_detail import JobDetail, read_job_detail
-from django_pgbroker.presenters.jobs import JobSection, execution_link, job_sections, run_time, state_badge
-from django_pgbroker.presenters.values import Badge, Section, error_excerpt, named_link
+from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
+from django_pgbroker.operations.queries.job_detail import SHOWN_ROWS, JobDetail, read_job_detail
+from django_pgbroker.operations.queries.job_logs import is_running, read_latest_records, request_stack
+from django_pgbroker.presenters.job_logs import Marker, explain_empty_log, with_markers
+from django_pgbroker.presenters.jobs import JobSection, job_sections
+from django_pgbroker.presenters.timeline import list_events
+from django_pgbroker.presenters.values import Section
+
+_RUNNING_REFRESH_SECONDS = 2
+_WAITING_REFRESH_SECONDS = 5
+
+#: The page shows the newest records within this size.
+_LOG_CHARACTERS = 200_000
 
 
-def draw_timeline(detail: JobDetail, renderer: HtmlRenderer) -> str:
+def _may_view_attempts(request: HttpRequest) -> bool:
+    return request.user.has_perm("django_pgbroker.view_execution")
+
+
+def _draw_timeline(detail: JobDetail, renderer: HtmlRenderer, request: HttpRequest) -> Section:
+    executions = detail.executions if _may_view_attempts(request) else ()
+    may_view_audit = request.user.has_perm("django_pgbroker.view_auditentry")
+    entries = read_audit(AuditQuery(job_id=detail.job.pk), limit=SHOWN_ROWS).rows if may_view_audit else ()
     events = [
-        *_current_event(detail),
-        *map(_attempt_event, detail.executions),
-        {"title": _("Enqueued"), "at": detail.job.created_at},
+        {key: renderer.value(value) for key, value in event._asdict().items() if value}
+        for event in list_events(detail, executions, entries)
     ]
-    rendered = [{key: renderer.value(value) for key, value in event.items() if value} for event in events]
-    return render_to_string("django_pgbroker/admin/job_timeline.html", {"events": rendered})
+    remark = ""
+    if SHOWN_ROWS in (len(executions), len(entries)):
+        remark = _(
+            "Showing the latest %(count)s attempts and actions. Search Executions or the audit log for the job ID to "
+            "see all."
+        ) % {"count": SHOWN_ROWS}
+    drawing = render_to_string("django_pgbroker/admin/job_timeline.html", {"events": events})
+    return JobSection(_("Timeline"), drawing=drawing, remark=remark, layout="timeline")
 
 
-def _current_event(detail: JobDetail) -> list[dict[str, Any]]:
-    """Return the attempt that is running or comes next, which has no execution yet."""
-    if not detail.is_live:
-        return []
+def _draw_log(detail: JobDetail) -> Section:
     job = detail.job
-    event: dict[str, Any] = {"title": _("Next attempt"), "badge": state_badge(detail), "tone": "current"}
-    if detail.state is JobState.RUNNING:
-        title = _("attempt %(number)s") % {"number": job.attempt}
-        event |= {"title": title, "at": job.leased_at, "worker": named_link("worker", job.worker)}
-    elif detail.state is JobState.SCHEDULED:
-        event["at"] = job.available_at
-    return [event]
+    if not (detail.executions or job.attempt):
+        return Section(_("Log"))
+    records = read_latest_records(job.pk, job._state.db, MAX_RECORDS)
+    size = sum(len(each.message) for each in records)
+    while size > _LOG_CHARACTERS:
+        size -= len(records.pop(0).message)
+    if not records:
+        return JobSection(_("Log"), remark=explain_empty_log(), permission="view_execution", layout="log")
+    lines = [{"marker": each.text} if isinstance(each, Marker) else _log_line(each) for each in with_markers(records)]
+    remark = ""
+    if len(records) == MAX_RECORDS or size > _LOG_CHARACTERS / 2:
+        remark = _("Run “manage.py pgbroker_jobs logs %(id)s” to see all stored records.") % {"id": job.pk}
+    drawing = render_to_string("django_pgbroker/admin/job_log.html", {"lines": lines})
+    return JobSection(_("Log"), drawing=drawing, remark=remark, permission="view_execution", layout="log")
 
 
-def _attempt_event(execution: Any) -> dict[str, Any]:
-    outcome = Outcome(execution.outcome).label
+def _log_line(record: Any) -> dict[str, str]:
+    at = record.logged_at.astimezone(UTC)
     return {
-        "title": execution_link(execution),
-        "badge": Badge(outcome),
-        "tone": outcome,
-        "at": execution.leased_at,
-        "duration": run_time(execution),
-        "worker": named_link("worker", execution.worker),
-        "error": error_excerpt(execution.error_class, execution.error_message) or execution.reason,
-        "traceback": execution.traceback,
+        "key": f"{record.lease_token}-{record.number}",
+        "date": f"{at:%Y-%m-%d %H:%M:%S}",
+        "time": f"{at:%H:%M:%S.%f}"[:-3],
+        "level": record.level,
+        "source": record.source,
+        "message": make_lines_printable(record.message),
     }
+
+
+def show_stack(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpResponse:
+    """Request the stack without waiting for it, because ``ATOMIC_REQUESTS`` only sends the request after this view."""
+    if not (model_admin.has_view_permission(request) and _may_view_attempts(request)):
+        raise PermissionDenied
+    if (job := model_admin.get_object(request, str(pk))) is not None:
+        try:
+            request_stack(job)
+        except PgbrokerError as error:
+            model_admin.message_user(request, str(error), messages.ERROR)
+        else:
+            notice = _(
+                "The stack was requested and appears below within seconds. If it doesn't, the handler has not started "
+                "yet, or its worker is frozen or runs an earlier release."
+            )
+            model_admin.message_user(request, notice, messages.INFO)
+    return HttpResponseRedirect(model_admin.page_url(pk))
+
+
+def _is_stack_offered(_model_admin: ActionAdmin, request: HttpRequest, job: Any) -> bool:
+    return job is not None and is_running(job) and _may_view_attempts(request)
+
+
+def with_stack_button[S: type[ActionAdmin]](model_admin: S) -> S:
+    """Add the button. It changes no job, so it is not an action and is not audited."""
+
+    view: Any = show_stack
+    handler = PostHandler(
+        view,
+        pattern="<int:pk>/stack/",
+        label=gettext_lazy("Show stack"),
+        change_form=True,
+        change_list=False,
+        is_offered=_is_stack_offered,
+        tone="",
+        is_for_all=False,
+    )
+    setattr(model_admin, show_stack.__name__, handler)
+    return model_admin
 
 
 class JobDetailAdmin(ActionAdmin):
@@ -66,14 +135,8 @@ class JobDetailAdmin(ActionAdmin):
     @override
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
         detail = read_job_detail(obj)
-        timeline = draw_timeline(detail, HtmlRenderer(self.admin_site, obj.read_at, request))
-        sections = [
-            replace(each, table=None, drawing=timeline)
-            if isinstance(each, JobSection) and each.layout == "timeline"
-            else each
-            for each in job_sections(detail)
-        ]
-        return sections + audit_sections(request, AuditQuery(job_id=obj.pk))
+        timeline = _draw_timeline(detail, HtmlRenderer(self.admin_site, obj.read_at, request), request)
+        return job_sections(detail, [_draw_log(detail), timeline])
 
     @override
     def render_change_form(
@@ -83,7 +146,13 @@ class JobDetailAdmin(ActionAdmin):
         context["explains_retry"] = all(
             self.is_offered_for_one(request, each, job) for each in (RETRY_JOB, REDRIVE_JOB)
         )
-        return super().render_change_form(request, context, *args, **kwargs)
+        if isinstance(job, Job):
+            context["refresh_seconds"] = _RUNNING_REFRESH_SECONDS if is_running(job) else _WAITING_REFRESH_SECONDS
+        response = super().render_change_form(request, context, *args, **kwargs)
+        # The whole page would consume the messages that are meant for another tab.
+        if "X-Pgbroker-Refresh" in request.headers and isinstance(response, TemplateResponse):
+            response.template_name = "django_pgbroker/admin/job_content.html"
+        return response
 
     @override
     def change_view(

@@ -29,6 +29,9 @@ MAX_SNOOZES = 32_000
 #: The values of ``PARTITION_PERIOD``, and the minimum number of days in each.
 PARTITION_PERIODS = {"day": 1, "week": 7, "month": 28}
 
+#: The values of ``JOB_LOGS``.
+LOG_MODES = ("failed_or_long", "all", "off")
+
 #: A transaction that looks up a job locks four relations in each partition. About 40 partitions work well.
 MAX_PARTITIONS = 200
 
@@ -254,6 +257,10 @@ class Settings:
         None,
         "A dict of exceptions to `RETENTION_DAYS`: `rules` (periods by outcome, queue, job type and tenant), "
         "`result_days`, `error_days`, `audit_days` and `detach`.",
+    )
+    job_logs: str = _setting(
+        "failed_or_long",
+        "The attempts whose log records are stored for the job's page: `failed_or_long`, `all` or `off`.",
     )
     middleware: tuple[str, ...] = _setting(
         (), "The dotted paths of the middleware that wraps every handler, outermost first."

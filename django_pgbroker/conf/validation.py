@@ -8,7 +8,7 @@ from typing import Any
 from django.conf import settings as django_settings
 from django.views.decorators.debug import sensitive_variables
 
-from django_pgbroker.conf.declarations import MAX_PARTITIONS, PARTITION_PERIODS, Settings
+from django_pgbroker.conf.declarations import LOG_MODES, MAX_PARTITIONS, PARTITION_PERIODS, Settings
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName, InvalidOption, show_value
 from django_pgbroker.domain.failures.classification import ErrorName, read_error_names, read_error_rules
 from django_pgbroker.domain.failures.retry_by_error import read_policy
@@ -183,6 +183,8 @@ def _check_combinations(values: Settings, databases: Iterable[str]) -> None:
         raise ConfigurationError("PGBROKER['STAFF_TENANTS'] requires tenant isolation. Set 'TENANCY' to True.")
     if values.partition_period not in PARTITION_PERIODS:
         raise _invalid("PARTITION_PERIOD", values.partition_period, f"must be one of {', '.join(PARTITION_PERIODS)}")
+    if values.job_logs not in LOG_MODES:
+        raise _invalid("JOB_LOGS", values.job_logs, f"must be one of {', '.join(LOG_MODES)}")
     _check_retention(values)
     if values.heartbeat_seconds * 2 > values.lease_seconds:
         raise ConfigurationError(

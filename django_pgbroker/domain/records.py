@@ -218,6 +218,7 @@ class ControlCommands(NamedTuple):
         epoch_seconds: The database's time.
         concurrency: The number of handlers to run at once, or ``None`` for the number that the worker started with.
         paused_queues: The queues that this worker must not claim from.
+        stack_tokens: The fencing tokens of the handlers whose stacks were requested since the last heartbeat.
     """
 
     drain: bool
@@ -226,6 +227,7 @@ class ControlCommands(NamedTuple):
     concurrency: int | None = None
     paused_queues: frozenset[str] = frozenset()
     suspensions: Suspensions = Suspensions()
+    stack_tokens: frozenset[int] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)

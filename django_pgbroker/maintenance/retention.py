@@ -17,6 +17,7 @@ from django_pgbroker.runtime.payload_files import delete_file, list_files
 from django_pgbroker.store.database_roles import require_worker_access
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.job_locks import find_existing
+from django_pgbroker.store.job_logs import prune_logs
 from django_pgbroker.store.payloads import find_folder
 from django_pgbroker.store.personal_data.holds import lock_holds
 from django_pgbroker.store.retention import (
@@ -87,6 +88,19 @@ class HistoryPruner(MaintenanceTask):
         return TickResult(0)
 
 
+class LogPruner(MaintenanceTask):
+    """Delete job logs when their executions are old enough to be dropped."""
+
+    name = "log_pruner"
+    interval_seconds = 600
+    batch_size = 5000
+    is_routine = True
+
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
+        deleted = _prune_logs(gateway, batch)
+        return TickResult(deleted, has_more=deleted >= batch)
+
+
 class AuditPruner(MaintenanceTask):
     name = "audit_pruner"
     interval_seconds = 3600
@@ -115,10 +129,16 @@ def apply_rules_now(alias: str) -> None:
                     if lock_holds(gateway):
                         return
                     _, progress = purge_batch(gateway, policy, partition, progress, HistoryPruner.batch_size)
-        while True:
-            with gateway.transaction():
-                if not _prune_audit_log(gateway, AuditPruner.batch_size):
-                    return
+        for prune, batch in ((_prune_logs, LogPruner.batch_size), (_prune_audit_log, AuditPruner.batch_size)):
+            while True:
+                with gateway.transaction():
+                    if not prune(gateway, batch):
+                        break
+
+
+def _prune_logs(gateway: Gateway, batch: int) -> int:
+    days = get_settings().retention_policy.partition_days
+    return 0 if days is None or lock_holds(gateway) else prune_logs(gateway, days, batch)
 
 
 def _prune_audit_log(gateway: Gateway, batch: int) -> int:
@@ -203,7 +223,7 @@ def _log_dropped(partition: OldPartition, days: int, *, detach: bool) -> None:
     )
 
 
-RETENTION_TASKS: tuple[type[MaintenanceTask], ...] = (PartitionPruner, HistoryPruner, AuditPruner)
+RETENTION_TASKS: tuple[type[MaintenanceTask], ...] = (PartitionPruner, HistoryPruner, LogPruner, AuditPruner)
 
 
 class PayloadFilePruner(MaintenanceTask):

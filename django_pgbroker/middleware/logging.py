@@ -7,7 +7,8 @@ from functools import cache
 from time import perf_counter
 
 from django_pgbroker.middleware.around import NOTHING, AroundMiddleware
-from django_pgbroker.worker.handlers.context import LOGGER_PREFIX, JobContext
+from django_pgbroker.worker.handlers.context import JobContext
+from django_pgbroker.worker.handlers.log_capture import LOGGER_PREFIX
 
 
 class LoggingMiddleware(AroundMiddleware):

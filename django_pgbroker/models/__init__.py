@@ -1,7 +1,7 @@
 """An unmanaged model for each table, for queries, the admin and infrequent writes. The DDL is in ``migrations``."""
 
 from django_pgbroker.models.failures import Breaker, BreakerChange, ErrorDelta, ErrorGroup, ErrorGroupMember
-from django_pgbroker.models.history import ArchivedJob, AuditEntry, DeadLetter, Execution, RetentionPass
+from django_pgbroker.models.history import ArchivedJob, AuditEntry, DeadLetter, Execution, JobLog, RetentionPass
 from django_pgbroker.models.jobs import Job, JobPayload, JobProgress, JobStep, JobTag
 from django_pgbroker.models.limits import EnqueueCount, Installation, JobKey, Limit, LimitJobType, LimitKey
 from django_pgbroker.models.queues import JobType, Queue
@@ -26,6 +26,7 @@ __all__ = [
     "Job",
     "JobDependency",
     "JobKey",
+    "JobLog",
     "JobName",
     "JobPayload",
     "JobProgress",

@@ -1,4 +1,4 @@
-"""Finished jobs, their attempts, and the audit log."""
+"""Finished jobs, their attempts and logs, and the audit log."""
 
 from django.db import models
 from django.utils.translation import gettext
@@ -116,6 +116,38 @@ class Execution(models.Model):
             "id": self.job_id,
             "outcome": state_label(Outcome(self.outcome).label),
         }
+
+
+class JobLog(models.Model):
+    """A log record of an attempt, or a stack of its handler.
+
+    Attributes:
+        number: Counts the attempt's records, or its stacks, from 1. A gap means that records were dropped.
+        source: The logger's name, or why the stack was taken.
+    """
+
+    pk = models.CompositePrimaryKey("job_id", "is_stack", "lease_token", "number")
+    job_id = models.BigIntegerField()
+    is_stack = models.BooleanField()
+    lease_token = models.BigIntegerField()
+    number = models.BigIntegerField()
+    tenant = foreign_key("Tenant")
+    logged_at = UTCDateTimeField()
+    attempt = models.SmallIntegerField()
+    level = models.TextField()
+    source = models.TextField()
+    message = models.TextField()
+
+    objects = BrokerManager()
+
+    class Meta:
+        managed = False
+        required_db_vendor = "postgresql"
+        db_table = '"pgbroker"."job_log"'
+        default_permissions = ()
+
+    def __str__(self) -> str:
+        return f"line {self.number} of job {self.job_id}"
 
 
 class AuditEntry(models.Model):

@@ -39,6 +39,7 @@ class Worker(models.Model):
     stop_reason = models.TextField(null=True, blank=True)
     reclaimed_at = UTCDateTimeField(null=True, blank=True)
     claim_p99_seconds = models.FloatField(null=True, blank=True)
+    stack_tokens = IdentifierList(null=True, blank=True)
 
     objects = BrokerManager.from_queryset(WorkerQuerySet)()
 

@@ -2,6 +2,7 @@
 
 import json
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Literal
@@ -16,6 +17,7 @@ from django_pgbroker.domain.typed.serialization import split_types
 from django_pgbroker.domain.validation import write_fingerprint
 from django_pgbroker.operations.queries.job_detail import SHOWN_ROWS, JobDetail
 from django_pgbroker.presenters.dependencies import dependency_sections, describe_unmet
+from django_pgbroker.presenters.job_logs import describe_stack
 from django_pgbroker.presenters.limits import wait_sections
 from django_pgbroker.presenters.text import format_amount, pretty_json
 from django_pgbroker.presenters.values import (
@@ -35,6 +37,7 @@ from django_pgbroker.presenters.values import (
     named_link,
     optional,
 )
+from django_pgbroker.presenters.wait_causes import wait_cause_section
 
 _SHORT_ARGUMENT = 60
 
@@ -43,18 +46,21 @@ _SHORT_ARGUMENT = 60
 class JobSection(Section):
     """A section with its own layout in the admin. Sections with ``half`` or ``traceback`` can share a row."""
 
-    layout: Literal["summary", "half", "traceback", "timeline"] = "half"
+    layout: Literal["summary", "half", "traceback", "timeline", "log"] = "half"
 
 
-def job_sections(detail: JobDetail) -> list[Section]:
+def job_sections(detail: JobDetail, history: Sequence[Section]) -> list[Section]:
+    """Return the page. The admin and the command each draw their own sections about attempts, the ``history``."""
     job = detail.job
     return [
         _summary(detail),
+        wait_cause_section(detail),
+        *_stack(detail),
         *_arguments(detail),
         *_traceback(detail),
         *(wait_sections(job, detail.limit_waits) if detail.is_live else [*_result(job), *_outcome(job)]),
         *_progress(detail),
-        _executions(detail),
+        *history,
         *_steps(detail),
         *dependency_sections(detail.dependencies, job.tenant.name),
         *_occurrence(detail),
@@ -254,7 +260,7 @@ def execution_link(execution: Any) -> Link:
     return Link("execution", f"{execution.job_id}-{execution.lease_token}", text, str(execution.attempt))
 
 
-def _executions(detail: JobDetail) -> Section:
+def executions_section(detail: JobDetail) -> Section:
     rows = [
         (
             execution_link(each),
@@ -272,7 +278,15 @@ def _executions(detail: JobDetail) -> Section:
     remark = "" if rows else _("No attempt has finished yet.")
     if len(rows) == SHOWN_ROWS:
         remark = _("Showing the latest %(count)s. Search Executions for the job ID to see all.") % {"count": SHOWN_ROWS}
-    return JobSection(_("Executions"), table=table, remark=remark, permission="view_execution", layout="timeline")
+    return Section(_("Executions"), table=table, remark=remark)
+
+
+def _stack(detail: JobDetail) -> list[Section]:
+    if (stack := detail.stack) is None:
+        return []
+    title = _("Stack of attempt %(number)s") % {"number": stack.attempt}
+    fields = [(_("Taken"), stack.logged_at)]
+    return [Section(title, fields, text=stack.message, remark=describe_stack(stack), permission="view_execution")]
 
 
 def _traceback(detail: JobDetail) -> list[Section]:

@@ -18,7 +18,8 @@ from django_pgbroker.store.gateway import Gateway
 #: The payload is a queue's name, a cancellation or ``BREAKERS_CHANGED``.
 CHANNEL = "pgbroker_wake"
 
-#: Precedes the ID of a running job to cancel. Queue names can't contain a colon.
+#: Precedes the ID of a running job whose worker must send a heartbeat, which returns a cancellation or a request for
+#: the stack. Queue names can't contain a colon.
 _CANCEL = "cancel:"
 
 #: The payload for a change to a circuit breaker or a quarantine. Workers of earlier releases expect this text.

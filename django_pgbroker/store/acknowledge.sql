@@ -337,12 +337,13 @@ where is_plain;
 
 -- name: omit_history
 -- purpose: pass the jobs from lock_successes that need no history to acknowledge_jobs, and delete their tags
+--          and logs
 -- params:
 -- returns: nothing
 -- moves:
--- locks:   the tags of locked jobs
+-- locks:   the tags and logs of locked jobs
 -- index:   job_dependency_parent, job_dependency_child, job_name_job, job_tag_job, execution_pkey, job_payload_pkey,
---          job_dependency_wanted
+--          job_dependency_wanted, job_log_pkey
 -- This is a separate statement so that it sees every dependency that was committed before the jobs were locked.
 -- A schedule gives each of its jobs a key, which keeps the job only if a deferred dependency waits for it.
 with given as materialized (
@@ -374,5 +375,8 @@ omitted as materialized (
 ),
 untagged as (
     delete from pgbroker.job_tag where job_id = any (array(select id from omitted))
+),
+unlogged as (
+    delete from pgbroker.job_log where job_id = any (array(select id from omitted))
 )
 select set_config('pgbroker.without_history', array(select id from omitted)::text, true) is null;

@@ -84,7 +84,7 @@ due as materialized (
                       and execution.finished_at between seen.created_at and seen.finished_at
                       and num_nonnulls(error_message, traceback) > 0
                     offset 0
-                )
+                ) or exists (select from pgbroker.job_log where job_id = seen.id offset 0)
                 else false
             end as has_old_errors
         from seen
@@ -399,12 +399,13 @@ select
 
 
 -- name: purge_jobs
--- purpose: delete finished jobs with all their rows, and clear the results and errors of other jobs
+-- purpose: delete finished jobs with all their rows, and clear the results, errors and logs of other jobs
 -- params:  ids bigint[], results_of bigint[], errors_of bigint[]
 -- returns: nothing
 -- moves:
 -- locks:   the archived rows, which the caller has locked, and the rows that belong to them
--- index:   archived_job_pkey, execution_pkey, job_tag_job, job_name_job, job_step_pkey, job_progress_pkey, job_dependency_child
+-- index:   archived_job_pkey, execution_pkey, job_log_pkey, job_tag_job, job_name_job, job_step_pkey, job_progress_pkey,
+--          job_dependency_child
 with purged as (
     delete from pgbroker.archived_job
     where id = any (%(ids)s::bigint[])
@@ -417,6 +418,7 @@ uncounted as (
     where state = {{ job.dead }} and fingerprint > 0
     group by 1, 2, 3, 4
 ),
+logs as (delete from pgbroker.job_log where job_id = any (%(ids)s::bigint[] || %(errors_of)s::bigint[])),
 tags as (delete from pgbroker.job_tag where job_id = any (%(ids)s::bigint[])),
 names as (delete from pgbroker.job_name where job_id = any (%(ids)s::bigint[])),
 steps as (delete from pgbroker.job_step where job_id = any (%(ids)s::bigint[])),

@@ -80,9 +80,15 @@ def record_heartbeat(
     rows = gateway.fetch("record_heartbeat", params)
     if not rows:
         return None
-    drain, stop, epoch_seconds, concurrency, paused_queues, suspensions = rows[0]
+    drain, stop, epoch_seconds, concurrency, paused_queues, stack_tokens, suspensions = rows[0]
     return ControlCommands(
-        drain, stop, epoch_seconds, concurrency, frozenset(paused_queues), _read_suspensions(suspensions)
+        drain,
+        stop,
+        epoch_seconds,
+        concurrency,
+        frozenset(paused_queues),
+        _read_suspensions(suspensions),
+        frozenset(stack_tokens or ()),
     )
 
 

@@ -38,13 +38,16 @@ where id = (select id from pgbroker.worker where id = %(worker_id)s::bigint for 
 --          epoch time, to show its skew), is_draining bool (the time of the first true is kept), claim_p99_seconds
 --          float8
 -- returns: whether to drain, whether to stop, the epoch time, the requested concurrency (null: as at startup), the
---          paused queues as a JSON array, and a JSON object of arrays: the IDs of suspended types and queues and of
---          probes, and the latest thousand quarantined and muted fingerprints; no row if the worker's row is missing or
---          locked
+--          paused queues as a JSON array, the tokens of requested stacks (or null), and a JSON object of arrays: the IDs
+--          of suspended types and queues and of probes, and the latest thousand quarantined and muted fingerprints; no
+--          row if the worker's row is missing or locked
 -- moves:
 -- locks:   the worker's row, skipped if it is locked, so that an operator's open transaction can't cost it its leases
 -- index:   worker_pkey, job_pkey
 -- A job is only reported as a probe if it is a probe of every tripped breaker that guards it.
+with locked as materialized (
+    select id, stack_tokens from pgbroker.worker where id = %(worker_id)s::bigint for no key update skip locked
+)
 update pgbroker.worker
 set heartbeat_at = pgbroker.clock(),
     running_count = %(running_count)s::int,
@@ -53,11 +56,12 @@ set heartbeat_at = pgbroker.clock(),
     draining_at = coalesce(draining_at, case when %(is_draining)s::bool then pgbroker.clock() end),
     claim_p99_seconds = %(claim_p99_seconds)s::float8,
     stopped_at = null,
-    stop_reason = null
-where id = (select id from pgbroker.worker where id = %(worker_id)s::bigint for no key update skip locked)
+    stop_reason = null,
+    stack_tokens = null
+where id = (select id from locked)
   and {{ is_registered }}
 returning drain_requested_at is not null, stop_requested_at is not null, extract(epoch from pgbroker.clock())::float8,
-    ordered_concurrency, paused_queues,
+    ordered_concurrency, paused_queues, (select stack_tokens from locked),
     jsonb_build_object(
         'types', array(
             select id from pgbroker.job_type where quarantined_at is not null

@@ -14,6 +14,7 @@ These modules handle interruptions and failures:
 
 - ``control`` receives cancellations and operators' commands.
 - ``timeouts`` interrupts a handler that was cancelled or has timed out.
+- ``logs`` saves what failed and long attempts logged, and ``stacks`` adds where a handler hangs.
 - ``recovery`` handles a lost database connection.
 - ``suspects`` finds the job that crashes workers, by bisection.
 - ``watchdog`` acts when leases cannot be renewed or the main loop is stuck.

@@ -4,6 +4,7 @@ import time
 from datetime import datetime
 
 from django_pgbroker import telemetry
+from django_pgbroker.domain.job_logs import StackCause
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import ClaimedJob, ControlCommands
 from django_pgbroker.domain.stops import Stop, StopKind
@@ -14,6 +15,7 @@ from django_pgbroker.worker.handlers.link import find_deadline
 from django_pgbroker.worker.leases import LeaseKeeper
 from django_pgbroker.worker.pools.base import Pools
 from django_pgbroker.worker.session import Session
+from django_pgbroker.worker.stacks import StackRecorder
 from django_pgbroker.worker.state import WorkerState
 from django_pgbroker.worker.timeouts import TimeoutMonitor
 
@@ -39,6 +41,7 @@ class Controller:
         pools: Pools,
         dispatcher: Dispatcher,
         timeouts: TimeoutMonitor,
+        stacks: StackRecorder,
     ) -> None:
         self._session = session
         self._state = state
@@ -46,6 +49,7 @@ class Controller:
         self._pools = pools
         self._dispatcher = dispatcher
         self._timeouts = timeouts
+        self._stacks = stacks
         self._requested: tuple[int | None, frozenset[str]] = (None, frozenset())
         self._size: int | None = None
         self._paused: frozenset[str] = frozenset()
@@ -93,6 +97,7 @@ class Controller:
         self._requested = (commands.concurrency, commands.paused_queues)
         if self._state.breakers.record(commands.suspensions) or self._requested != (self._size, self._paused):
             self._state.inbox.wake()
+        self._stacks.record(commands.stack_tokens, StackCause.REQUESTED)
 
     def may_begin(self, claim: ClaimedJob) -> bool:
         return claim.queue_id not in self._paused_ids

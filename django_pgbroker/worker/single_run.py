@@ -133,7 +133,13 @@ class SingleRun:
         self._state.attach(session.directory)
         keeper = LeaseKeeper(session, self._state)
         link = WorkerLink(session, self._state, keeper)
-        executor = Executor(session.directory, self._options.settings.result_limit_bytes, link, self._state.heartbeats)
+        executor = Executor(
+            session.directory,
+            self._options.settings.result_limit_bytes,
+            link,
+            self._state.heartbeats,
+            add_log_line=self._state.logs.add,
+        )
         job_type = session.directory.job_types[claim.job_type_id].name
         self._write(
             f"Job {claim.id}: {job_type}, attempt {claim.attempt} of {claim.max_attempts}. Timeouts are not enforced."
@@ -195,6 +201,7 @@ class SingleRun:
         """Acknowledge the job. Return ``False`` if the lease was lost or the time ran out."""
         until = time.monotonic() + _RECORD_SECONDS
         is_lost_connection = False
+        self._state.logs.finish([result])
         # Stop renewing. A renewal after the acknowledgement would report the lease as lost.
         self._state.in_flight.clear()
         while True:
@@ -204,6 +211,7 @@ class SingleRun:
                     if claim.id in recover_commit(session, [claim], [result]):
                         return True
                     is_lost_connection = False
+                self._state.logs.save(session.gateway, is_last=True)
                 report = run_cycle_safely(
                     session,
                     [] if result.is_recorded else [result],

@@ -2,6 +2,7 @@
 
 import threading
 from dataclasses import dataclass, field
+from functools import cached_property
 from queue import Empty, SimpleQueue
 from typing import NamedTuple
 
@@ -13,6 +14,7 @@ from django_pgbroker.worker.claim_stats import ClaimStats
 from django_pgbroker.worker.claims import InFlightJobs
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, StopRequests
 from django_pgbroker.worker.handlers.progress import ProgressBuffer
+from django_pgbroker.worker.logs import LogBuffer
 
 #: The maximum number of outcomes that one poll cycle acknowledges.
 CYCLE_LIMIT = 2000
@@ -83,6 +85,10 @@ class WorkerState:
     progress: ProgressBuffer = field(default_factory=ProgressBuffer)
     breakers: BreakerState = field(default_factory=BreakerState)
     claim_stats: ClaimStats = field(default_factory=ClaimStats)
+
+    @cached_property
+    def logs(self) -> LogBuffer:
+        return LogBuffer(self.in_flight.find)
 
     def attach(self, directory: Directory) -> None:
         """Provide the names for log events, once the worker has registered."""

@@ -3,11 +3,12 @@
 import math
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import NamedTuple
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.job_identity import JobIdentity
+from django_pgbroker.domain.job_logs import StackCause
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.runtime.clocks import DatabaseClock
@@ -44,6 +45,8 @@ class TimeoutMonitor(threading.Thread):
         deliver: Callable[[AttemptResult], None],
         is_paused: Callable[[], bool] = bool,
         beat: Callable[[int], None] = lambda _token: None,
+        is_stalled: Callable[[int], bool] = lambda _token: False,
+        record_stacks: Callable[[Collection[int], StackCause], None] = lambda _tokens, _cause: None,
     ) -> None:
         super().__init__(name="pgbroker-timeout-monitor", daemon=True)
         self._pools = pools
@@ -55,6 +58,9 @@ class TimeoutMonitor(threading.Thread):
         self._identify = identify
         self._is_paused = is_paused
         self._beat = beat
+        self._is_stalled = is_stalled
+        self._record_stacks = record_stacks
+        self._timed_out: set[int] = set()
         self._checked_at = time.monotonic()
         #: By fencing token.
         self._paused_seconds: dict[int, float] = {}
@@ -93,11 +99,24 @@ class TimeoutMonitor(threading.Thread):
             return
         # Request all stops before interrupting anything, because the jobs of a chunk end together.
         stopped = [(each, stop) for each in running if (stop := self._find_stop(each, now))]
+        self._save_stacks(tokens, stopped, now)
         for each, stop in stopped:
             self._escalate(each, stop, now)
         if self._escalations:
             for token in self._escalations.keys() - tokens:
                 del self._escalations[token]
+
+    def _save_stacks(self, tokens: list[int], stopped: list[tuple[Running, Stop]], now: float) -> None:
+        """Record the stacks of the handlers that have just timed out or stalled, or are about to be abandoned."""
+        timed_out = {each.claim.lease_token for each, stop in stopped if stop.kind is StopKind.TIMED_OUT}
+        timed_out.update(filter(self._is_stalled, tokens))
+        self._record_stacks(timed_out - self._timed_out, StackCause.TIMED_OUT)
+        self._timed_out = timed_out
+        ignoring = [token for token, each in self._escalations.items() if each.is_last_call and self._is_due(each, now)]
+        self._record_stacks(ignoring, StackCause.ABANDONED)
+
+    def _is_due(self, escalation: _Escalation, now: float) -> bool:
+        return now - escalation.since >= self._grace / 2
 
     def _find_stop(self, running: Running, now: float) -> Stop | None:
         """Return the handler's cancellation or timeout, if any. A new timeout is added to the stop requests."""
@@ -124,7 +143,7 @@ class TimeoutMonitor(threading.Thread):
         if escalation is None:
             self._escalations[token] = _Escalation(now)
             self._pools.interrupt(token, stop, is_last_call=False)
-        elif now - escalation.since >= self._grace / 2:
+        elif self._is_due(escalation, now):
             # Each half starts when its step is taken, so a stalled process cannot skip the interrupt.
             if escalation.is_last_call:
                 self._abandon(running, stop, now)

@@ -37,6 +37,7 @@ from django_pgbroker.worker.recovery import LateCommitRecovery, Outage, recover_
 from django_pgbroker.worker.run_groups import RunGroupUpdater
 from django_pgbroker.worker.session import Session, open_session
 from django_pgbroker.worker.shutdown import RECYCLED, Drain, Recycler
+from django_pgbroker.worker.stacks import StackRecorder
 from django_pgbroker.worker.state import CYCLE_LIMIT, Wake, WorkerState
 from django_pgbroker.worker.suspects import Suspects
 from django_pgbroker.worker.timeouts import TimeoutMonitor
@@ -175,11 +176,17 @@ class Worker:
         self._keeper = keeper = LeaseKeeper(session, state, self._on_heartbeat)
         link = WorkerLink(session, state, keeper)
         executor = AsyncExecutor(
-            session.directory, settings.result_limit_bytes, link, state.heartbeats, is_muted=state.breakers.is_muted
+            session.directory,
+            settings.result_limit_bytes,
+            link,
+            state.heartbeats,
+            is_muted=state.breakers.is_muted,
+            add_log_line=state.logs.add,
         )
         self._pools = pools = make_pools(session, state, link, executor, self._may_begin)
         self._dispatcher = Dispatcher(session, pools, state.in_flight)
         self._suspects = Suspects(session, state, pools)
+        stacks = StackRecorder(pools, state)
         self._timeouts = TimeoutMonitor(
             pools,
             state.stops,
@@ -190,9 +197,11 @@ class Worker:
             deliver=state.inbox.put,
             is_paused=lambda: is_paused() or any(pool.has_paused_child for pool in pools),
             beat=state.heartbeats.beat,
+            is_stalled=state.heartbeats.is_stalled,
+            record_stacks=stacks.record,
         )
         self._controller = Controller(
-            session, state, keeper, pools=pools, dispatcher=self._dispatcher, timeouts=self._timeouts
+            session, state, keeper, pools=pools, dispatcher=self._dispatcher, timeouts=self._timeouts, stacks=stacks
         )
         self._breaker_reporter = BreakerReporter(
             session, state.breakers, pools, state.in_flight, keeper.request_heartbeat
@@ -224,6 +233,7 @@ class Worker:
         self.is_stopped_by_operator = self._controller.is_stopped_by_operator
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         try:
+            self._state.logs.save(session.gateway, is_last=True)
             session.end("aborted" if self.stopping.abort.is_set() else "stopped")
         except psycopg.Error:
             session.close()
@@ -278,6 +288,7 @@ class Worker:
                 self._drain.step(is_busy=self._busy_backoff.is_busy)
             if self._keeper.should_give_up(is_running=bool(self._pools.running_ids())):
                 self.stopping.request_drain()
+            self._state.logs.save(session.gateway)
             self._sync_breakers(self._found)
             if self._is_queue_check_due(session, wakes):
                 self._add_new_queues(session)
@@ -310,6 +321,7 @@ class Worker:
 
     def _read_inbox(self, wait_seconds: float) -> tuple[list[AttemptResult], list[Wake]]:
         results, wakes = self._state.inbox.read(wait_seconds)
+        self._state.logs.finish(results)
         results = self._state.breakers.divert(results, self._state.in_flight.identify)
         self._state.in_flight.accept(results)
         return results, wakes

@@ -99,6 +99,7 @@ TABLES = {
         operator="update(arguments, version)",
     ),
     "execution": Access(by_tenant(job_id="job"), producer="select", worker="insert"),
+    "job_log": Access(by_tenant(job_id="job"), producer="select", both="delete", worker="insert"),
     "audit_entry": Access(policy(is_active(), check=any_of(is_active(), "(tenant_id IS NULL)")), producer="insert"),
     "legal_hold": Access(by_tenant(), operator="insert delete"),
     "retention_pass": Access(ALL_TENANTS_ONLY, worker=_WRITE),

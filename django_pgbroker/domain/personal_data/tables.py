@@ -41,6 +41,7 @@ TABLES = {
         Table("job_step", Link.JOB, "job_id"),
         Table("archived_job", Link.JOB),
         Table("execution", Link.JOB, "job_id"),
+        Table("job_log", Link.JOB, "job_id"),
         Table("job_tag", Link.JOB, "job_id"),
         Table("job_name", Link.JOB, "job_id"),
         Table("job_dependency", Link.JOB, "job_id"),

@@ -15,6 +15,7 @@ from django_pgbroker.management.action_command import ActionCommand, Call
 from django_pgbroker.management.errors import ExitCode
 from django_pgbroker.management.options.common import add_paging_options, parse_id, write_next_page_hint
 from django_pgbroker.management.options.jobs import add_filter_options, add_selection, read_filter
+from django_pgbroker.management.output.job_logs import encode_record, encode_stack, write_records, write_stack
 from django_pgbroker.management.output.jobs import (
     FINISHED_COLUMNS,
     LIVE_COLUMNS,
@@ -28,8 +29,10 @@ from django_pgbroker.management.output.text import write_json, write_rows
 from django_pgbroker.operations.actions.results import ResultText
 from django_pgbroker.operations.enqueue.prepare import resolve_options
 from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
-from django_pgbroker.operations.queries.job_detail import SHOWN_ROWS, read_job
+from django_pgbroker.operations.queries.job_detail import SHOWN_ROWS, find_job, read_job
 from django_pgbroker.operations.queries.job_list import list_jobs
+from django_pgbroker.operations.queries.job_logs import fetch_stack, read_records
+from django_pgbroker.presenters.job_logs import explain_empty_log
 from django_pgbroker.registry import registry
 
 _FINISHED = {state.label for state in FINISHED_STATES}
@@ -63,8 +66,18 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
         listing.add_argument("--group", metavar="GROUP", help=text)
         add_paging_options(listing)
         self.add_read_options(listing)
-        purpose = "Show a job's state, arguments, executions, dependencies and audit log."
+        purpose = "Show a job's state, why it is waiting, its arguments, timeline and dependencies."
         self.add_show(parser, self.show, purpose, "4711")
+        purpose = "Print what a job's attempts have logged."
+        logs = self.add_subcommand(
+            parser, "logs", self.print_log, purpose, self._examples("logs", "4711\n4711 --follow")
+        )
+        logs.add_argument("-f", "--follow", action="store_true", help="Print new records until the job has finished.")
+        purpose = "Print the stack of a running job's handler, or else the last stack that was saved."
+        stack = self.add_subcommand(parser, "stack", self.print_stack, purpose, self._examples("stack", "4711"))
+        for each in (logs, stack):
+            self.add_target(each, None)
+            self.add_read_options(each)
         self.add_actions(parser)
 
     def find_queue(self, options: Namespace) -> str | None:
@@ -120,6 +133,23 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
             write_json(self.stdout, encode_job_detail(detail, history))
         else:
             write_job_detail(self.stdout, detail, history)
+
+    def print_log(self, options: Namespace) -> None:
+        if options.json and options.follow:
+            raise CommandError("--json prints one object. Remove --follow.", returncode=ExitCode.USAGE)
+        job = find_job(options.id, options.database)
+        records = read_records(job.pk, options.database, follow=options.follow)
+        if options.json:
+            write_json(self.stdout, {"id": job.pk, "records": [encode_record(each) for each in records]})
+        elif not write_records(self.stdout, records):
+            self.stderr.write(explain_empty_log(), str)
+
+    def print_stack(self, options: Namespace) -> None:
+        stack = fetch_stack(find_job(options.id, options.database))
+        if options.json:
+            write_json(self.stdout, {"id": options.id, "stack": encode_stack(stack)})
+        else:
+            write_stack(self.stdout, stack)
 
     def perform(self, options: Namespace, call: Call) -> None:
         if options.action.filter_states:

@@ -1,7 +1,6 @@
 """Format jobs and their dependencies as table rows, detail pages and JSON."""
 
 from collections.abc import Sequence
-from functools import partial
 from shlex import quote
 from typing import Any
 
@@ -11,6 +10,7 @@ from django_pgbroker.domain.limits.rules import LimitKind
 from django_pgbroker.domain.states import JobState, Outcome, ParkedReason
 from django_pgbroker.domain.workflows.graph import EdgeDetail, EdgeStatus, describe_deferred_target
 from django_pgbroker.management.output.audit import encode_entry
+from django_pgbroker.management.output.job_logs import encode_stack
 from django_pgbroker.management.output.rendering import write_page
 from django_pgbroker.management.output.text import format_time
 from django_pgbroker.models import ArchivedJob, Execution, Job
@@ -18,7 +18,10 @@ from django_pgbroker.models.jobs import PayloadFields
 from django_pgbroker.operations.limits.overview import LimitWait
 from django_pgbroker.operations.queries.job_detail import JobDetail
 from django_pgbroker.operations.workflows.dependency_graph import JobDependencies
-from django_pgbroker.presenters.jobs import job_sections
+from django_pgbroker.presenters.jobs import executions_section, job_sections
+from django_pgbroker.presenters.timeline import list_events, timeline_section
+from django_pgbroker.presenters.values import Section
+from django_pgbroker.presenters.wait_causes import explain_wait
 
 LIVE_COLUMNS = ("id", "state", "type", "queue", "tenant", "priority", "attempt", "created", "due", "worker")
 FINISHED_COLUMNS = ("id", "state", "type", "queue", "tenant", "attempt", "created", "finished", "error", "reason")
@@ -210,6 +213,7 @@ def encode_job_detail(detail: JobDetail, history: Sequence[Any]) -> dict[str, An
         "deaths": job.deaths,
         "interruptions": job.interruptions,
         "unmet_dependencies": job.unmet if is_live else None,
+        "waiting_because": [each._asdict() for each in explain_wait(detail)],
         "parked_by": [{"name": name, "next_step": step} for name, step in _list_blockers(detail)],
         "limited_by": [_encode_wait(wait) for wait in detail.limit_waits],
         "tags": list(detail.tags),
@@ -224,6 +228,7 @@ def encode_job_detail(detail: JobDetail, history: Sequence[Any]) -> dict[str, An
         "retry": _encode_retry(detail),
         "steps": [{"name": step.name, "finished_at": step.finished_at, "result": step.result} for step in detail.steps],
         "executions": [_encode_execution(execution) for execution in detail.executions],
+        "stack": detail.stack and encode_stack(detail.stack),
         **encode_dependencies(detail.dependencies),
         "audit": [encode_entry(entry) for entry in history],
     }
@@ -237,7 +242,12 @@ def write_job_detail(out: OutputWrapper, detail: JobDetail, history: Sequence[An
     ]
     steps += [_next_limit_step(wait) for wait in detail.limit_waits]
     identity = [("job", str(detail.job.pk))]
-    write_page(out, partial(job_sections, detail), identity=identity, history=history, next_steps=filter(None, steps))
+
+    def present() -> list[Section]:
+        timeline = timeline_section(list_events(detail, detail.executions, history))
+        return job_sections(detail, [timeline, executions_section(detail)])
+
+    write_page(out, present, identity=identity, history=history, next_steps=filter(None, steps))
 
 
 def _list_blockers(detail: JobDetail) -> list[tuple[str, str]]:

@@ -44,6 +44,7 @@ EXPECTED_INDEXES = {
     "job_key": {"job_key_pkey", "job_key_expiry"},
     "job_limit": {"job_limit_pkey", "job_limit_name_key", "job_limit_target"},
     "job_name": {"job_name_pkey", "job_name_job", "job_name_key", "job_name_member"},
+    "job_log": {"job_log_pkey", "job_log_time"},
     "job_payload": {"job_payload_pkey"},
     "job_progress": {"job_progress_pkey"},
     "job_step": {"job_step_pkey"},

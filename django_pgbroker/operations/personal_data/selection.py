@@ -122,7 +122,7 @@ class Selection:
 
     def _select_tenant_rows(self) -> None:
         # These rows can outlive a job that retention has deleted.
-        for table in ("execution", "job_tag", "job_name", "job_dependency"):
+        for table in ("execution", "job_log", "job_tag", "job_name", "job_dependency"):
             for row in self._scan(table, "job_id", "tenant_id"):
                 self._add_job(row["job_id"], row["tenant_id"])
         for table in ("run_group", "schedule", "signal", "limit_key"):

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any, NamedTuple
 
@@ -13,7 +13,7 @@ from django_pgbroker.domain.errors import JobNotFound
 from django_pgbroker.domain.failures.breakers import BreakerState
 from django_pgbroker.domain.schedules.occurrence_header import JobOccurrence, read_occurrence
 from django_pgbroker.domain.sensitive import WAITING_FOR_KEY
-from django_pgbroker.domain.states import WAITING_FOR_DEPLOY, JobState, ParkedReason
+from django_pgbroker.domain.states import WAITING_FOR_CONNECTION, WAITING_FOR_DEPLOY, JobState, ParkedReason
 from django_pgbroker.domain.validation import write_fingerprint
 from django_pgbroker.models import ArchivedJob, Breaker, Execution, Job, JobStep, JobTag, Schedule
 from django_pgbroker.models.clock import Clock
@@ -21,6 +21,8 @@ from django_pgbroker.models.jobs import PREFETCHED, PREFETCHED_HELP
 from django_pgbroker.models.managers import with_titles
 from django_pgbroker.operations.failures.retry_preview import RetryPreview, preview_retries
 from django_pgbroker.operations.limits.overview import LimitWait, read_limit_waits
+from django_pgbroker.operations.queries.job_logs import read_latest_stack
+from django_pgbroker.operations.queries.wait_causes import WaitCause, find_wait_causes
 from django_pgbroker.operations.workflows.dependency_graph import JobDependencies, read_dependencies
 from django_pgbroker.runtime.encryption import redact_arguments
 
@@ -48,6 +50,7 @@ class JobDetail:
         last_failure: The newest execution with a traceback.
         steps: The latest steps, oldest first, and the cursor, which is the step without a name.
         schedule_id: The schedule of ``occurrence``, unless it has been deleted.
+        stack: The newest ``JobLog`` row with a stack.
     """
 
     job: Any
@@ -64,6 +67,8 @@ class JobDetail:
     occurrence: JobOccurrence | None
     schedule_id: int | None
     tags: tuple[str, ...]
+    stack: Any = None
+    wait_causes: tuple[WaitCause, ...] = ()
 
     @property
     def state(self) -> JobState:
@@ -91,6 +96,11 @@ class JobDetail:
     def argument_mismatch(self) -> str | None:
         """Why the arguments of a job that is still waiting did not fit the last worker's code."""
         return self._find_wait(WAITING_FOR_DEPLOY)
+
+    @property
+    def connection_error(self) -> str | None:
+        """Why the handler of a job that is still waiting could not connect."""
+        return self._find_wait(WAITING_FOR_CONNECTION)
 
     def _find_wait(self, prefix: str) -> str | None:
         reason = (self.executions[0].reason or "") if self.executions else ""
@@ -130,7 +140,7 @@ def read_job_detail(job: Any, using: str | None = None) -> JobDetail:
         last_failure = history.filter(traceback__isnull=False).first()
     occurrence = read_occurrence(json.dumps(payload_row.headers)) if payload_row and payload_row.headers else None
     schedules = Schedule.objects.using(database).filter(tenant_id=job.tenant_id).values_list("pk", flat=True)
-    return JobDetail(
+    detail = JobDetail(
         job=job,
         payload_row=payload_row,
         progress=progress,
@@ -145,7 +155,25 @@ def read_job_detail(job: Any, using: str | None = None) -> JobDetail:
         occurrence=occurrence,
         schedule_id=schedules.filter(name=occurrence.schedule).first() if occurrence else None,
         tags=tuple(sorted(JobTag.objects.using(database).filter(job_id=job.pk).values_list("tag", flat=True))),
+        stack=read_latest_stack(job.pk, database),
     )
+    return replace(detail, wait_causes=_read_wait_causes(detail, database)) if detail.is_live else detail
+
+
+def _read_wait_causes(detail: JobDetail, database: str) -> tuple[WaitCause, ...]:
+    job = detail.job
+    # A pending job is only parked when a worker finds it.
+    blockers = _read_blockers(job, database) if detail.state is JobState.PENDING else detail.blockers
+    found = {
+        WaitCause.ENCRYPTION_KEY: detail.missing_key is not None,
+        WaitCause.DEPLOY: detail.argument_mismatch is not None,
+        WaitCause.CONNECTION: detail.connection_error is not None,
+        WaitCause.BREAKER: any(each.model == "breaker" for each in blockers),
+        WaitCause.QUARANTINE: any(each.model != "breaker" for each in blockers),
+        WaitCause.LIMIT: any(each.is_full for each in detail.limit_waits),
+    }
+    known = [cause for cause, applies in found.items() if applies]
+    return tuple(find_wait_causes(job, getattr(detail.payload_row, "version", None), known, database))
 
 
 def find_payload(job: Any) -> Any:

@@ -24,10 +24,9 @@ from django_pgbroker.domain.stops import JobStopped, StopKind
 from django_pgbroker.domain.workflows.parent_results import ParentResults
 from django_pgbroker.runtime.redaction import redact_fields, redacting
 from django_pgbroker.worker.handlers.link import JobLink
+from django_pgbroker.worker.handlers.log_capture import LOGGER_PREFIX, LogTarget, log_target
 from django_pgbroker.worker.handlers.parent_results import read_parent_results, read_signals
 from django_pgbroker.worker.handlers.steps import Step, StepStore
-
-LOGGER_PREFIX = "django_pgbroker.jobs."
 
 
 class JobContext:
@@ -63,6 +62,7 @@ class JobContext:
         make_step_store: Callable[[ClaimedJob], StepStore],
         database: str,
         worker_id: int | None = None,
+        log_target: LogTarget | None = None,
     ) -> None:
         self.id = claim.id
         self.job_type = job_type
@@ -80,6 +80,7 @@ class JobContext:
         self._begun_at = time.monotonic()
         # For threads that the handler starts, which don't inherit context variables.
         self._secrets = active_secrets.get()
+        self._log_target = log_target
 
     @property
     def deadline_at(self) -> datetime | None:
@@ -150,7 +151,7 @@ class JobContext:
     @cached_property
     def logger(self) -> logging.LoggerAdapter[logging.Logger]:
         """A logger named `django_pgbroker.jobs.<job type>` that adds `log_fields` to its records."""
-        return JobLogger(self.job_type, self.log_fields, self._secrets)
+        return JobLogger(self.job_type, self.log_fields, self._secrets, self._log_target)
 
     @property
     def log_fields(self) -> dict[str, Any]:
@@ -292,15 +293,22 @@ def current_job() -> JobContext | None:
 class JobLogger(logging.LoggerAdapter[logging.Logger]):
     """Add the job's IDs to ``record.fields``, keeping the caller's ``extra`` and ``fields``."""
 
-    def __init__(self, job_type: str, fields: dict[str, Any], secrets: Secrets | None = None) -> None:
+    def __init__(
+        self, job_type: str, fields: dict[str, Any], secrets: Secrets | None = None, target: LogTarget | None = None
+    ) -> None:
         super().__init__(telemetry.get_logger(f"{LOGGER_PREFIX}{job_type}"), {"fields": fields})
         self._fields = fields
         self._secrets = secrets
+        self._target = target
 
     def log(self, level: int, msg: object, *args: object, **kwargs: Any) -> None:
         kwargs["stacklevel"] = kwargs.get("stacklevel", 1) + 1
-        with nullcontext() if self._secrets is None else redacting(self._secrets):
-            super().log(level, msg, *args, **kwargs)
+        token = log_target.set(self._target)
+        try:
+            with nullcontext() if self._secrets is None else redacting(self._secrets):
+                super().log(level, msg, *args, **kwargs)
+        finally:
+            log_target.reset(token)
 
     def process(self, msg: Any, kwargs: MutableMapping[str, Any]) -> tuple[Any, MutableMapping[str, Any]]:
         extra = kwargs.get("extra") or {}

@@ -37,6 +37,7 @@ from django_pgbroker.runtime.running_job import enter_job
 from django_pgbroker.runtime.session_limits import find_exceeded, limit_sessions
 from django_pgbroker.runtime.tracing import find_tracer
 from django_pgbroker.tenancy import Scoped, scope_of_chunk
+from django_pgbroker.worker.handlers import log_capture
 from django_pgbroker.worker.handlers.atomic import AtomicLink, run_atomic
 from django_pgbroker.worker.handlers.changed_code import ArgumentLoader, NotStarted, may_have_old_limit_keys
 from django_pgbroker.worker.handlers.chunk import ChunkJob, ChunkResults
@@ -97,12 +98,16 @@ class Executor:
         heartbeats: HandlerHeartbeats,
         *,
         is_muted: Callable[[int], bool] = lambda fingerprint: False,
+        add_log_line: log_capture.AddLine | None = None,
     ) -> None:
         self._directory = directory
         self._result_limit = result_limit_bytes
         self._link = link
         self._heartbeats = heartbeats
         self._is_muted = is_muted
+        self._add_log_line = None if get_settings().job_logs == "off" else add_log_line
+        if self._add_log_line:
+            log_capture.install()
         self._chain = load_chain()
         self._tracer = find_tracer()
         self._key_waits = KeyWaits()
@@ -282,7 +287,11 @@ class Executor:
         if job_type.takes_context:
             arguments["ctx"] = get_context()
         running_job.set(get_context)
+        log_capture.log_target.set(self._log_target_of(job_type, claim))
         return get_context
+
+    def _log_target_of(self, job_type: JobType, claim: ClaimedJob) -> log_capture.LogTarget | None:
+        return self._add_log_line and log_capture.LogTarget(self._add_log_line, claim, job_type)
 
     def _context_of(self, job_type: JobType, claim: ClaimedJob) -> JobContext:
         queue = self._directory.queues[claim.queue_id]
@@ -290,6 +299,7 @@ class Executor:
         return JobContext(
             claim, job_type.name, queue, claim.tenant_name, link=link, make_step_store=self._make_step_store,
             database=self._directory.database, worker_id=self._directory.worker_id,
+            log_target=self._log_target_of(job_type, claim),
         )  # fmt: skip
 
     def _make_step_store(self, claim: ClaimedJob) -> StepStore:

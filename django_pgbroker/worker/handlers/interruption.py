@@ -41,6 +41,11 @@ class Interruptible:
         """Whether a handler is running. Takes no lock, so a signal handler can use it."""
         return self._thread_id is not None
 
+    @property
+    def thread_id(self) -> int | None:
+        """The ID of the thread, while a handler is running."""
+        return self._thread_id
+
     def enter(self) -> None:
         with self._lock:
             self._thread_id = threading.get_ident()

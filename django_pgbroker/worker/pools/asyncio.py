@@ -4,7 +4,7 @@ import asyncio
 import threading
 import time
 from collections import deque
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import Context
@@ -19,6 +19,7 @@ from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.worker.handlers.debugger import is_paused
 from django_pgbroker.worker.handlers.interruption import StatementCanceller
+from django_pgbroker.worker.handlers.stacks import format_stacks
 from django_pgbroker.worker.pools.base import Running, pop_all
 from django_pgbroker.worker.pools.sync_threads import SyncThreads, job_token
 
@@ -52,6 +53,10 @@ class LoopThread:
     def silent_seconds(self) -> float:
         """The time since the loop last ran its timer. Normally under a second."""
         return time.monotonic() - self._heartbeat_at
+
+    @property
+    def thread_id(self) -> int | None:
+        return self._thread.ident
 
     @property
     def current_task(self) -> asyncio.Task[Any] | None:
@@ -187,6 +192,10 @@ class AsyncioPool:
 
     def running_ids(self) -> set[int]:
         return {entry.claim.id for entry in self._running.copy().values()}
+
+    def read_stacks(self, lease_tokens: Collection[int]) -> dict[int, str]:
+        threads = {token: self._threads.find_thread_ids(token) for token in lease_tokens if token in self._running}
+        return format_stacks(threads, {each.loop: each.thread_id for each in self._loops})
 
     # -------------------------------------------------------------------------------------------- stops
 

@@ -2,7 +2,7 @@
 
 import time
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple, Protocol
 
@@ -58,6 +58,9 @@ class Pool(Protocol):
 
     def running_ids(self) -> set[int]: ...
 
+    def read_stacks(self, lease_tokens: Collection[int]) -> dict[int, str]:
+        """Return the formatted stacks of the handlers that are running here. One thread at a time can call this."""
+
     def interrupt(self, lease_token: int, stop: Stop, *, is_last_call: bool) -> None:
         """Interrupt a handler, if it is running.
 
@@ -99,6 +102,9 @@ class Pools:
 
     def running_ids(self) -> set[int]:
         return set().union(*(pool.running_ids() for pool in self))
+
+    def read_stacks(self, lease_tokens: Collection[int]) -> dict[int, str]:
+        return {token: stack for pool in self for token, stack in pool.read_stacks(lease_tokens).items()}
 
     @property
     def capacity(self) -> int:

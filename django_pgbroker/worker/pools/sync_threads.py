@@ -197,6 +197,9 @@ class SyncThreads:
             if each.state is not None and each.state.is_running_job(token)
         ]
 
+    def find_thread_ids(self, token: int) -> list[int | None]:
+        return [state.region.thread_id for thread in self._threads_running(token) if (state := thread.state)]
+
     def cancel_statements(self, token: int) -> None:
         """Cancel the job's statements. This can take a few seconds."""
         for thread in self._threads_running(token):

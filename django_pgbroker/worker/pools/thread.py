@@ -3,7 +3,7 @@
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import groupby
 from operator import attrgetter
 from queue import SimpleQueue
@@ -17,6 +17,7 @@ from django_pgbroker.domain.stops import Stop
 from django_pgbroker.worker.handlers.chunk import split_by_tenant, split_into_chunks
 from django_pgbroker.worker.handlers.hygiene import wait_for_work
 from django_pgbroker.worker.handlers.interruption import Interruptible, StatementCanceller
+from django_pgbroker.worker.handlers.stacks import format_stacks
 from django_pgbroker.worker.pools.base import Running, pop_all
 
 
@@ -140,6 +141,11 @@ class ThreadPool:
 
     def running_ids(self) -> set[int]:
         return {claim.id for claim, _, _ in self._running.copy().values()}
+
+    def read_stacks(self, lease_tokens: Collection[int]) -> dict[int, str]:
+        threads = {token: [entry[2].region.thread_id] for token in lease_tokens if (entry := self._running.get(token))}
+        # By now a slot may be running the next job.
+        return {token: stack for token, stack in format_stacks(threads).items() if token in self._running}
 
     def interrupt(self, lease_token: int, stop: Stop, *, is_last_call: bool) -> None:
         """Cancel the handler's statement. On the last call, also raise ``JobStopped`` in its thread."""

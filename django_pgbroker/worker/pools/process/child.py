@@ -27,6 +27,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.attempt_results import decide_after_error
 from django_pgbroker.domain.errors import ConfigurationError, UnknownJobType
+from django_pgbroker.domain.job_logs import LogLine
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import JobStopped, Stop
@@ -53,6 +54,7 @@ from django_pgbroker.worker.pools.process.protocol import (
     unpack_claims,
     unpack_object,
 )
+from django_pgbroker.worker.pools.process.stacks import reply_to_stack_requests
 
 _PROGRESS_SECONDS = 0.2
 _DEBUGGER_SECONDS = 0.1
@@ -161,7 +163,9 @@ class Child:
         self._waiting: deque[ClaimedJob] = deque()
         self._wakeups: SimpleQueue[bool] = SimpleQueue()
         self._configs: SimpleQueue[ChildConfig] = SimpleQueue()
-        self._sending = threading.Lock()
+        # Reentrant, because a finalizer or a signal handler can log during a send.
+        self._sending = threading.RLock()
+        self._process_id = os.getpid()
         self._statements = StatementCanceller()
         self._region = MainRegion(page, self._statements)
         self._directory = Directory({}, {})
@@ -217,7 +221,13 @@ class Child:
         self._names = {type_id: name for type_id, (name, _) in config.job_types.items()}
         self._directory.database = config.database
         self._link = ChildLink(self._page, self._send)
-        self._executor = Executor(self._directory, config.result_limit_bytes, self._link, HandlerHeartbeats())
+        self._executor = Executor(
+            self._directory,
+            config.result_limit_bytes,
+            self._link,
+            HandlerHeartbeats(),
+            add_log_line=self._send_log_line,
+        )
         self._flush_seconds = exit_delay()
         if config.memory_limit_mb:
             _limit_memory(config.memory_limit_mb)
@@ -265,6 +275,19 @@ class Child:
                 self._connection.sendall(data)
         except OSError:
             os._exit(1)  # The worker is gone.
+
+    def _send_log_line(self, claim: ClaimedJob, line: LogLine) -> None:
+        """Send each line at once, so that the worker has it if this process crashes."""
+        if os.getpid() != self._process_id:  # A handler's fork has no socket.
+            return
+        frame = pack_object(Frame.LOG, (claim.lease_token, *line))
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, ())
+        try:
+            # An interrupt must not leave half a frame in the socket.
+            signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR1, signal.SIGURG, signal.SIGALRM})
+            self._send(frame)
+        finally:
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
     def _watch_debugger(self) -> None:
         while True:
@@ -358,7 +381,8 @@ def main(arguments: list[str]) -> None:
     socket_descriptor, page_descriptor = map(int, arguments)
     os.set_inheritable(socket_descriptor, False)
     page = SharedPage(page_descriptor)
-    os.close(page_descriptor)
+    os.set_inheritable(page_descriptor, False)
+    reply_to_stack_requests(page, page_descriptor)
     Child(socket.socket(fileno=socket_descriptor), page).run()
 
 

@@ -5,12 +5,13 @@ import socket
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import decide_after_child_death, interrupt, release
 from django_pgbroker.domain.executor_kinds import ExecutorKind
+from django_pgbroker.domain.job_logs import LogLine
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.stops import Stop
@@ -19,6 +20,7 @@ from django_pgbroker.runtime.declarations import deaths_before_quarantine
 from django_pgbroker.runtime.tracing import exit_delay, find_tracer
 from django_pgbroker.worker.handlers.events import log_outcome
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, JobLink
+from django_pgbroker.worker.handlers.log_capture import AddLine
 from django_pgbroker.worker.pools.base import Running, pop_all
 from django_pgbroker.worker.pools.process.protocol import (
     ChildConfig,
@@ -28,6 +30,7 @@ from django_pgbroker.worker.pools.process.protocol import (
     unpack_object,
 )
 from django_pgbroker.worker.pools.process.spawner import ChildProcess, ProcessSpawner
+from django_pgbroker.worker.pools.process.stacks import read_stacks
 
 #: How often the children are checked.
 _CHECK_SECONDS = 0.25
@@ -67,6 +70,7 @@ class ProcessPool:
         may_begin: Callable[[ClaimedJob], bool],
         now: Callable[[], float | None],
         deliver: Callable[[AttemptResult], None],
+        add_log_line: AddLine = lambda _claim, _line: None,
     ) -> None:
         self.capacity = capacity
         self._directory = directory
@@ -76,6 +80,7 @@ class ProcessPool:
         self._may_begin = may_begin
         self._now = now
         self._deliver = deliver
+        self._add_log_line = add_log_line
         self._backlog: deque[ClaimedJob] = deque()
         self._spawner = ProcessSpawner(capacity, pack_object(Frame.CONFIG, config), self._register)
         self._children = self._spawner.children
@@ -128,6 +133,11 @@ class ProcessPool:
 
     def running_ids(self) -> set[int]:
         return {running.claim.id for running in self.running()}
+
+    def read_stacks(self, lease_tokens: Collection[int]) -> dict[int, str]:
+        readers = {token: child.stack_reader for token in lease_tokens if (child := self._find_runner(token))}
+        # By now a child may be running the next job.
+        return {token: stack for token, stack in read_stacks(readers).items() if self._find_runner(token)}
 
     def interrupt(self, lease_token: int, stop: Stop, *, is_last_call: bool) -> None:
         """Raise ``JobStopped`` in the handler with a signal, on both calls."""
@@ -228,6 +238,10 @@ class ProcessPool:
                 self._link.report_progress(*unpack_object(content))
             case Frame.HAS_STEPS:
                 self._link.mark_has_steps(*unpack_object(content))
+            case Frame.LOG:
+                token, *line = unpack_object(content)
+                if claim := child.held.get(token):
+                    self._add_log_line(claim, LogLine(*line))
             case Frame.FAILED:
                 child.failure = content.decode(errors="replace")
 

@@ -18,7 +18,7 @@ from django_pgbroker.domain.stops import Stop, StopKind
 _HEADER = struct.Struct("<cI")
 _COMPLETED = struct.Struct("<qqq")
 
-_SIZE = 1024
+PAGE_SIZE = 1024
 _REASON = slice(128, 640)
 _KINDS = list(StopKind)
 
@@ -41,6 +41,7 @@ class Frame(Enum):
     RETIRED = b"e"
     PROGRESS = b"p"
     HAS_STEPS = b"m"
+    LOG = b"l"
 
 
 class ChildConfig(NamedTuple):
@@ -132,7 +133,7 @@ def make_page_file() -> int:
     else:
         with tempfile.TemporaryFile() as file:
             descriptor = os.dup(file.fileno())
-    os.ftruncate(descriptor, _SIZE)
+    os.ftruncate(descriptor, PAGE_SIZE)
     return descriptor
 
 
@@ -143,7 +144,7 @@ class SharedPage:
     """
 
     def __init__(self, descriptor: int) -> None:
-        self._bytes = memoryview(mmap.mmap(descriptor, _SIZE))
+        self._bytes = memoryview(mmap.mmap(descriptor, PAGE_SIZE))
         self._numbers = self._bytes[:64].cast("q")
         self._times = self._bytes[64:128].cast("d")
 

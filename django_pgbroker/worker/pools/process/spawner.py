@@ -35,6 +35,7 @@ from django_pgbroker.worker.pools.process.protocol import (
     pack_claims,
     pack_object,
 )
+from django_pgbroker.worker.pools.process.stacks import StackReader
 
 _READ_BYTES = 262_144
 _PROGRAM = "django_pgbroker.worker.pools.process.child"
@@ -89,10 +90,11 @@ class ChildProcess:
             )
         except BaseException:
             self.connection.close()
+            os.close(page_file)
             raise
         finally:
             child_end.close()
-            os.close(page_file)
+        self.stack_reader = StackReader(page_file, self.process.send_signal)
         self.connection.setblocking(False)
 
     @property
@@ -162,6 +164,10 @@ class ChildProcess:
         with suppress(OSError):
             self.connection.shutdown(socket.SHUT_RDWR)
 
+    def close(self) -> None:
+        self.connection.close()
+        self.stack_reader.close()
+
     def kill(self) -> None:
         """Kill the child and the processes that its handlers started."""
         if self.process.poll() is None:
@@ -218,7 +224,7 @@ class ProcessSpawner:
     def remove(self, child: ChildProcess) -> None:
         """Clean up after a child that has died or closed its socket."""
         self.children.remove(child)
-        child.connection.close()
+        child.close()
         if child.is_retired:
             child.process.poll()
             return
@@ -257,7 +263,7 @@ class ProcessSpawner:
                 child.kill()
                 with suppress(subprocess.TimeoutExpired):
                     child.process.wait(_DEATH_SECONDS)
-            child.connection.close()
+            child.close()
         self.children.clear()
 
 

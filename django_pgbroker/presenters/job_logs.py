@@ -1,0 +1,50 @@
+"""The log and the stack of a job."""
+
+from collections.abc import Iterable, Iterator
+from typing import Any, NamedTuple
+
+from django.utils.translation import gettext as _
+from django.utils.translation import ngettext
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.job_logs import LONG_SECONDS, StackCause
+from django_pgbroker.presenters.text import format_count
+
+
+class Marker(NamedTuple):
+    """A line between records: the start of an attempt, or a gap."""
+
+    text: str
+
+
+def with_markers(records: Iterable[Any]) -> Iterator[Any]:
+    """Yield ``JobLog`` rows, with a ``Marker`` before each attempt and each gap."""
+    token = number = 0
+    for record in records:
+        if record.lease_token != token:
+            token, number = record.lease_token, 0
+            yield Marker(_("Attempt %(number)s") % {"number": record.attempt})
+        if missing := record.number - number - 1:
+            text = ngettext("%(count)s record is not shown.", "%(count)s records are not shown.", missing)
+            yield Marker(text % {"count": format_count(missing)})
+        number = record.number
+        yield record
+
+
+def explain_empty_log() -> str:
+    match get_settings().job_logs:
+        case "off":
+            return _("No records. PGBROKER['JOB_LOGS'] is off.")
+        case "all":
+            return _("No records.")
+    text = _("No records. Logs are kept for attempts that fail or run for %(seconds)s seconds or more.")
+    return text % {"seconds": LONG_SECONDS}
+
+
+def describe_stack(stack: Any) -> str:
+    """Return a sentence that says why a stack was saved."""
+    texts: dict[str, str] = {
+        StackCause.TIMED_OUT: _("The handler was here when it timed out."),
+        StackCause.ABANDONED: _("The handler was here when it was abandoned."),
+    }
+    return texts.get(stack.source) or _("The handler was here when the stack was requested.")
