@@ -158,6 +158,21 @@ class JobStepFactory(DjangoModelFactory):
         model = models.JobStep
 
 
+class JobLogFactory(DjangoModelFactory):
+    """A log record. ``is_stack=True`` makes a stack."""
+
+    tenant = factory.SubFactory(TenantFactory)
+    is_stack = False
+    lease_token = attempt = number = 1
+    logged_at = _ago(minutes=3)
+    level = "INFO"
+    source = "shop.jobs"
+    message = "Sending the receipt."
+
+    class Meta:
+        model = models.JobLog
+
+
 class ArchivedJobFactory(DjangoModelFactory):
     """A completed job; ``dead=True`` makes a dead letter."""
 

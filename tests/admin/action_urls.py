@@ -131,7 +131,8 @@ def find_action_urls() -> list[ActionURL]:
         model_admin.get_urls()
         for handler in model_admin.extra_button_handlers.values():
             name = str(model._meta.model_name)
-            found.append(ActionURL(name, handler.config["action"], handler.url_name, bool(handler.change_form)))
+            if action := handler.config.get("action"):
+                found.append(ActionURL(name, action, handler.url_name, bool(handler.change_form)))
     return found
 
 

@@ -23,6 +23,7 @@ def running_job() -> Any:
     factories.JobStepFactory(job_id=job.pk, name="load")
     factories.JobStepFactory(job_id=job.pk, name="")
     factories.ExecutionFactory(failed=True, job_id=job.pk)
+    factories.JobLogFactory(job_id=job.pk, is_stack=True)
     factories.JobDependencyFactory(job_id=factories.JobFactory().pk, depends_on_job_id=job.pk)
     return job
 
@@ -78,7 +79,9 @@ def test_the_admin_and_the_command_show_the_same_fields(operator: Client, model,
         title: [label.lower() for label in re.findall(r"^([^\t\n]+)\t[^\t\n]+$", body, re.M)]
         for title, body in re.findall(r"^(\S[^\t\n]*):\n((?:.+\n)*)", out, re.M)
     }
-    del in_admin["History"]  # The command prints it only if there are entries.
+    in_admin.pop("History", None)  # The command prints it only if there are entries.
+    in_admin.pop("Log", None)  # It has its own command.
+    in_command.pop("Executions", None)  # The admin has them in the timeline.
     in_command.pop("Next steps", None)
     assert any(in_admin.values())
     assert in_command == in_admin

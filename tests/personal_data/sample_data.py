@@ -14,6 +14,7 @@ import django_pgbroker as broker
 from django_pgbroker.middleware import LocaleMiddleware
 from django_pgbroker.models import ArchivedJob
 from django_pgbroker.testing import run_jobs
+from tests.factories import JobLogFactory
 from tests.fixtures.server import embedded_binaries
 from tests.management.commands import run
 
@@ -76,6 +77,8 @@ class Shop:
         broker.mute_error(dead.fingerprint, **why)
         broker.redrive_jobs(broker.JobFilter(states=["dead"], error=email), in_background=True, **why)
         run_jobs(raise_errors=False)
+        # run_jobs() saves no logs.
+        JobLogFactory(job_id=dead.pk, tenant=dead.tenant, message=f"mailing {email}", logged_at=dead.finished_at)
         _user.reset(token)
 
     def _plant_jobs(self, email, why):

@@ -11,8 +11,9 @@ from django_pgbroker.maintenance.retention import AuditPruner, HistoryPruner, Pa
 from django_pgbroker.operations.doctor.finding import CheckContext, Level
 from django_pgbroker.operations.doctor.partitions import check_retention
 from django_pgbroker.testing import run_jobs
+from tests.factories import JobLogFactory
 from tests.management.commands import run
-from tests.personal_data.sample_data import ADA, LARGE
+from tests.personal_data.sample_data import ADA, LARGE, hold
 from tests.retention.history import EVERY_OUTCOME, MIN_RETENTION, kept, maintain
 
 pytestmark = [pytest.mark.oldest, pytest.mark.slow]
@@ -88,8 +89,9 @@ def test_a_deleted_job_leaves_nothing_behind(history, shop):
     history.configure(**MIN_RETENTION)
     first = shop.echo.using(tags=["a"], key="first").enqueue(ADA, LARGE)
     shop.die.using(depends_on=[first]).enqueue(email=ADA)
+    JobLogFactory(job_id=first.id)
     history.age(0)
-    own = {"archived_job", "execution", "job_tag", "job_name", "job_step", "job_dependency", "payload_file"}
+    own = {"archived_job", "execution", "job_log", "job_tag", "job_name", "job_step", "job_dependency", "payload_file"}
     assert own <= dict(shop.dump()).keys()
     history.kept_after(1)
     maintain(PayloadFilePruner)
@@ -117,6 +119,24 @@ def test_a_cleared_result_raises(history, shop, declare):
         with pytest.raises(broker.ResultNotStored, match="retention"):
             read()
     assert silent.result() is None
+
+
+def test_logs_follow_error_days_and_the_history_period_unless_held(history, shop):
+    history.configure(10, error_days=2)
+    completed, dead = shop.echo.enqueue().id, shop.die.enqueue(email=ADA).id
+    for job_id in (completed, dead):
+        JobLogFactory(job_id=job_id)
+
+    def logged_after(days):
+        history.kept_after(days)
+        return set(models.JobLog.objects.values_list("job_id", flat=True))
+
+    assert logged_after(1) == {completed, dead}
+    assert logged_after(1) == {dead}
+    hold("default")
+    assert logged_after(9) == {dead}
+    hold("default", "release")
+    assert logged_after(0) == set()
 
 
 def test_errors_of_finished_jobs_are_cleared(history, flaky):

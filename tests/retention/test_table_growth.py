@@ -12,6 +12,7 @@ pytestmark = pytest.mark.slow
 PRUNED_BY = {
     "archived_job": "retention",
     "execution": "retention",
+    "job_log": "log_pruner",
     "retention_pass": "retention_rules",
     "audit_entry": "audit_pruner",  # Only with audit_days.
     "breaker_change": "audit_pruner",

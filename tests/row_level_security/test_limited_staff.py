@@ -16,9 +16,11 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.testing import run_jobs
 from tests.admin.pages import detail_url, list_url
 from tests.known_bugs.test_b083_names import HOSTILE
-from tests.worker.handlers import declare
+from tests.maintenance.waiting import wait_until
+from tests.worker.handlers import declare, gate
+from tests.worker.workers import start
 
-__all__ = ["declare"]
+__all__ = ["declare", "gate", "start"]
 
 pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 
@@ -211,3 +213,29 @@ def test_b083_any_tenant_name_selects_exactly_its_own_rows(work, roles):
         for name, job_id in zip(names, ids, strict=True):
             rows = staff(name, username=str(job_id)).get(list_url("job")).context["cl"].result_list
             assert [row.pk for row in rows] == [job_id]
+
+
+def test_staff_see_the_log_and_the_stack_of_their_own_jobs_only(work, roles, declare, start, gate):
+    @declare(max_attempts=1)
+    def report(ctx, owner: str):
+        ctx.logger.info("Reporting on %s", owner)
+        gate.wait()
+        raise ValueError
+
+    ids = {name: report.using(tenant=name).enqueue(name).id for name in JOBS}
+    client = staff("acme")
+    with roles.login("worker"):
+        worker = start(until_empty=True)
+        gate.wait_until_arrived(2)
+        for job_id in ids.values():
+            client.post(f"{list_url('job')}{job_id}/stack/")
+        with all_tenants():
+            wait_until(models.JobLog.objects.filter(is_stack=True).exists, "the stack is saved")
+        gate.open()
+        worker.join()
+    with roles.login("operator"):
+        own, other = (client.get(detail_url("deadletter", job_id), follow=True).text for job_id in ids.values())
+
+    assert all(text in own for text in ("Reporting on acme", "gate.wait()"))
+    assert "Reporting on" not in other
+    assert list(models.JobLog.objects.filter(is_stack=True).values_list("job_id", flat=True)) == [ids["acme"]]

@@ -100,6 +100,7 @@ LINKS = [
     ("job_tag", "job_id", {"tag": "'new'"}),
     ("job_key", "job_id", {}),
     ("execution", "job_id", {}),
+    ("job_log", "job_id", {"lease_token": 9}),
     ("parent_ending", "run_group_id", RUN),
     ("schedule_run", "job_id", RUN),
     ("schedule_run", "run_group_id", RUN),

@@ -187,6 +187,11 @@ def make_params(tables: Tables, held: list[ClaimedJob], done: list[ClaimedJob]) 
         },
         "record_step": {"id": held[0].id, "token": held[0].lease_token, "name": "step 2", "result": "[1]"},
         "find_steps": {"id": held[0].id},
+        "save_logs": {"updates": json.dumps([
+            {"job_id": claim.id, "lease_token": claim.lease_token, "attempt": 1, "is_stack": False, "drop_from": 1,
+             "drop_to": 2, "lines": [{"number": 2, "at": 0, "level": "INFO", "source": "shop", "message": "text"}]}
+            for claim in (*held, *done)
+        ])},
         "promote_jobs": {
             "queue_id": tables.job_rows.queue, "batch": BATCH, "floor": float("-inf"), "retry_share": 0.25,
             "claim_floor": float("-inf"),
