@@ -37,7 +37,7 @@ from django_pgbroker.presenters.values import (
     named_link,
     optional,
 )
-from django_pgbroker.presenters.wait_causes import wait_cause_section
+from django_pgbroker.presenters.wait_causes import explain_wait, needs_operator
 
 _SHORT_ARGUMENT = 60
 
@@ -46,7 +46,7 @@ _SHORT_ARGUMENT = 60
 class JobSection(Section):
     """A section with its own layout in the admin. Sections with ``half`` or ``traceback`` can share a row."""
 
-    layout: Literal["summary", "half", "traceback", "timeline", "log"] = "half"
+    layout: Literal["summary", "half", "traceback", "timeline", "log", "wait"] = "half"
 
 
 def job_sections(detail: JobDetail, history: Sequence[Section]) -> list[Section]:
@@ -54,7 +54,7 @@ def job_sections(detail: JobDetail, history: Sequence[Section]) -> list[Section]
     job = detail.job
     return [
         _summary(detail),
-        wait_cause_section(detail),
+        _wait_causes(detail),
         *_stack(detail),
         *_arguments(detail),
         *_traceback(detail),
@@ -115,6 +115,13 @@ def _summary(detail: JobDetail) -> Section:
         ),
     ]
     return JobSection(_("Job"), fields, remark=detail.state_help, layout="summary")
+
+
+def _wait_causes(detail: JobDetail) -> Section:
+    fields: list[Field] = []
+    for _cause, message, step in explain_wait(detail):
+        fields += optional((_("Cause"), message), (_("Command"), step and Styled("code", step)))
+    return JobSection(_("Why it is waiting"), fields, tone="amber" if needs_operator(detail) else "", layout="wait")
 
 
 def _forwarded_job(job: Any) -> Link | None:

@@ -9,7 +9,6 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.formatting import describe_seconds, gettext_noop
 from django_pgbroker.operations.queries.job_detail import JobDetail
 from django_pgbroker.operations.queries.wait_causes import WaitCause
-from django_pgbroker.presenters.values import Field, Section, Styled
 
 _START_WORKER = "pgbroker_worker --queues %(queue)s%(database)s"
 _LIST_WORKERS = "pgbroker_workers list%(database)s"
@@ -81,7 +80,6 @@ _TEXTS = {
     ),
 }
 
-#: These need no operator.
 _ORDINARY = {
     WaitCause.DEPENDENCIES,
     WaitCause.NOT_DUE,
@@ -108,8 +106,5 @@ def explain_wait(detail: JobDetail) -> list[Explanation]:
     ]
 
 
-def wait_cause_section(detail: JobDetail) -> Section:
-    fields: list[Field] = []
-    for _cause, message, step in explain_wait(detail):
-        fields += [(_("Cause"), message), *([(_("Command"), Styled("code", step))] if step else [])]
-    return Section(_("Why it is waiting"), fields, tone="" if _ORDINARY.issuperset(detail.wait_causes) else "amber")
+def needs_operator(detail: JobDetail) -> bool:
+    return not _ORDINARY.issuperset(detail.wait_causes)

@@ -60,3 +60,21 @@ def test_going_back_and_submitting_again_clones_once(page, dead):
 
     expect(page.locator(".messagelist a")).to_have_attribute("href", link)
     assert Job.objects.count() == 1
+
+
+def test_a_waiting_and_then_stuck_job_is_explained_without_reloading(page, theme, declare, start, gate):
+    @declare("shop.export", queue="exports")
+    def export(ctx):
+        ctx.logger.info("Asking the <b>bank</b>")
+        gate.wait()
+
+    page.goto(f"job/{export.enqueue().id}/change/")
+    expect(page.locator(".pgb-job-wait code")).to_have_text("manage.py pgbroker_worker --queues exports")
+    start("exports")
+
+    expect(page.locator(".pgb-log")).to_contain_text("Asking the <b>bank</b>")
+    page.get_by_role("button", name="Show stack").click()
+    expect(page.locator("pre", has_text="gate.wait()")).to_be_visible()
+    gate.open()
+    expect(page.locator(".pgb-job-summary .pgb-completed")).to_be_visible()
+    expect(page.get_by_role("button", name="Show stack")).to_have_count(0)
