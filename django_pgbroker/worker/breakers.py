@@ -80,6 +80,9 @@ class BreakerState:
         )
         return not is_suspended or claim.id in suspensions.probes
 
+    def list_muted(self) -> frozenset[int]:
+        return self._latest.muted
+
     def is_muted(self, fingerprint: int) -> bool:
         return fingerprint in self._latest.muted
 

@@ -55,6 +55,7 @@ def make_pools(
                     may_begin=may_begin,
                     now=session.clock.now,
                     deliver=deliver,
+                    list_muted=state.breakers.list_muted,
                 )
         return ThreadPool(capacity, execute, deliver, execute_chunk, session.directory.chunks)
 

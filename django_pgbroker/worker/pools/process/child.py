@@ -165,6 +165,7 @@ class Child:
         self._statements = StatementCanceller()
         self._region = MainRegion(page, self._statements)
         self._directory = Directory({}, {})
+        self._muted: frozenset[int] = frozenset()
         self._flush_seconds = 0.0
 
     def run(self) -> None:
@@ -217,7 +218,10 @@ class Child:
         self._names = {type_id: name for type_id, (name, _) in config.job_types.items()}
         self._directory.database = config.database
         self._link = ChildLink(self._page, self._send)
-        self._executor = Executor(self._directory, config.result_limit_bytes, self._link, HandlerHeartbeats())
+        self._executor = Executor(
+            self._directory, config.result_limit_bytes, self._link, HandlerHeartbeats(),
+            is_muted=lambda fingerprint: fingerprint in self._muted,
+        )  # fmt: skip
         self._flush_seconds = exit_delay()
         if config.memory_limit_mb:
             _limit_memory(config.memory_limit_mb)
@@ -290,6 +294,8 @@ class Child:
                 self._configs.put(unpack_object(content))
             case Frame.QUEUES:
                 self._directory.queues = unpack_object(content)
+            case Frame.MUTED:
+                self._muted = unpack_object(content)
             case Frame.CLAIMS:
                 self._directory.worker_id = self._page.worker_id
                 self._waiting.extend(unpack_claims(content))

@@ -67,6 +67,7 @@ class ProcessPool:
         may_begin: Callable[[ClaimedJob], bool],
         now: Callable[[], float | None],
         deliver: Callable[[AttemptResult], None],
+        list_muted: Callable[[], frozenset[int]] = frozenset,
     ) -> None:
         self.capacity = capacity
         self._directory = directory
@@ -76,6 +77,7 @@ class ProcessPool:
         self._may_begin = may_begin
         self._now = now
         self._deliver = deliver
+        self._list_muted = list_muted
         self._backlog: deque[ClaimedJob] = deque()
         self._spawner = ProcessSpawner(capacity, pack_object(Frame.CONFIG, config), self._register)
         self._children = self._spawner.children
@@ -268,6 +270,7 @@ class ProcessPool:
             share = -(-len(self._backlog) // (len(short) - position))
             if claims := self._take_claims(min(depth - len(child.held), share)):
                 child.page.set_worker_id(self._directory.worker_id)
+                child.set_muted(self._list_muted())
                 child.give(claims, self._directory.queues)
 
     def _take_claims(self, count: int) -> list[ClaimedJob]:
@@ -363,8 +366,9 @@ class ProcessPool:
             job_type=job_type.name,
             quarantine_after=deaths_before_quarantine(job_type.name),
         )
+        is_muted = result.error is not None and result.error.fingerprint in self._list_muted()
         if tracer := find_tracer():
             tracer.end_unfinished(claim, self._directory.identify, result)
         if result.next_state in (JobState.DEAD, JobState.PARKED):
-            log_outcome(self._directory.identify(claim), claim, result)
+            log_outcome(self._directory.identify(claim), claim, result, is_muted=is_muted)
         self._deliver(result)

@@ -28,10 +28,11 @@ _BEGUN_AT, _HEARTBEAT_AT, _CLOCK_OFFSET = range(3)
 
 
 class Frame(Enum):
-    """The worker sends CONFIG, QUEUES, CLAIMS and RECALL. The child sends the rest, and RECALL as its reply."""
+    """The worker sends CONFIG, QUEUES, MUTED, CLAIMS and RECALL. The child sends the rest, and RECALL as its reply."""
 
     CONFIG = b"b"
     QUEUES = b"q"
+    MUTED = b"u"
     CLAIMS = b"c"
     RECALL = b"r"
     READY = b"y"

@@ -73,6 +73,7 @@ class ChildProcess:
         #: The error that it reported at startup.
         self.failure: str | None = None
         self._queue_count = 0
+        self._muted: frozenset[int] = frozenset()
         self._frames = FrameReader()
         self._outgoing = bytearray(config)
         self._stop_lock = threading.Lock()
@@ -112,6 +113,12 @@ class ChildProcess:
         self.held.update((claim.lease_token, claim) for claim in claims)
         self._outgoing += pack_claims(claims)
         self.flush()
+
+    def set_muted(self, fingerprints: frozenset[int]) -> None:
+        """Send the muted errors with the next claims, if they have changed."""
+        if fingerprints != self._muted:
+            self._muted = fingerprints
+            self._outgoing += pack_object(Frame.MUTED, fingerprints)
 
     def recall(self, purpose: bytes) -> None:
         """Ask for the claims that have not started. The reply echoes ``purpose``."""
