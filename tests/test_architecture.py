@@ -41,6 +41,7 @@ LAYERS = {
     "management": 6,
     "in_process": 6,
     "middleware": 6,
+    "contrib": 6,
     "checks": 6,
     "apps": 6,
     "bench": 6,

@@ -20,12 +20,27 @@ FORWARD_HEADER = "pgbroker.forward"
 #: The upcast arguments for limits, keyed by the job's version. The SQL fragment ``limit_arguments`` reads it.
 UPCAST_HEADER = "pgbroker.upcast"
 
+#: The Sentry trace that the job was enqueued in.
+SENTRY_TRACE_HEADER = "pgbroker.sentry_trace"
+
+#: The Sentry cron check-in of a scheduled job.
+SENTRY_CHECK_IN_HEADER = "pgbroker.sentry_check_in"
+
 #: The tenants that were active when a background action was requested. Without it, the job sees only its own tenant.
 #: The action's handler reads it from ``ctx.headers``, so it is not in ``INTERNAL_HEADERS``.
 SCOPE_HEADER = "pgbroker.tenants"
 
 INTERNAL_HEADERS = frozenset(
-    {FORWARD_HEADER, RETRY_HEADER, SCHEDULE_HEADER, SEQUENCE_HEADER, TASK_HEADER, UPCAST_HEADER}
+    {
+        FORWARD_HEADER,
+        RETRY_HEADER,
+        SCHEDULE_HEADER,
+        SENTRY_CHECK_IN_HEADER,
+        SENTRY_TRACE_HEADER,
+        SEQUENCE_HEADER,
+        TASK_HEADER,
+        UPCAST_HEADER,
+    }
 )
 
 

@@ -8,6 +8,7 @@ from django.dispatch import Signal
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.attempt_results import TIMED_OUT, WORKER_LOST, record_without_exception
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import AttemptResult, ExpiredLease, JobFailure, OverdueJob, ReclaimedJob
@@ -17,6 +18,7 @@ from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.declarations import deaths_before_quarantine
 from django_pgbroker.runtime.hold_logging import log_quarantined
 from django_pgbroker.runtime.signal_sender import HookCall, SignalCall, send_later
+from django_pgbroker.runtime.tracing import report_revoked
 from django_pgbroker.signals import job_dead, job_failed, job_lost, job_retried
 from django_pgbroker.store.failures.quarantine import QuarantinedType, count_crashes
 from django_pgbroker.store.gateway import Gateway
@@ -41,6 +43,8 @@ class RevokedClaim(NamedTuple):
     next_state: JobState
     reason: str
     delay_seconds: float = 0.0
+    #: Whether it counts as a failed attempt.
+    is_charged: bool = True
 
 
 def identify(job: RevokedClaim | ReclaimedJob | OverdueJob) -> JobIdentity:
@@ -50,12 +54,21 @@ def identify(job: RevokedClaim | ReclaimedJob | OverdueJob) -> JobIdentity:
 def report_revoked_claim(job: RevokedClaim) -> list[Callable[[], None]]:
     """Return the callbacks to run after the commit. They send signals, call hooks and log a dead or parked job."""
     reports: list[Callable[[], None]] = [partial(_send_signals_and_hooks, job)]
+    if job.is_charged:
+        reports.append(partial(report_revoked, identify(job), _describe_result(job)))
     if job.next_state is JobState.DEAD:
         message = f"{job.job_type} is now a dead letter: {job.reason}."
         reports.append(partial(telemetry.error, "job.dead", message, about=identify(job)))
     elif job.next_state is JobState.PARKED:
         reports.append(partial(log_quarantined, job.reason, about=identify(job)))
     return reports
+
+
+def _describe_result(job: RevokedClaim) -> AttemptResult:
+    error = record_without_exception(
+        WORKER_LOST if job.outcome is Outcome.LOST else TIMED_OUT, job.job_type, job.reason
+    )
+    return AttemptResult(job.id, 0, job.outcome, job.next_state, error=error, reason=job.reason)
 
 
 def _send_signals_and_hooks(job: RevokedClaim) -> None:
@@ -182,6 +195,7 @@ def _describe_expired(job: ReclaimedJob) -> RevokedClaim:
         Outcome.LOST,
         job.next_state,
         "worker lost",
+        is_charged=job.is_charged,
     )
 
 
@@ -225,7 +239,7 @@ class OverdueJobMonitor(OnDemandTask):
         if self._should_reclaim:
             results = reclaim_overdue_jobs(gateway, overdue)
             reclaimed = [job for job in overdue if job.id in results]
-            reports = [_report_overdue(job, "Its worker did not stop it, so it was reclaimed.") for job in reclaimed]
+            reports = [_report_overdue(job, is_reclaimed=True) for job in reclaimed]
             callbacks = [
                 callback
                 for job in reclaimed
@@ -234,15 +248,17 @@ class OverdueJobMonitor(OnDemandTask):
             return TickResult(len(results), has_more=len(results) >= batch, reports=(*reports, *callbacks))
         new = [job for job in overdue if job.lease_token not in self._logged_tokens]
         self._logged_tokens = {job.lease_token for job in overdue}
-        return TickResult(0, reports=tuple(_report_overdue(job, "Its worker has not stopped it.") for job in new))
+        return TickResult(0, reports=tuple(_report_overdue(job, is_reclaimed=False) for job in new))
 
 
-def _report_overdue(job: OverdueJob, message: str) -> partial[None]:
+def _report_overdue(job: OverdueJob, *, is_reclaimed: bool) -> partial[None]:
+    message = "Its worker did not stop it, so it was reclaimed." if is_reclaimed else "Its worker has not stopped it."
     return partial(
         telemetry.error,
         "job.overdue",
         f"The job is {job.seconds_over:.0f}s past its timeout. {message}",
         about=identify(job),
+        reclaimed=is_reclaimed,
     )
 
 

@@ -17,6 +17,7 @@ from django_pgbroker.maintenance.timing import TaskTimer, WorkCheck
 from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.runtime.connections import open_gateway, require_primary
 from django_pgbroker.runtime.notifier import notify_breakers, notify_workers
+from django_pgbroker.runtime.tracing import untraced
 from django_pgbroker.store.errors import is_read_only
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.maintenance import try_task_lock
@@ -248,7 +249,7 @@ class MaintenanceRunner:
 
     def _run_tick(self, gateway: Gateway, timer: TaskTimer) -> TickResult | None:
         started_at = self._busy_since = time.monotonic()
-        with all_tenants():
+        with all_tenants(), untraced():
             result = _tick(gateway, timer.task, timer.batch)
         if result is not None:
             self._report(timer, result, time.monotonic() - started_at)

@@ -90,7 +90,9 @@ class OpenTelemetryTracer(Tracer):
                     self._end(running, outcomes.get(claim.id, {}))
             self._end(chunk, {})
 
-    def end_unfinished(self, claim: ClaimedJob, identify: Identify, result: AttemptResult) -> None:
+    def end_unfinished(
+        self, claim: ClaimedJob, identify: Identify, result: AttemptResult, *, is_muted: bool = False
+    ) -> None:
         span = self._running.pop((claim.id, claim.lease_token), None)
         if span is None:  # It was lost with the child process.
             started = time.time_ns() - result.run_microseconds * 1000

@@ -11,6 +11,8 @@ from pathlib import Path
 from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import interrupt
 from django_pgbroker.domain.formatting import counted
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.runtime.tracing import find_tracer
 from django_pgbroker.worker.claims import release_waiting
 from django_pgbroker.worker.leases import LeaseKeeper
 from django_pgbroker.worker.pools.base import Pools
@@ -99,9 +101,11 @@ class Drain:
             telemetry.warning(
                 "job.interrupted", f"Job interrupted: {reason}.", about=self._identify(claim), token=claim.lease_token
             )
-        self._in_flight.interrupt(
-            [interrupt(claim, reason, self._job_types[claim.job_type_id].max_interruptions) for claim in running]
-        )
+        results = [interrupt(claim, reason, self._job_types[claim.job_type_id].max_interruptions) for claim in running]
+        for claim, result in zip(running, results, strict=True):
+            if result.next_state is JobState.DEAD and (tracer := find_tracer()):
+                tracer.end_unfinished(claim, self._identify, result)
+        self._in_flight.interrupt(results)
 
     def abandon_claims(self, reason: str) -> None:
         """Drop all claims without releasing them. The jobs are reclaimed when their leases expire."""

@@ -43,7 +43,7 @@ from django_pgbroker.operations.workflows.run_groups import fill_group, read_cal
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.names import missing_names
 from django_pgbroker.runtime.payloads import dump_arguments
-from django_pgbroker.runtime.tracing import find_tracer
+from django_pgbroker.runtime.tracing import ScheduledRun, find_tracer
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.names import add_names
 from django_pgbroker.store.schedules.occurrences import (
@@ -270,11 +270,18 @@ def _prepare_single(
         "key": name_occurrence(schedule.id, planned.scheduled_for),
         "depends_on": after or None,
     }
-    job = _prepare(alias, spec.target, schedule, planned, overrides)
+    job = _trace_run(_prepare(alias, spec.target, schedule, planned, overrides), schedule, spec, planned)
     # A schedule never changes an existing job. The scheduler skips a duplicate, and an operator gets an error.
     return job._replace(
         keys=tuple(key.on_conflict("raise" if planned.cause in _MANUAL_CAUSES else "skip") for key in job.keys)
     )
+
+
+def _trace_run(job: NewJob, schedule: DueSchedule, spec: ScheduleSpec, planned: PlannedOccurrence) -> NewJob:
+    if (tracer := find_tracer()) is None:
+        return job
+    is_group = isinstance(spec.target, GroupTemplate)
+    return tracer.schedule(job, ScheduledRun(schedule.name, spec.recurrence, planned.cause, is_group))
 
 
 def _prepare(
@@ -333,6 +340,8 @@ def _store_group(
                 "depends_on": member_dependencies or after or None,
             }
             jobs.append(_prepare(gateway.alias, member.job, schedule, planned, overrides))
+        first = next(position for position, member in enumerate(template.jobs) if not member.depends_on)
+        jobs[first] = _trace_run(jobs[first], schedule, spec, planned)
         enqueue_jobs(jobs)
     return group
 

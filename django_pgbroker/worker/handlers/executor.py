@@ -325,8 +325,13 @@ class Executor:
         return result
 
     def _log(self, claim: ClaimedJob, result: AttemptResult, error: BaseException | None = None) -> None:
-        is_muted = result.error is not None and self._is_muted(result.error.fingerprint)
+        is_muted = self._has_muted_error(result)
+        if self._tracer:
+            self._tracer.note_error(claim, error, is_muted=is_muted)
         log_outcome(self._directory.identify(claim), claim, result, error, is_muted=is_muted)
+
+    def _has_muted_error(self, result: AttemptResult) -> bool:
+        return result.error is not None and self._is_muted(result.error.fingerprint)
 
     def _classify_error(self, job_type: JobType, claim: ClaimedJob, error: BaseException, ran: int) -> AttemptResult:
         policy = choose_retry_policy(job_type, claim.headers)
@@ -360,7 +365,7 @@ class Executor:
         result = decide_after_stop(claim, abandoned, run_microseconds, policy, job_type=job_type.name)
         self._log(claim, result)
         if self._tracer:
-            self._tracer.end_unfinished(claim, self._directory.identify, result)
+            self._tracer.end_unfinished(claim, self._directory.identify, result, is_muted=self._has_muted_error(result))
         return result
 
     def _is_forced(self, claim: ClaimedJob) -> bool:

@@ -34,7 +34,7 @@ from django_pgbroker.registry import registry
 from django_pgbroker.runtime.discovery import discover
 from django_pgbroker.runtime.notifier import share_connections
 from django_pgbroker.runtime.stopping import exit_after
-from django_pgbroker.runtime.tracing import exit_delay, flush_spans
+from django_pgbroker.runtime.tracing import exit_delay, find_tracer, flush_spans
 from django_pgbroker.worker.handlers.debugger import is_debugging_allowed, is_paused, keep_running
 from django_pgbroker.worker.handlers.executor import Executor
 from django_pgbroker.worker.handlers.hygiene import check_pooled_connections, protect_forks, wait_for_work
@@ -255,7 +255,11 @@ class Child:
             error = UnknownJobType(
                 f"Job type {name!r} is not registered in child processes. Define it in the jobs.py of an installed app."
             )
-            return decide_after_error(claim, error, 0, get_settings().default_retry)
+            result = decide_after_error(claim, error, 0, get_settings().default_retry)
+            if tracer := find_tracer():
+                job = self._directory.identify(claim)._replace(job_type=str(name))
+                tracer.end_unfinished(claim, lambda _: job, result)
+            return result
         try:
             return self._executor.execute(claim, self._region)
         except JobStopped as stopped:  # The signal arrived just after the handler returned.

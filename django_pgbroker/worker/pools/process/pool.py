@@ -368,7 +368,7 @@ class ProcessPool:
         )
         is_muted = result.error is not None and result.error.fingerprint in self._list_muted()
         if tracer := find_tracer():
-            tracer.end_unfinished(claim, self._directory.identify, result)
+            tracer.end_unfinished(claim, self._directory.identify, result, is_muted=is_muted)
         if result.next_state in (JobState.DEAD, JobState.PARKED):
             log_outcome(self._directory.identify(claim), claim, result, is_muted=is_muted)
         self._deliver(result)
