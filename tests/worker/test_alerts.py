@@ -1,14 +1,8 @@
-"""Test the documented alerting recipes: a dead letter sends one email to ADMINS and one event to Sentry."""
+"""Test the documented alerting recipes: a dead letter sends one email to ADMINS."""
 
-import gzip
-import json
 import logging
 import logging.config
 import re
-import subprocess
-import sys
-import threading
-from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import django
@@ -23,7 +17,7 @@ pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs/how-to/monitoring.md").read_text()
-MAIL, ONCE, SENTRY = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+MAIL, ONCE, *_ = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 
 
 @pytest.fixture
@@ -88,57 +82,6 @@ def test_admins_get_one_email_per_dead_letter_and_none_for_retries(declare, run_
     assert "closed" in closed
     assert "Traceback (most recent call last)" in closed
     assert {tuple(each.to) for each in mail.outbox} == {("ops@example.com",)}
-
-
-class Receiver(BaseHTTPRequestHandler):
-    """A mock Sentry server that stores the envelopes it receives."""
-
-    def do_POST(self):
-        data = self.rfile.read(int(self.headers["Content-Length"]))
-        if self.headers.get("Content-Encoding") == "gzip":
-            data = gzip.decompress(data)
-        self.server.envelopes.append(data)
-        self.send_response(200)
-        self.end_headers()
-
-    def log_message(self, *args):
-        """Suppress request logging."""
-
-
-@pytest.fixture
-def sentry():
-    server = HTTPServer(("127.0.0.1", 0), Receiver)
-    server.envelopes = []
-    thread = threading.Thread(target=server.serve_forever, daemon=True)
-    thread.start()
-    yield server
-    server.shutdown()
-    thread.join(60)
-    server.server_close()
-
-
-def read_events(envelopes):
-    lines = [line for data in envelopes for line in data.splitlines() if line.startswith(b"{")]
-    return [each for each in map(json.loads, lines) if "exception" in each or "logentry" in each]
-
-
-def test_sentry_gets_one_event_with_job_tags_and_fingerprint(sentry):
-    dsn = f"http://public@127.0.0.1:{sentry.server_port}/1"
-    process = subprocess.run(
-        [sys.executable, "-m", "tests.worker.sentry_process", dsn],
-        input=SENTRY, text=True, capture_output=True, timeout=60, cwd=ROOT, check=False,
-    )  # fmt: skip
-    assert process.returncode == 0, process.stderr
-
-    [event] = read_events(sentry.envelopes)
-    assert event["level"] == "error"
-    assert event["exception"]["values"][-1]["type"] == "ValueError"
-    tags = event["tags"]
-    assert (tags["pgbroker.job"], tags["pgbroker.job_type"], tags["pgbroker.queue"]) == ("4711", "shop.charge", "money")
-    assert tags["pgbroker.attempt"] == "3"
-    assert event["fingerprint"] == ["django_pgbroker", "shop.charge", tags["pgbroker.fingerprint"]]
-    [crumb] = [each for each in event["breadcrumbs"]["values"] if each.get("category") == "django_pgbroker"]
-    assert mentions(crumb["message"], "job.failed", "ValueError")
 
 
 def test_once_per_error_filter_drops_only_repeated_fingerprints():

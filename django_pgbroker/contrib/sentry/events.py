@@ -116,7 +116,8 @@ def _is_in(frame: dict[str, Any], package: str) -> bool:
 
 def _redact_breadcrumb(crumb: dict[str, Any]) -> dict[str, Any]:
     """Return a copy. Query parameters are left out, because a model field may have converted them."""
-    data = {key: value for key, value in (crumb.get("data") or {}).items() if key != "db.params"}
+    if isinstance(data := crumb.get("data"), dict):
+        data = {key: value for key, value in data.items() if key != "db.params"}
     return {**crumb, "message": _redact(crumb.get("message")), "data": _redact(data)}
 
 

@@ -1,0 +1,135 @@
+"""Real processes with Sentry's default integrations and its HTTP transport, which sends to a loopback mock."""
+
+import gzip
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+from sentry_sdk.envelope import Envelope
+
+from tests.migrations.conftest import SECONDS
+from tests.tracing.sentry import Received, error_of, write_mute
+
+pytestmark = [pytest.mark.slow, pytest.mark.oldest]
+
+SETTINGS = """
+import sentry_sdk
+from django_pgbroker.contrib.sentry import PgBrokerIntegration
+from sentry_sdk.integrations.django import DjangoIntegration
+
+sentry_sdk.init(
+    dsn="http://public@127.0.0.1:{port}/1",
+    integrations=[DjangoIntegration(), PgBrokerIntegration(report_retries=True)],
+    auto_enabling_integrations=False,  # They import Celery and boto3, which takes seconds.
+    traces_sample_rate=1.0,
+    release="1",
+    _experiments={{"transport_compression_algo": "gzip"}},
+)
+INSTALLED_APPS += ["shop"]
+ROOT_URLCONF, ALLOWED_HOSTS = "shop.jobs", ["*"]
+"""
+JOBS = """
+import os, signal, time
+import sentry_sdk
+from django.http import HttpResponse
+from django.urls import path
+from django_pgbroker import Constant, job
+
+@job("shop.charge", executor="process", retry=Constant(0), max_attempts=3)
+def charge(ctx):
+    if ctx.attempt == 1:
+        os._exit(9)
+    if ctx.attempt == 2:
+        sentry_sdk.set_user({"id": "alice"})
+    raise ConnectionError
+
+@job("shop.stuck", executor="process", timeout=1, max_attempts=1)
+def stuck():
+    signal.signal(signal.SIGUSR1, signal.SIG_IGN)
+    time.sleep(60)
+
+def checkout(request):
+    sentry_sdk.set_user({"id": "visitor"})
+    return HttpResponse(charge.enqueue().id)
+
+urlpatterns = [path("checkout/", checkout)]
+"""
+REQUEST = """
+from django.core.wsgi import get_wsgi_application
+from django.test import RequestFactory
+response = get_wsgi_application()(RequestFactory().post("/checkout/").environ, lambda *args: None)
+list(response), response.close()
+"""
+DJANGO = ("-m", "django")
+WORKER = (*DJANGO, "pgbroker_worker", "--until-empty", "--no-maintenance", "--child-processes", "1")
+
+
+@pytest.fixture
+def sentry(project, monkeypatch):
+    received = Received()
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self):
+            received.add(Envelope.deserialize(gzip.decompress(self.rfile.read(int(self.headers["Content-Length"])))))
+            self.send_response(200)
+            self.end_headers()
+
+        def log_message(self, *args):
+            """Suppress request logging."""
+
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+    (project.folder / "shop").mkdir()
+    (project.folder / "shop/__init__.py").touch()
+    (project.folder / "shop/jobs.py").write_text(JOBS)
+    project.database.migrate()
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        with (project.folder / "project_settings.py").open("a") as file:
+            file.write(SETTINGS.format(port=server.server_port) + "PGBROKER = {'STOP_GRACE_SECONDS': 0.2}\n")
+        threading.Thread(target=server.serve_forever, args=[0.05], daemon=True).start()
+        yield received
+        server.shutdown()
+
+
+def test_child_processes_report_each_failure_once_in_the_trace_of_the_request(project, sentry):
+    project.run("-c", REQUEST)
+    [request] = sentry.spans("http.server")
+    sentry.items.clear()
+    project.run(*WORKER)
+
+    events = sorted(sentry.events, key=lambda event: event["tags"]["pgbroker.attempt"])
+    assert [(error_of(event), event.get("user")) for event in events] == [
+        ("WorkerLost", None), ("ConnectionError", {"id": "alice"}), ("ConnectionError", None),
+    ]  # fmt: skip
+    assert {event["contexts"]["trace"]["trace_id"] for event in events} == {request.trace_id}
+    attempts = [(span.name, span.trace_id, span.is_root) for span in sentry.spans("queue.process")]
+    assert attempts == [("shop.charge", request.trace_id, True)] * 2
+
+
+@pytest.mark.extended
+def test_muted_errors_of_child_processes_are_neither_reported_nor_logged_as_errors(project, sentry):
+    project.run("-c", REQUEST)
+    assert "job.dead" in project.run(*WORKER)
+    for fingerprint in {event["tags"]["pgbroker.fingerprint"] for event in sentry.events}:
+        project.database.query(write_mute(fingerprint))
+    sentry.items.clear()
+    project.run("-c", REQUEST)
+    assert "job.dead" not in project.run(*WORKER)
+    # The first attempt can crash before the worker's first heartbeat has returned the muted errors.
+    assert "ConnectionError" not in map(error_of, sentry.events)
+    assert len(sentry.spans("queue.process")) == 2
+
+
+@pytest.mark.extended
+def test_a_killed_child_process_is_reported_once(project, sentry):
+    project.run("-c", "import django; django.setup(); from shop.jobs import stuck; stuck.enqueue()")
+    assert "handler.abandoned" in project.run(*WORKER)
+    assert [error_of(event) for event in sentry.events] == ["TimedOut"]
+
+
+@pytest.mark.extended
+def test_only_the_integration_needs_the_sdk(project):
+    block = "import sys; sys.modules['sentry_sdk'] = None; "
+    project.database.migrate()
+    project.run("-c", f"{block}import runpy; runpy.run_module('django', run_name='__main__')", *WORKER[2:])
+    process = project.start("-c", f"{block}import django_pgbroker.contrib.sentry")
+    assert "django-pgbroker[sentry]" in process.communicate(timeout=SECONDS)[0]
