@@ -56,6 +56,7 @@ def make_pools(
                     now=session.clock.now,
                     deliver=deliver,
                     add_log_line=state.logs.add,
+                    list_muted=state.breakers.list_muted,
                 )
         return ThreadPool(capacity, execute, deliver, execute_chunk, session.directory.chunks)
 

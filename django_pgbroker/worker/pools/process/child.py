@@ -35,7 +35,7 @@ from django_pgbroker.registry import registry
 from django_pgbroker.runtime.discovery import discover
 from django_pgbroker.runtime.notifier import share_connections
 from django_pgbroker.runtime.stopping import exit_after
-from django_pgbroker.runtime.tracing import exit_delay, flush_spans
+from django_pgbroker.runtime.tracing import exit_delay, find_tracer, flush_spans
 from django_pgbroker.worker.handlers.debugger import is_debugging_allowed, is_paused, keep_running
 from django_pgbroker.worker.handlers.executor import Executor
 from django_pgbroker.worker.handlers.hygiene import check_pooled_connections, protect_forks, wait_for_work
@@ -169,6 +169,7 @@ class Child:
         self._statements = StatementCanceller()
         self._region = MainRegion(page, self._statements)
         self._directory = Directory({}, {})
+        self._muted: frozenset[int] = frozenset()
         self._flush_seconds = 0.0
 
     def run(self) -> None:
@@ -222,12 +223,9 @@ class Child:
         self._directory.database = config.database
         self._link = ChildLink(self._page, self._send)
         self._executor = Executor(
-            self._directory,
-            config.result_limit_bytes,
-            self._link,
-            HandlerHeartbeats(),
-            add_log_line=self._send_log_line,
-        )
+            self._directory, config.result_limit_bytes, self._link, HandlerHeartbeats(),
+            is_muted=lambda fingerprint: fingerprint in self._muted, add_log_line=self._send_log_line,
+        )  # fmt: skip
         self._flush_seconds = exit_delay()
         if config.memory_limit_mb:
             _limit_memory(config.memory_limit_mb)
@@ -261,7 +259,11 @@ class Child:
             error = UnknownJobType(
                 f"Job type {name!r} is not registered in child processes. Define it in the jobs.py of an installed app."
             )
-            return decide_after_error(claim, error, 0, get_settings().default_retry)
+            result = decide_after_error(claim, error, 0, get_settings().default_retry)
+            if tracer := find_tracer():
+                job = self._directory.identify(claim)._replace(job_type=str(name))
+                tracer.end_unfinished(claim, lambda _: job, result)
+            return result
         try:
             return self._executor.execute(claim, self._region)
         except JobStopped as stopped:  # The signal arrived just after the handler returned.
@@ -313,6 +315,8 @@ class Child:
                 self._configs.put(unpack_object(content))
             case Frame.QUEUES:
                 self._directory.queues = unpack_object(content)
+            case Frame.MUTED:
+                self._muted = unpack_object(content)
             case Frame.CLAIMS:
                 self._directory.worker_id = self._page.worker_id
                 self._waiting.extend(unpack_claims(content))

@@ -71,6 +71,7 @@ class ProcessPool:
         now: Callable[[], float | None],
         deliver: Callable[[AttemptResult], None],
         add_log_line: AddLine = lambda _claim, _line: None,
+        list_muted: Callable[[], frozenset[int]] = frozenset,
     ) -> None:
         self.capacity = capacity
         self._directory = directory
@@ -81,6 +82,7 @@ class ProcessPool:
         self._now = now
         self._deliver = deliver
         self._add_log_line = add_log_line
+        self._list_muted = list_muted
         self._backlog: deque[ClaimedJob] = deque()
         self._spawner = ProcessSpawner(capacity, pack_object(Frame.CONFIG, config), self._register)
         self._children = self._spawner.children
@@ -282,6 +284,7 @@ class ProcessPool:
             share = -(-len(self._backlog) // (len(short) - position))
             if claims := self._take_claims(min(depth - len(child.held), share)):
                 child.page.set_worker_id(self._directory.worker_id)
+                child.set_muted(self._list_muted())
                 child.give(claims, self._directory.queues)
 
     def _take_claims(self, count: int) -> list[ClaimedJob]:
@@ -377,8 +380,9 @@ class ProcessPool:
             job_type=job_type.name,
             quarantine_after=deaths_before_quarantine(job_type.name),
         )
+        is_muted = result.error is not None and result.error.fingerprint in self._list_muted()
         if tracer := find_tracer():
-            tracer.end_unfinished(claim, self._directory.identify, result)
+            tracer.end_unfinished(claim, self._directory.identify, result, is_muted=is_muted)
         if result.next_state in (JobState.DEAD, JobState.PARKED):
-            log_outcome(self._directory.identify(claim), claim, result)
+            log_outcome(self._directory.identify(claim), claim, result, is_muted=is_muted)
         self._deliver(result)
