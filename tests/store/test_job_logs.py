@@ -37,12 +37,10 @@ def test_an_ended_claim_needs_its_own_execution(gateway, buffer_for, outcome, is
     assert list(JobLog.objects.values_list("tenant_id", flat=True)) == [job.tenant_id] * is_saved
 
 
-@pytest.mark.parametrize(
-    ("table", "create"), [("job", factories.JobFactory), ("archived_job", factories.ArchivedJobFactory)]
-)
+@pytest.mark.parametrize("table", ["job", "archived_job"])
 @pytest.mark.parametrize("is_erased", [True, False])
-def test_a_locked_job_is_tried_again_unless_it_was_erased(gateway, other_gateway, buffer_for, table, create, is_erased):
-    job = create()
+def test_a_locked_job_is_tried_again_unless_it_was_erased(gateway, other_gateway, buffer_for, table, is_erased):
+    job = factories.JobFactory() if table == "job" else factories.ArchivedJobFactory()
     factories.ExecutionFactory(job_id=job.pk, lease_token=5)
     buffer = buffer_for(job.pk, 5)
     with other_gateway.connection.transaction(force_rollback=not is_erased):

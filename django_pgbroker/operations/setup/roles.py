@@ -33,7 +33,8 @@ class RoleReport:
 
 def list_permissions(role: Role) -> frozenset[str]:
     """Return a role's permission codenames: all view permissions, and the actions of this role and lower ones."""
-    views = {f"view_{model._meta.model_name}" for model in apps.get_app_config(_APP).get_models()}
+    options = [model._meta for model in apps.get_app_config(_APP).get_models()]
+    views = {f"view_{each.model_name}" for each in options if "view" in each.default_permissions}
     return frozenset(views | {action.permission for action in ACTIONS if action.role <= role})
 
 
