@@ -1,6 +1,7 @@
 """Structured logging. Each event has a stable name, a message and fields, and untrusted text is escaped."""
 
 import logging
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
@@ -47,6 +48,7 @@ def get_logger(name: str) -> logging.Logger:
     """Return a logger whose records are escaped before any handler sees them."""
     found = logging.getLogger(name)
     found.addFilter(_escape_record)
+    found.addFilter(_keep_sentence)
     return found
 
 
@@ -65,6 +67,20 @@ def _escape_record(record: logging.LogRecord) -> bool:
                     OversizedError(summarize_error(error)),
                     cut_stack(record.exc_info[2]),
                 )
+    return True
+
+
+def _keep_sentence(record: logging.LogRecord) -> bool:
+    """Keep the message of a ``ctx.logger`` record, which structlog's ``ExtraAdder`` replaces with ``record.event``."""
+    attributes = vars(record)
+    if "structlog" not in sys.modules or "event" not in attributes or "sentence" in attributes:
+        return True
+    with suppress(Exception):  # The handler reports a message that cannot be formatted.
+        attributes["sentence"] = record.getMessage()
+        formatters = (handler.formatter for handler in find_handlers(logging.getLogger(record.name)))
+        formatter_class = sys.modules["structlog"].stdlib.ProcessorFormatter
+        if attributes["event"] is None and any(isinstance(each, formatter_class) for each in formatters):
+            attributes["event"] = attributes.pop("sentence")
     return True
 
 
@@ -109,7 +125,7 @@ def enable_loggers() -> None:
 def emit(
     level: int, event: str, message: str, *, about: JobIdentity | None = None, exc_info: Any = None, **fields: Any
 ) -> None:
-    """Log an event. Structured handlers can read ``record.event`` and ``record.fields``.
+    """Log an event. Structured handlers can read ``record.event``, ``record.sentence`` and ``record.fields``.
 
     Args:
         event: A stable dotted name, such as ``lease.lost``.
@@ -123,14 +139,15 @@ def emit(
         released = RELEASED_NAMES.get(event)
         listed = fields | {"event": released} if released else fields
         shown = " ".join(f"{key}={_clean(value)}" for key, value in listed.items())
+        sentence = _clean(message)
         logger.log(
             level,
             "%s: %s%s",
             event,
-            _clean(message),
+            sentence,
             f" ({shown})" if shown else "",
             exc_info=exc_info,
-            extra={"event": released or event, "fields": fields},
+            extra={"event": released or event, "sentence": sentence, "fields": fields},
         )
 
 

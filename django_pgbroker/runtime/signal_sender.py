@@ -13,6 +13,7 @@ from django.db import connections
 from django.dispatch import Signal
 
 from django_pgbroker import telemetry
+from django_pgbroker.domain.failures.tracebacks import quote_error
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import JobFailure
 from django_pgbroker.runtime.django_connections import has_open_transaction, leave_standby, leave_tenant_schema
@@ -81,7 +82,7 @@ class HookCall(NamedTuple):
         except BaseException as error:
             leave_standby(error)
             telemetry.error(
-                "hook.failed", f"{self.name} raised {type(error).__name__}.", exc_info=error, about=self.about
+                "hook.failed", f"{self.name} raised {quote_error(error).rstrip('.')}.", exc_info=error, about=self.about
             )
 
 

@@ -32,6 +32,9 @@ _MAX_PARTS = 100
 #: An exception is also summarized above this many frames in total. A RecursionError at the default limit has fewer.
 _MAX_FRAMES = 2_000
 
+#: The length of a message that a log sentence quotes.
+_QUOTED_MESSAGE = 500
+
 #: The limits of a summary.
 _SHOWN_FRAMES_PER_END = 20
 _SHOWN_EXCEPTIONS = 12
@@ -129,6 +132,12 @@ def summarize_error(error: BaseException) -> str:
     kind = type(error)
     name = kind.__qualname__ if kind.__module__ == "builtins" else f"{kind.__module__}.{kind.__qualname__}"
     return ": ".join(filter(None, (_summarize_text(name), _summarize_text(error))))
+
+
+def quote_error(error: BaseException, message: str | None = None) -> str:
+    """Return ``ValueError: no such order`` for a log sentence. Pass the ``message`` if it was already read."""
+    text = abridge(_read_text(error) if message is None else message, _QUOTED_MESSAGE).strip()
+    return make_printable(": ".join(filter(None, (type(error).__name__, text))))
 
 
 def _summarize_chain(error: BaseException, allowance: Iterator[int]) -> list[str]:

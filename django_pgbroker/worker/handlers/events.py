@@ -11,7 +11,7 @@ from django.dispatch import Signal
 from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import is_readable
 from django_pgbroker.domain.directives import Directive, Discard, Retry
-from django_pgbroker.domain.failures.classification import name_class
+from django_pgbroker.domain.failures.tracebacks import quote_error
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob, JobFailure
 from django_pgbroker.domain.sensitive import redact_stored
@@ -240,8 +240,12 @@ def _log(
     fields = _list_fields(result)
     is_deliberate = issubclass(kind, Directive | JobStopped)
     has_failed = error is not None and (not is_deliberate or issubclass(kind, Retry | Discard))
-    name = None if is_deliberate or error is None else name_class(kind).rpartition(".")[2]
-    detail = ": ".join(each for each in (name, result.reason) if each)
+    quoted = ""
+    if error is not None and not is_deliberate:
+        quoted = quote_error(error, result.error.message if result.error else "")
+    elif error is not None and has_failed and error.__cause__ is not None:
+        quoted = quote_error(error.__cause__)
+    detail = f"{quoted.rstrip('.')} ({result.reason})" if quoted and result.reason else quoted or result.reason or ""
     message = _format_message(about.job_type, claim, result, detail)
     if result.next_state is JobState.DEAD:
         log = telemetry.info if is_muted else telemetry.error
