@@ -313,6 +313,11 @@ class Settings:
         """``RETENTION`` and ``RETENTION_DAYS`` together."""
         return (self.retention or RetentionPolicy()).with_days(self.retention_days)
 
+    @property
+    def overdue_margin_seconds(self) -> float:
+        """How long after its timeout a running job is overdue: the grace period, plus time to record the result."""
+        return self.stop_grace_seconds + max(30.0, 2 * self.heartbeat_seconds)
+
     @cached_property
     def has_quotas(self) -> bool:
         """Whether any queue or tenant can refuse new jobs."""

@@ -1,4 +1,4 @@
-"""Parse the text of the admin's job search box."""
+"""Parse a job search, from the admin's search box or ``pgbroker_jobs list --search``."""
 
 import json
 import re
@@ -13,6 +13,11 @@ _TERM = re.compile(
     """,
     re.VERBOSE,
 )
+MAX_TERMS = 12
+MAX_SEARCH_LENGTH = 1_000
+#: Without an ID or a tag, a search covers the jobs that finished in this many days, unless the user sets a period.
+SEARCH_DAYS = 7
+
 NUMBER = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?")
 CONSTANTS = {"true": "true", "false": "false", "null": "null", "none": "null"}
 

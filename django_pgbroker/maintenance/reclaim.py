@@ -23,9 +23,6 @@ from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.leases import expire_extended_leases, find_overdue_jobs, reclaim_jobs, reclaim_overdue_jobs
 from django_pgbroker.worker.handlers.debugger import is_debugging_allowed
 
-#: The time, beyond the stop grace period, that a worker needs to notice a timeout and record the result.
-_OVERDUE_MARGIN_SECONDS = 30.0
-
 
 class RevokedClaim(NamedTuple):
     """A job that was taken from its worker because of an expired lease or a timeout, and its new state."""
@@ -210,9 +207,7 @@ class OverdueJobMonitor(OnDemandTask):
     def __init__(self) -> None:
         settings = get_settings()
         self._should_reclaim = settings.take_back_overdue
-        self._margin_seconds = settings.stop_grace_seconds + max(
-            _OVERDUE_MARGIN_SECONDS, 2 * settings.heartbeat_seconds
-        )
+        self._margin_seconds = settings.overdue_margin_seconds
         self._logged_tokens: set[int] = set()
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:

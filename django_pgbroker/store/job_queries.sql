@@ -238,3 +238,114 @@ where recent.part_oid = part.oid
     and recent.id < case when recent.state = {{ job.dead }} then %(dead_below)s::bigint else %(finished_below)s::bigint end
 order by recent.finished_at desc, recent.id
 limit %(bound)s::int;
+
+
+-- name: find_small_job_tables
+-- purpose: find the job tables that are cheap to read in full
+-- params:  rows bigint, pages bigint (the most of each that a small table has)
+-- returns: live, finished or dead, for each small table
+-- moves:
+-- locks:   none
+-- index:
+-- Rows are estimated from the current size and the density at the last analysis, or else 40 to a page.
+select name
+from (values ('live', 'job'), ('finished', 'archived_job_finished'), ('dead', 'archived_job_dead')) as given (name, root)
+cross join lateral (
+    select
+        sum(pages) as pages,
+        sum(pages * case when relpages > 0 and reltuples > 0 then reltuples / relpages else 40 end) as jobs
+    from (
+        select coalesce(tree.relid, parent.relid) as relid
+        from (select ('pgbroker.' || root)::regclass as relid) as parent
+        left join lateral pg_partition_tree(parent.relid) as tree on true
+        limit 1000
+    ) as parts
+    cross join lateral (
+        select relpages, reltuples, pg_relation_size(oid) / current_setting('block_size')::bigint as pages
+        from pg_catalog.pg_class
+        where oid = parts.relid
+        limit 1
+    ) as sizes
+) as total
+where jobs <= %(rows)s::bigint and pages <= %(pages)s::bigint;
+
+
+-- name: count_jobs_of_tenants
+-- purpose: count the waiting, running and dead jobs of some tenants, reading a bounded number of rows
+-- params:  ids bigint[], bound bigint (rows per tenant and index), shared bigint (rows of an index that all tenants share)
+-- returns: tenant ID; then for waiting, running and dead jobs, the count and whether it is exact
+-- moves:
+-- locks:   none
+-- index:   job_tenant, job_running, job_pkey, archived_job_tenant, archived_job_pkey
+-- The indexes by tenant leave out the first tenant, so it is counted among the newest jobs of all tenants.
+-- Without statistics, the planner would expect few rows and sort them all. A limit that it can't evaluate, and ">="
+-- for the last state, make it walk the indexes. The other limits keep the estimated cost below that of JIT compilation.
+with running as materialized (
+    select tenant_id, count(*) as jobs
+    from (
+        select tenant_id from pgbroker.job where state = {{ job.running }} order by id limit %(shared)s::bigint
+    ) as claimed
+    group by tenant_id
+),
+own as materialized (
+    select
+        id,
+        (
+            select count(*) from (
+                select from (
+                    select from pgbroker.job
+                    where tenant_id = any (array[wanted.id]) and tenant_id > 1 and state <> {{ job.running }}
+                    order by tenant_id
+                    limit (select %(bound)s::bigint)
+                ) as walked
+                limit %(bound)s::bigint
+            ) as found
+        ) as waiting,
+        (
+            select count(*) from (
+                select from (
+                    select from pgbroker.archived_job
+                    where tenant_id = any (array[wanted.id]) and tenant_id > 1 and state >= {{ job.dead }}
+                    order by tenant_id
+                    limit (select %(bound)s::bigint)
+                ) as walked
+                limit %(bound)s::bigint
+            ) as found
+        ) as dead
+    from unnest(%(ids)s::bigint[]) as wanted (id)
+    where id > 1
+    limit (select cardinality(%(ids)s::bigint[]))
+),
+counted as (
+    select id, waiting, waiting < %(bound)s::bigint as has_all_waiting, dead, dead < %(bound)s::bigint as has_all_dead
+    from own
+    union all
+    select 1, waiting.*, dead.*
+    from (
+        select count(*) filter (where tenant_id = 1 and state <> {{ job.running }}), count(*) < %(shared)s::bigint
+        from (
+            select * from (
+                select tenant_id, state from pgbroker.job order by id desc limit (select %(shared)s::bigint)
+            ) as walked
+            limit %(shared)s::bigint
+        ) as newest
+    ) as waiting, (
+        select count(*) filter (where tenant_id = 1), count(*) < %(shared)s::bigint
+        from (
+            select * from (
+                select tenant_id from pgbroker.archived_job
+                where state >= {{ job.dead }}
+                order by id desc
+                limit (select %(shared)s::bigint)
+            ) as walked
+            limit %(shared)s::bigint
+        ) as newest
+    ) as dead
+    where 1 = any (%(ids)s::bigint[])
+)
+select
+    id, waiting, has_all_waiting,
+    coalesce((select jobs from running where tenant_id = counted.id), 0),
+    (select coalesce(sum(jobs), 0) < %(shared)s::bigint from running),
+    dead, has_all_dead
+from counted;

@@ -135,7 +135,7 @@ def find_recorded_claims(gateway: Gateway, claims: Collection[tuple[int, int]]) 
     return {(job_id, token) for job_id, token in gateway.fetch("find_recorded_claims", params)}
 
 
-def find_overdue_jobs(gateway: Gateway, batch: int, margin_seconds: float) -> list[OverdueJob]:
+def find_overdue_jobs(gateway: Gateway | CallerGateway, batch: int, margin_seconds: float) -> list[OverdueJob]:
     """Return up to ``batch`` running jobs that are more than ``margin_seconds`` past their timeout."""
     params = {"batch": batch, "margin": float(margin_seconds)}
     return [OverdueJob._make(row) for row in gateway.fetch("find_overdue_jobs", params)]

@@ -22,6 +22,7 @@ from django_pgbroker.admin.job_list.preview import describe_arguments
 from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobTag
+from django_pgbroker.operations.queries import job_list
 from django_pgbroker.presenters.jobs import tag_search
 from django_pgbroker.registry import registry
 from tests import factories
@@ -132,7 +133,31 @@ def test_large_counts_are_estimates_or_lower_bounds(operator, short_scans):
 
     assert counts(get(operator, state=2)) == {"live": "~10", "pending": "~9", "scheduled": "1"}
     assert counts(get(operator, state=2, queue=queue.pk))["pending"] == "4+"
-    assert counts(get(operator, q="nothing"))["pending"] == "0+"
+    [pending] = [tab.total for tab in get(operator, q="nothing").tabs if tab.name == "pending"]
+    assert (pending.text, bool(pending.explanation)) == ("0", True)
+
+
+@pytest.mark.parametrize("params", [{}, {"state": 13}, {"q": "receipt"}, {"q": "tag:all"}, {"since": "24h"}])
+def test_small_tables_have_exact_counts(operator, monkeypatch, params):
+    monkeypatch.setattr(finder, "SCAN_ROWS", dict.fromkeys(finder.SCAN_ROWS, 2) | {"small": 50, "listed": 50})
+    monkeypatch.setattr(changelist, "ARCHIVE_SCALE", 1)
+    for job in [ArchivedJobFactory(state=JobState.CANCELLED), *in_each_table(), *in_each_table(), *in_each_table()]:
+        tag(job, "all")
+
+    page = get(operator, **params)
+
+    assert counts(page).items() >= {"pending": "3", "completed": "3", "cancelled": "1", "dead": "3"}.items()
+    assert [tab.name for tab in page.tabs if tab.total.explanation] == []
+
+
+def test_a_table_is_small_up_to_a_number_of_rows(monkeypatch):
+    ArchivedJobFactory.create_batch(3)
+    ArchivedJobFactory(dead=True)
+    with connection.cursor() as cursor:
+        cursor.execute("analyze pgbroker.job, pgbroker.archived_job")
+    assert job_list.find_small_tables("default") == {"live", "finished", "dead"}
+    monkeypatch.setitem(job_list.SMALL_TABLE, "rows", 2)
+    assert job_list.find_small_tables("default") & {"finished", "dead"} == {"dead"}
 
 
 def test_url_filters_work_for_every_state(operator):

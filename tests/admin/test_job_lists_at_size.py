@@ -4,6 +4,7 @@ import pytest
 from django.db import connection
 
 from django_pgbroker.admin.pagination import KeysetChangeList
+from django_pgbroker.operations.queries import job_list
 from tests import factories
 from tests.admin.pages import detail_url, list_url
 from tests.admin.test_lists_at_size import PAGE, ROWS_PER_PAGE, WINDOW, get_with_row_limit
@@ -55,6 +56,12 @@ select 1, case when id % 2 = 0 then run_group_id end, 'job ' || id, id from pgbr
 @pytest.fixture(autouse=True)
 def without_declared_names():
     """Override the fixture that deletes queues and job types, because the jobs refer to them."""
+
+
+@pytest.fixture(autouse=True)
+def large_tables(monkeypatch):
+    """These tables stand for large ones, so they must not be read in full."""
+    monkeypatch.setitem(job_list.SMALL_TABLE, "rows", 1_000)
 
 
 @pytest.fixture(scope="module", params=["analysed", "drained"])

@@ -4,9 +4,11 @@ import pytest
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
+from django_pgbroker import JobFilter
 from django_pgbroker.admin.job_list import changelist, finder
 from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.operations.queries import job_list
+from django_pgbroker.operations.queries.job_list import search_jobs
 from tests import factories
 from tests.admin.pages import list_url
 from tests.admin.test_lists_at_size import count_rows
@@ -72,6 +74,14 @@ def jobs(django_db_setup, django_db_blocker):
         empty_broker_tables()
 
 
+def set_statistics(statistics):
+    STATISTICS[statistics]()
+    if statistics == "drained":
+        with connection.cursor() as cursor:
+            # Retention drops these partitions instead of draining them. They can be analyzed while new and empty.
+            cursor.execute("update pg_class set relpages = 0 where relname like 'archived_job_finished%'")
+
+
 def estimated_cost(query):
     with connection.cursor() as cursor:
         cursor.execute(f"explain (format json) {query}")
@@ -80,11 +90,7 @@ def estimated_cost(query):
 
 @pytest.mark.parametrize("statistics", STATISTICS)
 def test_each_page_reads_a_bounded_number_of_rows(jobs, operator, monkeypatch, statistics):
-    STATISTICS[statistics]()
-    if statistics == "drained":
-        with connection.cursor() as cursor:
-            # Retention drops these partitions instead of draining them. They can be analyzed while new and empty.
-            cursor.execute("update pg_class set relpages = 0 where relname like 'archived_job_finished%'")
+    set_statistics(statistics)
     monkeypatch.setattr(finder, "SCAN_ROWS", dict.fromkeys(finder.SCAN_ROWS, 100))
     monkeypatch.setattr(changelist, "FURTHER_SCALE", 1)
     monkeypatch.setattr(KeysetChangeList, "window_rows", 1_000)
@@ -111,3 +117,14 @@ def test_estimates_need_no_statistics(jobs):
     estimates = job_list.estimate_job_counts("default")
 
     assert estimates == pytest.approx({0: 35_000, 2: 15_000, 10: 80_000, 13: 20_000}, rel=0.7)
+
+
+@pytest.mark.parametrize("statistics", STATISTICS)
+def test_the_command_searches_everything_in_bounded_queries(jobs, statistics):
+    set_statistics(statistics)
+    for text, count in {"order_id=1": 1, "order_id=100001": 1, "tag:import": 100, "receipt": 100, "77": 1}.items():
+        with CaptureQueriesContext(connection) as captured:
+            assert len(search_jobs(text, JobFilter()).rows) == count, text
+        for query in {each["sql"] for each in captured[:3] + captured[-4:]}:
+            assert count_rows(query) <= 60_000, query
+            assert estimated_cost(query) < 100_000, query

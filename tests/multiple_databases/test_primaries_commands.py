@@ -225,3 +225,15 @@ def test_health_and_metrics_report_an_outage(get, monkeypatch):
         assert get(views.health, "database=default").status_code == 200
         assert b"pgbroker_up 1" in get(views.metrics).content
         assert b"pgbroker_up 0" in get(views.metrics, "database=jobs").content
+
+
+def test_a_search_for_an_id_goes_to_its_database(report):
+    job_id = report.enqueue().id
+
+    def found(options):
+        return [job["id"] for job in run(f"jobs list --json {options}").json["jobs"]]
+
+    assert found(f"--search {job_id}") == found("--search report --database jobs") == [job_id]
+    assert found("--search report") == []
+    with outage("jobs"):
+        assert found(f"--search {job_id}") == []

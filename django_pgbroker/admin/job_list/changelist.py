@@ -17,7 +17,6 @@ from django.db.models import F, OuterRef, Subquery
 from django.http import HttpRequest
 from django.utils.text import capfirst
 from django.utils.translation import gettext as _
-from psycopg.errors import UntranslatableCharacter
 
 from django_pgbroker.admin.base import ReadOnlyAdmin, Rows
 from django_pgbroker.admin.filters import ConditionFilter
@@ -32,10 +31,9 @@ from django_pgbroker.admin.job_list.finder import (
     JobFinder,
 )
 from django_pgbroker.admin.job_list.preview import ArgumentsPreview
-from django_pgbroker.admin.job_list.search import JobSearch, from_payload, last_error
 from django_pgbroker.admin.job_list.tabs import ALL_STATES, TAB_PARAMETERS, Count, Tab, TabCounts, list_tabs
 from django_pgbroker.admin.pagination import AFTER, BEFORE, FURTHER, FURTHER_SCALE, KeysetChangeList
-from django_pgbroker.domain.job_search import parse_search
+from django_pgbroker.domain.job_search import MAX_SEARCH_LENGTH, MAX_TERMS, parse_search
 from django_pgbroker.domain.states import FINISHED_STATES, JobState
 from django_pgbroker.domain.validation import MAX_ID
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, Worker
@@ -43,15 +41,14 @@ from django_pgbroker.models.index_scan import has_id
 from django_pgbroker.models.jobs import PREFETCHED_HELP
 from django_pgbroker.models.managers import Left
 from django_pgbroker.models.state_labels import state_label
-from django_pgbroker.operations.queries.job_list import estimate_job_counts
+from django_pgbroker.operations.queries.job_list import estimate_job_counts, find_small_tables
+from django_pgbroker.operations.queries.job_search import JobSearch, from_payload, is_untranslatable, last_error
 from django_pgbroker.presenters.text import format_count
 
 _MODELS: dict[str, list[Any]] = {"live": [Job], "finished": [ArchivedJob], "dead": [DeadLetter, ArchivedJob]}
 ARCHIVE_SCALE = 10
 #: A tenant with this few live jobs has them read by ID. Filling a page in ID order could read the whole table.
 _FEW_JOBS = 2_000
-_MAX_TERMS = 12
-_MAX_SEARCH_LENGTH = 1_000
 _PARAMETERS = {*TAB_PARAMETERS, *(each.parameter_name for each in JOB_FILTERS)}
 _MIXED_COLUMNS = ["number", "state_badge", "summary", "queue", "attempts", "enqueued", "ending"]
 
@@ -130,6 +127,7 @@ class JobChangeList(KeysetChangeList):
             self.states if is_scanned else frozenset(),
             self.search,
             self.tenant_id,
+            find_small_tables(self.queryset.db),
         )
         self.cursor = self._read_cursor() if is_scanned else FIRST
         self.batch = self._find()
@@ -185,22 +183,20 @@ class JobChangeList(KeysetChangeList):
     def _find(self) -> Batch:
         if not self.search:
             return self.finder.find(self.cursor)
-        if len(self.search.terms) > _MAX_TERMS or len(self.query) > _MAX_SEARCH_LENGTH:
+        if len(self.search.terms) > MAX_TERMS or len(self.query) > MAX_SEARCH_LENGTH:
             message = _("Search for at most %(terms)s words and %(length)s characters. Put a phrase in quotes.")
-            messages.error(self.request, message % {"terms": _MAX_TERMS, "length": format_count(_MAX_SEARCH_LENGTH)})
+            messages.error(self.request, message % {"terms": MAX_TERMS, "length": format_count(MAX_SEARCH_LENGTH)})
             return Batch()
-        first, *others = self.search.terms
-        if first.job_id is not None and not (others or first.field or self.resume):
-            by_id = replace(self.search, terms=[first._replace(field="id")])
-            if (batch := replace(self.finder, search=by_id).find()).jobs:
-                self.search, self.text_query = by_id, self.get_query_string({"q": f'"{first.value}"'})
-                return batch
+        by_id = None if self.resume else self.search.by_id
+        if by_id and (batch := replace(self.finder, search=by_id).find()).jobs:
+            self.search, self.text_query = by_id, self.get_query_string({"q": f'"{by_id.terms[0].value}"'})
+            return batch
         try:
             batch = self.finder.find(self.cursor)
         except DataError as error:
-            if not isinstance(error.__cause__, UntranslatableCharacter):
+            if not is_untranslatable(error):
                 raise
-            return Batch()  # No job can contain a character that the database's encoding lacks.
+            return Batch()
         # Live jobs are the expensive part. Without a backlog of them, a search can afford more of the archive.
         is_sparse = batch.unfinished and len(batch.jobs) < self.list_per_page
         if is_sparse and not self.resume and batch.incomplete <= FINISHED_STATES:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from datetime import timedelta
+from functools import cached_property
 from typing import Any
 
 from django.contrib.admin import ModelAdmin
@@ -19,16 +20,19 @@ from django_pgbroker.admin.filters import (
     QueueFilter,
     RunGroupFilter,
 )
-from django_pgbroker.admin.job_list.search import NEVER, attempts, has_row
+from django_pgbroker.domain.job_search import SEARCH_DAYS
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Execution, Job, Tenant, Worker
 from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.index_scan import has_id
 from django_pgbroker.models.jobs import PREFETCHED
 from django_pgbroker.models.state_labels import state_label
+from django_pgbroker.operations.queries.job_list import list_overdue_ids
+from django_pgbroker.operations.queries.job_search import NEVER, attempts, has_row
 
 ANY_TIME = "all"
 #: The period of an unindexed search, unless the user chooses another.
-SEARCH_PERIOD = "7d"
+SEARCH_PERIOD = f"{SEARCH_DAYS}d"
 PERIODS = {
     "1h": (timedelta(hours=1), _("Last hour")),
     "6h": (timedelta(hours=6), _("Last 6 hours")),
@@ -92,6 +96,25 @@ class PrefetchedFilter(ConditionFilter):
         return PREFETCHED if value == "1" else ~PREFETCHED
 
 
+class OverdueFilter(ConditionFilter):
+    """Running jobs that are long past their timeout. The dashboard links to it, and it has no menu until then."""
+
+    title = _("overdue")
+    parameter_name = "overdue"
+
+    def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
+        return [("1", str(_("Yes")))] if self.value() else []
+
+    def condition(self, value: str, model: Any) -> Q:
+        if value != "1":
+            raise IncorrectLookupParameters(f"Invalid value for overdue: {value!r}.")
+        return Q(has_id(self._ids))
+
+    @cached_property
+    def _ids(self) -> list[int]:
+        return list_overdue_ids(Job.objects.all().db)
+
+
 class TenantFilter(NameFilter):
     title = _("tenant")
     parameter_name = "tenant"
@@ -117,4 +140,13 @@ class WorkerFilter(LinkedFilter):
         return has_row(attempts().filter(condition)) if can_view_executions(self.request) else NEVER
 
 
-JOB_FILTERS = (StateFilter, QueueFilter, JobTypeFilter, TenantFilter, SinceFilter, RunGroupFilter, WorkerFilter)
+JOB_FILTERS = (
+    StateFilter,
+    QueueFilter,
+    JobTypeFilter,
+    TenantFilter,
+    SinceFilter,
+    RunGroupFilter,
+    WorkerFilter,
+    OverdueFilter,
+)

@@ -8,20 +8,19 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
-from django.db.models import Case, F, IntegerField, OuterRef, Q, Subquery, Value, When
-from django.db.models.functions import Coalesce
+from django.db.models import Case, F, IntegerField, Q, When
 
 from django_pgbroker.admin.base import Rows
 from django_pgbroker.admin.filters import ConditionFilter
 from django_pgbroker.admin.job_list.filters import ANY_TIME, SEARCH_PERIOD, within
-from django_pgbroker.admin.job_list.search import JobSearch, arguments_size
 from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, JobState
 from django_pgbroker.domain.validation import read_fingerprint
-from django_pgbroker.models import Job, JobTag
+from django_pgbroker.models import Job
 from django_pgbroker.models.index_scan import NO_MATCH, IndexScan, ScanResult, has_id, run_scans
 from django_pgbroker.models.jobs import PREFETCHED
 from django_pgbroker.models.managers import IndexPrefix, in_group, in_tenant
 from django_pgbroker.operations.queries.job_list import find_recently_finished
+from django_pgbroker.operations.queries.job_search import JobSearch, arguments_size, scan_tag
 
 #: The list treats prefetched jobs as a state of their own.
 PREFETCHED_STATE = 100
@@ -34,6 +33,7 @@ TABLE_STATES: dict[str, frozenset[int]] = {
 
 #: The rows that a batch checks per index. "lookup" is for scans that probe every partition for each row.
 #: A tenant with fewer waiting jobs than "tenant" has them read at once, instead of state by state among all tenants'.
+#: "small" is for a small table. It is more than such a table should hold, because its size is an estimate.
 SCAN_ROWS = {
     "live": 2_000,
     "state": 1_000,
@@ -42,6 +42,7 @@ SCAN_ROWS = {
     "dead": 2_000,
     "lookup": 500,
     "tenant": 30_000,
+    "small": 50_000,
 }
 
 _STATE_INDEXES = {
@@ -107,6 +108,7 @@ class JobFinder:
         params: The validated values of all active filters.
         listed: The states whose jobs the page needs. The others are only counted.
         tenant_id: The result of ``find_indexed_tenant()``.
+        small: The tables to read to the end, so that their counts are exact.
     """
 
     tables: Mapping[str, Rows]
@@ -115,6 +117,7 @@ class JobFinder:
     listed: frozenset[int]
     search: JobSearch | None = None
     tenant_id: int | None = None
+    small: frozenset[str] = frozenset()
 
     def find(self, cursor: Cursor = FIRST) -> Batch:
         sources = dict(self._sources(cursor))
@@ -174,10 +177,10 @@ class JobFinder:
             else:
                 is_listed = self.search or TABLE_STATES[table] & self.listed
                 scan = self._scan(table, rows, table if is_listed else "state")
-                if self.tenant_id:
+                if (tenant_id := self.tenant_id or int(self.params.get("tenant", 0))) > 1:
                     # Each row of a tenant is on a table page of its own, so it costs more to read.
-                    limit = min(scan.limit, SCAN_ROWS["listed"])
-                    scan = replace(scan, rows=in_tenant(rows, self.tenant_id), pinned=["tenant_id"], limit=limit)
+                    limit = scan.limit if table in self.small else min(scan.limit, SCAN_ROWS["listed"])
+                    scan = replace(scan, rows=in_tenant(rows, tenant_id), pinned=["tenant_id"], limit=limit)
             yield table, _Source(scan, TABLE_STATES[table])
 
     def _live_sources(self, rows: Rows, cursor: Cursor) -> Iterator[tuple[str, _Source]]:
@@ -209,23 +212,15 @@ class JobFinder:
         return not waiting.values("tenant_id")[SCAN_ROWS["tenant"] - 1 : SCAN_ROWS["tenant"]]
 
     def _tag_source(self, tag: str, without_tags: list[str]) -> _Source:
-        labels = [
-            Subquery(rows.filter(pk=OuterRef("job_id")).values(label=self._label(table, without_tags, ANY_TIME))[:1])
-            for table, rows in self.tables.items()
-        ]
-        scan = IndexScan(
-            rows=JobTag.objects.filter(IndexPrefix("tag", Value(tag), template="%(expressions)s]::text[])")),
-            label=Coalesce(*labels, NO_MATCH),
-            limit=SCAN_ROWS["lookup"],
-            pinned=["tag"],
-            key=["job_id"],
-            id_column="job_id",
-        )
+        labels = [(rows, self._label(table, without_tags, ANY_TIME)) for table, rows in self.tables.items()]
+        scan = scan_tag(tag, labels, SCAN_ROWS["listed" if self.small >= self.tables.keys() else "lookup"])
         return _Source(scan, frozenset().union(*(TABLE_STATES[table] for table in self.tables)))
 
     def _scan(self, table: str, rows: Rows, limit: str, can_be_claimed: bool = True, **index: Any) -> IndexScan:
         if "worker" in self.params and table != "live":
-            limit = "lookup"
+            limit = "listed" if table in self.small else "lookup"
+        elif table in self.small and not (table == "live" and "key" in index):
+            limit = "small"  # The scan of all live jobs replaces those with a key, which cover only some of them.
         if self.search and not self.search.indexed_term:
             tags, period, size = self.search.indexed_tags, SEARCH_PERIOD, arguments_size(table == "live")
         else:

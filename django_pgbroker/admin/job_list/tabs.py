@@ -66,7 +66,7 @@ class TabCounts:
             return Count(f"~{_abbreviate(estimate)}", _("Estimated from a sample."))
         if found:
             return Count(f"{format_count(found)}+", _("At least this many. Not all jobs were checked."))
-        return Count("0+", _("None among the jobs that were checked."))
+        return Count("0", _("None among the jobs that were checked."))
 
 
 def _abbreviate(count: int) -> str:

@@ -1,14 +1,18 @@
 """``manage.py pgbroker_jobs``: list, show and change jobs."""
 
 from argparse import Namespace
+from contextlib import suppress
 from functools import partial
+from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
+from django.db import DatabaseError
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action_report import ActionReport
 from django_pgbroker.domain.action_types import Action
+from django_pgbroker.domain.job_search import SEARCH_DAYS
 from django_pgbroker.domain.options import JobOptions
 from django_pgbroker.domain.states import FINISHED_STATES
 from django_pgbroker.management.action_command import ActionCommand, Call
@@ -18,6 +22,7 @@ from django_pgbroker.management.options.jobs import add_filter_options, add_sele
 from django_pgbroker.management.output.jobs import (
     FINISHED_COLUMNS,
     LIVE_COLUMNS,
+    describe_error,
     encode_job,
     encode_job_detail,
     finished_row,
@@ -25,14 +30,30 @@ from django_pgbroker.management.output.jobs import (
     write_job_detail,
 )
 from django_pgbroker.management.output.text import write_json, write_rows
+from django_pgbroker.models import Job
 from django_pgbroker.operations.actions.results import ResultText
 from django_pgbroker.operations.enqueue.prepare import resolve_options
 from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
 from django_pgbroker.operations.queries.job_detail import SHOWN_ROWS, read_job
-from django_pgbroker.operations.queries.job_list import list_jobs
+from django_pgbroker.operations.queries.job_list import (
+    has_default_period,
+    job_exists,
+    list_jobs,
+    read_search,
+    search_jobs,
+)
 from django_pgbroker.registry import registry
 
 _FINISHED = {state.label for state in FINISHED_STATES}
+
+
+def _search_row(job: Any) -> tuple[str, ...]:
+    """Return the cells of a live or finished job for ``FINISHED_COLUMNS``."""
+    if not isinstance(job, Job):
+        return finished_row(job)
+    cells = dict(zip(LIVE_COLUMNS, live_row(job), strict=True))
+    cells["error"] = describe_error(vars(job)["error_class"], vars(job)["error_start"])
+    return tuple(cells.get(name, "") for name in FINISHED_COLUMNS)
 
 
 class Command(ActionCommand):
@@ -55,7 +76,14 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
             "manage.py pgbroker_jobs list --state running --state pending\n"
             "manage.py pgbroker_jobs list --state dead --type shop.charge --finished-after 24h --json\n"
             "manage.py pgbroker_jobs list --finished --limit 1000 --after 4711\n"
+            "manage.py pgbroker_jobs list --search 'charge order_id=42'\n"
             "manage.py pgbroker_jobs list --group daily-2026-11-30",
+        )
+        listing.add_argument(
+            "--search",
+            metavar="TEXT",
+            help="Search jobs in every state, as the admin does: by ID, type, tag, error, correlation ID or argument "
+            "(order_id=42).",
         )
         add_filter_options(listing)
         listing.add_argument("--finished", action="store_true", help="List finished jobs instead of unfinished jobs.")
@@ -66,6 +94,18 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
         purpose = "Show a job's state, arguments, executions, dependencies and audit log."
         self.add_show(parser, self.show, purpose, "4711")
         self.add_actions(parser)
+
+    def find_ids(self, options: Namespace) -> list[int]:
+        """A search for an ID goes to that ID's database. Any other number could be an argument."""
+        ids = super().find_ids(options)
+        if (text := getattr(options, "search", None)) is None or ids or options.queue:
+            return ids
+        search = read_search(text)
+        term = (search.by_id or search).indexed_term
+        with suppress(DatabaseError):  # A search in the default database doesn't depend on the others.
+            if term and term.job_id and job_exists(term.job_id, get_settings().database_of_id(term.job_id)):
+                return [term.job_id]
+        return []
 
     def find_queue(self, options: Namespace) -> str | None:
         if getattr(options, "action", None) is actions.ENQUEUE_JOB and (job_type := registry.find(options.target)):
@@ -83,8 +123,10 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
             parser.add_argument("id", type=parse_id, metavar="ID", help="The job ID.")
 
     def list_matching(self, options: Namespace) -> None:
-        page = list_jobs(
-            read_filter(options),
+        job_filter, is_search = read_filter(options), options.search is not None
+        find = partial(search_jobs, options.search) if is_search else list_jobs
+        page = find(
+            job_filter,
             is_finished=options.finished,
             before=options.after,
             limit=options.limit,
@@ -93,6 +135,11 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
         )
         if options.json:
             write_json(self.stdout, {"jobs": [encode_job(job) for job in page.rows], "next_after": page.next_before})
+        elif is_search:
+            rows = [_search_row(job) for job in page.rows]
+            write_rows(
+                self.stdout, FINISHED_COLUMNS, rows, empty="No jobs found.", optional_columns=("created", "attempt")
+            )
         elif options.finished or any(state in _FINISHED for state in options.state or ()):
             rows = [finished_row(job) for job in page.rows]
             write_rows(
@@ -112,6 +159,10 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
                 optional_columns=("created",),
             )
         write_next_page_hint(self.stderr, page)
+        has_finished = not options.state or not _FINISHED.isdisjoint(options.state)
+        if is_search and has_finished and has_default_period(read_search(options.search), job_filter):
+            hint = f"Jobs that finished over {SEARCH_DAYS} days ago match only by ID or tag."
+            self.stderr.write(f"{hint} To search further back, pass --finished-after, such as 90d.", str)
 
     def show(self, options: Namespace) -> None:
         detail = read_job(options.id, using=options.database)

@@ -1,18 +1,36 @@
-"""Turn search terms into conditions on live and archived jobs.
+"""Turn search terms into conditions on live and archived jobs, for the admin and ``pgbroker_jobs``.
 
 Related rows are read with scalar subqueries. PostgreSQL could run a join or ``EXISTS`` over the whole related table.
 """
 
-from dataclasses import dataclass
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
 from typing import Any
 
-from django.db.models import BooleanField, Case, Func, IntegerField, OuterRef, Q, Subquery, TextField, Value, When
-from django.db.models.functions import Concat
+from django.db import DataError
+from django.db.models import (
+    BooleanField,
+    Case,
+    Func,
+    IntegerField,
+    OuterRef,
+    Q,
+    QuerySet,
+    Subquery,
+    TextField,
+    Value,
+    When,
+)
+from django.db.models.functions import Coalesce, Concat
 from django.db.models.lookups import IContains, IsNull
+from psycopg.errors import UntranslatableCharacter
 
-from django_pgbroker.admin.base import Rows
 from django_pgbroker.domain.job_search import Term
 from django_pgbroker.models import Execution, JobPayload, JobTag, JobType
+from django_pgbroker.models.index_scan import NO_MATCH, IndexScan
+from django_pgbroker.models.managers import IndexPrefix
+
+type Rows = QuerySet[Any, Any]
 
 NEVER = Q(Value(False))
 
@@ -46,12 +64,39 @@ def last_error(expression: Any) -> Case:
     return Case(When(attempt__gt=0, then=Subquery(failed.values(value=expression)[:1])))
 
 
+def scan_tag(tag: str, tables: Iterable[tuple[Rows, Any]], limit: int) -> IndexScan:
+    """Return a scan of the jobs with a tag. ``tables`` are the rows to look them up in, each with its label."""
+    tables = list(tables)
+    labels = [Subquery(rows.filter(pk=OuterRef("job_id")).values(label=label)[:1]) for rows, label in tables]
+    has_name = IndexPrefix("tag", Value(tag), template="%(expressions)s]::text[])")
+    return IndexScan(
+        rows=JobTag.objects.using(tables[0][0].db).filter(has_name),
+        label=Coalesce(*labels, NO_MATCH),
+        limit=limit,
+        pinned=["tag"],
+        key=["job_id"],
+        id_column="job_id",
+    )
+
+
+def is_untranslatable(error: DataError) -> bool:
+    """Return whether a search has a character that the database's encoding lacks. No job can contain one."""
+    return isinstance(error.__cause__, UntranslatableCharacter)
+
+
 @dataclass(frozen=True)
 class JobSearch:
     """The terms that a job must all match."""
 
     terms: list[Term]
     can_view_executions: bool
+
+    @property
+    def by_id(self) -> "JobSearch | None":
+        """The search to try first if this is a single number. If no job has that ID, it is a word like any other."""
+        first, *others = self.terms
+        is_number = first.job_id is not None and not (others or first.field)
+        return replace(self, terms=[first._replace(field="id")]) if is_number else None
 
     @property
     def indexed_term(self) -> Term | None:
@@ -84,7 +129,8 @@ class JobSearch:
         in_arguments = Q(Func("arguments", path, function="jsonb_path_match", output_field=BooleanField()))
         correlated = Q(correlation_id=term.value)
         has_id = NEVER if term.job_id is None else Q(pk=term.job_id)
-        has_type = Q(job_type_id__in=JobType.objects.filter(name__icontains=term.value).values("pk"))
+        # The subquery runs in the database of the outer query.
+        has_type = Q(job_type_id__in=JobType.objects.using(None).filter(name__icontains=term.value).values("pk"))
 
         def in_payload(condition: Q) -> Q:
             return Q(from_payload(condition, is_live))

@@ -1,0 +1,92 @@
+"""``pgbroker_jobs list --search`` finds what the admin's search finds."""
+
+import pytest
+
+from django_pgbroker.operations.queries import job_list
+from tests import factories
+from tests.admin.test_job_list import ago, get, ids, in_each_table, newest_first, tag
+from tests.factories import ArchivedJobFactory, ExecutionFactory, JobFactory
+from tests.management.commands import has_control_characters, jobs
+
+pytestmark = [pytest.mark.django_db, pytest.mark.oldest]
+
+
+def search(text, *options):
+    return [job["id"] for job in jobs("list", "--json", f"--search={text}", *options).json["jobs"]]
+
+
+def test_both_find_the_same_jobs(operator):
+    live, *_ = in_each_table({"order_id": 424242, "to": {"name": "Zoë O'Neil"}}, "req-9f", attempt=1)
+    ExecutionFactory(failed=True, job_id=live.pk, error_message="connection refused", finished_at=ago(seconds=1))
+    in_each_table({"order_id": live.pk})
+    tag(live, "order:42")
+    tag(ArchivedJobFactory(finished_at=ago(days=9)), "order:42")
+    old = ArchivedJobFactory(finished_at=ago(days=9), arguments={"order_id": 424242})
+
+    for text in [
+        "RECEIPT", "order:42", "tag:order:42", "order:42 receipt", "req-9f", "order_id=424242", "424242", str(live.pk),
+        f'"{live.pk}"', f"id:{old.pk}", 'to.name="Zoë O\'Neil"', '"connection refused"', "error:valueerror",
+    ]:  # fmt: skip
+        assert search(text) == ids(get(operator, q=text)) != [], text
+    assert search("%") == search("id:x") == []
+    assert old.pk in search("424242", "--finished-after", "30d")
+
+
+def test_pages_list_every_match_once_in_order(monkeypatch):
+    monkeypatch.setattr(job_list, "SEARCH_BATCH", 2)
+    monkeypatch.setattr(job_list, "SEARCH_TAGS", 2)
+    matches = []
+    for _ in range(2):
+        matches += [*in_each_table({"name": "ada"}), tag(ArchivedJobFactory(), "ada"), tag(JobFactory(), "ada")]
+        in_each_table()
+        in_each_table()
+    tag(matches[0], "ada")
+
+    found, after = [], []
+    for _ in range(4):
+        page = jobs("list", "--search", "ada", "--json", "--limit", "3", *after).json
+        found += [job["id"] for job in page["jobs"]]
+        after = ["--after", str(page["next_after"])]
+
+    assert (found, page["next_after"]) == (newest_first(*matches), None)
+
+
+@pytest.mark.parametrize("text", ["receipt", "tag:all"])
+def test_filters_narrow_a_search(text):
+    group = factories.RunGroupFactory()
+    live, completed, dead = own = in_each_table(tenant__name="acme")
+    members = in_each_table(run_group=group, queue__name="mail")
+    for job in own + members:
+        tag(job, "all")
+
+    assert search(text, "--tenant", "acme") == newest_first(*own)
+    assert search(text, "--group", group.name) == search(text, "--queue", "mail") == newest_first(*members)
+    for options, expected in {
+        "--state pending --state dead": [live, dead],
+        "--finished": [completed, dead],
+        "--fingerprint 000000000000002a": [dead],
+        "--error order": [dead],
+        "--state running": [],
+    }.items():
+        assert search(text, "--tenant", "acme", *options.split()) == newest_first(*expected), options
+
+
+def test_the_table_has_live_and_finished_jobs_with_their_errors():
+    live, *_ = found = in_each_table(attempt=1)
+    ExecutionFactory(failed=True, job_id=live.pk, error_message="refused\x1b[2J", finished_at=ago(seconds=1))
+
+    result = jobs("list", "--search", "receipt")
+
+    assert [int(row[0]) for row in result.rows] == newest_first(*found)
+    assert "refused" in result.out
+    assert not has_control_characters(result.out)
+    assert "--finished-after" in result.error
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [[" "], [" ".join("abcdefghijklm")], ["x" * 1_001], ["a\x00"], ["\udcff"], ["x", "--state=pending", "--error=x"]],
+)
+def test_an_invalid_search_is_an_error(arguments):
+    result = jobs("list", "--search", *arguments)
+    assert (result.status, result.code, result.out) == (1, "invalid_option", "")
