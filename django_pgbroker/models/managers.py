@@ -89,7 +89,7 @@ class ArchivedJobQuerySet(models.QuerySet[Any, Any]):
         """Fetch queue, job type and tenant in the same query."""
         return self.select_related("queue", "job_type", "tenant")
 
-    def with_fingerprint(self, fingerprint: int) -> Self:
+    def with_fingerprint(self, fingerprint: int | models.F) -> Self:
         """Filter dead letters on an error. Order the result by ``-fingerprint`` and ``-pk`` to match the index."""
         return self.filter(IndexPrefix("fingerprint", fingerprint), fingerprint__isnull=False)
 

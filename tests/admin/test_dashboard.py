@@ -3,6 +3,7 @@
 import html
 import re
 from datetime import timedelta
+from functools import partial
 
 import pytest
 from django.db import connection
@@ -16,6 +17,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Job, Queue, StatMinute
 from tests import factories
 from tests.admin.pages import MODELS, detail_url, list_url
+from tests.messages import mentions
 
 pytestmark = [pytest.mark.django_db, pytest.mark.slow, pytest.mark.oldest]
 
@@ -52,6 +54,13 @@ def count_attempts(queue, jobs, minutes_ago=5, outcome=Outcome.COMPLETED):
     )  # fmt: skip
 
 
+def make_error(**fields):
+    """Create a new error group with a dead letter."""
+    group = factories.ErrorGroupFactory(**{"first_seen_at": ago(hours=1), "dead_count": 1, **fields})
+    factories.ArchivedJobFactory(dead=True, fingerprint=group.pk)
+    return group
+
+
 def make_problems(name="x"):
     """Create one problem of each kind, and return their pages in the expected order."""
     rows = [
@@ -59,7 +68,7 @@ def make_problems(name="x"):
         ("queue", factories.QueueFactory(name=f"paused-{name}", paused_at=ago(hours=1), pause_reason=name)),
         ("breaker", factories.BreakerFactory(name=f"resource:{name}", state=1, change_reason=name)),
         ("jobtype", factories.JobTypeFactory(name=f"poison-{name}", quarantined_at=ago(hours=1))),
-        ("errorgroup", factories.ErrorGroupFactory(first_seen_at=ago(hours=1), message=name)),
+        ("errorgroup", make_error(message=name)),
         ("schedule", factories.ScheduleFactory(name=f"late-{name}", next_run_at=ago(hours=1))),
         ("schedule", factories.ScheduleFactory(name=f"failing-{name}", failures=2)),
     ]
@@ -82,7 +91,7 @@ def test_each_problem_is_listed_and_nothing_else(operator):
     factories.QueueFactory(name="unused")
     factories.BreakerFactory(state=0)
     factories.ErrorGroupFactory(first_seen_at=ago(days=2))
-    factories.ErrorGroupFactory(first_seen_at=ago(hours=1), muted_at=ago(minutes=1))
+    make_error(muted_at=ago(minutes=1))
     factories.ScheduleFactory()
     factories.ScheduleFactory(next_run_at=ago(hours=1), is_enabled=False)
     expected = make_problems()
@@ -97,8 +106,27 @@ def test_a_job_type_that_no_worker_accepts_links_to_its_jobs(operator):
 
 
 def test_many_problems_of_one_kind_end_with_a_link_to_the_list(operator):
-    factories.ErrorGroupFactory.create_batch(SHOWN + 3, first_seen_at=ago(hours=1))
+    factories.WorkerFactory()
+    for _ in range(SHOWN + 3):
+        make_error()
     assert problem_links(operator)[SHOWN:] == [list_url("errorgroup")]
+
+
+def test_overdue_jobs_are_counted_and_listed(operator, staff_with):
+    worker = factories.WorkerFactory(job_type_ids=[factories.JobTypeFactory().pk])
+    running = partial(factories.JobFactory, running=True, worker=worker)
+    running(started_at=ago(hours=1))
+    running(started_at=ago(hours=1), timeout_seconds=3_599)
+    assert problem_links(operator) == []
+
+    overdue = [running(started_at=ago(hours=1), timeout_seconds=60) for _ in range(2)]
+
+    [problem] = operator.get(URL).context["problems"]
+    assert mentions(strip_tags(problem.subject), 2)
+    assert operator.get(href(problem.subject)).context["cl"].result_list == overdue[::-1]
+    assert problem_links(staff_with("view_queue")) == []
+    operator.post(f"{list_url('job')}cancel/?state=1&overdue=1", {"confirmed": "1", "reason": "stuck"})
+    assert not Job.objects.filter(cancel_requested_at__isnull=False).exists()
 
 
 @pytest.mark.parametrize(
@@ -241,11 +269,11 @@ def test_an_action_never_returns_to_another_site(operator):
     assert response.url == detail_url("queue", queue.pk)
 
 
-def test_the_dashboard_makes_at_most_15_queries(staff_with):
+def test_the_dashboard_makes_at_most_17_queries(staff_with):
     for name in "abcdef":
         make_problems(name)
         factories.JobFactory(running=True)
     client = staff_with("pause_queue", *[f"view_{model}" for model in MODELS])
     with CaptureQueriesContext(connection) as queries:
         assert client.get(URL).status_code == 200
-    assert len(queries) <= 15
+    assert len(queries) <= 17

@@ -54,7 +54,7 @@ def show_dashboard(request: HttpRequest, site: AdminSite, response: TemplateResp
         "replica": replica_alias.get(),
         "search_url": viewer.url(Job),
         "problems": find_problems(viewer, [each.status for each in cells], latencies),
-        "sees_all_problems": all(map(viewer.can_view, (Queue, Breaker, ErrorGroup, Schedule))),
+        "sees_all_problems": all(map(viewer.can_view, (Job, Queue, Breaker, ErrorGroup, Schedule))),
         "dead_letters": _link_dead_letters(viewer),
         "sees_queues": viewer.can_view(Queue),
         "states": [state_label(state.label) for state in DEPTH_STATES],
