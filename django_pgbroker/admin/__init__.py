@@ -28,6 +28,7 @@ _CLASSES = {
     models.Schedule: "django_pgbroker.admin.schedules.schedule.ScheduleAdmin",
     models.ScheduleRun: "django_pgbroker.admin.schedules.schedule_run.ScheduleRunAdmin",
     models.Signal: "django_pgbroker.admin.workflows.signal.SignalAdmin",
+    models.Tenant: "django_pgbroker.admin.tenant.TenantAdmin",
     models.Worker: "django_pgbroker.admin.worker.WorkerAdmin",
 }
 
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
     from django_pgbroker.admin.schedules.schedule import ScheduleAdmin
     from django_pgbroker.admin.schedules.schedule_run import ScheduleRunAdmin
     from django_pgbroker.admin.tags import jobs_link
+    from django_pgbroker.admin.tenant import TenantAdmin
     from django_pgbroker.admin.worker import WorkerAdmin
     from django_pgbroker.admin.workflows.run_group import RunGroupAdmin
     from django_pgbroker.admin.workflows.signal import SignalAdmin
@@ -77,7 +79,8 @@ def register_all(site: AdminSite) -> None:
 
 
 for _model, _path in _CLASSES.items():
-    default_site.register(_model, lazy_admin(_path))
+    if not default_site.is_registered(_model):
+        default_site.register(_model, lazy_admin(_path))
 
 __all__ = [
     "ArchivedJobAdmin",
@@ -107,6 +110,7 @@ __all__ = [
     "ScheduleScreen",
     "SignalAdmin",
     "SignalScreen",
+    "TenantAdmin",
     "WorkerAdmin",
     "WorkerScreen",
     "jobs_link",

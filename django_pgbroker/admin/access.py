@@ -32,6 +32,7 @@ _TENANT_MODELS = (
     models.Schedule,
     models.ScheduleRun,
     models.Signal,
+    models.Tenant,
 )
 
 

@@ -76,8 +76,9 @@ class NameFilter(IdFilter):
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         rows = self.names._default_manager.order_by("name").values_list("pk", "name")[:_MAX_LIST_LENGTH]
         names = {str(pk): name for pk, name in rows}
-        if selected := self.value():
-            names.setdefault(selected, f"#{selected}")
+        if (selected := self.value()) and selected not in names:
+            found = self.names._default_manager.filter(pk=int(selected)).values_list("name") if is_id(selected) else []
+            names[selected] = next((name for (name,) in found), f"#{selected}")
         return list(names.items())
 
 

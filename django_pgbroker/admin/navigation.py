@@ -21,7 +21,7 @@ NAVIGATION_MEDIA = Media(css={"all": ["django_pgbroker/navigation.css"]})
 _GROUPS: tuple[tuple[type[Model], ...], ...] = (
     (models.Job, models.ArchivedJob, models.DeadLetter, models.Execution, models.JobType),
     (models.ErrorGroup, models.Breaker),
-    (models.Queue, models.Limit),
+    (models.Queue, models.Limit, models.Tenant),
     (models.Worker,),
     (models.Schedule, models.ScheduleRun),
     (models.RunGroup, models.Signal),

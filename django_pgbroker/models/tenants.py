@@ -1,6 +1,7 @@
 """Tenants and their legal holds."""
 
 from django.db import models
+from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.fields import UTCDateTimeField, foreign_key
@@ -21,8 +22,8 @@ class Tenant(models.Model):
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."tenant"'
         ordering = ("name",)
-        verbose_name = "tenant"
-        verbose_name_plural = "tenants"
+        verbose_name = _("tenant")
+        verbose_name_plural = _("tenants")
 
     def __str__(self) -> str:
         return self.name

@@ -127,7 +127,9 @@ def _applies_to(limit: Any) -> Field:
         return _("Job types"), joined(", ", [named_link("jobtype", each) for each in read_job_types(limit)])
     if limit.scope == LimitScope.QUEUE:
         return _("Queue"), Link("queue", limit.target_id, scope_names["queue"])
-    return _("Tenant"), scope_names["tenant"] if limit.target_id else _("each tenant that has no such limit of its own")
+    if not limit.target_id:
+        return _("Tenant"), _("each tenant that has no such limit of its own")
+    return _("Tenant"), Link("tenant", limit.target_id, scope_names["tenant"])
 
 
 def _usage(overview: LimitOverview) -> list[Section]:

@@ -58,7 +58,7 @@ class ActionURL:
         """Return the URL. ``row`` is ignored for an action on the list."""
         return reverse(f"admin:{self.url_name}", args=(row.pk,) if self.is_for_row else ())
 
-    def make_row(self) -> Any:
+    def make_row(self) -> Any:  # noqa: PLR0911 (one case per model)
         """Create a row that the action applies to."""
         factories.QueueFactory(name="other")
         if self.model == "queue":
@@ -73,6 +73,8 @@ class ActionURL:
         if self.model == "jobtype":
             when = factories.timezone.now() if self.action.name == "job_type.release" else None
             return factories.JobTypeFactory(name="shop.charge", quarantined_at=when)
+        if self.model == "tenant":
+            return factories.TenantFactory(name="acme")
         if self.model == "worker":
             return factories.WorkerFactory(queues={"default": 1, "away": 1}, paused_queues=["away"])
         if self.model in {"signal", "limit", "schedule"}:

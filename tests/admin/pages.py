@@ -24,6 +24,7 @@ MODELS = [
     "schedulerun",
     "signal",
     "limit",
+    "tenant",
 ]
 
 
@@ -52,6 +53,7 @@ def make_row(model: str) -> Any:
         "schedule": factories.ScheduleFactory,
         "schedulerun": factories.ScheduleRunFactory,
         "limit": factories.LimitFactory,
+        "tenant": lambda: factories.TenantFactory(name="acme"),
         "signal": factories.SignalFactory,
     }[model]()
 

@@ -138,6 +138,7 @@ def make_rows_with_text(text: str) -> dict[str, Any]:
     LimitKey.objects.create(pk=1, limit=limit, tenant=names["tenant"], key=text)
     return {
         "limit": limit,
+        "tenant": names["tenant"],
         "removed": removed,
         "breaker": breaker,
         "rungroup": run_group,

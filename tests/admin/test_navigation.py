@@ -8,7 +8,7 @@ from django.contrib.auth.models import Group
 from django.urls import path
 
 from django_pgbroker.admin import register_all
-from django_pgbroker.models import Queue, Tenant
+from django_pgbroker.models import LegalHold, Queue
 from tests import factories
 from tests.admin.pages import MODELS, list_url
 
@@ -23,7 +23,7 @@ class CustomSite(admin.AdminSite):
 
 
 custom = CustomSite(name="custom")
-custom.register([Group, Tenant, Queue])
+custom.register([Group, LegalHold, Queue])
 register_all(custom)
 urlpatterns = [path("admin/", admin.site.urls), path("custom/", custom.urls)]
 
@@ -63,7 +63,7 @@ def test_a_custom_site_gets_the_dashboard_and_keeps_its_own_behaviour(operator):
     assert 'href="/custom/django_pgbroker/job/?' in response.text
     assert '"/admin/' not in response.text
     assert [app["app_label"] for app in response.context["available_apps"]] == ["django_pgbroker", "auth"]
-    assert menu(operator, "/custom/")[-1]["object_name"] == "Tenant"
+    assert menu(operator, "/custom/")[-1]["object_name"] == "LegalHold"
     assert type(custom.get_model_admin(Queue)) is admin.ModelAdmin
     assert "problems" not in operator.get("/custom/auth/").context
 

@@ -5,6 +5,7 @@ from html import unescape
 
 import pytest
 from django.contrib import admin
+from django.core.management import call_command
 from django.db import connections
 from django.test.utils import CaptureQueriesContext
 
@@ -36,6 +37,7 @@ def test_every_link_stays_in_the_selected_database(admin_client, report, declare
     with run_group("nightly", using="jobs") as group:
         group.enqueue("tests.report", {})
     run_until_empty("reports", database="jobs")
+    call_command("pgbroker_reaper", "--once", "--database", "jobs", verbosity=0)  # Creates the error group.
     report.enqueue()
     create_schedule("hourly", {"job": "tests.report", "cron": "0 * * * *"}, actor="test", using="jobs")
     waiting, seen = [f"{ROOT}?database=jobs"], set()
@@ -140,3 +142,13 @@ def test_database_switcher_is_hidden_with_one_database(admin_client, settings):
     settings.PGBROKER = {}
     assert "/@" not in admin_client.get(f"{ROOT}queue/").text
     assert admin_client.get(f"{ROOT}queue/@jobs/").status_code == 404
+
+
+def test_the_tenants_page_counts_the_selected_database(admin_client, report):
+    report.using(tenant="acme").enqueue()
+
+    def waiting(path):
+        return {row.name: row.status.waiting.jobs for row in admin_client.get(ROOT + path).context["cl"].result_list}
+
+    assert waiting("tenant/@jobs/") == {"acme": 1, "default": 0}
+    assert not any(waiting("tenant/").values())

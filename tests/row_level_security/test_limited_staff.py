@@ -1,6 +1,7 @@
 """Staff who are limited to some tenants, with the operator's database role."""
 
 import re
+from datetime import timedelta
 from html import unescape
 from urllib.parse import urljoin, urlsplit
 
@@ -8,14 +9,18 @@ import pytest
 from django.contrib.auth.models import Group, User
 from django.core.management import call_command
 from django.test import Client
+from django.utils import timezone
+from django.utils.html import strip_tags
 
 import django_pgbroker as broker
 from django_pgbroker import ConfigurationError, JobFilter, NotPermitted, all_tenants, models, tenant
 from django_pgbroker.admin.actions.buttons import TOKEN
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.testing import run_jobs
+from tests import factories
 from tests.admin.pages import detail_url, list_url
 from tests.known_bugs.test_b083_names import HOSTILE
+from tests.messages import mentions
 from tests.worker.handlers import declare
 
 __all__ = ["declare"]
@@ -211,3 +216,32 @@ def test_b083_any_tenant_name_selects_exactly_its_own_rows(work, roles):
         for name, job_id in zip(names, ids, strict=True):
             rows = staff(name, username=str(job_id)).get(list_url("job")).context["cl"].result_list
             assert [row.pk for row in rows] == [job_id]
+
+
+def test_the_tenants_page_lists_only_their_tenants(data, roles):
+    client, root = staff("acme"), staff(username="root")
+    own, foreign = (models.Tenant.objects.get(name=name) for name in JOBS)
+    with roles.login("operator"):
+        [row] = client.get(list_url("tenant")).context["cl"].result_list
+        assert len(root.get(list_url("tenant")).context["cl"].result_list) == 3
+        assert "globex" not in client.get(detail_url("tenant", foreign.pk), follow=True).text
+        assert client.get(detail_url("tenant", own.pk)).status_code == 200
+        assert post(client, f"{list_url('tenant')}{own.pk}/set/", concurrency="9").status_code == 403
+
+    assert (row, row.status.dead.jobs) == (own, JOBS["acme"])
+    assert row.status.waiting.jobs == models.Job.objects.filter(tenant=own).count() > 0
+
+
+def test_the_dashboard_shows_only_their_errors_and_overdue_jobs(data, roles):
+    acme, globex = staff("acme"), staff("globex", username="other")
+    started = timezone.now() - timedelta(hours=1)
+    factories.JobFactory(running=True, tenant__name="globex", started_at=started, timeout_seconds=1)
+
+    def problems(client):
+        return {each.kind: strip_tags(each.detail) for each in client.get(HOME).context["problems"]}
+
+    with roles.login("operator"):
+        assert mentions(problems(globex)["New error"], JOBS["globex"])
+        assert ("Overdue" in problems(acme), "Overdue" in problems(globex)) == (False, True)
+        post(acme, f"{list_url('deadletter')}redrive/")
+        assert ("New error" in problems(acme), "New error" in problems(globex)) == (False, True)
