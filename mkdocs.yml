@@ -90,8 +90,6 @@ nav:
           - how-to/scaling.md
       - Operate:
           - how-to/admin.md
-          - how-to/dashboard.md
-          - how-to/find-jobs.md
           - how-to/tags.md
           - how-to/operate.md
           - how-to/queues.md
