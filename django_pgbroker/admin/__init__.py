@@ -3,7 +3,8 @@
 Most ``ModelAdmin`` classes also have a former name, such as ``JobScreen`` for ``JobAdmin``.
 """
 
-from typing import TYPE_CHECKING
+from functools import wraps
+from typing import TYPE_CHECKING, Any
 
 from django.contrib.admin import AdminSite
 from django.contrib.admin.sites import site as default_site
@@ -76,11 +77,27 @@ def register_all(site: AdminSite) -> None:
     for model, path in _CLASSES.items():
         if not site.is_registered(model):
             site.register(model, import_string(path))
+    _let_projects_replace_tenant_admin(site)
+
+
+def _let_projects_replace_tenant_admin(site: AdminSite) -> None:
+    """Earlier releases had no page for ``Tenant``, so projects register their own without unregistering ours."""
+    register = site.register
+
+    @wraps(register)
+    def register_or_replace(model_or_iterable: Any, *args: Any, **kwargs: Any) -> None:
+        given = [model_or_iterable] if isinstance(model_or_iterable, type) else list(model_or_iterable)
+        if models.Tenant in given and site.is_registered(models.Tenant):
+            site.unregister(models.Tenant)
+        register(given, *args, **kwargs)
+
+    site.register = register_or_replace  # type: ignore[method-assign]
 
 
 for _model, _path in _CLASSES.items():
     if not default_site.is_registered(_model):
         default_site.register(_model, lazy_admin(_path))
+_let_projects_replace_tenant_admin(default_site)
 
 __all__ = [
     "ArchivedJobAdmin",

@@ -138,7 +138,7 @@ def _detail_fields(detail: JobDetail) -> list[Field]:
         (_("Worker crashes"), job.deaths),
         (_("Interruptions"), job.interruptions),
         (_("Timeout"), _("%(seconds)s s") % {"seconds": job.timeout_seconds} if job.timeout_seconds else None),
-        (_("Tenant"), job.tenant.name),
+        (_("Tenant"), named_link("tenant", job.tenant)),
         (_("Created by"), getattr(detail.payload_row, "created_by", None)),
         (_("Correlation ID"), getattr(detail.payload_row, "correlation_id", None)),
         *optional((_("Name in run group"), job.title), (_("Key"), job.key)),

@@ -10,6 +10,7 @@ from django.db import Error, transaction
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.failures.tracebacks import quote_error
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
@@ -107,7 +108,7 @@ class _AtomicRun:
                 if stop := _STOPS.get(find_sqlstate(error) or ""):
                     raise JobStopped(stop) from error
                 raise
-            message = f"The job completed, but {type(error).__name__} was raised after its commit."
+            message = f"The job completed, but an error was raised after its commit: {quote_error(error)}"
             about = self._directory.identify(claim)
             telemetry.error("job.raised_after_commit", message, exc_info=error, about=about, token=claim.lease_token)
         if self._has_progress:
