@@ -15,6 +15,7 @@ from django_pgbroker.domain.retention import MAX_DAYS, RetentionPolicy
 from django_pgbroker.domain.validation import parse_id
 
 if TYPE_CHECKING:
+    from django_pgbroker.domain.alerts.settings import AlertSettings
     from django_pgbroker.domain.destinations import Destination
     from django_pgbroker.domain.schedules.declared import DeclaredSchedule
 
@@ -284,6 +285,11 @@ class Settings:
         "The hour of the day, in `TIME_ZONE`, in which maintenance rebuilds bloated indexes. `None` disables it.",
         0, 23, is_optional=True,
     )  # fmt: skip
+    alerts: "AlertSettings | None" = _setting(  # noqa: RUF009
+        None,
+        "A dict of options for alerts (`enabled`, `recipients`, `webhooks`, `exclude`, `site_url`, `mailer`). By "
+        "default, all alerts are emailed to `ADMINS` unless `DEBUG` is on.",
+    )
     metrics_token: str | None = _setting(
         None,
         "The bearer token for the monitoring views in `django_pgbroker.urls`. If `None`, they refuse every request.",

@@ -27,6 +27,7 @@ from django_pgbroker.domain.validation import plain
 from django_pgbroker.lazy import lazy_function
 
 # Only projects with these settings need these modules.
+_read_alerts = lazy_function("django_pgbroker.domain.alerts.settings.read_alerts")
 _read_destinations = lazy_function("django_pgbroker.domain.destinations.read_destinations")
 _read_schedules = lazy_function("django_pgbroker.domain.schedules.declared.read_schedules_setting")
 
@@ -216,6 +217,7 @@ _READERS: dict[str, Callable[[Any, int], Any]] = {
     "QUEUES": read_queues,
     "QUEUE_DATABASES": lambda value, _: read_queue_databases(value),
     "OUTBOX": lambda value, _: _read_destinations(value),
+    "ALERTS": lambda value, _: _read_alerts(value),
     "TENANTS": lambda value, _: read_tenants(value),
     "ENCRYPTION_KEYS": lambda value, _: read_keys_setting(value),
     "RETENTION": lambda value, _: read_retention(value),

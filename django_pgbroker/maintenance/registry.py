@@ -1,5 +1,6 @@
 """The lists of maintenance tasks. Workers run all of them, and the scheduler and the reaper each run a subset."""
 
+from django_pgbroker.maintenance.alerts import Alerter
 from django_pgbroker.maintenance.base import MaintenanceTask
 from django_pgbroker.maintenance.breakers import BreakerMonitor
 from django_pgbroker.maintenance.error_groups import ErrorAggregator, ErrorGroupPruner
@@ -59,6 +60,7 @@ REAPER_TASKS: tuple[type[MaintenanceTask], ...] = (
     QueueReorderer,
     Reindexer,
     FrozenSessionTerminator,
+    Alerter,
     # Last, so that a storage outage doesn't keep --once from running the others.
     PayloadFilePruner,
 )

@@ -48,7 +48,7 @@ class UnservedTypeRow(NamedTuple):
     waiting: int
 
 
-def find_unserved_types(gateway: CallerGateway, batch: int) -> list[UnservedTypeRow]:
+def find_unserved_types(gateway: Gateway | CallerGateway, batch: int) -> list[UnservedTypeRow]:
     """Return the job types that live workers run, but not in the queue where their jobs wait. Most jobs first.
 
     The first ``batch`` jobs of each queue are scanned.
@@ -57,7 +57,9 @@ def find_unserved_types(gateway: CallerGateway, batch: int) -> list[UnservedType
     return [UnservedTypeRow(*row) for row in gateway.fetch("find_unserved_types", params)]
 
 
-def find_unknown_types(gateway: CallerGateway, batch: int, *, only_parked: bool = False) -> list[UnknownTypeRow]:
+def find_unknown_types(
+    gateway: Gateway | CallerGateway, batch: int, *, only_parked: bool = False
+) -> list[UnknownTypeRow]:
     """Return the job types with waiting jobs that no live worker runs, most jobs first. Empty if there are no workers.
 
     Up to ``batch`` jobs are scanned in each queue, and among the parked jobs of each type.

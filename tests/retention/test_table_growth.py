@@ -48,6 +48,8 @@ BOUNDED_BY = {
     "breaker": "declared circuit breakers",
     "job_limit": "limits",
     "limit_job_type": "limits times job types",
+    "alert": "error groups, queues, job types, breakers and schedules",
+    "alert_channel": "webhooks",
     "stat_total": "queues times job types",
     "stat_summary": "queues times the points of a chart",
 }

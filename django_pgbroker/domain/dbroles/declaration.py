@@ -112,6 +112,8 @@ TABLES = {
     "error_delta": Access(by_tenant(), both=_WRITE),
     "breaker": Access(SHARED, both="update", worker="insert delete"),
     "breaker_change": Access(SHARED, both="insert", worker="delete"),
+    "alert": Access(ALL_TENANTS_ONLY, worker=_WRITE),
+    "alert_channel": Access(ALL_TENANTS_ONLY, worker=_WRITE),
     # Limits
     "job_limit": Access(
         policy(f"(scope <> {LimitScope.TENANT.value})", is_active("target_id")),

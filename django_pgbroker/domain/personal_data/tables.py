@@ -76,6 +76,8 @@ KEPT_TABLES = {
     "stat_delta": "Only numbers, without a tenant.",
     "breaker": "Its reasons contain counts and job IDs, never error text.",
     "breaker_change": "Its reasons contain counts and job IDs, never error text.",
+    "alert": "Only numbers, IDs and the names of queues, job types and breakers. Error text is read when it is sent.",
+    "alert_channel": "Only times.",
     "installation": "Configuration.",
     "retention_pass": "Configuration, and the progress of a maintenance task.",
     "queue": "Configuration.",

@@ -72,12 +72,12 @@ class Latency:
 
 def read_latencies(using: str) -> dict[str, Latency]:
     """Return the queues that have an objective, by name."""
-    queues = Queue.objects.using(using).filter(name__in=list(_objectives())).order_by("name")
+    queues = Queue.objects.using(using).filter(name__in=list(list_objectives())).order_by("name")
     return measure_latencies(open_caller_gateway(using), queues.values_list("pk", "name"))
 
 
 def measure_latencies(gateway: Gateway | CallerGateway, queues: Iterable[tuple[int, str]]) -> dict[str, Latency]:
-    objectives, hour, found = _objectives(), RANGES["1h"], {}
+    objectives, hour, found = list_objectives(), RANGES["1h"], {}
     for queue_id, name in queues:
         if seconds := objectives.get(name):
             steps = build_activity(read_activity_rows(gateway, hour, queue_id), hour).steps
@@ -86,7 +86,13 @@ def measure_latencies(gateway: Gateway | CallerGateway, queues: Iterable[tuple[i
     return found
 
 
-def _objectives() -> dict[str, float]:
+def count_late_minutes(gateway: Gateway, queue_id: int, seconds: float) -> int:
+    """Return in how many minutes of the last hour an attempt finished that had waited longer than ``seconds``."""
+    steps = build_activity(read_activity_rows(gateway, RANGES["1h"], queue_id), RANGES["1h"]).steps
+    return sum(step.durations["wait"].count_above(seconds) > 0 for step in steps.values())
+
+
+def list_objectives() -> dict[str, float]:
     declared = get_settings().queues or {}
     return {
         name: queue.latency_objective_seconds for name, queue in declared.items() if queue.latency_objective_seconds

@@ -1,0 +1,98 @@
+"""The task that raises alerts and sends them."""
+
+import math
+import time
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
+
+from django_pgbroker import telemetry
+from django_pgbroker.domain.alerts.rules import CONDITIONS, Alert, AlertKind
+from django_pgbroker.maintenance.base import MaintenanceTask, TickResult
+from django_pgbroker.operations.alerts.channels import (
+    Channel,
+    Delivery,
+    are_alerts_enabled,
+    get_alert_settings,
+    list_channels,
+)
+from django_pgbroker.operations.alerts.descriptions import Report, describe_alerts
+from django_pgbroker.operations.alerts.detection import raise_alerts
+from django_pgbroker.store.alerts import list_unsent_alerts, mark_sent, pause_channel, prune_alerts
+from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.maintenance import try_task_lock
+
+#: How long one tick waits for a delivery. The other tasks run between the ticks.
+_POLL_SECONDS = 0.005
+
+_PRUNE_INTERVAL_SECONDS = 3_600.0
+
+
+class Alerter(MaintenanceTask):
+    """Check for problems, and send each channel one message with all the alerts that it has not received.
+
+    A tick pauses the channel in its transaction, and starts the delivery after the commit. Later ticks record the
+    result. If the delivery fails or the process dies, the alerts stay unsent, and any process retries after the pause.
+    """
+
+    name = "alerter"
+    interval_seconds = 20
+    is_routine = True
+    # With alerts off, a tick runs no statement.
+    in_transaction = False
+
+    def __init__(self) -> None:
+        self._deliveries: dict[Delivery, Sequence[Alert]] = {}
+        self._pruned_at = -math.inf
+
+    def tick(self, gateway: Gateway, batch: int) -> TickResult:
+        if self._deliveries:
+            return self._finish_deliveries(gateway)
+        if not are_alerts_enabled() or not (channels := list_channels()):
+            return TickResult(0)
+        with gateway.transaction():
+            if not try_task_lock(gateway, self.name):
+                return TickResult(0)
+            raised = raise_alerts(gateway, self.choose_kinds(), [channel.name for channel in channels], batch)
+            if raised.has_more:
+                return TickResult(raised.alerts, has_more=True)
+            claimed = [claim for channel in channels if (claim := self._claim(gateway, channel))]
+            if time.monotonic() - self._pruned_at > _PRUNE_INTERVAL_SECONDS:
+                self._pruned_at = time.monotonic()
+                prune_alerts(gateway)
+        for channel, report, alerts in claimed:
+            self._deliveries[Delivery(channel, report)] = alerts
+        return TickResult(raised.alerts, has_more=bool(claimed))
+
+    def choose_kinds(self) -> Collection[AlertKind]:
+        """Leave out the conditions until workers have had time to register, after a start or a database outage."""
+        kinds = get_alert_settings().kinds
+        return kinds - CONDITIONS if self.grace.seconds_left else kinds
+
+    @staticmethod
+    def _claim(gateway: Gateway, channel: Channel) -> tuple[Channel, Report, list[Alert]] | None:
+        if not (alerts := list_unsent_alerts(gateway, channel.name, get_alert_settings().kinds)):
+            return None
+        report = describe_alerts(gateway, alerts)
+        if not report.sections:
+            mark_sent(gateway, channel.name, alerts)
+            return None
+        pause_channel(gateway, channel.name)
+        return channel, report, alerts
+
+    def _finish_deliveries(self, gateway: Gateway) -> TickResult:
+        reports: list[Callable[[], None]] = []
+        for delivery, alerts in list(self._deliveries.items()):
+            if delivery.wait(_POLL_SECONDS / len(self._deliveries)):
+                if delivery.error is None:
+                    mark_sent(gateway, delivery.channel.name, alerts)
+                del self._deliveries[delivery]
+                reports.append(partial(self.report_delivery, delivery))
+        return TickResult(0, has_more=bool(self._deliveries), reports=tuple(reports))
+
+    def report_delivery(self, delivery: Delivery) -> None:
+        """A failure is only a warning, because an error could make a log handler send another email."""
+        fields = {"channel": delivery.channel.label, "alerts": len(delivery.report.sections) + delivery.report.omitted}
+        if delivery.error is None:
+            telemetry.info("alert.sent", "Sent alerts.", **fields)
+        else:
+            telemetry.warning("alert.failed", f"Could not send alerts. Retrying later. {delivery.error}", **fields)

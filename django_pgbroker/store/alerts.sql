@@ -1,0 +1,108 @@
+-- The SQL for alerts.py: store the state of alerts, and track their delivery to each channel.
+
+
+-- name: list_alerts
+-- purpose: read the state of all alerts except those of error groups, which find_failing_groups reads
+-- params:
+-- returns: kind, subject, details, occurred_at, raised_at
+-- moves:
+-- locks:   none
+-- index:
+select kind, subject, details, occurred_at, raised_at
+from pgbroker.alert
+where not details ? 'fingerprint';
+
+
+-- name: save_alerts
+-- purpose: store the state of alerts; the caller holds the maintenance task's lock
+-- params:  alerts text (a JSON array of objects with the table's columns), now timestamptz, channels text[]
+-- returns: nothing
+-- moves:
+-- locks:   alert rows
+-- index:   alert_pkey
+-- An alert that was raised now becomes unsent for every channel.
+insert into pgbroker.alert as stored (kind, subject, details, occurred_at, raised_at, unsent)
+select
+    kind, subject, details, occurred_at, raised_at,
+    case when raised_at = %(now)s::timestamptz then %(channels)s::text[] else '{}' end
+from jsonb_to_recordset(%(alerts)s::text::jsonb)
+    as given (kind text, subject text, details jsonb, occurred_at timestamptz, raised_at timestamptz)
+on conflict (kind, subject) do update
+set details = excluded.details,
+    occurred_at = excluded.occurred_at,
+    raised_at = excluded.raised_at,
+    unsent = case when excluded.unsent = '{}' then stored.unsent else excluded.unsent end;
+
+
+-- name: list_unsent_alerts
+-- purpose: read the alerts that a channel has not received, unless the channel is paused
+-- params:  channel text, kinds text[], days int (the age at which an alert is dropped), batch bigint
+-- returns: kind, subject, details, occurred_at, raised_at
+-- moves:
+-- locks:   none
+-- index:   alert_unsent
+select kind, subject, details, occurred_at, raised_at
+from pgbroker.alert
+where unsent <> '{}'
+  and raised_at > (select pgbroker.clock() - %(days)s::int * interval '1 day')
+  and %(channel)s::text = any (unsent)
+  and kind = any (%(kinds)s::text[])
+  and not exists (
+      select from pgbroker.alert_channel where name = %(channel)s::text and paused_until > pgbroker.clock()
+  )
+order by raised_at
+limit %(batch)s::bigint;
+
+
+-- name: pause_alert_channel
+-- purpose: reserve a channel for one message; the caller holds the maintenance task's lock
+-- params:  channel text, shortest float8 (seconds), longest float8 (seconds)
+-- returns: nothing
+-- moves:
+-- locks:   the channel's row
+-- index:   alert_channel_pkey
+-- The pause doubles with each message or retry, and starts over once the channel has been unused for as long again.
+insert into pgbroker.alert_channel (name, paused_until, pause)
+select %(channel)s::text, pgbroker.clock() + pause, pause
+from least(
+    coalesce(
+        (select 2 * pause from pgbroker.alert_channel where name = %(channel)s::text and paused_until + pause > pgbroker.clock()),
+        %(shortest)s::float8 * interval '1 second'
+    ),
+    %(longest)s::float8 * interval '1 second'
+) as pause
+on conflict (name) do update set paused_until = excluded.paused_until, pause = excluded.pause;
+
+
+-- name: mark_alerts_sent
+-- purpose: record that a channel has received alerts, unless they were raised again meanwhile
+-- params:  channel text, and by position: kinds text[], subjects text[], raised_at timestamptz[]
+-- returns: nothing
+-- moves:
+-- locks:   alert rows; the caller holds the maintenance task's lock
+-- index:   alert_pkey
+update pgbroker.alert
+set unsent = array_remove(unsent, %(channel)s::text)
+where ctid = any (array(
+    select (
+        select ctid from pgbroker.alert as stored
+        where stored.kind = sent.kind and stored.subject = sent.subject and stored.raised_at = sent.raised_at
+    )
+    from unnest(%(kinds)s::text[], %(subjects)s::text[], %(raised_at)s::timestamptz[]) as sent (kind, subject, raised_at)
+));
+
+
+-- name: prune_alerts
+-- purpose: delete old alerts and unused channels; the caller holds the maintenance task's lock
+-- params:  days int
+-- returns: nothing
+-- moves:
+-- locks:   alert and channel rows
+-- index:   error_group_pkey
+-- The row of an error group is kept as long as the group, so that the error is recognized if it returns.
+with channels as (
+    delete from pgbroker.alert_channel where paused_until < pgbroker.clock() - %(days)s::int * interval '1 day'
+)
+delete from pgbroker.alert
+where greatest(occurred_at, raised_at, '-infinity') < pgbroker.clock() - %(days)s::int * interval '1 day'
+  and (select true from pgbroker.error_group where fingerprint = (details ->> 'fingerprint')::bigint) is null;

@@ -1,0 +1,130 @@
+"""Find the problems that alerts, ``pgbroker_status`` and the doctor report."""
+
+from collections.abc import Iterable
+from datetime import datetime
+from typing import Any, NamedTuple
+
+from django_pgbroker.domain.alerts.rules import NEW_FOR, REPEAT_AFTER, TOLERANCE, AlertKind
+from django_pgbroker.domain.worker_status import LOST_AFTER_HEARTBEATS
+from django_pgbroker.store.arrays import array_of_texts
+from django_pgbroker.store.gateway import CallerGateway, Gateway
+
+#: Counts stop at these numbers.
+MAX_DUE_JOBS = 1_000
+MAX_DEAD_LETTERS = 10_000
+_MAX_SCHEDULES = 10_000
+
+#: An opened breaker or a missed run is only noticed by a check within this time.
+_RECENT_SECONDS = 900.0
+
+_LOST_AFTER = {"lost_after": float(LOST_AFTER_HEARTBEATS)}
+
+
+class UnservedQueue(NamedTuple):
+    id: int
+    name: str
+    jobs: int
+    job_types: list[str]
+    wait_seconds: float
+    unserved_seconds: float
+
+
+class NewDeadLetters(NamedTuple):
+    """The dead letters of one error and job type. A job that snoozed or was interrupted too often has no error."""
+
+    fingerprint: int | None
+    job_type: str
+    error_class: str | None
+    jobs: int
+    last_job_id: int
+    last_failed_at: datetime
+
+
+class FailingGroup(NamedTuple):
+    """An error group, its stored alert, and the number of its dead letters after ``since``."""
+
+    fingerprint: int
+    last_seen_at: datetime
+    details: dict[str, Any] | None
+    raised_at: datetime | None
+    since: datetime
+    jobs: int
+    is_return: bool
+
+
+class GroupSummary(NamedTuple):
+    error_class: str
+    jobs: int
+    job_types: list[str]
+    queues: list[str]
+    first_job_id: int | None
+
+
+class Failure(NamedTuple):
+    finished_at: datetime
+    reason: str | None
+    error_class: str | None
+    message: str | None
+    traceback: str | None
+
+
+def measure_worker_absence(gateway: Gateway) -> tuple[float | None, datetime]:
+    """Return for how many seconds no worker has been live, or ``None`` if none is known, and the database's time."""
+    seconds, now = gateway.fetch_one("measure_worker_absence", _LOST_AFTER)
+    return seconds, now
+
+
+def find_unserved_queues(gateway: Gateway | CallerGateway) -> list[UnservedQueue]:
+    """Return the unpaused queues that have due jobs and no live worker, ordered by name."""
+    return [
+        UnservedQueue(*row) for row in gateway.fetch("find_unserved_queues", {**_LOST_AFTER, "bound": MAX_DUE_JOBS})
+    ]
+
+
+def count_new_dead_letters(gateway: Gateway | CallerGateway, bound: int = MAX_DEAD_LETTERS) -> list[NewDeadLetters]:
+    """Count the new dead letters of unmuted errors among the ``bound`` highest IDs. Most jobs first."""
+    params = {"seconds": NEW_FOR.total_seconds(), "bound": bound}
+    return [NewDeadLetters(*row) for row in gateway.fetch("count_new_dead_letters", params)]
+
+
+def find_failing_groups(gateway: Gateway, batch: int) -> list[FailingGroup]:
+    params = {
+        "kind": AlertKind.DEAD_LETTERS.value,
+        "seconds": NEW_FOR.total_seconds(),
+        "repeat_seconds": REPEAT_AFTER.total_seconds(),
+        "batch": batch,
+        "bound": MAX_DEAD_LETTERS,
+    }
+    return [FailingGroup(*row) for row in gateway.fetch("find_failing_groups", params)]
+
+
+def describe_error_group(gateway: Gateway, fingerprint: int, since: datetime) -> GroupSummary | None:
+    """Return ``None`` if the group is muted or deleted."""
+    rows = gateway.fetch("describe_error_group", {"fingerprint": fingerprint, "since": since})
+    return GroupSummary(*rows[0]) if rows else None
+
+
+def describe_dead_letter(gateway: Gateway, job_id: int) -> Failure | None:
+    rows = gateway.fetch("describe_dead_letter", {"id": job_id})
+    return Failure(*rows[0]) if rows else None
+
+
+def find_opened_breakers(gateway: Gateway) -> list[tuple[int, str, datetime, str | None]]:
+    """Return the ID and name of each breaker, and when and why it opened."""
+    return gateway.fetch("find_opened_breakers", {"seconds": _RECENT_SECONDS})
+
+
+def find_missed_schedules(gateway: Gateway) -> list[tuple[int, datetime, int | None]]:
+    """Return each schedule's ID, its first missed run, and the number of missed runs unless it is still overdue."""
+    params = {"seconds": _RECENT_SECONDS, "tolerance": TOLERANCE.total_seconds(), "batch": _MAX_SCHEDULES}
+    return gateway.fetch("find_missed_schedules", params)
+
+
+def describe_schedule(gateway: Gateway, schedule_id: int) -> tuple[str, str | None] | None:
+    """Return the schedule's name and current error, or ``None`` if it was deleted."""
+    return next(iter(gateway.fetch("describe_schedule", {"id": schedule_id})), None)
+
+
+def list_queue_waits(gateway: Gateway, names: Iterable[str], max_age_seconds: float) -> list[tuple[int, str, float]]:
+    """Return the ID, name and longest sampled wait of each of these queues that isn't paused."""
+    return gateway.fetch("list_queue_waits", {"names": array_of_texts(names), "seconds": max_age_seconds})

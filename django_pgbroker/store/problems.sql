@@ -1,0 +1,283 @@
+-- The SQL for problems.py: find the problems that alerts, pgbroker_status and the doctor report.
+
+
+-- fragment: is_not_alert
+-- Whether a row with the column correlation_id is not the job that an email backend enqueued to send an alert.
+correlation_id is distinct from 'pgbroker.error-report.last'
+
+
+-- fragment: worker_absences
+-- The CTE "absence": each worker's queues, and for how many seconds it has been gone (0 if it is live).
+absence as materialized (
+    select queues, case
+        when stopped_at is null
+            and heartbeat_at > (select pgbroker.clock()) - heartbeat_seconds * %(lost_after)s::float8 * interval '1 second'
+            then 0
+        when stop_reason = 'lost' then date_part('epoch', (select pgbroker.clock()) - heartbeat_at)
+        else date_part('epoch', (select pgbroker.clock()) - coalesce(stopped_at, heartbeat_at))
+    end as seconds
+    from pgbroker.worker
+)
+
+
+-- fragment: dead_letters_of
+-- The dead letters of the fingerprint $1, as the rest of a FROM clause.
+pgbroker.archived_job where state = {{ job.dead }} and fingerprint = $1
+
+
+-- name: measure_worker_absence
+-- purpose: find for how long no worker has been live
+-- params:  lost_after float8 (heartbeats)
+-- returns: seconds (0 if a worker is live, null if none is known), now
+-- moves:
+-- locks:   none
+-- index:
+with {{ worker_absences }}
+select min(seconds), pgbroker.clock() from absence;
+
+
+-- name: find_unserved_queues
+-- purpose: list the unpaused queues that have due jobs and no live worker
+-- params:  lost_after float8 (heartbeats), bound bigint (jobs counted per queue and state)
+-- returns: id, name, jobs, the names of their types, the longest wait in seconds, and the part of it without a worker
+-- moves:
+-- locks:   none
+-- index:   job_claim, job_due, job_payload_pkey
+-- It reads the jobs, because without a worker nothing may be sampling the queues or making due jobs pending.
+with {{ worker_absences }},
+unserved as materialized (
+    select id, name, (select min(seconds) from absence where queues ? queue.name) as absent_seconds
+    from pgbroker.queue
+    where paused_at is null and not exists (select from absence where seconds = 0 and queues ? queue.name)
+)
+select
+    unserved.id, unserved.name, due.jobs,
+    array(select name from pgbroker.job_type where id = any (due.job_type_ids) order by name),
+    due.wait_seconds, least(due.wait_seconds, unserved.absent_seconds)
+from unserved
+cross join lateral (
+    select
+        count(*) as jobs, array_agg(distinct job_type_id) as job_type_ids,
+        date_part('epoch', pgbroker.clock() - min(available_at)) as wait_seconds
+    from (
+        (select * from (select id, job_type_id, available_at from pgbroker.job
+            where queue_id = unserved.id and state = {{ job.pending }}
+            order by claim_order limit (select %(bound)s::bigint)) as walked limit %(bound)s::bigint)
+        union all
+        (select * from (select id, job_type_id, available_at from pgbroker.job
+            where queue_id = unserved.id and state = {{ job.scheduled }} and available_at <= (select pgbroker.clock())
+            order by available_at limit (select %(bound)s::bigint)) as walked limit %(bound)s::bigint)
+    ) as head
+    where (select {{ is_not_alert }} from pgbroker.job_payload where job_id = head.id) is not false
+) as due
+where due.jobs > 0
+order by unserved.name;
+
+
+-- name: count_new_dead_letters
+-- purpose: count the recent dead letters by error and job type, except those of muted errors
+-- params:  seconds float8 (the maximum age), bound bigint (dead letters scanned, highest ID first)
+-- returns: fingerprint (or null), job type name, error class, jobs, the highest ID, the latest time; most jobs first
+-- moves:
+-- locks:   none
+-- index:   archived_job_dead_pkey, error_group_pkey
+select fingerprint, (select name from pgbroker.job_type where id = job_type_id), error_class, jobs, last_id, last_at
+from (
+    select
+        fingerprint, job_type_id, min(error_class) as error_class, count(*) as jobs, max(id) as last_id,
+        max(finished_at) as last_at
+    from (
+        select id, fingerprint, job_type_id, error_class, finished_at, correlation_id
+        from pgbroker.archived_job
+        where state = {{ job.dead }}
+        order by id desc
+        limit %(bound)s::bigint
+    ) as newest
+    where finished_at > (select pgbroker.clock() - %(seconds)s::float8 * interval '1 second') and {{ is_not_alert }}
+    group by fingerprint, job_type_id
+) as counted
+where (select muted_at from pgbroker.error_group where fingerprint = counted.fingerprint) is null
+order by jobs desc, last_id;
+
+
+-- name: find_failing_groups
+-- purpose: list the unmuted error groups with dead letters that were seen since the last check and may raise an alert
+-- params:  kind text, seconds float8 (the maximum age of a dead letter), repeat_seconds float8, batch bigint (groups),
+--          bound bigint (dead letters scanned per group)
+-- returns: fingerprint, last_seen_at, the stored details and raised_at, the start of the unreported period, the number
+--          of dead letters in it, whether the error had been resolved
+-- moves:
+-- locks:   none
+-- index:   error_group_dead, alert_pkey, archived_job_dead_fingerprint
+-- The dead letters are read because the group's counter doesn't change if a redriven job fails again. An error was
+-- resolved if none of the reported dead letters is left. Its return doesn't wait for repeat_seconds, unless the last
+-- alert was about a return too, so an automatic redrive can't cause a flood.
+with seen as materialized (
+    select
+        failing.fingerprint, failing.last_seen_at, stored.details, stored.raised_at, stored.occurred_at,
+        stored.raised_at > pgbroker.clock() - %(repeat_seconds)s::float8 * interval '1 second' as is_recent
+    from pgbroker.error_group as failing
+    left join lateral (
+        select details, occurred_at, raised_at
+        from pgbroker.alert
+        where kind = %(kind)s::text and subject = failing.fingerprint::text
+        offset 0
+    ) as stored on true
+    where failing.dead_count > 0
+      and failing.last_seen_at > (select pgbroker.clock() - %(seconds)s::float8 * interval '1 second')
+      and failing.muted_at is null
+      and failing.last_seen_at > coalesce(stored.occurred_at, '-infinity')
+),
+judged as materialized (
+    select
+        seen.*, coalesce(occurred_at, pgbroker.clock() - %(seconds)s::float8 * interval '1 second') as since,
+        raised_at is not null and (
+            select true from {{ dead_letters_of(seen.fingerprint) }} and finished_at <= seen.occurred_at and {{ is_not_alert }}
+            order by id limit 1
+        ) is null as is_return
+    from seen
+    where (is_recent and details @> '{"is_return": true}') is not true
+)
+select
+    fingerprint, last_seen_at, details, raised_at, since,
+    (
+        select count(*)
+        from (
+            select finished_at, correlation_id from {{ dead_letters_of(judged.fingerprint) }} and finished_at <= judged.last_seen_at
+            order by id desc limit %(bound)s::bigint
+        ) as newest
+        where finished_at > judged.since and {{ is_not_alert }}
+    ),
+    is_return
+from judged
+where is_return or is_recent is not true
+limit %(batch)s::bigint;
+
+
+-- name: describe_error_group
+-- purpose: read the counts of an error group for an alert
+-- params:  fingerprint bigint, since timestamptz
+-- returns: error_class, dead letters, the names of the most affected job types and queues, the ID of the first dead
+--          letter after since (or null); no row if the group is muted or deleted
+-- moves:
+-- locks:   none
+-- index:   error_group_pkey, error_group_member_key, archived_job_dead_fingerprint
+with member as materialized (
+    select job_type_id, queue_id
+    from pgbroker.error_group_member
+    where fingerprint = %(fingerprint)s::bigint and dead_count > 0
+    order by dead_count desc
+    limit 1000
+)
+select
+    error_class, dead_count,
+    array(select name from pgbroker.job_type where id = any (array(select job_type_id from member)) order by name),
+    array(select name from pgbroker.queue where id = any (array(select queue_id from member)) order by name),
+    (
+        select id
+        from {{ dead_letters_of(%(fingerprint)s::bigint) }} and finished_at > %(since)s::timestamptz and {{ is_not_alert }}
+        order by id
+        limit 1
+    )
+from pgbroker.error_group
+where fingerprint = %(fingerprint)s::bigint and muted_at is null;
+
+
+-- name: describe_dead_letter
+-- purpose: read why a job became a dead letter
+-- params:  id bigint
+-- returns: finished_at, reason, error_class, error_message, the traceback of its last attempt
+-- moves:
+-- locks:   none
+-- index:   archived_job_dead_pkey, execution_pkey
+select finished_at, reason, error_class, error_message, (
+    select traceback
+    from pgbroker.execution
+    where job_id = dead.id and execution.finished_at = dead.finished_at
+    limit 1
+)
+from pgbroker.archived_job as dead
+where id = %(id)s::bigint and state = {{ job.dead }};
+
+
+-- name: find_opened_breakers
+-- purpose: list the circuit breakers that failures have opened recently, even if they have closed again
+-- params:  seconds float8
+-- returns: id, name, when it opened, the reason
+-- moves:
+-- locks:   none
+-- index:   breaker_change_breaker
+-- A failed probe and an operator's action don't count.
+select breaker.id, breaker.name, opened.occurred_at, opened.reason
+from pgbroker.breaker
+cross join lateral (
+    select occurred_at, reason, actor
+    from pgbroker.breaker_change
+    where breaker_id = breaker.id and from_state = {{ breaker.closed }} and to_state = {{ breaker.open }}
+    order by id desc
+    limit 1
+) as opened
+where opened.actor is null
+  and breaker.changed_at > pgbroker.clock() - %(seconds)s::float8 * interval '1 second'
+  and (breaker.state > {{ breaker.closed }} or opened.occurred_at > pgbroker.clock() - %(seconds)s::float8 * interval '1 second');
+
+
+-- name: find_missed_schedules
+-- purpose: list the schedules that are overdue, or that recently recorded missed runs
+-- params:  seconds float8 (how recently), tolerance float8 (the seconds by which a run can be late), batch bigint
+-- returns: id, when the first missed run was due, the number of missed runs (null if the schedule is still overdue)
+-- moves:
+-- locks:   none
+-- index:   schedule_due, schedule_failing, schedule_run_created
+-- An outage gives the same time before and after the scheduler has recorded it, so it raises one alert.
+with late as materialized (
+    select pgbroker.clock() - %(tolerance)s::float8 * interval '1 second' as before
+)
+select distinct on (id) id, due_at, runs
+from (
+    select id, next_run_at as due_at, null::bigint as runs
+    from pgbroker.schedule
+    where is_enabled and removed_at is null and wake_at < (select before from late) and next_run_at < (select before from late)
+    union all
+    select id, next_run_at, null
+    from pgbroker.schedule
+    where failures > 0 and case when is_enabled then removed_at is null end and next_run_at < (select before from late)
+    union all
+    select schedule_id, (details #>> '{missed,first}')::timestamptz, (details #>> '{missed,count}')::bigint
+    from pgbroker.schedule_run
+    where created_at > (select pgbroker.clock() - %(seconds)s::float8 * interval '1 second')
+      and details ? 'missed'
+      and (
+          state = {{ occurrence.missed }}
+          or (details #>> '{missed,first}')::timestamptz < created_at - %(tolerance)s::float8 * interval '1 second'
+      )
+) as missed
+order by id, due_at desc
+limit %(batch)s::bigint;
+
+
+-- name: describe_schedule
+-- purpose: read a schedule for an alert
+-- params:  id bigint
+-- returns: name, the error if it is failing; no row if it was deleted
+-- moves:
+-- locks:   none
+-- index:   schedule_pkey
+select name, failure from pgbroker.schedule where id = %(id)s::bigint;
+
+
+-- name: list_queue_waits
+-- purpose: read the sampled wait of some queues, except those that are paused
+-- params:  names text[], seconds float8 (the maximum age of a sample)
+-- returns: id, name, how long the oldest pending job had waited when it was sampled (0 without a recent sample)
+-- moves:
+-- locks:   none
+-- index:   queue_name_key
+select id, name, coalesce(
+    case when sampled_at > pgbroker.clock() - %(seconds)s::float8 * interval '1 second'
+        then date_part('epoch', sampled_at - oldest_pending_at)
+    end,
+    0
+)
+from pgbroker.queue
+where name = any (%(names)s::text[]) and paused_at is null;
