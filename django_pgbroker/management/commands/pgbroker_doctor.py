@@ -35,14 +35,15 @@ exit status:
   findings  A list of objects with these keys:
     topic    The key of the check.
     name     The name of the check in the text output and the documentation.
-    level    ok, unseen, warning or alarm.
+    level    ok, unseen, notice, warning or alarm.
     summary  The finding, as text.
     remedy   The suggested fix. Empty if there is nothing to do.
     figures  Data specific to the topic. Seconds, bytes and counts are numbers.
 
 "unseen" means that a check could not run in full, usually because the database
-role lacks a privilege. It doesn't affect the exit status. The topics and their
-thresholds are listed in docs/how-to/doctor.md.
+role lacks a privilege. "notice" reports new dead letters. Neither affects the
+exit status. The topics and their thresholds are
+listed in docs/how-to/doctor.md.
 """
 
 
@@ -114,8 +115,9 @@ def _as_lines(diagnosis: Diagnosis) -> list[str]:
         if finding.remedy:
             lines.append(f"{indent}-> {make_printable(finding.remedy)}")
     counts = {level: sum(finding.level is level for finding in diagnosis.findings.values()) for level in Level}
+    notices = f"{counted(counts[Level.NOTICE], 'notice')}, " if counts[Level.NOTICE] else ""
     lines.append(
-        f"{counted(counts[Level.ALARM], 'alarm')}, {counted(counts[Level.WARNING], 'warning')}, "
+        f"{counted(counts[Level.ALARM], 'alarm')}, {counted(counts[Level.WARNING], 'warning')}, {notices}"
         f"{counts[Level.UNSEEN]} unseen, {counts[Level.OK]} ok"
     )
     return lines

@@ -26,6 +26,14 @@ from django_pgbroker.operations.queries.overview import (
     read_overview,
     unserved_queue_names,
 )
+from django_pgbroker.operations.queries.problems import (
+    NewDeadLetterSummary,
+    UnservedQueueSummary,
+    advise_worker,
+    describe_new_dead_letters,
+    list_new_dead_letters,
+    list_unserved_queues,
+)
 from django_pgbroker.operations.schedules.health import ScheduleHealth, read_schedule_health
 from django_pgbroker.operations.schedules.overview import LATE_AFTER
 
@@ -40,6 +48,9 @@ except ModuleNotFoundError as missing:
 
 #: The default refresh interval of ``--watch``.
 _WATCH_SECONDS = 2.0
+
+#: The number of errors that the text output lists.
+_SHOWN_ERRORS = 10
 
 JSON_HELP = """
 --json prints one object. Durations are in seconds, unknown values are null,
@@ -56,6 +67,11 @@ and a count of 100001 means more than 100,000.
                       ordered_concurrency, paused_queues.
   unknown_types       Job types that no live worker handles: name, waiting
                       (counted among the first jobs of each queue).
+  unserved_queues     Unpaused queues with due jobs and no live worker: name,
+                      waiting (counted up to 1,000), wait_seconds, job_types.
+  new_dead_letters    Dead letters of the last 24 hours, except muted errors,
+                      among the 10,000 highest IDs: fingerprint, error_class,
+                      job_type, count.
   tripped_breakers    Names of open and half-open circuit breakers.
   quarantined_types   Names of quarantined job types.
   quarantined_errors  Fingerprints of quarantined errors (up to 100).
@@ -105,6 +121,7 @@ class Command(DatabaseCommand):
                 return
             overview, schedules = read_overview(database), read_schedule_health(database)
             latencies = read_latencies(database)
+            unserved, dead_letters = list_unserved_queues(database), list_new_dead_letters(database)
         except ConfigurationError as error:
             raise CommandError(str(error)) from error
         except DatabaseError as error:
@@ -112,9 +129,12 @@ class Command(DatabaseCommand):
         if options["json"]:
             objectives = {name: asdict(each) for name, each in latencies.items()}
             status = _as_json(overview) | {"schedules": asdict(schedules), "latency_objectives": objectives}
+            status["unserved_queues"] = [asdict(each) for each in unserved]
+            status["new_dead_letters"] = [asdict(each) for each in dead_letters]
             self.stdout.write(json.dumps(status, indent=2, default=str))
         else:
-            self.stdout.write("\n".join(_as_lines(overview) + _latency_lines(latencies) + _schedule_lines(schedules)))
+            lines = _as_lines(overview) + _unserved_lines(unserved) + _dead_letter_lines(dead_letters)
+            self.stdout.write("\n".join(lines + _latency_lines(latencies) + _schedule_lines(schedules)))
 
     def _watch(self, database: str, seconds: float, *, as_json: bool) -> None:
         if as_json or not self.stdout.isatty():
@@ -167,6 +187,26 @@ def _as_lines(overview: Overview) -> list[str]:
     if overview.quarantined_errors:
         lines += ["", f"Quarantined errors (pgbroker_errors): {_join_names(overview.quarantined_errors)}"]
     return lines
+
+
+def _unserved_lines(queues: Sequence[UnservedQueueSummary]) -> list[str]:
+    if not queues:
+        return []
+    return [
+        "",
+        f"Queues with due jobs and no worker: {_join_names(each.name for each in queues)}. {advise_worker(queues)}",
+    ]
+
+
+def _dead_letter_lines(found: Sequence[NewDeadLetterSummary]) -> list[str]:
+    if not found:
+        return []
+    rows = [(f"{each.count:,}", each.job_type, each.error_class or "-", each.fingerprint or "-") for each in found]
+    return [
+        "",
+        f"{describe_new_dead_letters(found)} (pgbroker_errors):",
+        *align_columns(("count", "job type", "error", "fingerprint"), rows[:_SHOWN_ERRORS]),
+    ]
 
 
 def _latency_lines(latencies: dict[str, Latency]) -> list[str]:

@@ -10,6 +10,7 @@ from django_pgbroker.conf import current_database
 from django_pgbroker.operations.doctor import (
     capacity,
     partitions,
+    problems,
     replication,
     schedule_targets,
     schedules,
@@ -35,9 +36,11 @@ CHECKS: dict[str, Callable[[CheckContext], Finding]] = {
     "claim_latency": capacity.check_claim_latency,
     "workers": workers.check_workers,
     "duties": workers.check_maintenance,
+    "unserved_queues": problems.check_unserved_queues,
     "unknown_types": workers.check_unknown_types,
     "untaken_types": workers.check_unserved_types,
     "versions": workers.check_versions,
+    "dead_letters": problems.check_dead_letters,
     "held_jobs": stuck_jobs.check_held_jobs,
     "deadlocks": stuck_jobs.check_deadlocks,
     "quarantine": stuck_jobs.check_quarantine,
@@ -92,9 +95,9 @@ class Diagnosis:
 
     @property
     def level(self) -> Level:
-        """The most severe level among the findings. ``UNSEEN`` counts as ``OK``."""
+        """The most severe level among the findings. ``UNSEEN`` and ``NOTICE`` count as ``OK``."""
         worst = max((finding.level for finding in self.findings.values()), key=SEVERITY.index)
-        return Level.OK if worst is Level.UNSEEN else worst
+        return Level.OK if worst in (Level.UNSEEN, Level.NOTICE) else worst
 
 
 def run_checks(using: str | None = None) -> Diagnosis:
