@@ -73,7 +73,7 @@ nav:
           - how-to/change-jobs.md
           - how-to/pgbouncer.md
       - Monitor:
-          - how-to/monitoring.md
+          - how-to/alerts.md
           - how-to/metrics.md
           - how-to/runbook.md
           - how-to/tracing.md

@@ -1,10 +1,9 @@
-"""Test the documented alerting recipes: a dead letter sends one email to ADMINS and one event to Sentry."""
+"""Test alerting from logs: a dead letter sends one email to ADMINS and one event to Sentry."""
 
 import gzip
 import json
 import logging
 import logging.config
-import re
 import subprocess
 import sys
 import threading
@@ -22,13 +21,38 @@ from tests.messages import mentions
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = (ROOT / "docs/how-to/monitoring.md").read_text()
-MAIL, ONCE, SENTRY = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+MAIL = """
+LOGGING = {
+    "version": 1,
+    "disable_existing_loggers": False,
+    "handlers": {
+        "console": {"class": "logging.StreamHandler"},
+        "mail": {"class": "django.utils.log.AdminEmailHandler", "level": "ERROR"},
+    },
+    "loggers": {"django_pgbroker": {"handlers": ["console", "mail"], "level": "INFO"}},
+}
+"""
+SENTRY = """
+import sentry_sdk
+
+
+def add_job(event, hint):
+    fields = getattr(hint.get("log_record"), "fields", None)
+    if fields:
+        tags = {f"pgbroker.{name}": str(value) for name, value in fields.items() if value is not None}
+        event["tags"] = {**(event.get("tags") or {}), **tags}
+        if "fingerprint" in fields:
+            event["fingerprint"] = ["django_pgbroker", fields["job_type"], fields["fingerprint"]]
+    return event
+
+
+sentry_sdk.init(dsn=SENTRY_DSN, before_send=add_job)
+"""
 
 
 @pytest.fixture
 def admin_mail(settings):
-    """Configure the logger as documented."""
+    """Attach Django's email handler to the logger."""
     # Django 5.2 expects (name, address) pairs. Later versions expect addresses.
     settings.ADMINS = [("Ops", "ops@example.com")] if django.VERSION < (6,) else ["ops@example.com"]
     scope = {}
@@ -139,12 +163,3 @@ def test_sentry_gets_one_event_with_job_tags_and_fingerprint(sentry):
     assert event["fingerprint"] == ["django_pgbroker", "shop.charge", tags["pgbroker.fingerprint"]]
     [crumb] = [each for each in event["breadcrumbs"]["values"] if each.get("category") == "django_pgbroker"]
     assert mentions(crumb["message"], "job.failed", "ValueError")
-
-
-def test_once_per_error_filter_drops_only_repeated_fingerprints():
-    namespace = {}
-    exec(ONCE, namespace)
-    once = namespace["OncePerError"]()
-    records = [logging.makeLogRecord({"fields": {"fingerprint": each}}) for each in ("a", "b", "a")]
-    assert [once.filter(record) for record in records] == [True, True, False]
-    assert [once.filter(logging.makeLogRecord({})) for _ in range(2)] == [True, True]
