@@ -82,12 +82,19 @@ class Alerter(MaintenanceTask):
     def _finish_deliveries(self, gateway: Gateway) -> TickResult:
         reports: list[Callable[[], None]] = []
         for delivery, alerts in list(self._deliveries.items()):
-            if delivery.wait(_POLL_SECONDS / len(self._deliveries)):
-                if delivery.error is None:
-                    mark_sent(gateway, delivery.channel.name, alerts)
+            if delivery.wait(0) and (delivery.error is not None or self._record(gateway, delivery.channel, alerts)):
                 del self._deliveries[delivery]
                 reports.append(partial(self.report_delivery, delivery))
+        if self._deliveries:
+            time.sleep(_POLL_SECONDS)
         return TickResult(0, has_more=bool(self._deliveries), reports=tuple(reports))
+
+    def _record(self, gateway: Gateway, channel: Channel, alerts: Sequence[Alert]) -> bool:
+        """Mark the alerts as sent. Return ``False`` if another process is changing the alerts right now."""
+        with gateway.transaction():
+            if is_locked := try_task_lock(gateway, self.name):
+                mark_sent(gateway, channel.name, alerts)
+        return is_locked
 
     def report_delivery(self, delivery: Delivery) -> None:
         """A failure is only a warning, because an error could make a log handler send another email."""

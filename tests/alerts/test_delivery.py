@@ -21,6 +21,7 @@ from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.maintenance.waiting_jobs import Expirer
 from django_pgbroker.operations.alerts import channels, formats
 from django_pgbroker.operations.alerts.descriptions import Page, Report, Section
+from django_pgbroker.store.maintenance import try_task_lock
 from tests.alerts.project import FAULT, Backend
 from tests.maintenance.test_error_groups import aggregate
 from tests.maintenance.waiting import wait_until
@@ -141,6 +142,20 @@ def test_two_processes_send_one_email(site, gateway, other_gateway, gate, monkey
     site.advance(minutes=5)
     site.check()
     assert len(site.sent) == 1
+
+
+def test_a_delivery_is_recorded_after_another_process_has_finished_its_check(site, gateway, other_gateway):
+    site.fail()
+    aggregate(gateway)
+    task = Alerter()
+    task.tick(gateway, 100)
+    assert all(delivery.wait() for delivery in task._deliveries)
+    with other_gateway.transaction():
+        assert try_task_lock(other_gateway, Alerter.name)
+        assert task.tick(gateway, 100).has_more
+    finish(task, gateway)
+    site.advance(minutes=5)
+    assert site.check() == []
 
 
 def test_a_crash_before_the_delivery_is_recorded_repeats_the_email_once(site, gateway):

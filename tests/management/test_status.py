@@ -44,6 +44,8 @@ def test_empty_system_suggests_starting_a_worker():
         "queues": [],
         "workers": [],
         "unknown_types": [],
+        "unserved_queues": [],
+        "new_dead_letters": [],
         "tripped_breakers": [],
         "quarantined_types": [],
         "quarantined_errors": [],

@@ -60,6 +60,19 @@ def run_maintenance():
     assert len(MaintenanceRunner("default", ALL_TASKS, threading.Event(), label="test").run_once()) == len(ALL_TASKS)
 
 
+def test_the_worker_role_sends_alerts_about_a_tenant(roles, echo, run_until_empty, settings, mailoutbox):
+    alerts = {"enabled": True, "recipients": ["ops@example.com"]}
+    settings.PGBROKER = {**settings.PGBROKER, "ALERTS": alerts}
+    settings.MAILERS = {"default": {"BACKEND": "django.core.mail.backends.locmem.EmailBackend"}}
+    with tenant("acme"):
+        echo.enqueue("fail")
+    with roles.login("worker"):
+        run_until_empty()
+        call_command("pgbroker_alerts", "check")
+    [email] = mailoutbox
+    assert "raise ValueError" in email.body
+
+
 def test_a_deferred_trigger_of_an_atomic_job_sees_only_its_tenant(roles, declare, run_until_empty):
     run_sql(
         """

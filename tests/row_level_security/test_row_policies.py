@@ -26,6 +26,7 @@ def write_insert(table, number, **given):
         [f"pgbroker.{table}"],
     )
     special = {
+        "alert": {"unsent": "'{}'"},
         "archived_job": {"state": 10},
         "job": {"state": 0},
         "job_dependency": {"signal": "'paid'"},

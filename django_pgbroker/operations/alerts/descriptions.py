@@ -120,8 +120,10 @@ def _describe_dead_letters(gateway: Gateway, alert: Alert) -> Section | None:
     group = problems.describe_error_group(gateway, details["fingerprint"], datetime.fromisoformat(details["since"]))
     if group is None:
         return None
-    cause = group.error_class + (f" in {_list(group.job_types, 2)}" if group.job_types else "")
-    facts = [f"Dead letters with this error: {group.jobs:,}"]
+    cause = group.error_class.removeprefix("builtins.") + (
+        f" in {_list(group.job_types, 2)}" if group.job_types else ""
+    )
+    facts = [f"Dead letters with this error: {group.jobs:,} so far. Any more will be reported in an hourly digest."]
     if not group.jobs:
         title = f"{_count(details['jobs'], problems.MAX_DEAD_LETTERS, 'dead letter')}: {cause}"
         facts = ["They were redriven or discarded before the alert was sent."]
@@ -157,7 +159,7 @@ def _describe_dead_letters_without_error(gateway: Gateway, alert: Alert) -> Sect
 
 def _describe_failure(job_id: int, failure: problems.Failure) -> list[str]:
     facts = [f"Job {job_id} failed at {_format_time(failure.finished_at)}"]
-    if error := ": ".join(filter(None, (failure.error_class, failure.message))):
+    if error := ": ".join(filter(None, (failure.error_class, failure.message))).removeprefix("builtins."):
         facts.append(f"Error: {abridge(error, _MAX_ERROR_LENGTH)}")
     if failure.reason:
         facts.append(f"Reason: {abridge(failure.reason, _MAX_ERROR_LENGTH)}")

@@ -37,7 +37,7 @@ def format_email(report: Report) -> str:
 
 def _format_email_section(report: Report, section: Section) -> Iterator[str]:
     title = _format_title(report, section)
-    yield f"{title}\n{'=' * min(len(title), 72)}"
+    yield f"{title}\n{'-' * min(len(title), 72)}"
     if section.facts:
         yield "\n".join(map(make_printable, section.facts))
     if url := _build_url(report.database, section.page):
