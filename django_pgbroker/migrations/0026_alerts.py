@@ -1,6 +1,6 @@
 """Alerts. The DDL is in ``sql/0026_alerts.sql``."""
 
-from django.db import migrations
+from django.db import migrations, models
 
 from django_pgbroker.migrations._schema_change import SchemaChange
 
@@ -10,4 +10,46 @@ class Migration(migrations.Migration):
 
     dependencies = [("django_pgbroker", "0025_key_bounds")]
 
-    operations = [SchemaChange("0026_alerts", migration="0026_alerts")]
+    operations = [
+        SchemaChange(
+            "0026_alerts",
+            migration="0026_alerts",
+            state_operations=[
+                migrations.CreateModel(
+                    name="AlertState",
+                    fields=[
+                        (
+                            "pk",
+                            models.CompositePrimaryKey(
+                                "kind", "subject", blank=True, editable=False, primary_key=True, serialize=False
+                            ),
+                        ),
+                        ("kind", models.TextField()),
+                        ("subject", models.TextField()),
+                        ("details", models.JSONField()),
+                        ("occurred_at", models.DateTimeField(null=True)),
+                        ("raised_at", models.DateTimeField(null=True)),
+                        ("unsent", models.JSONField()),
+                    ],
+                    options={
+                        "db_table": '"pgbroker"."alert"',
+                        "managed": False,
+                        "required_db_vendor": "postgresql",
+                    },
+                ),
+                migrations.CreateModel(
+                    name="AlertChannel",
+                    fields=[
+                        ("name", models.TextField(primary_key=True, serialize=False)),
+                        ("paused_until", models.DateTimeField()),
+                        ("pause", models.DurationField()),
+                    ],
+                    options={
+                        "db_table": '"pgbroker"."alert_channel"',
+                        "managed": False,
+                        "required_db_vendor": "postgresql",
+                    },
+                ),
+            ],
+        )
+    ]

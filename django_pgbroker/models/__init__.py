@@ -1,5 +1,6 @@
 """An unmanaged model for each table, for queries, the admin and infrequent writes. The DDL is in ``migrations``."""
 
+from django_pgbroker.models.alerts import AlertChannel, AlertState
 from django_pgbroker.models.failures import Breaker, BreakerChange, ErrorDelta, ErrorGroup, ErrorGroupMember
 from django_pgbroker.models.history import ArchivedJob, AuditEntry, DeadLetter, Execution, RetentionPass
 from django_pgbroker.models.jobs import Job, JobPayload, JobProgress, JobStep, JobTag
@@ -12,6 +13,8 @@ from django_pgbroker.models.workers import Worker
 from django_pgbroker.models.workflows import JobDependency, JobName, ParentEnding, RunGroup, RunGroupDelta, Signal
 
 __all__ = [
+    "AlertChannel",
+    "AlertState",
     "ArchivedJob",
     "AuditEntry",
     "Breaker",

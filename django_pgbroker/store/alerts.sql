@@ -24,14 +24,14 @@ where not details ? 'fingerprint';
 insert into pgbroker.alert as stored (kind, subject, details, occurred_at, raised_at, unsent)
 select
     kind, subject, details, occurred_at, raised_at,
-    case when raised_at = %(now)s::timestamptz then %(channels)s::text[] else '{}' end
+    case when raised_at = %(now)s::timestamptz then to_jsonb(%(channels)s::text[]) else '[]' end
 from jsonb_to_recordset(%(alerts)s::text::jsonb)
     as given (kind text, subject text, details jsonb, occurred_at timestamptz, raised_at timestamptz)
 on conflict (kind, subject) do update
 set details = excluded.details,
     occurred_at = excluded.occurred_at,
     raised_at = excluded.raised_at,
-    unsent = case when excluded.unsent = '{}' then stored.unsent else excluded.unsent end;
+    unsent = case when excluded.unsent = '[]' then stored.unsent else excluded.unsent end;
 
 
 -- name: list_unsent_alerts
@@ -43,9 +43,9 @@ set details = excluded.details,
 -- index:   alert_unsent
 select kind, subject, details, occurred_at, raised_at
 from pgbroker.alert
-where unsent <> '{}'
+where unsent <> '[]'
   and raised_at > (select pgbroker.clock() - %(days)s::int * interval '1 day')
-  and %(channel)s::text = any (unsent)
+  and unsent ? %(channel)s::text
   and kind = any (%(kinds)s::text[])
   and not exists (
       select from pgbroker.alert_channel where name = %(channel)s::text and paused_until > pgbroker.clock()
@@ -82,7 +82,7 @@ on conflict (name) do update set paused_until = excluded.paused_until, pause = e
 -- locks:   alert rows; the caller holds the maintenance task's lock
 -- index:   alert_pkey
 update pgbroker.alert
-set unsent = array_remove(unsent, %(channel)s::text)
+set unsent = unsent - %(channel)s::text
 where ctid = any (array(
     select (
         select ctid from pgbroker.alert as stored

@@ -108,7 +108,7 @@ def test_a_hung_mail_server_holds_up_no_other_task_or_channel(site, gate, webhoo
         wait_until(lambda: rows.state_of(job_id) is JobState.EXPIRED and webhook.received, "the other work")
         assert rows.one("select count(*) from pg_stat_activity where application_name like 'pgbroker maint%%'") == 1
         gate.open()
-        wait_until(lambda: rows.one("select unsent = '{}' from pgbroker.alert"), "the email")
+        wait_until(lambda: rows.one("select unsent = '[]' from pgbroker.alert"), "the email")
     finally:
         stopping.set()
         runner.join()

@@ -26,7 +26,6 @@ def write_insert(table, number, **given):
         [f"pgbroker.{table}"],
     )
     special = {
-        "alert": {"unsent": "'{}'"},
         "archived_job": {"state": 10},
         "job": {"state": 0},
         "job_dependency": {"signal": "'paid'"},

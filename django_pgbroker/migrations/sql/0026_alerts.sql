@@ -7,12 +7,12 @@ create table pgbroker.alert (
     -- The time of the latest event, or since when a condition has held. Null if it is resolved.
     occurred_at timestamptz,
     raised_at timestamptz,
-    -- The channels that have not received the alert since it was last raised.
-    unsent text[] not null,
+    -- An array of the channels that have not received the alert since it was last raised.
+    unsent jsonb not null,
     primary key (kind, subject)
 );
 
-create index alert_unsent on pgbroker.alert (raised_at) where unsent <> '{}';
+create index alert_unsent on pgbroker.alert (raised_at) where unsent <> '[]';
 
 -- When email, and each webhook, may receive the next message. A webhook's name is a hash of its URL.
 create table pgbroker.alert_channel (
