@@ -204,3 +204,15 @@ def test_late_attempts_miss_the_objective_unless_they_followed_one_restart(site,
     site.check()
     site.advance(minutes=3)
     assert len(site.check()) == emails
+
+
+@pytest.mark.extended
+def test_a_thousand_errors_and_schedules_share_one_email(site, schedules):
+    for number in range(1_000):
+        schedules.add(f"s{number}", cron="* * * * *", since=schedules.now - timedelta(minutes=10))
+        site.rows.job(site.rows.queue())
+    site.fail_pending(1_000, range(1, 1_001))
+    [email] = site.check()
+    assert mentions(email.subject, "1,999")
+    site.advance(hours=2)
+    assert site.check() == []
