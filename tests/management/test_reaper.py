@@ -24,7 +24,7 @@ def test_once_runs_each_task_and_prints_its_count(rows, capsys):
         "stat_pruner", "stat_summarizer",
         "unknown_types", "error_grouper", "error_pruner", "blocked_sweeper", "workflow_pruner",
         "group_sealer", "limit_sweeper", "limit_key_pruner", "job_key_pruner",
-        "fair_indexer", "reorderer", "reindexer", "frozen_sessions", "payload_file_pruner",
+        "fair_indexer", "reorderer", "reindexer", "frozen_sessions", "alerter", "payload_file_pruner",
     ]  # fmt: skip
     assert rows.state_of(job) is JobState.EXPIRED
 

@@ -63,6 +63,17 @@ def stored(report):
     return SimpleNamespace(local=local.id, remote=remote.id, forwarding=forwarding.id)
 
 
+@pytest.mark.filterwarnings("ignore:.*default mailer")
+def test_each_database_sends_its_own_alerts(settings, mailoutbox):
+    settings.PGBROKER = {**MAPPED, "ALERTS": {"enabled": True, "recipients": ["ops@example.com"]}}
+    with outage("default"):
+        assert run("alerts check").status == 1
+    assert run("alerts check").status == 0
+    assert ["--database jobs" in each.body for each in mailoutbox] == [True, False]
+    assert run("alerts test").status == 0
+    assert len(mailoutbox) == 3
+
+
 @pytest.mark.parametrize(
     "line", ["status", "doctor", "check", "queues list", "holds list", "reencrypt", "dbroles check"]
 )
