@@ -65,7 +65,7 @@ class EmailChannel(Channel):
             raise DeliveryFailed("The email backend did not accept the message.")
 
     def _create_backend(self) -> Any:
-        if hasattr(mail, "mailers") and hasattr(django_settings, "MAILERS"):
+        if hasattr(mail, "mailers") and (self._mailer is None or hasattr(django_settings, "MAILERS")):
             return mail.mailers[self._mailer or "default"]
         return mail.get_connection(self._mailer)
 
