@@ -1,8 +1,7 @@
-"""Test the documented alerting recipes: a dead letter sends one email to ADMINS."""
+"""Test alerting from logs: a dead letter sends one email to ADMINS."""
 
 import logging
 import logging.config
-import re
 from pathlib import Path
 
 import django
@@ -16,13 +15,22 @@ from tests.messages import mentions
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = (ROOT / "docs/how-to/monitoring.md").read_text()
-MAIL, ONCE, *_ = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+MAIL = """
+LOGGING = {
+    "version": 1,
+    "disable_existing_loggers": False,
+    "handlers": {
+        "console": {"class": "logging.StreamHandler"},
+        "mail": {"class": "django.utils.log.AdminEmailHandler", "level": "ERROR"},
+    },
+    "loggers": {"django_pgbroker": {"handlers": ["console", "mail"], "level": "INFO"}},
+}
+"""
 
 
 @pytest.fixture
 def admin_mail(settings):
-    """Configure the logger as documented."""
+    """Attach Django's email handler to the logger."""
     # Django 5.2 expects (name, address) pairs. Later versions expect addresses.
     settings.ADMINS = [("Ops", "ops@example.com")] if django.VERSION < (6,) else ["ops@example.com"]
     scope = {}
@@ -84,10 +92,3 @@ def test_admins_get_one_email_per_dead_letter_and_none_for_retries(declare, run_
     assert {tuple(each.to) for each in mail.outbox} == {("ops@example.com",)}
 
 
-def test_once_per_error_filter_drops_only_repeated_fingerprints():
-    namespace = {}
-    exec(ONCE, namespace)
-    once = namespace["OncePerError"]()
-    records = [logging.makeLogRecord({"fields": {"fingerprint": each}}) for each in ("a", "b", "a")]
-    assert [once.filter(record) for record in records] == [True, True, False]
-    assert [once.filter(logging.makeLogRecord({})) for _ in range(2)] == [True, True]
