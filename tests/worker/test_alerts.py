@@ -2,7 +2,6 @@
 
 import logging
 import logging.config
-from pathlib import Path
 
 import django
 import pytest
@@ -14,7 +13,6 @@ from tests.messages import mentions
 
 pytestmark = pytest.mark.slow
 
-ROOT = Path(__file__).resolve().parents[2]
 MAIL = """
 LOGGING = {
     "version": 1,
@@ -90,5 +88,3 @@ def test_admins_get_one_email_per_dead_letter_and_none_for_retries(declare, run_
     assert "closed" in closed
     assert "Traceback (most recent call last)" in closed
     assert {tuple(each.to) for each in mail.outbox} == {("ops@example.com",)}
-
-

@@ -1,4 +1,4 @@
-"""Alerts. The DDL is in ``sql/0026_alerts.sql``."""
+"""Alerts. The DDL is in ``sql/0027_alerts.sql``."""
 
 from django.db import migrations, models
 
@@ -8,12 +8,12 @@ from django_pgbroker.migrations._schema_change import SchemaChange
 class Migration(migrations.Migration):
     """Add the tables ``alert`` and ``alert_channel``. No existing table is locked or read."""
 
-    dependencies = [("django_pgbroker", "0025_key_bounds")]
+    dependencies = [("django_pgbroker", "0026_job_logs")]
 
     operations = [
         SchemaChange(
-            "0026_alerts",
-            migration="0026_alerts",
+            "0027_alerts",
+            migration="0027_alerts",
             state_operations=[
                 migrations.CreateModel(
                     name="AlertState",
