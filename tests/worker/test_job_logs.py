@@ -184,6 +184,39 @@ def test_awkward_records_are_stored_as_text_and_never_affect_the_job(declare, ru
     assert handle.status() is JobState.COMPLETED
 
 
+def test_a_call_that_the_levels_turn_off_cannot_fail_a_job(declare, run_until_empty, configure, caplog):
+    configure(JOB_LOGS="all")
+    shared = []
+    for _ in range(20):
+        shared = [shared, shared]
+
+    class Talkative:
+        def __str__(self):
+            logger.info("formatting %s", self)
+            return "talkative"
+
+    @declare(max_attempts=1)
+    def careless(ctx):
+        logger.info("a reserved key", extra={"created": 3})
+        ctx.logger.info("an unknown keyword", count=3)
+        logger.info("%s", shared)
+        logger.info("%s", Talkative())
+        logger.info("%(count)d", {"count": 3})
+        assert logger.isEnabledFor(logging.INFO)
+        with pytest.raises(KeyError):
+            logger.warning("as without the capture", extra={"created": 3})
+        logger.warning("enabled")
+
+    handle = careless.enqueue()
+    run_until_empty()
+
+    assert handle.status() is JobState.COMPLETED
+    key, keyword, outline, *others = messages(handle)
+    assert ("created" in key, "count" in keyword, len(outline) < 200) == (True, True, True)
+    assert others == ["talkative", "3", "enabled"]
+    assert [each.funcName for each in caplog.records if each.name == __name__] == ["careless"]
+
+
 def test_jobs_finish_while_logs_cannot_be_saved(declare, run_until_empty, configure, rows, caplog):
     configure(JOB_LOGS="all")
     rows.run("alter table pgbroker.job_log add constraint refused check (false)")

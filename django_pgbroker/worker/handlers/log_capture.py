@@ -1,24 +1,26 @@
 """Copy the log records of a running handler to its worker, without changing what logging handlers receive.
 
 A handler on the root logger would miss loggers that don't propagate, and would turn off Python's default output to
-standard error. So two methods of ``logging.Logger`` are wrapped instead. Outside a job they behave as before.
+standard error. So three methods of ``logging.Logger`` are wrapped instead. Outside a job they behave as before.
 """
 
 import logging
 import sys
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import cache, lru_cache
-from typing import NamedTuple
+from types import MethodType
+from typing import Any, NamedTuple
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.failures.tracebacks import format_traceback
+from django_pgbroker.domain.failures.tracebacks import format_traceback, summarize_error
 from django_pgbroker.domain.job_logs import MAX_MESSAGE_LENGTH, LogLine
 from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.redaction import redact
-from django_pgbroker.domain.text import abridge
+from django_pgbroker.domain.text import abridge, bounded_str, is_cheap_to_print
 from django_pgbroker.registry import JobType
 
 #: The logger of ``ctx.logger`` has this prefix, followed by the job type.
@@ -37,6 +39,47 @@ class LogTarget(NamedTuple):
 
 log_target: ContextVar[LogTarget | None] = ContextVar("pgbroker_log_target", default=None)
 
+#: Whether the last level that was checked is only enabled for the capture.
+_is_capture_only = ContextVar("pgbroker_is_capture_only", default=False)
+_is_formatting = ContextVar("pgbroker_is_formatting", default=False)
+
+
+class _GuardedLog:
+    """Replaces ``Logger._log``, so that a call that the project's levels turn off can't fail or hang a job.
+
+    It is a descriptor because, for all other calls, a wrapper's frame would be reported as the caller.
+    """
+
+    def __init__(self, log: Callable[..., None]) -> None:
+        self._log = log
+
+    def __get__(self, logger: logging.Logger | None, _owner: type | None = None) -> Callable[..., None]:
+        if logger is None:
+            return self._log
+        if not _is_capture_only.get():
+            return MethodType(self._log, logger)
+        _is_capture_only.set(False)
+        return MethodType(self._log_safely, logger)
+
+    def _log_safely(self, logger: logging.Logger, level: int, /, *args: Any, **kwargs: Any) -> None:
+        if _is_formatting.get():  # An argument's __str__() logs.
+            return
+        token = _is_formatting.set(True)
+        try:
+            kwargs["stacklevel"] = kwargs.get("stacklevel", 1) + 1
+            self._log(logger, level, _bound(args[0]), tuple(map(_bound, args[1])), *args[2:], **kwargs)
+        except Exception as error:
+            if target := log_target.get():
+                message = limit_message(f"Could not log a message: {summarize_error(error)}")
+                source = sanitise_text(logger.name, _MAX_NAME_LENGTH)
+                target.add_line(target.claim, LogLine(time.time(), logging.getLevelName(level), source, message))
+        finally:
+            _is_formatting.reset(token)
+
+
+def _bound(value: object) -> object:
+    return value if is_cheap_to_print(value) else bounded_str(value)
+
 
 @cache
 def install() -> None:
@@ -44,18 +87,23 @@ def install() -> None:
     is_enabled, call_handlers = logging.Logger.isEnabledFor, logging.Logger.callHandlers
 
     def is_enabled_or_captured(self: logging.Logger, level: int) -> bool:
-        return is_enabled(self, level) or (level >= logging.INFO and _captures_info(self, level))
+        is_logged = is_enabled(self, level)
+        is_capture_only = not is_logged and _captures_info(self, level)
+        if is_capture_only is not _is_capture_only.get():
+            _is_capture_only.set(is_capture_only)
+        return is_logged or is_capture_only
 
     def call_handlers_and_capture(self: logging.Logger, record: logging.LogRecord) -> None:
         if (target := log_target.get()) is None or self is telemetry.logger:
             call_handlers(self, record)
             return
-        if is_enabled(self, record.levelno) or not is_enabled_or_captured(self, record.levelno):
+        if is_enabled(self, record.levelno) or not _captures_info(self, record.levelno):
             call_handlers(self, record)
         # After the handlers, because their filters may remove personal data from the record.
         target.add_line(target.claim, _make_line(record))
 
     logging.Logger.isEnabledFor = is_enabled_or_captured  # type: ignore[method-assign]
+    logging.Logger._log = _GuardedLog(logging.Logger._log)  # type: ignore[method-assign,assignment]
     logging.Logger.callHandlers = call_handlers_and_capture  # type: ignore[method-assign]
 
 
@@ -65,7 +113,9 @@ def _captures_info(logger: logging.Logger, level: int) -> bool:
     Libraries are left alone, because some log URLs and headers with credentials at INFO.
     """
     target = log_target.get()
-    if target is None or logger is telemetry.logger or logger.disabled or logger.manager.disable >= level:
+    if target is None or level < logging.INFO:
+        return False
+    if logger is telemetry.logger or logger.disabled or logger.manager.disable >= level:
         return False
     ancestor = logger
     while ancestor.parent is not None:
