@@ -2,6 +2,7 @@
 
 import ctypes
 import hashlib
+import logging
 import os
 import signal
 import threading
@@ -192,6 +193,12 @@ def leave_a_fork_behind() -> int:
         os._exit(0)
     os.kill(os.getpid(), signal.SIGKILL)
     return pid
+
+
+@job("children.chatter", retry=Constant(0))
+def log_without_pause() -> None:
+    while True:
+        logging.getLogger(__name__).info("x" * 5_000)
 
 
 @job("children.leave_thread", retry=Constant(0))

@@ -2,6 +2,8 @@
 
 import json
 import os
+import threading
+import time
 from collections import Counter
 
 import pytest
@@ -9,7 +11,7 @@ import pytest
 from django_pgbroker.domain.states import JobState, Outcome
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentions, numbers_in
-from tests.worker.process_pool_harness import harness, make_completed, make_harness
+from tests.worker.process_pool_harness import CANCELLED, harness, make_completed, make_harness
 
 pytestmark = pytest.mark.slow
 
@@ -47,6 +49,25 @@ def test_results_and_errors_match_thread_executor(harness):
     assert 65_536 in numbers_in(unstorable.reason)
     opened = harness.run("open")
     assert opened.error.error_class.endswith("OpenTransaction")
+
+
+@pytest.mark.extended
+def test_a_child_that_logs_faster_than_the_worker_reads_does_not_block_the_others(make_harness):
+    harness = make_harness(2)
+    has_logged = threading.Event()
+
+    def add_slowly(_claim, _line):
+        has_logged.set()
+        time.sleep(0.005)
+
+    harness.pool._add_log_line = add_slowly
+    harness.give("chatter", 2)
+    assert has_logged.wait(45)
+    try:
+        assert harness.run("nothing").outcome is Outcome.COMPLETED
+    finally:
+        harness.stop(2, CANCELLED)
+        harness.take()
 
 
 @pytest.mark.extended

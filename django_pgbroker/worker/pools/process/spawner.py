@@ -139,7 +139,10 @@ class ChildProcess:
         return bool(self._outgoing)
 
     def read(self) -> Iterator[tuple[Frame, bytes]]:
-        """Yield the frames that have arrived. Raises ``EOFError`` when the child has closed the socket."""
+        """Yield the frames that have arrived. Raises ``EOFError`` when the child has closed the socket.
+
+        A live child gets one read per call, because one that keeps logging would hold up the others.
+        """
         while True:
             try:
                 data = self.connection.recv(_READ_BYTES)
@@ -150,6 +153,8 @@ class ChildProcess:
             if not data:
                 raise EOFError
             yield from self._frames.feed(data)
+            if self.process.returncode is None:
+                return
 
     # -------------------------------------------------------------------------------------------- stops
 
