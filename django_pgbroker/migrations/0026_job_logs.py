@@ -9,7 +9,7 @@ _KEY = ("job_id", "is_stack", "lease_token", "number")
 
 
 class Migration(migrations.Migration):
-    """Add the table ``job_log`` and the column ``worker.stack_tokens``."""
+    """Add the table ``job_log`` and the columns ``worker.stack_tokens`` and ``worker.full_executors``."""
 
     dependencies = [("django_pgbroker", "0025_key_bounds")]
 
@@ -40,6 +40,7 @@ class Migration(migrations.Migration):
                     },
                 ),
                 migrations.AddField("worker", "stack_tokens", IdentifierList(blank=True, null=True)),
+                migrations.AddField("worker", "full_executors", models.JSONField(blank=True, null=True)),
             ],
         )
     ]

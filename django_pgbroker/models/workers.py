@@ -40,6 +40,7 @@ class Worker(models.Model):
     reclaimed_at = UTCDateTimeField(null=True, blank=True)
     claim_p99_seconds = models.FloatField(null=True, blank=True)
     stack_tokens = IdentifierList(null=True, blank=True)
+    full_executors = models.JSONField(null=True, blank=True)
 
     objects = BrokerManager.from_queryset(WorkerQuerySet)()
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from django_pgbroker.domain.records import ControlCommands, Suspensions
-from django_pgbroker.store.arrays import array_of_integers
+from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 
@@ -60,6 +60,7 @@ def record_heartbeat(
     is_draining: bool = False,
     registration: str | None = None,
     claim_p99_seconds: float | None = None,
+    full_executors: Iterable[str] = (),
 ) -> ControlCommands | None:
     """Record a heartbeat and return the worker's control commands, or ``None`` if its row is missing or locked.
 
@@ -67,10 +68,12 @@ def record_heartbeat(
         wall_clock: The process's own time in epoch seconds, to detect clock skew.
         registration: The value that was passed to ``register_worker()``.
         claim_p99_seconds: The 99th percentile of recent claim durations, if there were enough claims.
+        full_executors: The executors that have no free slot.
     """
     params = {
         "worker_id": worker_id,
         "claim_p99_seconds": claim_p99_seconds,
+        "full_executors": array_of_texts(full_executors),
         "running_count": running_count,
         "concurrency": concurrency,
         "wall_clock": wall_clock,

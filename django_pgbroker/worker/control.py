@@ -64,6 +64,9 @@ class Controller:
     def running_ids(self) -> set[int]:
         return self._pools.running_ids()
 
+    def full_executors(self) -> list[str]:
+        return [pool.kind.value for pool in self._pools if len(pool.running_ids()) >= pool.capacity]
+
     def on_notification(self, payload: str | None) -> None:
         """Wake a queue's pollers. For a cancellation or a breaker change, send a heartbeat to fetch the details."""
         if payload == BREAKERS_CHANGED:

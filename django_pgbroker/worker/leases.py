@@ -40,6 +40,8 @@ class LeaseOwner(Protocol):
 
     def running_ids(self) -> set[int]: ...
 
+    def full_executors(self) -> list[str]: ...
+
     def mark_lost(self, job_id: int, lease_token: int) -> None: ...
 
     def mark_cancelled(self, lease_token: int) -> None:
@@ -214,6 +216,7 @@ class LeaseKeeper:
             is_draining=is_draining,
             registration=self._session.registration,
             claim_p99_seconds=self._state.claim_stats.recent_p99(time.monotonic()),
+            full_executors=owner.full_executors(),
         )
         self._on_heartbeat(running, is_draining)
         if commands is not None:

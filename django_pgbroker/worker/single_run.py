@@ -164,6 +164,9 @@ class SingleRun:
     def running_ids(self) -> set[int]:
         return {self._job_id}
 
+    def full_executors(self) -> list[str]:
+        return []
+
     def mark_lost(self, job_id: int, lease_token: int) -> None:
         self._state.in_flight.mark_lost(job_id, lease_token)
 

@@ -232,6 +232,28 @@ def test_jobs_finish_while_logs_cannot_be_saved(declare, run_until_empty, config
     assert "private" not in warning.message
 
 
+def test_a_job_waits_for_its_own_executor_while_another_is_free(
+    declare, start, gate, configure, tolerate_late_heartbeats
+):
+    configure(HEARTBEAT_SECONDS=0.5)
+    declare()(logging_jobs.ahang)
+
+    @declare()
+    def block():
+        gate.wait()
+
+    block.enqueue()
+    start(concurrency=1)
+    gate.wait_until_arrived()
+    last = [block.enqueue() for _ in range(5)][-1]
+
+    def causes():
+        return [each["cause"] for each in jobs("show", str(last.id), "--json").json["waiting_because"]]
+
+    wait_until(lambda: causes() == ["workers_busy"], "the thread pool is reported as full")
+    gate.open()
+
+
 @dataclass
 class Item:
     name: str

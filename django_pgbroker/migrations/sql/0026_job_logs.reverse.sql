@@ -1,2 +1,2 @@
-alter table pgbroker.worker drop column stack_tokens;
+alter table pgbroker.worker drop column stack_tokens, drop column full_executors;
 drop table pgbroker.job_log;

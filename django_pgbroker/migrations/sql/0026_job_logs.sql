@@ -22,6 +22,9 @@ create index job_log_time on pgbroker.job_log (logged_at);
 -- The fencing tokens of the handlers whose stacks were requested since the worker's last heartbeat.
 alter table pgbroker.worker add column stack_tokens bigint[];
 
+-- The executors that had no free slot at the worker's last heartbeat, as a JSON array.
+alter table pgbroker.worker add column full_executors jsonb;
+
 revoke all on pgbroker.job_log from public;
 
 -- Roles that can run jobs need no new grant after this migration.

@@ -4,6 +4,8 @@ from collections.abc import Iterator, Sequence
 from enum import StrEnum, auto
 from typing import Any
 
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.executor_kinds import ExecutorKind, choose_executor
 from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.domain.worker_status import WorkerStatus
 from django_pgbroker.models import Worker
@@ -88,6 +90,14 @@ def _find_own_causes(job: Any, *, is_explained: bool) -> Iterator[WaitCause]:
 def _explain_due_job(job: Any, workers: Sequence[Worker]) -> WaitCause:
     if job.suspicion:
         return WaitCause.SUSPECT
-    if all(each.running_count >= each.concurrency for each in workers):
+    executor = _find_executor(job)
+    if all(each.running_count >= each.concurrency or executor in (each.full_executors or ()) for each in workers):
         return WaitCause.WORKERS_BUSY
     return WaitCause.RETRY_SHARE if job.state == JobState.SCHEDULED and job.attempt else WaitCause.ITS_TURN
+
+
+def _find_executor(job: Any) -> ExecutorKind | None:
+    if (job_type := registry.find(job.job_type.name)) is None:
+        return None
+    queue = (get_settings().queues or {}).get(job.queue.name)
+    return choose_executor(job_type.executor, queue.executor if queue else None, is_async=job_type.is_async)
