@@ -72,7 +72,7 @@ def test_permissions_are_created_before_migrate_lock_is_released(database: Datab
         "select codename from auth_permission join django_content_type as t on t.id = content_type_id"
         " where app_label = 'django_pgbroker' and codename like 'view%'"
     )
-    assert len(found) == len(TABLES) + 1
+    assert len(found) == len(TABLES - {"job_log"}) + 1
 
 
 def wait_until_waiting(database: Database, processes: int) -> None:
