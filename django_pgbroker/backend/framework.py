@@ -120,6 +120,8 @@ def _is_logged() -> bool:
     """
     # Error trackers and monitoring agents replace this method to read records without a handler.
     method = logging.Logger.callHandlers
+    if getattr(method, "__globals__", {}).get("__name__") == "django_pgbroker.worker.handlers.log_capture":
+        method = method.__wrapped__  # type: ignore[attr-defined]
     if type(method) is not FunctionType or method.__globals__ is not vars(logging):
         return True
     return any(

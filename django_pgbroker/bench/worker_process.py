@@ -25,7 +25,6 @@ from django_pgbroker.bench.handlers import (
 from django_pgbroker.bench.scratch import HELD_TYPE, JOB_TYPE, QUEUE, settings_for_bench
 from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.domain.limits.rules import Concurrency, RateLimit
-from django_pgbroker.maintenance.registry import ALL_TASKS
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.maintenance.tables import Reindexer
 from django_pgbroker.registry import JobType, registry
@@ -135,8 +134,11 @@ class ReportingWorker(Worker):
 
 def _run(worker: Worker, config: WorkerConfig) -> None:
     """Run the worker as ``pgbroker_worker`` does."""
+    from django_pgbroker.maintenance.registry import ALL_TASKS  # noqa: PLC0415
+
     finished = threading.Event()
-    tasks = [task for task in ALL_TASKS if task is not Reindexer]  # Results must not depend on the hour.
+    # Results must not depend on the hour, and a benchmark's failures must not alert anyone.
+    tasks = [task for task in ALL_TASKS if task is not Reindexer and task.name != "alerter"]
     runner = MaintenanceRunner(config.alias, tasks, finished, label=worker.options.name)
     if config.runs_maintenance:
         runner.start()

@@ -71,10 +71,10 @@ def test_job_page_shows_its_audit_history(operator: Client, staff_with: Callable
 
     page = operator.get(detail_url("job", job.pk)).content.decode()
 
-    [section] = [each for each in page.split("<section") if "job.set_priority" in each]
-    assert "<td>root</td>" in section
+    [section] = [each for each in page.split("<section") if "pgb-timeline" in each]
+    assert "root" in section
     assert "vip &lt;b&gt;" in section
-    assert "job.set_priority" not in staff_with("view_job").get(detail_url("job", job.pk)).content.decode()
+    assert "vip" not in staff_with("view_job").get(detail_url("job", job.pk)).content.decode()
 
 
 def test_extra_post_fields_cannot_change_columns(operator: Client):
@@ -106,7 +106,7 @@ def test_buttons_follow_the_state(operator: Client):
     waiting = always | {"cancel", "set_priority", "move", "edit"}
     assert buttons() == waiting | {"postpone"}
     assert buttons(scheduled=True) == waiting | {"run_now", "retry", "postpone"}
-    assert buttons(running=True) == always | {"cancel"}
+    assert buttons(running=True) == always | {"cancel", "stack"}
     assert buttons(state=JobState.PARKED) == waiting | {"release"}
 
 

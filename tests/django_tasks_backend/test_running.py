@@ -16,6 +16,7 @@ from django_pgbroker.registry import registry
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.store.statement import statement
 from django_pgbroker.testing import run_jobs
+from django_pgbroker.worker.handlers import log_capture
 from tests.django_tasks_backend import functions
 from tests.django_tasks_backend.api import PACKAGE, signals, task
 
@@ -230,6 +231,7 @@ def test_only_a_task_that_ran_before_reads_its_history(configure, finish, monkey
 @pytest.mark.parametrize("reader", ["debug", "handler", "agent", None])
 def test_a_task_is_logged_unless_nothing_reads_the_records(db, settings, monkeypatch, reader):
     """The console handler is as in Django's default logging."""
+    log_capture.install()
     console, records = logging.StreamHandler(), []
     if reader != "handler":
         console.addFilter(RequireDebugTrue())

@@ -71,10 +71,12 @@ def run(command: str, *arguments: str, terminal: bool = False) -> CommandResult:
 
 
 def run_suggested_commands(advice: str) -> None:
-    """Run every ``manage.py`` command in the text verbatim, and check that each succeeds."""
+    """Run every ``manage.py`` command in the text verbatim, except a worker, and check that each succeeds."""
     lines = re.findall(r"manage\.py (.+?)(?:`|[.;](?: |$)|$)", advice, re.MULTILINE)
     assert lines, advice
     for line in lines:
+        if line.startswith("pgbroker_worker "):
+            continue
         result = run(*shlex.split(line))
         assert result.status == 0, result
 

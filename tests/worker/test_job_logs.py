@@ -1,7 +1,9 @@
 """Workers save what attempts log, and the stacks of handlers that hang."""
 
 import logging
+import sys
 import threading
+import traceback
 from dataclasses import dataclass
 
 import pytest
@@ -119,6 +121,25 @@ def test_info_is_captured_from_own_loggers_only_and_reaches_no_handler(declare, 
     assert stored == [("shop.orders", "info"), ("apart", "info"), ("asgiref.sync", "warning")]
     assert [each.message for each in caplog.records if each.name in names] == ["warning"]
     assert not logging.getLogger("shop.orders").isEnabledFor(logging.INFO)
+
+
+def test_a_handler_that_walks_the_stack_finds_the_caller(declare, run_until_empty, monkeypatch):
+    callers = []
+
+    class Intercept(logging.Handler):
+        def emit(self, record):
+            frames = (frame for frame, _ in traceback.walk_stack(sys._getframe(1)))
+            callers.append(next(each.f_code.co_name for each in frames if each.f_code.co_filename != logging.__file__))
+
+    @declare()
+    def warn():
+        logger.warning("text")
+
+    monkeypatch.setattr(logger, "handlers", [Intercept()])
+    warn.enqueue()
+    run_until_empty()
+
+    assert callers == ["warn"]
 
 
 def test_a_long_job_is_followed_live_and_keeps_its_log(declare, start, gate, nothing_is_long):

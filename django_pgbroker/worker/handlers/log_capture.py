@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar
-from functools import cache, lru_cache
+from functools import cache, lru_cache, update_wrapper
 from types import MethodType
 from typing import Any, NamedTuple
 
@@ -102,6 +102,9 @@ def install() -> None:
         # After the handlers, because their filters may remove personal data from the record.
         target.add_line(target.claim, _make_line(record))
 
+    # Handlers such as loguru's find the caller by skipping the frames of the logging module.
+    call_handlers_and_capture.__code__ = call_handlers_and_capture.__code__.replace(co_filename=logging.__file__)
+    update_wrapper(call_handlers_and_capture, call_handlers)
     logging.Logger.isEnabledFor = is_enabled_or_captured  # type: ignore[method-assign]
     logging.Logger._log = _GuardedLog(logging.Logger._log)  # type: ignore[method-assign,assignment]
     logging.Logger.callHandlers = call_handlers_and_capture  # type: ignore[method-assign]
