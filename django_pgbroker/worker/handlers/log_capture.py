@@ -27,6 +27,7 @@ from django_pgbroker.registry import JobType
 LOGGER_PREFIX = "django_pgbroker.jobs."
 
 _MAX_NAME_LENGTH = 200
+_SCALARS = frozenset({str, int, float, bool, type(None)})
 
 type AddLine = Callable[[ClaimedJob, LogLine], None]
 
@@ -71,14 +72,14 @@ class _GuardedLog:
         except Exception as error:
             if target := log_target.get():
                 message = limit_message(f"Could not log a message: {summarize_error(error)}")
-                source = sanitise_text(logger.name, _MAX_NAME_LENGTH)
+                source = limit_message(logger.name, _MAX_NAME_LENGTH)
                 target.add_line(target.claim, LogLine(time.time(), logging.getLevelName(level), source, message))
         finally:
             _is_formatting.reset(token)
 
 
 def _bound(value: object) -> object:
-    return value if is_cheap_to_print(value) else bounded_str(value)
+    return value if type(value) in _SCALARS or is_cheap_to_print(value) else bounded_str(value)
 
 
 @cache
@@ -115,8 +116,7 @@ def _captures_info(logger: logging.Logger, level: int) -> bool:
 
     Libraries are left alone, because some log URLs and headers with credentials at INFO.
     """
-    target = log_target.get()
-    if target is None or level < logging.INFO:
+    if level < logging.INFO or (target := log_target.get()) is None:
         return False
     if logger is telemetry.logger or logger.disabled or logger.manager.disable >= level:
         return False
@@ -143,17 +143,21 @@ def _make_line(record: logging.LogRecord) -> LogLine:
         parts = [record.getMessage()]
     except Exception as error:
         parts = [f"Could not format the message at {record.pathname}:{record.lineno}: {type(error).__name__}"]
-    with suppress(Exception):
-        if record.exc_text:
-            parts.append(record.exc_text)
-        elif record.exc_info and record.exc_info[1] is not None:
-            parts.append(format_traceback(record.exc_info[1]).rstrip())
+    if record.exc_text:
+        parts.append(record.exc_text)
+    elif record.exc_info:
+        with suppress(Exception):
+            parts += [format_traceback(raised).rstrip()] if (raised := record.exc_info[1]) is not None else []
     if record.stack_info:
         parts.append(record.stack_info)
-    level, source = (sanitise_text(str(each), _MAX_NAME_LENGTH) for each in (record.levelname, record.name))
+    level, source = (
+        limit_message(str(record.levelname), _MAX_NAME_LENGTH),
+        limit_message(str(record.name), _MAX_NAME_LENGTH),
+    )
     return LogLine(record.created, level, source, limit_message("\n".join(parts)))
 
 
-def limit_message(text: str) -> str:
+def limit_message(text: str, limit: int = MAX_MESSAGE_LENGTH) -> str:
     """Return storable text without secrets. A long text keeps its start and its end."""
-    return sanitise_text(abridge(redact(text), MAX_MESSAGE_LENGTH), 2 * MAX_MESSAGE_LENGTH)
+    text = redact(text)
+    return text if len(text) <= limit and text.isprintable() else sanitise_text(abridge(text, limit), 2 * limit)
