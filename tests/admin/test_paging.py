@@ -236,6 +236,7 @@ FILL: dict[str, Callable[[int], Any]] = {
     "schedulerun": factories.ScheduleRunFactory.create_batch,
     "signal": factories.SignalFactory.create_batch,
     "limit": lambda count: [factories.LimitFactory(name=f"tenant:{count} {n}") for n in range(count)],
+    "tenant": lambda count: [factories.TenantFactory(name=f"tenant-{count}-{n}") for n in range(count)],
     "jobtype": lambda count: [factories.JobTypeFactory(name=f"type.{count}_{n}") for n in range(count)],
 }
 
@@ -269,13 +270,14 @@ def test_query_count_is_constant_and_counts_are_bounded(operator: Client, model:
         many = operator.get(list_url(model) + query)
 
     assert len(few.context["cl"].result_list) >= 5
-    assert len(many.context["cl"].result_list) >= PER_PAGE
+    assert len(many.context["cl"].result_list) >= min(PER_PAGE, many.context["cl"].list_per_page)
     assert len(with_many) == len(with_5)
     assert len(with_many) <= 11
     for query_text in (captured["sql"].lower() for captured in [*with_5, *with_many]):
-        # The jobs in a tab, and those that wait for a signal or a limit, are counted up to a bound.
+        # The jobs in a tab or of a tenant, and those that wait for a signal or a limit, are counted up to a bound.
         assert "count(" not in query_text or any(
-            each in query_text for each in ("as awaited_jobs", "as all_parked", "from sample", "as scanned")
+            each in query_text
+            for each in ("as awaited_jobs", "as all_parked", "from sample", "as scanned", "as walked")
         )
         # OFFSET 0 is allowed because it only constrains the planner's choice of joins.
         assert " offset " not in query_text.replace(" offset 0\n", "").replace(" offset 0)", ")")

@@ -383,6 +383,7 @@ def test_an_abandoned_thread_leaves_its_stack_and_logs_nothing_afterwards(declar
     assert (stack.source, "gate.wait()" in stack.message, messages(handle)) == ("abandoned", True, [])
 
 
+@pytest.mark.extended
 def test_a_child_inside_a_c_function_leaves_its_stack(declare, run_until_empty, configure):
     configure(STOP_GRACE_SECONDS=0.1)
     handle = declare(executor="process", timeout=1, max_attempts=1)(logging_jobs.hold_the_gil).enqueue()
