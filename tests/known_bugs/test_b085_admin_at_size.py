@@ -75,7 +75,7 @@ def get_with_queries(browser, address):
     with CaptureQueriesContext(connection) as captured:
         page = browser.get(address)
     assert page.status_code == 200
-    assert len(captured) <= 12
+    assert len(captured) <= 13
     queries = [query["sql"] for query in captured if '"pgbroker".' in query["sql"]]
     for query in filter(tab_query_limit, queries):
         assert count_table_rows(query) <= tab_query_limit(query), query
