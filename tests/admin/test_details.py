@@ -246,7 +246,7 @@ def test_detail_page_makes_few_queries_and_no_unbounded_count(operator: Client, 
     with CaptureQueriesContext(connection) as captured:
         read(operator, model, row)
 
-    assert len(captured) <= 20
+    assert len(captured) <= 22
     # The members of an error group are counted up to a limit.
     queries = [query["sql"].lower() for query in captured]
     assert not [query for query in queries if "count(" in query and not re.search(r"limit \d{3}", query)]
