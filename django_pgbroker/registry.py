@@ -2,6 +2,7 @@
 
 import inspect
 import json
+import threading
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
@@ -94,6 +95,7 @@ class JobType:
 
     Args:
         check_change: Called with the old and new arguments of an edit or a clone. It raises to reject them.
+        payload_limit_bytes: Replaces a lower ``PAYLOAD_LIMIT_BYTES`` if there is no ``PAYLOAD_STORAGE``.
     """
 
     name: str
@@ -132,6 +134,9 @@ class JobType:
     tags: tuple[str, ...] = ()
     sensitive: Collection[str] = ()
     keep: str = "all"
+    at_most_once: bool = False
+    retry_on_timeout: bool = True
+    payload_limit_bytes: int = 0
     check_change: Callable[[Mapping[str, Any], Mapping[str, Any]], None] | None = None
     types: HandlerTypes = field(init=False)
     deduplication: Deduplication | None = field(init=False, default=None)
@@ -347,9 +352,32 @@ class Registry:
         self.startup_modules: set[str] = set()
         #: The classes that results may contain. A job can return the results of other job types.
         self.classes = KnownClasses(self._list_hints)
+        self._loader: Callable[[], None] | None = None
+        self._loading = threading.RLock()
+        self._is_loading = False
+
+    def load_later(self, loader: Callable[[], None] | None) -> None:
+        """Call ``loader`` to register more job types once they are needed, so that a web process needn't import them.
+
+        They are needed when all job types are listed, or an unknown name is looked up, after Django has started.
+        """
+        self._loader = loader
+
+    def _load(self) -> dict[str, JobType]:
+        """Return the job types by name, after calling the loader. If it raises, the next call tries again."""
+        if self._loader is not None and apps.ready:
+            with self._loading:
+                if self._loader is not None and not self._is_loading:
+                    self._is_loading = True
+                    try:
+                        self._loader()
+                        self._loader = None
+                    finally:
+                        self._is_loading = False
+        return self._by_name
 
     def _list_hints(self) -> list[Any]:
-        return [hint for job_type in self.all() for hint in job_type.types.hints().values()]
+        return [hint for job_type in self._list_loaded() for hint in job_type.types.hints().values()]
 
     def load_result(self, text: str) -> Any:
         """Return a handler's return value for its stored JSON text."""
@@ -375,7 +403,7 @@ class Registry:
             )
         self._check_resource(job_type)
         if job_type.limits:
-            check_shared_limits(job_type.limits, self.limits())
+            check_shared_limits(job_type.limits, _list_limits(self._list_loaded()))
         self._by_name.update(dict.fromkeys(names, job_type))
         self.classes = KnownClasses(self._list_hints)
         if not apps.ready:
@@ -398,7 +426,7 @@ class Registry:
     def get(self, name: str) -> JobType:
         """Return the job type with this name or alias, or raise ``UnknownJobType``."""
         try:
-            return self._by_name[name]
+            return self._by_name.get(name) or self._load()[name]
         except KeyError:
             hint = f"{suggest(name, self._by_name)} ".lstrip()
             raise UnknownJobType(
@@ -409,6 +437,10 @@ class Registry:
 
     def find(self, name: str) -> JobType | None:
         """Return the job type with this name or alias, or ``None``."""
+        return self._by_name.get(name) or self._load().get(name)
+
+    def find_loaded(self, name: str) -> JobType | None:
+        """Like ``find()``, but don't call the loader."""
         return self._by_name.get(name)
 
     def names_of(self, name: str) -> tuple[str, ...]:
@@ -427,19 +459,27 @@ class Registry:
 
     def knows(self, name: str) -> bool:
         """Return whether a job type has this name or alias."""
-        return name in self._by_name
+        return self.find(name) is not None
 
     def names(self) -> list[str]:
         """Return all names and aliases, sorted."""
-        return sorted(self._by_name)
+        return sorted(self._load())
 
     def limits(self) -> tuple[Limit, ...]:
         """Return the limits of all job types."""
-        return tuple(limit for job_type in self.all() for limit in job_type.limits)
+        return _list_limits(self.all())
 
     def all(self) -> list[JobType]:
         """Return each job type once, sorted by name."""
+        self._load()
+        return self._list_loaded()
+
+    def _list_loaded(self) -> list[JobType]:
         return sorted(set(self._by_name.values()), key=lambda job_type: job_type.name)
+
+
+def _list_limits(job_types: list[JobType]) -> tuple[Limit, ...]:
+    return tuple(limit for job_type in job_types for limit in job_type.limits)
 
 
 registry = Registry()
