@@ -1,6 +1,8 @@
 """The app configuration. It validates the settings, connects the checks and migrate hooks, and discovers job types."""
 
+import os
 import re
+import sys
 from collections.abc import Mapping
 from contextlib import suppress
 from importlib import import_module
@@ -74,6 +76,8 @@ class PgbrokerConfig(AppConfig):
         discover()
         if tasks := _import_task_registration():
             tasks.discover_tasks()
+        if celery := _import_celery_adapter():
+            celery.install()
 
 
 def _hide_setting_in_error_reports() -> None:
@@ -87,11 +91,29 @@ def _hide_setting_in_error_reports() -> None:
 
 
 def default_worker_queues() -> list[str]:
-    """Return ``default``, the queues of Django's tasks and ``QUEUE_DATABASES``, and the outbox queue if it is used."""
+    """Return ``default``, the queues of Django's tasks and ``QUEUE_DATABASES``, and the outbox queue if it is used.
+
+    With Celery, also return ``*``, because any call can name a new queue.
+    """
     tasks = _import_task_registration()
     mapped = [name for name in get_settings().queue_databases if "*" not in name]
     outbox = [OUTBOX_QUEUE] if get_settings().uses_outbox else []
-    return list(dict.fromkeys(["default", *sorted(tasks.list_task_queues() if tasks else ()), *mapped, *outbox]))
+    others = ["*"] if (celery := _import_celery_adapter()) and celery.find_app() else []
+    task_queues = sorted(tasks.list_task_queues() if tasks else ())
+    return list(dict.fromkeys(["default", *task_queues, *mapped, *outbox, *others]))
+
+
+def _import_celery_adapter() -> ModuleType | None:
+    """Import the adapter only if the project has imported Celery, or its settings ask for ``pgbroker://``."""
+    url = os.environ.get("CELERY_BROKER_URL") or getattr(settings, "CELERY_BROKER_URL", None)
+    if not sys.modules.get("celery") and not str(url).startswith("pgbroker://"):
+        return None
+    try:
+        return import_module("django_pgbroker.contrib.celery")
+    except ModuleNotFoundError as error:
+        raise ConfigurationError(
+            f"The broker URL 'pgbroker://' needs Celery ({error}). Run: pip install 'django-pgbroker[celery]'"
+        ) from error
 
 
 def _import_task_registration() -> ModuleType | None:

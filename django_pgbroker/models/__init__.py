@@ -3,7 +3,7 @@
 from django_pgbroker.models.alerts import AlertChannel, AlertState
 from django_pgbroker.models.failures import Breaker, BreakerChange, ErrorDelta, ErrorGroup, ErrorGroupMember
 from django_pgbroker.models.history import ArchivedJob, AuditEntry, DeadLetter, Execution, JobLog, RetentionPass
-from django_pgbroker.models.jobs import Job, JobPayload, JobProgress, JobStep, JobTag
+from django_pgbroker.models.jobs import Job, JobPayload, JobProgress, JobStep, JobTag, Revocation
 from django_pgbroker.models.limits import EnqueueCount, Installation, JobKey, Limit, LimitJobType, LimitKey
 from django_pgbroker.models.queues import JobType, Queue
 from django_pgbroker.models.schedules import Schedule, ScheduleRun
@@ -43,6 +43,7 @@ __all__ = [
     "ParentEnding",
     "Queue",
     "RetentionPass",
+    "Revocation",
     "RunGroup",
     "RunGroupDelta",
     "Schedule",

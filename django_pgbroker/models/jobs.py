@@ -229,3 +229,22 @@ class JobTag(models.Model):
 
     def __str__(self) -> str:
         return self.tag
+
+
+class Revocation(models.Model):
+    """The ID or a stamp of a Celery task that must not start."""
+
+    pk = models.CompositePrimaryKey("tenant_id", "key")
+    tenant = foreign_key("Tenant")
+    expires_at = UTCDateTimeField()
+    key = models.TextField()
+
+    objects = BrokerManager()
+
+    class Meta:
+        managed = False
+        required_db_vendor = "postgresql"
+        db_table = '"pgbroker"."revocation"'
+
+    def __str__(self) -> str:
+        return self.key

@@ -1,10 +1,12 @@
 """Inspect, reset and discard Django's connections, whatever their vendor."""
 
+import select
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any
 
+import psycopg
 from django.conf import settings
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -33,6 +35,13 @@ def has_open_transaction(wrapper: BaseDatabaseWrapper) -> bool:
     if wrapper.vendor == "sqlite":
         return wrapper not in simulated and bool(wrapper.connection.in_transaction)
     return transaction_status(wrapper) not in (None, TransactionStatus.IDLE, TransactionStatus.UNKNOWN)
+
+
+def is_readable(connection: psycopg.Connection[Any]) -> bool:
+    """Return whether the socket is readable, which for an idle connection means that the server has closed it."""
+    poll = select.poll()
+    poll.register(connection.fileno(), select.POLLIN)
+    return bool(poll.poll(0))
 
 
 def roll_back_read_transaction(wrapper: BaseDatabaseWrapper) -> None:

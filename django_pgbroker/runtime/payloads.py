@@ -47,7 +47,7 @@ def dump_arguments(job_type: JobType, arguments: Mapping[str, object], settings:
 
     ``tenant=None`` only validates sensitive arguments, which needs no key, and redacts them.
     """
-    limit = find_size_limit(settings)
+    limit = max(find_size_limit(settings), job_type.payload_limit_bytes)
     if settings.refuse_plain_credentials:
         _refuse_credentials(job_type, arguments)
     try:

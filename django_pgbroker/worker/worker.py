@@ -13,9 +13,10 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.runtime.clocks import BackoffTimer
+from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
 from django_pgbroker.runtime.listener import make_listener
 from django_pgbroker.runtime.notifier import is_notification_waiting, notify_workers, notifying_through
-from django_pgbroker.runtime.signal_sender import flush_signals
+from django_pgbroker.runtime.signal_sender import SignalCall, flush_signals, send_later
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.store.errors import is_read_only
 from django_pgbroker.worker.breakers import BreakerReporter
@@ -66,6 +67,11 @@ _CONNECTION_ERRORS = (
     django.db.OperationalError,
     django.db.InterfaceError,
 )
+
+
+def _announce(event: WorkerEvent) -> None:
+    if worker_event.receivers:
+        send_later([SignalCall(worker_event, None, {"event": event})])
 
 
 class BusyRowBackoff:
@@ -123,6 +129,7 @@ class Worker:
         self.claim_stats = self._state.claim_stats
         self._session: Session | None = None
         self._sharing = ExitStack()
+        self._has_announced_drain = False
         #: The number of handlers still running when ``run`` returned. Their jobs were released.
         self.left_running = 0
         #: Whether an operator asked the worker to exit. Set when ``run`` returns.
@@ -140,10 +147,12 @@ class Worker:
             psycopg.Error, django.db.Error: The database is unusable, for example because it is not migrated.
         """
         require_middleware(self.options.job_type_names())
+        worker_event.send(None, event=WorkerEvent.STARTING, options=self.options)
         session = self._open_session()
         if session is None:
             return 0
         self._start(session)
+        _announce(WorkerEvent.READY)
         with self._watchdog:
             try:
                 while not self._is_done(session):
@@ -173,7 +182,7 @@ class Worker:
         options, settings, state = self.options, self.options.settings, self._state
         self._session = session
         state.attach(session.directory)
-        self._keeper = keeper = LeaseKeeper(session, state, self._on_heartbeat)
+        self._keeper = keeper = LeaseKeeper(session, state, self._after_heartbeat)
         link = WorkerLink(session, state, keeper)
         executor = AsyncExecutor(
             session.directory,
@@ -222,8 +231,18 @@ class Worker:
         if self._listener:
             self._listener.start()
 
+    def _after_heartbeat(self, running: int, is_draining: bool) -> None:
+        self._on_heartbeat(running, is_draining)
+        _announce(WorkerEvent.HEARTBEAT)
+
+    def _announce_drain(self) -> None:
+        if not self._has_announced_drain:
+            self._has_announced_drain = True
+            _announce(WorkerEvent.DRAINING)
+
     def _finish(self, session: Session) -> None:
         self.health.record_iteration()
+        self._announce_drain()
         timeout = 1.0 if self._outage.is_active else 5.0
         self._keeper.stop()
         self._timeouts.stop()
@@ -238,6 +257,7 @@ class Worker:
         except psycopg.Error:
             session.close()
         flush_signals(timeout)
+        worker_event.send_robust(None, event=WorkerEvent.STOPPED)
         self._sharing.close()
         if self._listener:
             self._listener.stop()
@@ -283,6 +303,7 @@ class Worker:
         try:
             # The drain comes first, because the next statements keep raising during an outage.
             if self.stopping.drain.is_set():
+                self._announce_drain()
                 self._dispatch_claims()
                 self._suspects.release_waiting()
                 self._drain.step(is_busy=self._busy_backoff.is_busy)

@@ -50,6 +50,7 @@ BOUNDED_BY = {
     "job_limit": "limits",
     "limit_job_type": "limits times job types",
     "alert": "error groups, queues, job types, breakers and schedules",
+    "revocation": "the revocations of a tenant in one week, because adding one deletes expired ones",
     "alert_channel": "webhooks",
     "stat_total": "queues times job types",
     "stat_summary": "queues times the points of a chart",

@@ -130,6 +130,7 @@ TABLES = {
         worker="delete",
     ),
     "job_name": Access(by_tenant(job_id="job", run_group_id="group"), producer="select insert", worker="delete"),
+    "revocation": Access(by_tenant(), producer=f"select {_WRITE}"),
     "signal": Access(by_tenant(), producer="select insert", worker="delete"),
     "run_group": Access(by_tenant(parent_id="group"), producer="select insert update", worker="delete"),
     "run_group_delta": Access(

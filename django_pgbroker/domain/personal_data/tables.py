@@ -78,6 +78,7 @@ KEPT_TABLES = {
     "breaker": "Its reasons contain counts and job IDs, never error text.",
     "breaker_change": "Its reasons contain counts and job IDs, never error text.",
     "alert": "Only numbers, IDs and the names of queues, job types and breakers. Error text is read when it is sent.",
+    "revocation": "The IDs and stamps of revoked Celery tasks. They expire after a week.",
     "alert_channel": "Only times.",
     "installation": "Configuration.",
     "retention_pass": "Configuration, and the progress of a maintenance task.",

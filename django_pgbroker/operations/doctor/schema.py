@@ -58,6 +58,7 @@ EXPECTED_INDEXES = {
     "queue": {"queue_pkey", "queue_name_key"},
     "parent_ending": {"parent_ending_pkey", "parent_ending_group", "parent_ending_job"},
     "retention_pass": {"retention_pass_pkey"},
+    "revocation": {"revocation_pkey", "revocation_expiry"},
     "run_group": {"run_group_pkey", "run_group_name_key", "run_group_parent", "run_group_unsealed"},
     "run_group_delta": {"run_group_delta_pkey", "run_group_delta_group"},
     "schedule": {"schedule_pkey", "schedule_due", "schedule_failing", "schedule_name_key"},

@@ -5,7 +5,6 @@ checks run no query on PostgreSQL.
 """
 
 import os
-import select
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -26,6 +25,7 @@ from django_pgbroker.runtime.connections import IDLE_SECONDS
 from django_pgbroker.runtime.django_connections import (
     drain_pool,
     has_open_transaction,
+    is_readable,
     leave_standby,
     leave_tenant_schema,
     roll_back_read_transaction,
@@ -93,16 +93,9 @@ def _close_connections() -> None:
 def _is_dead(wrapper: BaseDatabaseWrapper) -> bool:
     """Return whether a connection is broken. Only connections to other databases than PostgreSQL are pinged."""
     try:
-        return not wrapper.is_usable() if transaction_status(wrapper) is None else _is_readable(wrapper.connection)
+        return not wrapper.is_usable() if transaction_status(wrapper) is None else is_readable(wrapper.connection)
     except Exception:
         return True
-
-
-def _is_readable(connection: psycopg.Connection[Any]) -> bool:
-    """Return whether the socket is readable, which for an idle connection means that the server has closed it."""
-    poll = select.poll()
-    poll.register(connection.fileno(), select.POLLIN)
-    return bool(poll.poll(0))
 
 
 def check_pooled_connections() -> None:
@@ -117,7 +110,7 @@ def check_pooled_connections() -> None:
 
 
 def _check_pooled(pool: Any, connection: psycopg.Connection[Any]) -> None:
-    if _is_readable(connection):
+    if is_readable(connection):
         connection.close()
         drain_pool(pool)  # The pool would wait longer after each further dead connection.
         raise psycopg.OperationalError("The server has closed this connection.")

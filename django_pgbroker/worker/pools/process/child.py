@@ -33,6 +33,7 @@ from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import JobStopped, Stop
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.discovery import discover
+from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
 from django_pgbroker.runtime.notifier import share_connections
 from django_pgbroker.runtime.stopping import exit_after
 from django_pgbroker.runtime.tracing import exit_delay, find_tracer, flush_spans
@@ -191,6 +192,7 @@ class Child:
         self._send(pack(Frame.READY))
         with job_log.enabled() if config.logs_jobs else nullcontext():
             self._work(config)
+        worker_event.send_robust(None, event=WorkerEvent.CHILD_STOPPING)
         connections.close_all()
         if self._flush_seconds:
             # Let the worker start the replacement now, in case exporting the trace spans is slow.
@@ -226,6 +228,7 @@ class Child:
             self._directory, config.result_limit_bytes, self._link, HandlerHeartbeats(),
             is_muted=lambda fingerprint: fingerprint in self._muted, add_log_line=self._send_log_line,
         )  # fmt: skip
+        worker_event.send(None, event=WorkerEvent.CHILD_STARTED)
         self._flush_seconds = exit_delay()
         if config.memory_limit_mb:
             _limit_memory(config.memory_limit_mb)

@@ -1,0 +1,42 @@
+"""Run Celery tasks as jobs when Celery's broker URL is ``pgbroker://``. See docs/how-to/migrate-from-celery.md.
+
+Celery stays the API. ``transport`` receives its messages, and ``publishing`` stores each as a job of a type from
+``job_types``. In a worker, ``handler`` passes the message to Celery's tracer. ``control`` answers ``app.control``.
+
+Every process that uses Celery imports this module, so it loads the others only when they are needed.
+"""
+
+from importlib import import_module
+from typing import Any
+
+from django.core import checks
+
+from django_pgbroker.contrib.celery.app import SCHEME, find_app
+from django_pgbroker.lazy import lazy_function
+from django_pgbroker.registry import registry
+from django_pgbroker.runtime.lifecycle import worker_event
+
+_check_celery = lazy_function(f"{__name__}.checks.check_celery")
+_register_tasks = lazy_function(f"{__name__}.job_types.register_tasks")
+_send_worker_signals = lazy_function(f"{__name__}.worker_signals.send_worker_signals")
+
+
+def install() -> None:
+    """Make ``pgbroker://`` a known transport. Nothing else changes unless a Celery app uses it."""
+    import_module("kombu.transport").TRANSPORT_ALIASES[SCHEME] = f"{__name__}.transport:Transport"
+    registry.load_later(_load)
+    checks.register(_check)
+
+
+def _load() -> None:
+    if app := find_app():
+        _register_tasks(app)
+        worker_event.connect(_on_worker_event)
+
+
+def _check(**_: Any) -> list[checks.CheckMessage]:
+    return _check_celery(app) if (app := find_app()) else []
+
+
+def _on_worker_event(**kwargs: Any) -> None:
+    _send_worker_signals(**kwargs)

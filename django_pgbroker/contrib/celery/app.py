@@ -1,0 +1,99 @@
+"""Find the project's Celery app, and import its tasks as a Celery worker would."""
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from importlib import import_module
+from types import SimpleNamespace
+from typing import Any
+
+from celery import _state
+from django.conf import settings
+from django.utils.module_loading import autodiscover_modules
+
+from django_pgbroker.domain.errors import ConfigurationError
+
+SCHEME = "pgbroker"
+
+#: The name of the app that Celery creates if code uses it before the project's app exists.
+_FALLBACK_APP = "default"
+
+_found: Any = None
+
+
+def is_pgbroker_url(url: object) -> bool:
+    return isinstance(url, str) and url.startswith(f"{SCHEME}://")
+
+
+def list_apps() -> list[Any]:
+    """Return the existing Celery apps that publish to ``pgbroker://``, the current one first."""
+    apps = dict.fromkeys([_state._tls.current_app, _state.default_app, *_state._get_active_apps()])
+    return [app for app in apps if app and app.main != _FALLBACK_APP and _uses_pgbroker(app)]
+
+
+def _uses_pgbroker(app: Any) -> bool:
+    if _is_in_settings():
+        return is_pgbroker_url(app.conf.broker_write_url)
+    with suppress(Exception):  # The configuration of an app that has nothing to do with us is not ours to check.
+        return is_pgbroker_url(app.conf.broker_write_url)
+    return False
+
+
+def _is_in_settings() -> bool:
+    urls = [os.environ.get("CELERY_BROKER_URL"), getattr(settings, "CELERY_BROKER_URL", None)]
+    return is_pgbroker_url(urls[0] or urls[1])
+
+
+def find_app() -> Any:
+    """Return the Celery app that uses ``pgbroker://``, or ``None``. Import it if only the settings reveal it."""
+    global _found  # noqa: PLW0603
+    if _found is None:
+        if not list_apps() and _is_in_settings():
+            _import_app()
+        _found = next(iter(list_apps()), None)
+    return _found
+
+
+def _import_app() -> None:
+    """Look where ``celery --app`` would, then in the ``tasks`` modules, which often import the app."""
+    if name := os.environ.get("CELERY_APP"):
+        import_module("celery.app.utils").find_app(name)
+        return
+    package = (settings.SETTINGS_MODULE or "").partition(".")[0]
+    try:
+        import_module(f"{package}.celery")
+    except (ModuleNotFoundError, TypeError) as error:
+        if not f"{package}.celery".startswith(getattr(error, "name", None) or ""):
+            raise
+        autodiscover_modules("tasks")
+
+
+def get_app() -> Any:
+    """Like ``find_app()``, for code that only runs if there is such an app."""
+    if (app := find_app()) is None:
+        raise ConfigurationError(
+            "No Celery app has the broker URL 'pgbroker://'. Import the module that creates your app in your "
+            "project's __init__.py, or add it to PGBROKER['JOB_MODULES']."
+        )
+    return app
+
+
+def import_tasks(app: Any) -> None:
+    """Import the modules from ``autodiscover_tasks()``, ``imports`` and ``include``."""
+    with without_django_fixups():
+        app.loader.import_default_modules()
+    app.finalize()
+
+
+@contextmanager
+def without_django_fixups() -> Iterator[None]:
+    """Keep Celery from setting Django up again, and from closing the database connections around each task."""
+    fixups = [each for app in _state._get_active_apps() for each in app._fixups if hasattr(each, "_worker_fixup")]
+    originals = [each._worker_fixup for each in fixups]
+    for each in fixups:
+        each.worker_fixup = SimpleNamespace(validate_models=lambda: None, install=lambda: None)
+    try:
+        yield
+    finally:
+        for each, original in zip(fixups, originals, strict=True):
+            each.worker_fixup = original

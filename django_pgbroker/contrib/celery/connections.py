@@ -1,0 +1,106 @@
+"""Use Django's connections wherever Celery code can run: in async code, and in processes that serve no requests."""
+
+import asyncio
+import os
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future, wait
+from contextlib import suppress
+from contextvars import copy_context
+from functools import cache, partial
+from queue import Empty, SimpleQueue
+from typing import Any
+
+import kombu.exceptions
+from asgiref.sync import AsyncToSync
+from django.db import InterfaceError, OperationalError, connections
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.runtime.django_connections import has_open_transaction, is_readable
+from django_pgbroker.store.errors import BrokerUnavailable, wrap_database_error
+
+#: How long async code waits for the thread of its request, which may itself be waiting for the event loop.
+_BUSY_SECONDS = 1.0
+
+#: The background thread closes its connections after this idle time.
+_IDLE_SECONDS = 1.0
+
+
+class BrokerConnectionError(BrokerUnavailable, kombu.exceptions.OperationalError):  # type: ignore[misc]
+    """The database cannot be reached. Celery code catches kombu's exception for that."""
+
+
+def use_database[T](function: Callable[[], T]) -> T:
+    """Call a function that runs queries. In async code, this blocks the event loop, as any Celery broker does."""
+    if asyncio._get_running_loop() is None:
+        return _call(function)
+    call = partial(copy_context().run, _call, function)
+    # As sync_to_async() does, use the thread that called async_to_sync(), because it may have a transaction open.
+    with suppress(_NoCaller):
+        return _run_in_caller(call)
+    return run_in_background(function)
+
+
+def run_in_background[T](function: Callable[[], T]) -> T:
+    """Call a function in another thread, and so outside of any transaction, and wait for it."""
+    future: Future[T] = Future()
+    _start_thread(os.getpid()).put((future, partial(copy_context().run, _call, function)))
+    return future.result()
+
+
+class _NoCaller(Exception):
+    """No sync thread is waiting for this async code, or it is busy."""
+
+
+def _run_in_caller[T](call: Callable[[], T]) -> T:
+    try:
+        future: Future[T] = AsyncToSync.executors.current.submit(call)
+    except (AttributeError, RuntimeError):
+        raise _NoCaller from None
+    if not wait([future], _BUSY_SECONDS).done and future.cancel():
+        raise _NoCaller
+    return future.result()
+
+
+@cache
+def _start_thread(_process_id: int) -> SimpleQueue[tuple[Future[Any], Callable[[], Any]]]:
+    calls: SimpleQueue[tuple[Future[Any], Callable[[], Any]]] = SimpleQueue()
+
+    def serve() -> None:
+        for alias in get_settings().databases:  # Nothing here would commit.
+            connections[alias].settings_dict = {**connections[alias].settings_dict, "AUTOCOMMIT": True}
+        while True:
+            try:
+                future, call = calls.get(timeout=_IDLE_SECONDS)
+            except Empty:
+                with suppress(Exception):
+                    connections.close_all()
+                future, call = calls.get()
+            try:
+                future.set_result(call())
+            except BaseException as error:
+                future.set_exception(error)
+
+    threading.Thread(target=serve, name="pgbroker-celery", daemon=True).start()
+    return calls
+
+
+def _call[T](function: Callable[[], T]) -> T:
+    for alias in get_settings().databases:
+        _close_if_broken(connections[alias])
+    try:
+        return function()
+    except (OperationalError, InterfaceError) as error:
+        wrapped = wrap_database_error(error, "use the database")
+        if type(wrapped) is not BrokerUnavailable:
+            raise
+        raise BrokerConnectionError.of(wrapped, str(wrapped)) from error
+
+
+def _close_if_broken(wrapper: Any) -> None:
+    """Django only reconnects between requests, so ``celery beat`` would fail forever after a database restart."""
+    if wrapper.connection is None or wrapper.in_atomic_block or wrapper.vendor != "postgresql":
+        return
+    may_be_broken = wrapper.connection.closed or is_readable(wrapper.connection)
+    if may_be_broken and not has_open_transaction(wrapper) and not wrapper.is_usable():
+        wrapper.close()

@@ -1,0 +1,212 @@
+"""Answer ``app.control`` and ``inspect()`` from the database, in the calling process."""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from datetime import UTC, datetime
+from functools import partial
+from types import SimpleNamespace
+from typing import Any
+
+from celery.utils.functional import maybe_list
+from celery.worker.control import Panel
+from django.db.models import F, Q, TextField
+from django.db.models.functions import Cast
+from kombu import Queue
+from kombu.exceptions import SerializationError, SerializerNotInstalled
+from kombu.matcher import match
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.contrib.celery import revocations
+from django_pgbroker.contrib.celery.app import get_app, import_tasks
+from django_pgbroker.contrib.celery.connections import use_database
+from django_pgbroker.contrib.celery.names import node_name, task_tag
+from django_pgbroker.contrib.celery.publishing import CELERY_HEADER, find_queue
+from django_pgbroker.contrib.celery.reporting import make_request, read_message
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.worker_status import LOST_AFTER_HEARTBEATS
+from django_pgbroker.models import Job, Worker
+from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.jobs import PREFETCHED
+from django_pgbroker.operations.queries.tags import jobs_for
+
+#: The most tasks that a command lists from each database.
+MAX_LISTED = 10_000
+
+#: The workers on each host, by the host's name in Celery.
+type Nodes = Mapping[str, list[Worker]]
+
+_REPLACEMENTS = {
+    "shutdown": "pgbroker_workers drain",
+    "rate_limit": "pgbroker_limits",
+    "cancel_consumer": "pgbroker_queues pause",
+    "add_consumer": "pgbroker_queues resume",
+    **dict.fromkeys(("pool_grow", "pool_shrink", "autoscale", "pool_restart"), "pgbroker_workers"),
+}
+
+
+def run_command(command: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Run a control command, and return a reply for each host that has a live worker."""
+    method = command["method"]
+    if get_settings().inline:
+        raise NotImplementedError("Celery's control commands don't work with PGBROKER['INLINE'], which has no workers.")
+    if method not in _COMMANDS:
+        hint = f"Run `manage.py {_REPLACEMENTS[method]}`." if method in _REPLACEMENTS else "Use the admin instead."
+        raise NotImplementedError(f"pgbroker:// doesn't support Celery's control command {method!r}. {hint}")
+    return use_database(partial(_run, _COMMANDS[method], command))
+
+
+def _run(function: Callable[..., Mapping[str, Any]], command: Mapping[str, Any]) -> list[dict[str, Any]]:
+    nodes = _find_nodes()
+    replies = function(nodes, **command["arguments"])
+    return [{name: replies[name]} for name in nodes if _is_addressed(name, command)]
+
+
+def _is_addressed(name: str, command: Mapping[str, Any]) -> bool:
+    if destination := command.get("destination"):
+        return name in destination
+    return not (command.get("pattern") and command.get("matcher")) or match(
+        name, command["pattern"], command["matcher"]
+    )
+
+
+def _find_nodes() -> Nodes:
+    nodes = defaultdict(list)
+    with revocations.all_visible_tenants():
+        for alias in get_settings().databases:
+            for worker in Worker.objects.using(alias).running().annotate(now=Clock()).order_by("id"):
+                if (
+                    worker.now - worker.heartbeat_at
+                ).total_seconds() <= LOST_AFTER_HEARTBEATS * worker.heartbeat_seconds:
+                    nodes[node_name(worker.hostname)].append(worker)
+    return dict(nodes)
+
+
+def _find_tasks(condition: Q) -> Iterator[tuple[Job, Any]]:
+    """Yield the matching jobs of Celery tasks, each with its request."""
+    for alias in get_settings().databases:
+        jobs = Job.objects.using(alias).filter(condition, payload__headers__has_key=CELERY_HEADER)
+        jobs = jobs.annotate(hostname=F("worker__hostname"), stored=Cast("payload__arguments", TextField()))
+        with revocations.all_visible_tenants():
+            found = list(jobs.order_by()[:MAX_LISTED])
+        for job in found:
+            with suppress(SerializationError, SerializerNotInstalled):  # It will be a dead letter.
+                request = make_request(read_message(job.stored), hostname=node_name(job.hostname or ""))
+                if job.state == JobState.RUNNING:
+                    request.time_start = (job.started_at or job.leased_at).timestamp()
+                yield job, request
+
+
+def _by_node(nodes: Nodes, tasks: Iterator[tuple[Job, Any]], describe: Callable[[Job, Any], object]) -> dict[str, Any]:
+    """Group tasks by their host. Waiting jobs belong to no worker, so the first host lists them."""
+    grouped = defaultdict(list)
+    for job, request in tasks if nodes else ():
+        grouped[request.hostname if job.worker_id else next(iter(nodes))].append(describe(job, request))
+    return grouped
+
+
+def _active(nodes: Nodes, safe: bool | None = None, **_: Any) -> Mapping[str, Any]:
+    tasks = _find_tasks(Q(state=JobState.RUNNING) & ~PREFETCHED)
+    return _by_node(nodes, tasks, lambda _, request: request.info(safe=safe))
+
+
+def _reserved(nodes: Nodes, **_: Any) -> Mapping[str, Any]:
+    return _by_node(nodes, _find_tasks(PREFETCHED), lambda _, request: request.info())
+
+
+def _scheduled(nodes: Nodes, **_: Any) -> Mapping[str, Any]:
+    def describe(job: Job, request: Any) -> dict[str, Any]:
+        return {"eta": job.available_at.isoformat(), "priority": job.priority, "request": request.info()}
+
+    return _by_node(nodes, _find_tasks(Q(state=JobState.SCHEDULED)), describe)
+
+
+def _query_task(nodes: Nodes, ids: Any, **_: Any) -> Mapping[str, Any]:
+    def describe(job: Job, request: Any) -> tuple[str, Any]:
+        state = {JobState.RUNNING: "active", JobState.SCHEDULED: "scheduled"}.get(JobState(job.state), "reserved")
+        return request.id, (state, request.info())
+
+    with revocations.all_visible_tenants():
+        job_ids = [handle.id for each in maybe_list(ids) for handle in jobs_for(task_tag(each))]
+    grouped = _by_node(nodes, _find_tasks(Q(pk__in=job_ids)), describe)
+    return {name: dict(grouped[name]) for name in nodes}
+
+
+def _stats(nodes: Nodes, **_: Any) -> Mapping[str, Any]:
+    return {
+        name: {
+            "pid": workers[0].process_id,
+            "uptime": round((datetime.now(UTC) - workers[0].started_at).total_seconds()),
+            "broker": {"transport": "pgbroker"},
+            "pool": {
+                "max-concurrency": sum(each.concurrency for each in workers),
+                "processes": [each.process_id for each in workers],
+            },
+        }
+        for name, workers in nodes.items()
+    }
+
+
+def _active_queues(nodes: Nodes, **_: Any) -> Mapping[str, Any]:
+    app = get_app()
+    celery_names = {_find_job_queue(name): name for name in (*app.amqp.queues, app.conf.task_default_queue)}
+    return {
+        node: [
+            (app.amqp.queues.get(celery_names.get(name)) or Queue(name, routing_key=name)).as_dict(recurse=True)
+            for name in sorted({name for each in workers for name in each.queues})
+        ]
+        for node, workers in nodes.items()
+    }
+
+
+def _find_job_queue(celery_queue: str) -> str:
+    return find_queue(celery_queue) or get_settings().default_queue
+
+
+def count_waiting(celery_queue: str) -> int:
+    """Return the number of jobs in a queue that are due but have not started."""
+    queue = _find_job_queue(celery_queue)
+    jobs = Job.objects.using(get_settings().database_of(queue)).filter(queue__name=queue)
+    with revocations.all_visible_tenants():
+        return use_database(jobs.filter(state__in=(JobState.PENDING, JobState.PARKED)).count)
+
+
+def _revoke(nodes: Nodes, task_id: Any, terminate: bool = False, **_: Any) -> Mapping[str, Any]:
+    task_ids = maybe_list(task_id) or []
+    revocations.revoke(task_ids, terminate=terminate)
+    return dict.fromkeys(nodes, {"ok": f"tasks {set(task_ids)} flagged as revoked"})  # noqa: RUF024
+
+
+def _revoke_by_stamps(nodes: Nodes, headers: Any, terminate: bool = False, **_: Any) -> Mapping[str, Any]:
+    if isinstance(headers, list):  # From the command line.
+        headers = dict(each.split("=", 1) for each in headers)
+    keys = set(revocations.stamp_keys(headers))
+    revocations.store_revocations(keys)
+    if terminate:
+        running = [request for _, request in _find_tasks(Q(state=JobState.RUNNING))]
+        task_ids = [each.id for each in running if not keys.isdisjoint(revocations.stamp_keys(each.stamps))]
+        revocations.revoke(task_ids, terminate=True)
+    reply = f"headers {headers} revoked" if terminate else f"headers {headers} flagged as revoked, but not terminated"
+    return dict.fromkeys(nodes, {"ok": reply})  # noqa: RUF024
+
+
+def _ask_celery(name: str, nodes: Nodes, **arguments: Any) -> Mapping[str, Any]:
+    """Use Celery's own implementation of a command that only needs the app. Workers run the same code."""
+    app = get_app()
+    if name == "registered":
+        import_tasks(app)
+    return dict.fromkeys(nodes, Panel.data[name](SimpleNamespace(app=app), **arguments))
+
+
+_COMMANDS: dict[str, Callable[..., Mapping[str, Any]]] = {
+    **{name: partial(_ask_celery, name) for name in ("ping", "registered", "conf", "report")},
+    "active": _active,
+    "active_queues": _active_queues,
+    "query_task": _query_task,
+    "reserved": _reserved,
+    "revoke": _revoke,
+    "revoke_by_stamped_headers": _revoke_by_stamps,
+    "revoked": lambda nodes, **_: dict.fromkeys(nodes, revocations.list_revoked_ids(MAX_LISTED)),
+    "scheduled": _scheduled,
+    "stats": _stats,
+}

@@ -1,0 +1,155 @@
+"""The job handler that runs a task through Celery's tracer, and turns the task's state into the job's outcome."""
+
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from functools import cache
+from typing import Any, NoReturn
+
+from billiard.einfo import ExceptionInfo
+from celery import exceptions, signals, states
+from celery.app import trace
+
+from django_pgbroker.contrib.celery.messages import TaskMessage
+from django_pgbroker.contrib.celery.names import node_name
+from django_pgbroker.contrib.celery.publishing import hold_message, publish
+from django_pgbroker.contrib.celery.reporting import NOT_STARTED, report_lost
+from django_pgbroker.contrib.celery.revocations import is_revoked
+from django_pgbroker.contrib.celery.time_limits import enforce_time_limits
+from django_pgbroker.contrib.celery.worker_signals import Sender
+from django_pgbroker.domain.directives import Cancel, Retry, Snooze
+from django_pgbroker.domain.errors import PayloadTooLarge
+from django_pgbroker.domain.stops import JobStopped
+from django_pgbroker.store.errors import BrokerUnavailable
+from django_pgbroker.worker.handlers.context import JobContext
+
+
+class _Successors:
+    """Hold the messages from ``retry()`` and ``replace()`` until the task has returned.
+
+    Both methods publish and then raise, which would roll their messages back inside ``transaction.atomic()``.
+    """
+
+    def __init__(self, running: TaskMessage) -> None:
+        self._running = running
+        self.messages: list[TaskMessage] = []
+
+    def hold(self, message: TaskMessage) -> bool:
+        is_held = self.is_retry(message) or self._has_more(message, "replaced_task_nesting")
+        if is_held:
+            self.messages.append(message)
+        return is_held
+
+    def is_retry(self, message: TaskMessage) -> bool:
+        return message.task_id == self._running.task_id and self._has_more(message, "retries")
+
+    def _has_more(self, message: TaskMessage, header: str) -> bool:
+        return bool((message.headers.get(header) or 0) > (self._running.headers.get(header) or 0))
+
+
+def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | None:
+    """Run a task. The job's result is only a text for the admin. The real result is in Celery's result backend."""
+    _prepare_process(task.app)
+    # A redrive starts at attempt 1 again, and with the original message.
+    retried = ctx.cursor if ctx.attempt > 1 else None
+    if retried is None or retried["attempt"] >= ctx.attempt:
+        retried = {"attempt": 0}
+    message = TaskMessage.from_arguments({**arguments, **retried})
+    request = _receive(ctx, task, message)
+    request.delivery_info["redelivered"] = ctx.attempt > retried["attempt"] + 1 or _was_requeued(ctx)
+
+    successors = _Successors(message)
+    hold_message.set(successors.hold)
+    try:
+        info, failure, text = _trace(ctx, request)
+    finally:
+        hold_message.set(None)
+
+    if failure and failure.state == states.RETRY and len(successors.messages) == 1:
+        _try_as_next_attempt(ctx, arguments, message, successors.messages[0], failure.retval)
+    for each in successors.messages:
+        publish(each)
+    if not failure:
+        return None if request.ignore_result or text == "None" else text
+    if failure.state == states.IGNORED or (failure.state == states.RETRY and successors.messages):
+        return str(failure.retval) or None
+    if failure.state == states.REJECTED:
+        _reject(request, failure.retval, info)
+    raise failure.retval
+
+
+@cache
+def _prepare_process(app: Any) -> None:
+    trace.setup_worker_optimizations(app, node_name())
+
+
+def _was_requeued(ctx: JobContext) -> bool:
+    return bool(ctx._claim.suspicion or ctx._claim.interruptions or ctx._claim.snoozes)
+
+
+def _receive(ctx: JobContext, task: Any, message: TaskMessage) -> Any:
+    """Return the request for a message, or raise if the task must not start."""
+    try:
+        request = message.to_request(task)
+    except Exception as error:
+        task.backend.mark_as_failure(message.task_id, error)
+        raise
+    try:
+        is_cancelled = is_revoked(request, ctx._claim)
+    except BrokerUnavailable as error:
+        raise Snooze(5, "could not check whether the task was revoked") from error
+    # The job option ``expires`` runs no code, so the result would stay PENDING and a chord would wait forever.
+    is_expired = request.expires is not None and request.expires < datetime.now(UTC)
+    if is_cancelled or is_expired:
+        reason = "expired" if is_expired else "revoked"
+        request._announce_revoked(reason, False, None, is_expired)
+        raise Cancel(f"{NOT_STARTED}{reason}")
+    if signals.task_received.receivers:
+        signals.task_received.send(sender=Sender(task.app), request=request)
+    return request
+
+
+def _trace(ctx: JobContext, request: Any) -> tuple[Any, Any, str | None]:
+    """Run the task. Celery calls its hooks and signals, stores its result, and publishes the next steps."""
+    task = request.task
+    context = {**request.request_dict, "is_eager": False, **(request._payload[2] or {})}
+    try:
+        with enforce_time_limits(request, ctx._claim.timeout_seconds):
+            info, failure, _, text = trace.trace_task(
+                task, request.id, request.args, request.kwargs, context, app=task.app, hostname=request.hostname
+            )
+    except JobStopped:
+        raise
+    except exceptions.Reject as error:  # From one of the task's hooks.
+        _reject(request, error, ExceptionInfo())
+    except BaseException as error:  # Celery lets SystemExit and MemoryError end its child process.
+        report_lost(request, f"The task raised {type(error).__name__}.")
+        raise
+    return info, failure, text
+
+
+def _try_as_next_attempt(
+    ctx: JobContext, arguments: Mapping[str, str], current: TaskMessage, retry: TaskMessage, reason: Any
+) -> None:
+    """Raise ``Retry``, so that all attempts are in one job. Return if the retry needs a job of its own."""
+    options = [(each.task_id, each.queue, each.priority, each.time_limits[0]) for each in (current, retry)]
+    if options[0] != options[1] or ctx.attempt >= ctx.max_attempts:
+        return
+    changed = {name: value for name, value in retry.to_arguments().items() if value != arguments[name]}
+    try:
+        ctx.save_cursor({"attempt": ctx.attempt, **changed})
+    except PayloadTooLarge:
+        return
+    except JobStopped as stopped:
+        if stopped.stop.is_forced:
+            raise
+        # The worker is shutting down. The task has ended, so this is no interruption.
+    now = datetime.now(UTC)
+    raise Retry(max(((retry.eta or now) - now).total_seconds(), 0)) from reason.exc
+
+
+def _reject(request: Any, error: Any, info: Any) -> NoReturn:
+    if error.requeue and request.task.acks_late:
+        raise Snooze(1, "rejected by the task")
+    error.requeue = False
+    request.on_failure(info, return_ok=True)
+    raise error

@@ -1,0 +1,58 @@
+"""Store a task message as a job, in the caller's transaction."""
+
+from collections.abc import Callable
+from contextvars import ContextVar
+from functools import partial
+
+from kombu.exceptions import ContentDisallowed
+from kombu.serialization import prepare_accept_content
+
+from django_pgbroker.contrib.celery.app import get_app
+from django_pgbroker.contrib.celery.connections import use_database
+from django_pgbroker.contrib.celery.job_types import find_job_type, to_timeout
+from django_pgbroker.contrib.celery.messages import TaskMessage
+from django_pgbroker.contrib.celery.names import make_key, queue_name, task_tag
+from django_pgbroker.contrib.celery.uncommitted import remember_until_commit
+from django_pgbroker.domain.options import HIGHEST_PRIORITY, LOWEST_PRIORITY, JobOptions
+from django_pgbroker.operations.enqueue.pipeline import run_pipeline
+from django_pgbroker.operations.enqueue.prepare import prepare_job
+
+#: Marks a job as a Celery task. ``ClaimedJob.first_run``, which ``revocations`` reads, needs a header.
+CELERY_HEADER = "pgbroker.celery"
+
+_PICKLE = "application/x-python-serialize"
+
+#: Set while a task runs. It returns whether it keeps a message, to publish it after the task.
+hold_message: ContextVar[Callable[[TaskMessage], bool] | None] = ContextVar("pgbroker_hold_message", default=None)
+
+
+def publish(message: TaskMessage) -> None:
+    """Send a message to its queue."""
+    if message.content_type == _PICKLE and _PICKLE not in (prepare_accept_content(get_app().conf.accept_content) or ()):
+        raise ContentDisallowed(
+            f"Task {message.task_name!r} uses pickle, which workers would refuse. Use JSON, or add 'pickle' to "
+            "Celery's accept_content if you trust everyone who can write to the database."
+        )
+    if (hold := hold_message.get()) is None or not hold(message):
+        use_database(partial(_enqueue, message))
+
+
+def find_queue(celery_queue: str) -> str | None:
+    """Return the queue for one of Celery's. Its default queue is left to our own settings."""
+    return None if celery_queue == get_app().conf.task_default_queue else queue_name(celery_queue)
+
+
+def _enqueue(message: TaskMessage) -> None:
+    hard_limit = message.time_limits[0]
+    options = JobOptions(
+        queue=find_queue(message.queue),
+        priority=min(max(message.priority, LOWEST_PRIORITY), HIGHEST_PRIORITY) or None,
+        run_at=message.eta,
+        timeout=to_timeout(hard_limit) if hard_limit else None,
+        correlation_id=make_key(message.headers.get("root_id") or message.task_id),
+        tags=task_tag(message.task_id),
+    )
+    job_type = find_job_type(message.task_name)
+    job = prepare_job(job_type, message.to_arguments(), options, None, own_headers={CELERY_HEADER: 1})
+    run_pipeline([job])
+    remember_until_commit(message.task_id, job.using)

@@ -1,0 +1,79 @@
+"""Tell Celery about tasks that ended outside its tracer: lost, timed out or cancelled.
+
+Celery's ``Request`` then stores the state, calls errbacks, updates a chord and sends the task's signals.
+"""
+
+import json
+from typing import Any
+
+from billiard.einfo import ExceptionInfo
+from celery import states
+from celery.exceptions import WorkerLostError
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.contrib.celery.app import get_app
+from django_pgbroker.contrib.celery.messages import TaskMessage
+from django_pgbroker.contrib.celery.time_limits import find_time_limits
+from django_pgbroker.domain.records import JobFailure
+from django_pgbroker.domain.states import Outcome
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.enqueue.forwarded_jobs import find_real_history
+from django_pgbroker.runtime.payloads import read_payload
+
+#: How the reason starts if the handler cancels its own job. It has already told Celery.
+NOT_STARTED = "the task was not started: "
+
+
+def read_message(stored_arguments: str) -> TaskMessage:
+    return TaskMessage.from_arguments(json.loads(read_payload(stored_arguments)))
+
+
+def find_message(job_id: int, alias: str | None = None) -> TaskMessage | None:
+    """Return the message of a job, unless the job has been deleted."""
+    history = find_real_history(open_caller_gateway(alias or get_settings().database_of_id(job_id)), job_id)
+    return read_message(history.arguments) if history else None
+
+
+def make_request(message: TaskMessage, **options: Any) -> Any:
+    """Return the request for a message. For a task that this process doesn't have, use Celery's base class."""
+    app = get_app()
+    return message.to_request(app.tasks.get(message.task_name) or app.Task(), **options)
+
+
+def report_dead(failure: JobFailure) -> None:
+    """The ``on_dead`` hook of every task."""
+    if failure.outcome is Outcome.FAILED or (request := _find_unfinished(failure.job_id)) is None:
+        return
+    if failure.outcome is Outcome.TIMED_OUT:
+        request.on_timeout(False, find_time_limits(request)[0])
+    else:
+        report_lost(request, f"Worker exited prematurely: {failure.reason}.")
+
+
+def report_lost(request: Any, reason: str) -> None:
+    try:
+        raise WorkerLostError(reason)
+    except WorkerLostError:
+        request.on_failure(ExceptionInfo(), return_ok=True)
+
+
+def report_cancelled(*, job_id: int, reason: str | None, **_: Any) -> None:
+    """Receive ``job_cancelled``, which is sent for a job that a worker had claimed."""
+    if not (reason or "").startswith(NOT_STARTED) and (request := _find_unfinished(job_id)):
+        request._announce_revoked("terminated", True, None, False)
+
+
+def _find_unfinished(job_id: int) -> Any:
+    """Return a job's request, unless the task succeeded just before its job was lost or stopped."""
+    if (message := find_message(job_id)) is None:
+        return None
+    request = make_request(message)
+    return None if find_state(request.task.backend, request.id) == states.SUCCESS else request
+
+
+def find_state(backend: Any, task_id: object) -> str | None:
+    """Return a task's state, or ``None`` if there is no result backend."""
+    try:
+        return str(backend.get_state(task_id))
+    except NotImplementedError:
+        return None

@@ -1,0 +1,161 @@
+"""Revoke tasks. Waiting jobs are cancelled. The revocation is stored too, for the tasks that have no job yet."""
+
+import json
+import math
+import time
+from collections.abc import Callable, Collection, Iterable, Mapping
+from functools import partial
+from typing import Any, NamedTuple
+
+from celery import states
+from celery.utils.functional import maybe_list
+from django.db import transaction
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.contrib.celery.app import get_app
+from django_pgbroker.contrib.celery.connections import use_database
+from django_pgbroker.contrib.celery.messages import TaskMessage
+from django_pgbroker.contrib.celery.names import make_key, task_tag
+from django_pgbroker.contrib.celery.reporting import find_message, find_state, make_request
+from django_pgbroker.domain.names import DEFAULT_TENANT
+from django_pgbroker.domain.records import ClaimedJob
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.models import Job
+from django_pgbroker.operations.actions.jobs import cancel_jobs
+from django_pgbroker.operations.databases import list_open_transactions, open_caller_gateway
+from django_pgbroker.operations.queries.tags import jobs_for
+from django_pgbroker.runtime.names import create_missing_tenant
+from django_pgbroker.store.gateway import CallerGateway, autocommit
+from django_pgbroker.store.revocations import add_revocations, find_revocations, has_revocation
+from django_pgbroker.tenancy import ALL_TENANTS, NO_TENANT, Scope, Scoped, current_tenant, unless_active
+
+_ID_PREFIX = "id:"
+
+#: A worker keeps up to this many revocations in memory. If there are more, it runs a query for each task.
+_MAX_CACHED = 200
+
+#: A task that is revoked after a worker has claimed it can still start for this long.
+_CACHE_SECONDS = 0.05
+
+_UNSTARTED_STATES = (states.PENDING, states.RECEIVED, states.RETRY, states.REJECTED)
+
+
+class _Cache(NamedTuple):
+    """A tenant's revocations, or ``None`` if there are too many. It covers the jobs claimed up to ``claimed_at``."""
+
+    tenant: str
+    claimed_at: float
+    read_at: float
+    keys: frozenset[str] | None
+
+
+_cache = _Cache("", 0.0, -math.inf, None)
+
+
+def is_revoked(request: Any, claim: ClaimedJob) -> bool:
+    """Return whether a task's ID or one of its stamps is revoked. One query serves a whole batch of claims."""
+    global _cache  # noqa: PLW0603
+    settings = get_settings()
+    if settings.inline:
+        return False
+    tenant = claim.tenant_name if settings.tenancy else DEFAULT_TENANT
+    claimed_at, now, cache = claim.first_run[1] if claim.first_run else math.nan, time.monotonic(), _cache
+    if not (cache.tenant == tenant and claimed_at == cache.claimed_at and now - cache.read_at < _CACHE_SECONDS):
+        found = _query(find_revocations, tenant, _MAX_CACHED + 1)
+        cache = _cache = _Cache(tenant, claimed_at, now, frozenset(found) if len(found) <= _MAX_CACHED else None)
+    if cache.keys is not None and not cache.keys:
+        return False
+    keys = [_id_key(request.id), *stamp_keys(request.stamps)]
+    return _query(has_revocation, tenant, keys) if cache.keys is None else not cache.keys.isdisjoint(keys)
+
+
+def _query[T](statement: Callable[..., T], *args: object) -> T:
+    def run() -> T:
+        gateway = CallerGateway(get_settings().database)
+        with autocommit(gateway.connection):
+            return statement(gateway, *args)
+
+    return use_database(run)
+
+
+def _id_key(task_id: object) -> str:
+    return _ID_PREFIX + make_key(task_id)
+
+
+def stamp_keys(stamps: Mapping[str, Any]) -> list[str]:
+    """Return a key for each value of each stamp."""
+    return [
+        f"stamp:{make_key(json.dumps([header, value], default=str))}"
+        for header, values in stamps.items()
+        for value in maybe_list(values) or ()
+    ]
+
+
+def all_visible_tenants() -> Scoped:
+    """Celery code knows no tenants. With ``TENANCY`` on, it is still limited to the active one."""
+    return unless_active(ALL_TENANTS) if get_settings().tenancy else Scoped(NO_TENANT)
+
+
+def _find_owner() -> str:
+    return (get_settings().tenancy and current_tenant()) or DEFAULT_TENANT
+
+
+def store_revocations(keys: Collection[str], tenant: str | None = None) -> None:
+    tenant = tenant if tenant and get_settings().tenancy else _find_owner()
+    gateway = open_caller_gateway(get_settings().database)
+    with Scoped(Scope((tenant,))):
+        if not add_revocations(gateway, tenant, keys):
+            create_missing_tenant(gateway, tenant)
+            add_revocations(gateway, tenant, keys)
+
+
+def list_revoked_ids(limit: int) -> list[str]:
+    with Scoped(Scope((tenant := _find_owner(),))):
+        keys = find_revocations(open_caller_gateway(get_settings().database), tenant, limit)
+    return [key.removeprefix(_ID_PREFIX) for key in keys if key.startswith(_ID_PREFIX)]
+
+
+def revoke(task_ids: Iterable[object], *, terminate: bool) -> None:
+    """Keep tasks from starting. With ``terminate``, also stop those that are running."""
+    task_ids = list(dict.fromkeys(task_ids))
+    store_revocations([_id_key(each) for each in task_ids])
+    for task_id in task_ids:
+        with all_visible_tenants():
+            cancelled, is_running = _cancel_jobs_of(task_id, terminate=terminate)
+        if terminate or not is_running:
+            _after_commit(partial(_announce, task_id, cancelled, is_terminated=terminate and is_running))
+
+
+def _cancel_jobs_of(task_id: object, *, terminate: bool) -> tuple[list[TaskMessage], bool]:
+    """Return the messages of the waiting jobs that were cancelled, and whether a worker has claimed a job."""
+    cancelled, is_running = [], False
+    for handle in jobs_for(task_tag(task_id)):
+        with transaction.atomic(handle.using):
+            # The lock keeps a worker from starting the job, which cancelling would then interrupt.
+            jobs = Job.objects.using(handle.using).select_for_update(of=["self"], no_key=True).filter(pk=handle.id)
+            for state, tenant in jobs.values_list("state", "tenant__name"):
+                if get_settings().tenancy and tenant != _find_owner():
+                    store_revocations([_id_key(task_id)], tenant)
+                if state == JobState.RUNNING:
+                    is_running = True
+                elif message := find_message(handle.id, handle.using):
+                    cancelled.append(message)
+                if terminate or state != JobState.RUNNING:
+                    cancel_jobs(handle.id, actor="celery", reason="revoked", using=handle.using)
+    return cancelled, is_running
+
+
+def _announce(task_id: object, cancelled: list[TaskMessage], *, is_terminated: bool) -> None:
+    """Store the state ``REVOKED``. A worker does the rest for a job that it has claimed."""
+    for message in cancelled:
+        make_request(message)._announce_revoked("revoked", False, None, False)
+    backend = get_app().backend
+    if not cancelled and not is_terminated and find_state(backend, task_id) in _UNSTARTED_STATES:
+        backend.mark_as_revoked(task_id, reason="revoked")
+
+
+def _after_commit(callback: Callable[[], None]) -> None:
+    if aliases := list_open_transactions():
+        transaction.on_commit(callback, using=aliases[0])
+    else:
+        callback()

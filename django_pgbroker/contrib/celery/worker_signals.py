@@ -1,0 +1,102 @@
+"""Send Celery's worker and logging signals from a pgbroker worker and its child processes."""
+
+import logging
+import os
+from functools import cache
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from celery import signals
+from celery._state import _set_task_join_will_block
+from celery.app.log import TaskFormatter
+from celery.utils.dispatch import Signal
+from celery.utils.log import task_logger
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.contrib.celery.app import get_app, without_django_fixups
+from django_pgbroker.contrib.celery.names import node_name
+from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.runtime.lifecycle import WorkerEvent
+
+if TYPE_CHECKING:
+    from django_pgbroker.worker.options import WorkerOptions
+
+
+class Sender(NamedTuple):
+    """Stands in for Celery's worker and consumer objects."""
+
+    app: Any
+    hostname: str = node_name()
+
+
+def send_worker_signals(*, event: WorkerEvent, options: "WorkerOptions | None" = None, **_: Any) -> None:
+    app, hostname = get_app(), node_name()
+    sender = Sender(app)
+    match event:
+        case WorkerEvent.STARTING:
+            assert options is not None
+            _check_queues(app, options)
+            _prepare_process(app)
+            app.loader.on_worker_init()
+            signals.celeryd_init.send(sender=hostname, instance=sender, conf=app.conf, options={})
+            with without_django_fixups():
+                signals.worker_init.send(sender=sender)
+            _set_up_logging(app)
+            signals.celeryd_after_setup.send(sender=hostname, instance=sender, conf=app.conf)
+        case WorkerEvent.READY:
+            signals.worker_ready.send(sender=sender)
+        case WorkerEvent.HEARTBEAT:
+            signals.heartbeat_sent.send(sender=sender)
+        case WorkerEvent.DRAINING:
+            signals.worker_shutting_down.send(sender=hostname, sig="SIGTERM", how="Warm", exitcode=0)
+        case WorkerEvent.STOPPED:
+            app.loader.shutdown_worker()
+            signals.worker_shutdown.send(sender=sender)
+        case WorkerEvent.CHILD_STARTED:
+            _prepare_process(app)
+            _set_task_join_will_block(True)
+            _set_up_logging(app)
+            app.loader.init_worker_process()
+            signals.worker_process_init.send(sender=hostname)
+        case WorkerEvent.CHILD_STOPPING:
+            signals.worker_process_shutdown.send(sender=hostname, pid=os.getpid(), exitcode=0)
+
+
+def _check_queues(app: Any, options: "WorkerOptions") -> None:
+    """``--queues celery`` would serve a queue that stays empty."""
+    settings, name = get_settings(), app.conf.task_default_queue
+    is_used = name in (settings.default_queue, *settings.routes.values(), *(settings.queues or ()))
+    if name in options.named_queues and not is_used and not options.serves_all_queues:
+        raise ConfigurationError(
+            f"Celery's default queue {name!r} is called {settings.default_queue!r} here. Use that name in --queues."
+        )
+
+
+def _prepare_process(app: Any) -> None:
+    app.set_default()
+    _print_if_unhandled(logging.getLogger(Signal.__module__), logging.Formatter())  # The exceptions of receivers.
+
+
+@cache
+def _set_up_logging(app: Any) -> None:
+    """Let the project's receivers set up logging. Unlike Celery, never replace the handlers from ``LOGGING``."""
+    root = logging.getLogger()
+    options = {"loglevel": root.level, "logfile": None, "format": app.conf.worker_log_format, "colorize": False}
+    if signals.setup_logging.send(sender=None, **options):
+        return
+    signals.after_setup_logger.send(sender=None, logger=root, **options)
+    _print_if_unhandled(task_logger, TaskFormatter(app.conf.worker_task_log_format, use_color=False))
+    options["format"] = app.conf.worker_task_log_format
+    signals.after_setup_task_logger.send(sender=None, logger=task_logger, **options)
+
+
+def _print_if_unhandled(logger: logging.Logger, formatter: logging.Formatter) -> None:
+    """Python prints warnings that have no handler, but Celery gives its loggers a ``NullHandler``."""
+    if all(isinstance(each, logging.NullHandler) for each in _list_handlers(logger)):
+        handler = logging.StreamHandler()
+        handler.setFormatter(formatter)
+        logger.addHandler(handler)
+
+
+def _list_handlers(logger: logging.Logger) -> list[logging.Handler]:
+    inherited = _list_handlers(logger.parent) if logger.propagate and logger.parent else []
+    return [*logger.handlers, *inherited]
