@@ -9,9 +9,9 @@ Every process that uses Celery imports this module, so it loads the others only 
 from importlib import import_module
 from typing import Any
 
-from django.core import checks
+from django.core.checks import CheckMessage, register
 
-from django_pgbroker.contrib.celery.app import SCHEME, find_app
+from django_pgbroker.contrib.celery.app import SCHEME, find_app, is_in_settings
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.lifecycle import worker_event
@@ -25,7 +25,7 @@ def install() -> None:
     """Make ``pgbroker://`` a known transport. Nothing else changes unless a Celery app uses it."""
     import_module("kombu.transport").TRANSPORT_ALIASES[SCHEME] = f"{__name__}.transport:Transport"
     registry.load_later(_load)
-    checks.register(_check)
+    register(_check)
 
 
 def _load() -> None:
@@ -34,8 +34,8 @@ def _load() -> None:
         worker_event.connect(_on_worker_event)
 
 
-def _check(**_: Any) -> list[checks.CheckMessage]:
-    return _check_celery(app) if (app := find_app()) else []
+def _check(**_: Any) -> list[CheckMessage]:
+    return _check_celery() if find_app() or is_in_settings() else []
 
 
 def _on_worker_event(**kwargs: Any) -> None:

@@ -32,14 +32,15 @@ def list_apps() -> list[Any]:
 
 
 def _uses_pgbroker(app: Any) -> bool:
-    if _is_in_settings():
+    if is_in_settings():
         return is_pgbroker_url(app.conf.broker_write_url)
     with suppress(Exception):  # The configuration of an app that has nothing to do with us is not ours to check.
         return is_pgbroker_url(app.conf.broker_write_url)
     return False
 
 
-def _is_in_settings() -> bool:
+def is_in_settings() -> bool:
+    """Return whether the environment or Django's settings ask for ``pgbroker://``."""
     urls = [os.environ.get("CELERY_BROKER_URL"), getattr(settings, "CELERY_BROKER_URL", None)]
     return is_pgbroker_url(urls[0] or urls[1])
 
@@ -48,7 +49,7 @@ def find_app() -> Any:
     """Return the Celery app that uses ``pgbroker://``, or ``None``. Import it if only the settings reveal it."""
     global _found  # noqa: PLW0603
     if _found is None:
-        if not list_apps() and _is_in_settings():
+        if not list_apps() and is_in_settings():
             _import_app()
         _found = next(iter(list_apps()), None)
     return _found

@@ -8,8 +8,9 @@ from django.core.checks import CheckMessage, Error, Info
 from django.core.checks import Warning as CheckWarning
 from kombu.common import Broadcast
 
-from django_pgbroker.contrib.celery.app import list_apps
+from django_pgbroker.contrib.celery.app import get_app, list_apps
 from django_pgbroker.contrib.celery.job_types import uses_child_processes
+from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.registry import registry
 
 _NO_EVENTS = "There are no events. Use the admin and the metrics."
@@ -38,8 +39,12 @@ _IGNORED = {
 }
 
 
-def check_celery(app: Any) -> list[CheckMessage]:
+def check_celery() -> list[CheckMessage]:
     """Report what won't work as errors, and what is ignored as warnings."""
+    try:
+        app = get_app()
+    except ConfigurationError as error:
+        return [Error(str(error), id="django_pgbroker.E024")]
     registry.all()  # Task modules can connect signals and add bootsteps.
     errors = [Error(message, hint=hint, id="django_pgbroker.E024") for message, hint in _find_unsupported(app)]
     ignored = [

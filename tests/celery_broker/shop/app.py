@@ -1,0 +1,7 @@
+"""The Celery app. Only the tasks module imports it, as in many projects."""
+
+from celery import Celery
+
+app = Celery("shop")
+app.config_from_object("django.conf:settings", namespace="CELERY")
+app.autodiscover_tasks()
