@@ -205,7 +205,7 @@ def test_hooks_and_signals_run_as_in_celery(app):
 
 
 def test_canvas(app):
-    add, total = declare(app, name="add")(lambda x, y: x + y), declare(app, name="total")(lambda values: sum(values))
+    add, total = declare(app, name="add")(lambda x, y: x + y), declare(app, name="total")(lambda values: sum(values, 0))
     result = chain(add.s(1, 1), chord([add.s(1), add.s(2)], total.s())).delay()
     run_jobs()
     assert result.get() == 7
@@ -376,9 +376,10 @@ def test_a_process_without_requests_reconnects(echo):
 
 def test_an_outage_raises_the_error_that_celery_code_catches(echo, monkeypatch):
     connection.close()
-    with monkeypatch.context() as patch, pytest.raises(OperationalError) as raised:
+    with monkeypatch.context() as patch:
         patch.setitem(connection.settings_dict, "NAME", "missing")
-        echo.delay()
+        with pytest.raises(OperationalError) as raised:
+            echo.delay()
     assert isinstance(raised.value, broker.BrokerDatabaseError)
 
 

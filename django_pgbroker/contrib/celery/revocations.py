@@ -132,15 +132,15 @@ def _cancel_jobs_of(task_id: object, *, terminate: bool) -> tuple[list[TaskMessa
     for handle in jobs_for(task_tag(task_id)):
         with transaction.atomic(handle.using):
             # The lock keeps a worker from starting the job, which cancelling would then interrupt.
-            jobs = Job.objects.using(handle.using).select_for_update(of=["self"], no_key=True).filter(pk=handle.id)
-            for state, tenant in jobs.values_list("state", "tenant__name"):
-                if get_settings().tenancy and tenant != _find_owner():
-                    store_revocations([_id_key(task_id)], tenant)
-                if state == JobState.RUNNING:
+            jobs = Job.objects.using(handle.using).select_for_update(no_key=True).filter(pk=handle.id)
+            for job in jobs:
+                if get_settings().tenancy and job.tenant.name != _find_owner():
+                    store_revocations([_id_key(task_id)], job.tenant.name)
+                if job.state == JobState.RUNNING:
                     is_running = True
                 elif message := find_message(handle.id, handle.using):
                     cancelled.append(message)
-                if terminate or state != JobState.RUNNING:
+                if terminate or job.state != JobState.RUNNING:
                     cancel_jobs(handle.id, actor="celery", reason="revoked", using=handle.using)
     return cancelled, is_running
 

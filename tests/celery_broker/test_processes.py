@@ -1,0 +1,115 @@
+"""Celery tasks in real worker processes: signals, time limits, crashes and shutdowns."""
+
+import json
+import signal
+
+import pytest
+from celery.exceptions import TaskRevokedError, TimeLimitExceeded, WorkerLostError
+
+import django_pgbroker as broker
+from django_pgbroker import JobState
+from tests.celery_broker.helpers import job_of
+from tests.maintenance.waiting import wait_until
+from tests.worker_processes.processes import SHORT_LEASE, ManageProcess, database_of_this_run
+
+pytestmark = pytest.mark.slow
+
+WAIT = {"timeout": 60, "interval": 0.02}
+
+
+@pytest.fixture
+def events(tmp_path):
+    """Return a function that lists what the tasks and receivers have recorded."""
+    (tmp_path / "events").touch()
+    return lambda: (tmp_path / "events").read_text().splitlines()
+
+
+@pytest.fixture
+def start(app, tmp_path, events):
+    """Return a function that starts a worker without flags for queues. This process only sends tasks by name."""
+    (tmp_path / "results").mkdir()
+    app.conf.result_backend = f"file://{tmp_path}/results"
+    celery = {"CELERY_RESULT_BACKEND": app.conf.result_backend, "CELERY_EVENTS": str(tmp_path / "events")}
+    environment = {"DJANGO_SETTINGS_MODULE": "tests.celery_broker.settings", "SCENARIO_CELERY": json.dumps(celery)}
+    started = []
+
+    def start(**settings):
+        arguments = ("pgbroker_worker", "--child-processes", "1")
+        started.append(ManageProcess(arguments, settings, database_of_this_run(), environment))
+        return started[-1].wait_until_ready()
+
+    yield start
+    for process in started:
+        process.kill()
+        print(process.output)  # noqa: T201 - shown by pytest where a test fails
+
+
+@pytest.mark.oldest
+def test_a_worker_from_start_to_shutdown(app, start, events):
+    worker = start(DRAIN_SECONDS=0.2)
+    assert app.send_task("add", [1, 2], queue="new:queue").get(**WAIT) == 3
+    assert app.send_task("slow_query").get(**WAIT) == "cleaned up"
+    with pytest.raises(TimeLimitExceeded):
+        app.send_task("limited", ["limited"]).get(**WAIT)
+
+    wait_until(lambda: "heartbeat_sent" in events(), "a heartbeat")
+    worker.send(signal.SIGTERM)
+    assert worker.wait() == 0
+    assert [each for each in events() if each not in ("heartbeat_sent", "limited")] == [
+        "celeryd_init", "worker_init", "worker_process_init", "worker_ready", "worker_shutting_down",
+        "worker_process_shutdown", "worker_shutdown",
+    ]  # fmt: skip
+    assert events().count("limited") == 1
+
+
+@pytest.mark.extended(except_ids=["worker"])
+@pytest.mark.parametrize("victim", ["worker", "child"])
+def test_only_a_task_with_acks_late_runs_again_after_a_crash(app, start, events, victim):
+    results = {}
+    for name in (f"kill_{victim}", f"kill_{victim}_late"):
+        if victim == "worker" or not results:
+            worker = start(**SHORT_LEASE)
+        results[name] = app.send_task(name, [name])
+        if victim == "worker":
+            assert worker.wait() == -signal.SIGKILL
+    if victim == "worker":
+        start(**SHORT_LEASE)
+    (early_name, early), (late_name, late) = results.items()
+
+    assert late.get(**WAIT) == "survived"
+    with pytest.raises(WorkerLostError):
+        early.get(**WAIT)
+    assert (events().count(early_name), events().count(late_name)) == (1, 2)
+    assert job_of(early).status() is JobState.DEAD
+
+    broker.redrive_jobs(job_of(early).id, actor="test")
+    wait_until(lambda: job_of(early).status().is_finished, "the redriven job runs")
+    assert app.AsyncResult(early.id).get(**WAIT) == "survived"
+
+
+@pytest.mark.extended
+def test_a_task_that_a_shutdown_interrupts_is_not_run_again(app, start, events):
+    worker = start(DRAIN_SECONDS=0.2)
+    result = app.send_task("sleep", ["sleep"])
+    wait_until(lambda: "sleep" in events(), "the task starts")
+    worker.send(signal.SIGTERM)
+
+    with pytest.raises(WorkerLostError):
+        result.get(**WAIT)
+    assert job_of(result).status() is JobState.DEAD
+
+
+@pytest.mark.extended
+def test_the_time_limit_of_a_call_and_terminate(app, start, events):
+    start()
+    with pytest.raises(TimeLimitExceeded):
+        app.send_task("sleep", ["timed"], time_limit=1).get(**WAIT)
+
+    result = app.send_task("sleep", ["terminated"])
+    wait_until(lambda: "terminated" in events(), "the task starts")
+    result.revoke(terminate=True)
+    with pytest.raises(TaskRevokedError):
+        result.get(**WAIT)
+    assert app.send_task("add", [1, 1]).get(**WAIT) == 2
+    wait_until(lambda: "task_revoked" in events(), "the signal is sent")
+    assert (events().count("timed"), events().count("task_revoked")) == (1, 1)
