@@ -119,6 +119,15 @@ class Settings:
         "A dict that maps the names of outbox destinations to options (`url`, `queue`, `exchange`, `routing_key`, "
         "`topic`, `secret`, `celery`, `timeout`, `ssl`, `options`).",
     )
+    celery_brokers: Mapping[str, "Destination | str"] = _setting(
+        {},
+        "A dict that maps Celery's queues, or patterns with `*`, to a broker URL, the name of a destination in "
+        "`OUTBOX`, or `pgbroker://`. The tasks of other queues are jobs. An exact name is used first, then the first "
+        "matching pattern.",
+    )
+    celery_beat: bool = _setting(
+        False, "Whether to run the entries of Celery's `beat_schedule` as schedules, instead of with `celery beat`."
+    )
     default_queue: str = _setting("default", "The queue for jobs that do not specify one.")
     default_priority: int = _setting(0, "The priority for jobs that do not specify one. Higher runs first.", -100, 100)
     priority_levels: Mapping[str, int] = _setting(

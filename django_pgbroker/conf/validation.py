@@ -28,6 +28,7 @@ from django_pgbroker.lazy import lazy_function
 
 # Only projects with these settings need these modules.
 _read_alerts = lazy_function("django_pgbroker.domain.alerts.settings.read_alerts")
+_read_celery_brokers = lazy_function("django_pgbroker.domain.destinations.read_celery_brokers")
 _read_destinations = lazy_function("django_pgbroker.domain.destinations.read_destinations")
 _read_schedules = lazy_function("django_pgbroker.domain.schedules.declared.read_schedules_setting")
 
@@ -46,6 +47,8 @@ def read_settings(given: Any, databases: Iterable[str]) -> Settings:
     for key, read in _READERS.items():
         if key in given:
             checked[key.lower()] = read(given[key], ageing)
+    if "CELERY_BROKERS" in given:
+        checked["celery_brokers"] = _read_celery_brokers(given["CELERY_BROKERS"], checked.get("outbox", {}))
     heartbeat = checked.get("heartbeat_seconds", Settings.heartbeat_seconds)
     checked.setdefault("lease_seconds", max(Settings.lease_seconds, 2 * heartbeat))
     result = Settings(**checked)

@@ -18,6 +18,12 @@ from django_pgbroker.domain.validation import plain
 MAX_TIMEOUT_SECONDS = 60
 _MIN_SECRET_BYTES = 24
 
+#: The kind of a URL in ``PGBROKER["CELERY_BROKERS"]``, which Celery publishes to without the outbox.
+DIRECT = "direct"
+
+#: The value in that setting for a queue whose tasks are jobs.
+OWN_BROKER = "pgbroker://"
+
 _KINDS = {
     "amqp": "rabbitmq",
     "amqps": "rabbitmq",
@@ -138,7 +144,7 @@ class Destination:
 
 
 def _split_urls(url: str, kind: str) -> list[str]:
-    return list(dict.fromkeys(filter(None, url.split(";")))) if kind in ("rabbitmq", "redis") else [url]
+    return list(dict.fromkeys(filter(None, url.split(";")))) if kind in ("rabbitmq", "redis", DIRECT) else [url]
 
 
 def read_destinations(value: Any) -> Mapping[str, Destination]:
@@ -154,6 +160,36 @@ def read_destinations(value: Any) -> Mapping[str, Destination]:
         except ConfigurationError as error:
             raise ConfigurationError(f"PGBROKER['OUTBOX'][{name!r}]: {error}") from None
     return MappingProxyType(destinations)
+
+
+def read_celery_brokers(value: Any, outbox: Mapping[str, Destination]) -> Mapping[str, Destination | str]:
+    """Read ``PGBROKER["CELERY_BROKERS"]``. Each URL becomes a ``Destination``, which never shows it."""
+    if not isinstance(value, Mapping) or not all(isinstance(key, str) and key and "://" not in key for key in value):
+        raise ConfigurationError(
+            "PGBROKER['CELERY_BROKERS'] must be a dict that maps Celery's queues or patterns to brokers, such as "
+            "{'thumbnails': 'redis://...'}."
+        )
+    return MappingProxyType({plain(key): _read_celery_broker(key, plain(each), outbox) for key, each in value.items()})
+
+
+def _read_celery_broker(key: str, target: object, outbox: Mapping[str, Destination]) -> Destination | str:
+    place = f"PGBROKER['CELERY_BROKERS'][{key!r}]"
+    if not isinstance(target, str) or not ("://" in target or target in outbox):
+        raise ConfigurationError(
+            f"{place} must be a broker URL, {OWN_BROKER!r} or the name of a destination in PGBROKER['OUTBOX']. "
+            f"{suggest(str(target), outbox)}".rstrip()
+        )
+    if target in outbox:
+        if not outbox[target].celery:
+            raise ConfigurationError(
+                f"{place} needs a Celery destination. Use a RabbitMQ, Redis or SQS destination with 'celery': True."
+            )
+        return target
+    if target.startswith(OWN_BROKER):
+        return OWN_BROKER
+    if not all(_is_valid_url(each, DIRECT) for each in _split_urls(target, DIRECT)):
+        raise ConfigurationError(f"{place} is invalid. Check its host and port, and percent-encode special characters.")
+    return Destination(key, DIRECT, target)
 
 
 def _read_name(name: object) -> str:
@@ -202,7 +238,7 @@ def _is_valid_url(url: str, kind: str) -> bool:
     try:
         address = urlsplit(url)
         servers = [urlsplit(f"//{each}") for each in address.netloc.split(",")] if kind == "kafka" else [address]
-        has_servers = all(each.port != 0 and (each.hostname or kind in ("sqs", "dummy")) for each in servers)
+        has_servers = all(each.port != 0 and (each.hostname or kind in ("sqs", "dummy", DIRECT)) for each in servers)
     except ValueError:
         return False
     # An unescaped "/", "?" or "#" in a password moves the rest of it out of the network location.

@@ -79,7 +79,7 @@ def is_built_in(job_type: str) -> bool:
     return job_type in INTERNAL_JOB_TYPES or is_delivery(job_type)
 
 
-def find_route(name: str, routes: Mapping[str, str]) -> str | None:
+def find_route[T](name: str, routes: Mapping[str, T]) -> T | None:
     """Return the value for an exact name, or else for the first pattern that matches."""
     if not routes or name in routes:
         return routes.get(name)

@@ -15,6 +15,9 @@ from django_pgbroker.outbox.message import Message, check_change
 from django_pgbroker.outbox.protocols import PROTOCOLS, check_libraries
 from django_pgbroker.registry import JobType, registry
 
+#: The limit for a complete Celery message. ``publish()`` applies ``PAYLOAD_LIMIT_BYTES`` itself.
+_MAX_CELERY_BYTES = 16 * 1024 * 1024
+
 _declared = ExitStack()
 
 
@@ -45,6 +48,7 @@ def declare_destinations(destinations: Mapping[str, Destination]) -> None:
             timeout_seconds=10 * MAX_TIMEOUT_SECONDS,
             max_snoozes=MAX_SNOOZES,
             quarantine_after=MAX_ATTEMPTS,
+            payload_limit_bytes=_MAX_CELERY_BYTES if destination.celery else 0,
             check_change=partial(check_change, destination),
         )
         registry.register(job_type)

@@ -46,6 +46,16 @@ def has_valid_headers(message: Message) -> bool:
     return bool(has_id) and isinstance(message.key, str | None)
 
 
+def is_complete_task(destination: Destination, payload: object) -> bool:
+    """Return whether a payload is a message that Celery built. ``contrib.celery.brokers`` stores those."""
+    return destination.celery and isinstance(payload, dict) and payload.keys() >= {"message", "queue", "declaration"}
+
+
+def find_queue(destination: Destination, message: Message) -> str:
+    """Return the queue of a message. A complete Celery message has its own."""
+    return str(message.payload["queue"]) if is_complete_task(destination, message.payload) else destination.queue
+
+
 def check_payload(destination: Destination, payload: object) -> None:
     """Require plain JSON within the size limit. A consumer couldn't restore the other types that jobs allow."""
     settings = get_settings()
@@ -66,7 +76,10 @@ def check_change(destination: Destination, old: Mapping[str, Any], new: Mapping[
         )
     if not _UUID.fullmatch(new["message_id"]):
         raise InvalidArguments(job_type, "message_id", "The ID must be a UUID. Keep it, or use str(uuid.uuid4()).")
-    check_payload(destination, new["payload"])
+    if not is_complete_task(destination, old.get("payload")):
+        check_payload(destination, new["payload"])
+    elif new["payload"] != old["payload"]:
+        raise InvalidArguments(job_type, "payload", "A message that Celery built cannot change. Send the task again.")
 
 
 def check_celery_task(payload: object) -> None:

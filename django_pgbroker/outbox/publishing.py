@@ -54,9 +54,14 @@ def publish(
     check_payload(target, payload)
     key = plain(key)
     text = read_text("key", str(key) if type(key) is int or isinstance(key, UUID) else key)
+    return store_message(target, payload, text, using)
+
+
+def store_message(target: Destination, payload: object, key: str | None = None, using: str | None = None) -> JobHandle:
+    """Store a message whose payload and key are valid."""
     job_type = registry.get(OUTBOX_PREFIX + target.name)
-    arguments = {"message_id": str(uuid4()), "payload": payload, "key": text}
-    headers = {} if text is None else {SEQUENCE_HEADER: f"{job_type.name}:{text}"}
+    arguments = {"message_id": str(uuid4()), "payload": payload, "key": key}
+    headers = {} if key is None else {SEQUENCE_HEADER: f"{job_type.name}:{key}"}
     try:
         return enqueue_jobs([prepare_job(job_type, arguments, _OPTIONS, using, own_headers=headers)])[0]
     except SynchronousOnlyOperation:

@@ -6,9 +6,10 @@ from typing import Any
 from urllib.parse import urlencode
 
 from kombu import Connection
+from kombu.utils import json
 
 from django_pgbroker.domain.destinations import Destination
-from django_pgbroker.outbox.message import Message, check_celery_task, encode_body
+from django_pgbroker.outbox.message import Message, check_celery_task, encode_body, is_complete_task
 
 _PERSISTENT = 2
 
@@ -33,6 +34,12 @@ def open_connection(
 
 def prepare_message(channel: Any, destination: Destination, message: Message, **properties: str) -> Any:
     """Return the argument for ``channel.basic_publish()``."""
+    if is_complete_task(destination, message.payload):
+        parts = json.loads(message.payload["message"])
+        if isinstance(parts["body"], str):
+            parts["body"] = parts["body"].encode()
+        parts["properties"] = properties | parts["properties"] | {"message_id": message.message_id}
+        return channel.prepare_message(priority=parts["properties"].pop("priority", None), **parts)
     body, headers = message.payload, {} if message.key is None else {"message-key": message.key}
     if destination.celery:
         check_celery_task(body)

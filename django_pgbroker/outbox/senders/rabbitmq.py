@@ -1,23 +1,25 @@
 """Publish a whole batch to RabbitMQ, then wait for its publisher confirms."""
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from itertools import count
 from time import monotonic
 from typing import Any
 
-from amqp.exceptions import NotFound, PreconditionFailed
+from amqp.exceptions import ChannelError, NotFound, PreconditionFailed
 
 from django_pgbroker.domain.directives import Discard
 from django_pgbroker.domain.errors import DeliveryFailed
-from django_pgbroker.outbox.message import Message
+from django_pgbroker.outbox.message import Message, find_queue, is_complete_task
 from django_pgbroker.outbox.senders.base import Outcome, Sender
 from django_pgbroker.outbox.senders.kombu_client import open_connection, prepare_message
 
 _UNROUTABLE = "RabbitMQ could not route the message to a queue. Check the queue and the exchange's bindings."
 _REJECTED = "RabbitMQ rejected the message. Check whether the queue is full or unavailable."
 _UNCONFIRMED = "RabbitMQ did not confirm the message in time. Check it for memory and disk alarms."
+
+_PLAIN_QUEUE = {"durable": True, "auto_delete": False}
 
 _TOO_LARGE = re.compile(r"message size \d+ is larger than \D*(\d+)")
 
@@ -33,8 +35,10 @@ class RabbitSender(Sender):
         # Otherwise py-amqp polls the socket before every message.
         self._connection.client_properties["capabilities"] = {}
         self._channel = self._connection.channel()
-        if destination.queue:
-            self._ensure_queue()
+        self._declared: set[str] = set()
+        # Celery's queues can have arguments, which only the messages know.
+        if destination.queue and not destination.celery:
+            self._ensure_queue(self._channel, destination.queue, _PLAIN_QUEUE)
         self._tags = count(1)
         self._unconfirmed: dict[int, Message] = {}
         self._returned: set[str] = set()
@@ -56,12 +60,26 @@ class RabbitSender(Sender):
             tls.pop("server_hostname", None)
         return tls
 
-    def _ensure_queue(self) -> None:
+    def _ensure_queue(self, channel: Any, queue: str, declaration: Mapping[str, Any]) -> None:
         """Declare the queue if it is missing. Redeclaring fails if it has arguments, as a quorum queue does."""
         try:
-            self._channel.queue_declare(self.destination.queue, passive=True)
+            channel.queue_declare(queue, passive=True)
         except NotFound:
-            self._channel.queue_declare(self.destination.queue, durable=True, auto_delete=False)
+            channel.queue_declare(queue, **declaration)
+        self._declared.add(queue)
+
+    def _find_route(self, message: Message) -> tuple[str, str]:
+        """Return the exchange and the routing key of a message, after declaring its queue."""
+        destination = self.destination
+        if not (queue := find_queue(destination, message)):
+            return destination.exchange, destination.routing_key
+        if queue not in self._declared:
+            is_complete = is_complete_task(destination, message.payload)
+            # A missing queue closes the channel, which would lose the pending confirms.
+            channel = self._connection.channel()
+            self._ensure_queue(channel, queue, message.payload["declaration"] if is_complete else _PLAIN_QUEUE)
+            channel.close()
+        return "", queue
 
     def is_usable(self) -> bool:
         try:
@@ -92,16 +110,20 @@ class RabbitSender(Sender):
 
     def _publish(self, messages: Sequence[Message], sizes: dict[Message, int]) -> Iterator[Outcome]:
         destination = self.destination
-        routing_key = destination.queue or destination.routing_key
         for message in messages:
             try:
                 prepared = prepare_message(self._channel, destination, message)
             except Exception as error:
                 yield message, error
                 continue
+            try:
+                exchange, routing_key = self._find_route(message)
+            except ChannelError as error:
+                yield message, error
+                continue
             sizes[message] = len(prepared.body)
             self._unconfirmed[next(self._tags)] = message
-            self._channel.basic_publish(prepared, destination.exchange, routing_key, mandatory=True)
+            self._channel.basic_publish(prepared, exchange, routing_key, mandatory=True)
         deadline = monotonic() + destination.timeout
         while self._unconfirmed or self._outcomes:
             if self._outcomes:

@@ -7,7 +7,7 @@ from typing import Any
 
 from kombu.transport import SQS
 
-from django_pgbroker.outbox.message import TOKEN, Message
+from django_pgbroker.outbox.message import TOKEN, Message, find_queue
 from django_pgbroker.outbox.senders.kombu_client import open_connection
 from django_pgbroker.outbox.senders.virtual import VirtualSender
 
@@ -49,7 +49,7 @@ class SqsSender(VirtualSender):
         return bool(_TOO_LARGE.search(str(error))) or len(envelope["body"]) > _MAX_MESSAGE_BYTES
 
     def properties(self, message: Message) -> dict[str, str]:
-        if not self.destination.queue.endswith(".fifo"):
+        if not find_queue(self.destination, message).endswith(".fifo"):
             return {}
         group = message.key or message.message_id
         if not TOKEN.fullmatch(group):

@@ -4,7 +4,7 @@ from abc import abstractmethod
 from typing import Any
 
 from django_pgbroker.domain.directives import Discard
-from django_pgbroker.outbox.message import Message
+from django_pgbroker.outbox.message import Message, find_queue
 from django_pgbroker.outbox.senders.base import SequentialSender
 from django_pgbroker.outbox.senders.kombu_client import prepare_message
 
@@ -29,7 +29,7 @@ class VirtualSender(SequentialSender):
     def send_one(self, message: Message) -> None:
         envelope = prepare_message(self.channel, self.destination, message, **self.properties(message))
         try:
-            self.channel.basic_publish(envelope, "", self.destination.queue)
+            self.channel.basic_publish(envelope, "", find_queue(self.destination, message))
         except Exception as error:
             if self.is_too_large(error, envelope):
                 raise Discard(f"The message exceeds the broker's size limit after base64 encoding. {error}") from None
