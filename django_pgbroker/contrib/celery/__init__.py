@@ -9,14 +9,17 @@ Every process that uses Celery imports this module, so it loads the others only 
 from importlib import import_module
 from typing import Any
 
+from celery import signals
 from django.core.checks import CheckMessage, register
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.app import SCHEME, find_app, is_in_settings
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.lifecycle import worker_event
 
 _check_celery = lazy_function(f"{__name__}.checks.check_celery")
+_prepare_celery_worker = lazy_function(f"{__name__}.brokers.prepare_celery_worker")
 _register_tasks = lazy_function(f"{__name__}.job_types.register_tasks")
 _send_worker_signals = lazy_function(f"{__name__}.worker_signals.send_worker_signals")
 
@@ -26,6 +29,8 @@ def install() -> None:
     import_module("kombu.transport").TRANSPORT_ALIASES[SCHEME] = f"{__name__}.transport:Transport"
     registry.load_later(_load)
     register(_check)
+    signals.beat_init.connect(_on_beat_init)
+    signals.celeryd_after_setup.connect(_on_worker_setup)
 
 
 def _load() -> None:
@@ -36,6 +41,19 @@ def _load() -> None:
 
 def _check(**_: Any) -> list[CheckMessage]:
     return _check_celery() if find_app() or is_in_settings() else []
+
+
+def _on_beat_init(**_: Any) -> None:
+    if get_settings().celery_beat:
+        raise SystemExit(  # Celery would log any other exception and continue.
+            "PGBROKER['CELERY_BEAT'] is set, so `celery beat` would send each periodic task a second time. Stop "
+            "running beat, or remove the setting."
+        )
+
+
+def _on_worker_setup(instance: Any, **_: Any) -> None:
+    if consumer := getattr(instance, "consumer", None):  # Only Celery's own workers have one.
+        _prepare_celery_worker(consumer)
 
 
 def _on_worker_event(**kwargs: Any) -> None:

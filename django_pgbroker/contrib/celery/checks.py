@@ -8,7 +8,9 @@ from django.core.checks import CheckMessage, Error, Info
 from django.core.checks import Warning as CheckWarning
 from kombu.common import Broadcast
 
-from django_pgbroker.contrib.celery.app import get_app, list_apps
+from django_pgbroker.conf import get_settings
+from django_pgbroker.contrib.celery import beat
+from django_pgbroker.contrib.celery.app import get_app, is_pgbroker_url, list_apps
 from django_pgbroker.contrib.celery.job_types import uses_child_processes
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.registry import registry
@@ -60,6 +62,8 @@ def _find_unsupported(app: Any) -> list[tuple[str, str]]:
         found.append(("pgbroker:// doesn't support the result backend 'rpc://'.", "Use django-celery-results."))
     if app.conf.task_protocol != 2:
         found.append(("pgbroker:// doesn't support Celery's task protocol 1.", "Remove the setting task_protocol."))
+    if get_settings().celery_beat:
+        found += beat.find_problems(app)
     return found
 
 
@@ -74,6 +78,8 @@ def _find_ignored(app: Any) -> list[tuple[str, str]]:
         for part in ("worker", "consumer")
         for step in sorted(app.steps[part], key=str)
     ]
+    if get_settings().celery_brokers or not is_pgbroker_url(app.conf.broker_read_url):
+        found = []  # They apply to the other brokers and their workers.
     found += [
         (f"Celery's broadcast queue {queue.alias!r}", "Sending a task to it raises an error. Use an ordinary queue.")
         for queue in app.amqp.queues.values()

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from celery.utils.time import rate
 
-from django_pgbroker.conf import MAX_ATTEMPTS, MAX_SNOOZES, MAX_TIMEOUT_SECONDS
+from django_pgbroker.conf import MAX_ATTEMPTS, MAX_SNOOZES, MAX_TIMEOUT_SECONDS, get_settings
 from django_pgbroker.contrib.celery.app import get_app, import_tasks
 from django_pgbroker.contrib.celery.names import job_type_name
 from django_pgbroker.domain.errors import ConfigurationError
@@ -31,6 +31,7 @@ _THREAD_POOLS = ("thread", "gevent", "eventlet")
 #: A fast rate limit admits this much time's worth of tasks at once, because a worker doesn't poll for each.
 _BURST_SECONDS = 0.02
 
+_register_schedules = lazy_function("django_pgbroker.contrib.celery.beat.register_schedules")
 _run_task = lazy_function("django_pgbroker.contrib.celery.handler.run_task")
 _report_dead = lazy_function("django_pgbroker.contrib.celery.reporting.report_dead")
 _report_cancelled = lazy_function("django_pgbroker.contrib.celery.reporting.report_cancelled")
@@ -48,6 +49,8 @@ def register_tasks(app: Any) -> None:
     for name in list(app.tasks):
         find_job_type(name)
     job_cancelled.connect(_on_cancelled)
+    if get_settings().celery_beat:
+        _register_schedules(app)
 
 
 def find_job_type(task_name: str) -> JobType:

@@ -7,12 +7,14 @@ from functools import partial
 from kombu.exceptions import ContentDisallowed
 from kombu.serialization import prepare_accept_content
 
+from django_pgbroker.contrib.celery import brokers
 from django_pgbroker.contrib.celery.app import get_app
-from django_pgbroker.contrib.celery.connections import use_database
+from django_pgbroker.contrib.celery.connections import run_in_background, use_database
 from django_pgbroker.contrib.celery.job_types import find_job_type, to_timeout
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import make_key, queue_name, task_tag
 from django_pgbroker.contrib.celery.uncommitted import remember_until_commit
+from django_pgbroker.domain.destinations import DIRECT
 from django_pgbroker.domain.options import HIGHEST_PRIORITY, LOWEST_PRIORITY, JobOptions
 from django_pgbroker.operations.enqueue.pipeline import run_pipeline
 from django_pgbroker.operations.enqueue.prepare import prepare_job
@@ -34,7 +36,17 @@ def publish(message: TaskMessage) -> None:
             "Celery's accept_content if you trust everyone who can write to the database."
         )
     if (hold := hold_message.get()) is None or not hold(message):
-        use_database(partial(_enqueue, message))
+        _route(message)
+
+
+def _route(message: TaskMessage) -> None:
+    broker = brokers.find_broker(message.queue)
+    if broker and broker.kind == DIRECT:
+        brokers.send_directly(broker, message)
+        return
+    store = partial(brokers.store_in_outbox, broker, message) if broker else partial(_enqueue, message)
+    # Nothing holds a retry in a Celery worker, so it must commit outside of the task's transaction.
+    (run_in_background if brokers.continues_current_task(message) else use_database)(store)
 
 
 def find_queue(celery_queue: str) -> str | None:

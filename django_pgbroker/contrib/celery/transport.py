@@ -11,6 +11,7 @@ from kombu.transport import virtual
 from kombu.utils import json
 
 from django_pgbroker.contrib.celery.app import SCHEME, get_app
+from django_pgbroker.contrib.celery.brokers import forward_command
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.publishing import publish
 from django_pgbroker.domain.version import __version__
@@ -72,6 +73,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         if command["method"] == "hello":  # A Celery worker is starting.
             raise NotImplementedError(NO_CONSUMERS)
         replies = _run_command(command)
+        forward_command(command)
         _replies.waiting.clear()
         for reply in replies if "ticket" in command else ():
             headers = {"ticket": command["ticket"]}

@@ -1,0 +1,142 @@
+"""Keep some queues on another broker, with ``PGBROKER["CELERY_BROKERS"]``, and support the Celery workers there."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from celery._state import get_current_worker_task
+from kombu import Queue, pools
+from kombu.exceptions import OperationalError
+from kombu.transport.base import to_rabbitmq_queue_arguments
+from kombu.utils import json
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.contrib.celery.app import get_app, is_pgbroker_url
+from django_pgbroker.contrib.celery.messages import TaskMessage
+from django_pgbroker.contrib.celery.uncommitted import remember_until_commit
+from django_pgbroker.domain.destinations import DIRECT, Destination
+from django_pgbroker.domain.names import find_route
+from django_pgbroker.outbox.publishing import store_message
+
+_FORWARDED_COMMANDS = ("revoke", "revoke_by_stamped_headers")
+
+#: The kombu drivers whose workers receive control commands.
+_CONTROLLED_DRIVERS = ("amqp", "redis")
+
+
+def find_broker(queue: str) -> Destination | None:
+    """Return the direct broker or the outbox destination of a Celery queue, or ``None`` if its tasks are jobs."""
+    return _resolve(find_route(queue, get_settings().celery_brokers))
+
+
+def _resolve(target: Destination | str | None) -> Destination | None:
+    return get_settings().outbox.get(target) if isinstance(target, str) else target
+
+
+def send_directly(broker: Destination, message: TaskMessage) -> None:
+    properties = _copy_properties(message)
+    if "expiration" in properties:  # kombu has converted it to milliseconds, and would do so again.
+        properties["expiration"] = int(properties["expiration"]) / 1000
+    _send(
+        broker,
+        message.body,
+        routing_key=message.queue,
+        declare=[_find_queue(message.queue)],
+        content_type=message.content_type,
+        content_encoding=message.content_encoding,
+        headers=message.headers,
+        **properties,
+    )
+
+
+def store_in_outbox(destination: Destination, message: TaskMessage) -> None:
+    queue = _find_queue(message.queue)
+    options = ("expires", "message_ttl", "max_length", "max_length_bytes", "max_priority")
+    arguments = to_rabbitmq_queue_arguments(
+        queue.queue_arguments or {}, **{name: getattr(queue, name) for name in options}
+    )
+    parts = {
+        "body": message.body,
+        "content_type": message.content_type,
+        "content_encoding": message.content_encoding,
+        "headers": message.headers,
+        "properties": _copy_properties(message),
+    }
+    payload = {
+        "task": message.task_name,
+        "queue": message.queue,
+        "declaration": {"durable": queue.durable, "auto_delete": queue.auto_delete, "arguments": arguments},
+        "message": json.dumps(parts),  # As text, because jsonb would refuse NUL.
+    }
+    remember_until_commit(message.task_id, store_message(destination, payload).using)
+
+
+def _copy_properties(message: TaskMessage) -> dict[str, Any]:
+    return {name: value for name, value in message.properties.items() if name != "delivery_info"}
+
+
+def _find_queue(name: str) -> Any:
+    """Return a queue as Celery's workers declare it."""
+    try:
+        return get_app().amqp.queues[name]
+    except KeyError:
+        return Queue(name)
+
+
+def _connect(broker: Destination) -> Any:
+    return get_app().connection_for_write(broker.url, transport_options=dict(broker.options))
+
+
+def _send(broker: Destination, body: Any, **options: Any) -> None:
+    conf, connection = get_app().conf, _connect(broker)
+    try:
+        with pools.producers[connection].acquire(block=True) as producer:
+            producer.publish(
+                body, retry=conf.task_publish_retry, retry_policy=dict(conf.task_publish_retry_policy), **options
+            )
+    except (OperationalError, *connection.connection_errors, *connection.channel_errors) as error:
+        # The text and the frames of the original can contain credentials.
+        detail = broker.redact(f"{type(error).__name__}: {error}")
+        raise OperationalError(f"Could not publish to the broker for {broker.name!r}. {detail}") from None
+
+
+def forward_command(command: Mapping[str, Any]) -> None:
+    """Pass a revocation on to the Celery workers of every other broker. Their replies aren't collected."""
+    if command["method"] not in _FORWARDED_COMMANDS:
+        return
+    mailbox = get_app().control.mailbox
+    body = {name: value for name, value in command.items() if name not in ("ticket", "reply_to")}
+    errors = []
+    for broker in _list_controlled_brokers():
+        try:
+            _send(broker, body, exchange=mailbox.exchange, declare=[mailbox.exchange], serializer=mailbox.serializer)
+        except OperationalError as error:
+            errors.append(error)
+    if errors:
+        raise errors[0]
+
+
+def _list_controlled_brokers() -> list[Destination]:
+    brokers = [_resolve(target) for target in get_settings().celery_brokers.values()]
+    if isinstance(url := get_app().conf.broker_read_url, str) and not is_pgbroker_url(url):
+        brokers.insert(0, Destination("broker_read_url", DIRECT, url))
+    by_url = {each.url: each for each in brokers if each and each.kind in (DIRECT, "rabbitmq", "redis")}
+    return [each for each in by_url.values() if _connect(each).transport.driver_type in _CONTROLLED_DRIVERS]
+
+
+def continues_current_task(message: TaskMessage) -> bool:
+    """Return whether a message comes from ``retry()`` or ``replace()``, which raise after they publish."""
+    if (task := get_current_worker_task()) is None:
+        return False
+
+    def has_more(header: str) -> bool:
+        return bool((message.headers.get(header) or 0) > (task.request.get(header) or 0))
+
+    return (message.task_id == task.request.id and has_more("retries")) or has_more("replaced_task_nesting")
+
+
+def prepare_celery_worker(consumer: Any) -> None:
+    """Keep a Celery worker's events, mingle and control replies on the broker that it reads from."""
+    conf = consumer.app.conf
+    if is_pgbroker_url(conf.broker_write_url) and not is_pgbroker_url(conf.broker_read_url):
+        consumer.connection_for_write = lambda url=None, heartbeat=None: consumer.connection_for_read(heartbeat)
+        consumer.app.control.mailbox.producer_pool = None  # The mailbox then uses the connection that it is given.
