@@ -173,6 +173,7 @@ class JobType:
         object.__setattr__(self, "session_limits", self._read_session_limits())
         self._check_executor()
         self._check_keep()
+        self._check_retry_options()
         self._read_failure_options()
         with prefixing_errors(f"Job type {self.name!r}"):
             types = HandlerTypes(self.arguments or self.handler, self.signature, self.version, self.upcasters)
@@ -256,6 +257,23 @@ class JobType:
                 f"Job type {self.name!r}: keep='failures' cannot be used with atomic=True, because the history is the "
                 "record that the transaction committed. Use a short period in PGBROKER['RETENTION'] instead."
             )
+
+    def _check_retry_options(self) -> None:
+        for option in ("at_most_once", "retry_on_timeout"):
+            if not isinstance(value := getattr(self, option), bool):
+                raise ConfigurationError(
+                    f"Job type {self.name!r}: {option} must be True or False, got {show_value(value)}."
+                )
+        for is_set, option, reason in (
+            (self.is_atomic, "atomic=True", "an atomic job already commits its writes exactly once"),
+            (self.max_interruptions is not None, "max_interruptions", "the first interruption is final"),
+            (self.quarantine_after is not None, "quarantine_after", "the first crash is final"),
+        ):
+            if is_set and self.at_most_once:
+                raise ConfigurationError(
+                    f"Job type {self.name!r}: at_most_once=True cannot be combined with {option}, because {reason}. "
+                    "Remove one of them."
+                )
 
     def _check_chunk(self) -> None:
         if self.chunk is None:

@@ -191,7 +191,7 @@ def decide_overdue(
     job: OverdueJob, retry_policy: RetryPolicy, draw: Callable[[], float] = random.random
 ) -> AttemptResult:
     """Return the result for a job that is past its timeout while its worker keeps renewing the lease."""
-    reason = "timeout exceeded and the worker did not stop the job"
+    reason = "timeout exceeded and the worker did not stop the job"  # acknowledge_jobs reads this text.
     timed_out = AttemptResult(
         job.id, job.lease_token, Outcome.TIMED_OUT, JobState.DEAD,
         error=record_without_exception(TIMED_OUT, job.job_type, reason), reason=reason,

@@ -16,7 +16,10 @@ _EXPIRES = "Set it when you enqueue the job, with handler.using(expires=...)."
 _ID = "The database assigns job IDs. To prevent duplicates, use handler.using(idempotency_key=...)."
 _LINK = "Use chain(first.s(...), second.s(...)).enqueue()."
 _RETENTION = "Use PGBROKER['RETENTION'] to set how long finished jobs and their results are kept."
-_ACKNOWLEDGED = "Remove it. A job is always acknowledged after it has run, and is retried if its worker dies."
+_ACKNOWLEDGED = (
+    "Remove it. A job is acknowledged after it has run, and is retried if its worker dies. To never run a job twice, "
+    "use @job(at_most_once=True)."
+)
 _JSON = "Remove it. Arguments and results are always stored as JSON."
 _ROUTING = "Use queue=... or PGBROKER['ROUTES']."
 
@@ -49,6 +52,7 @@ JOB_HINTS = {
     "serializer": _JSON,
     "soft_time_limit": "Use timeout=..., and clean up in a finally block. There is only one time limit.",
     "task_id": _ID,
+    "time_limit": "Use timeout=.... A job that times out is retried, unless you set @job(retry_on_timeout=False).",
     "track_started": "Remove it. A job that has started always has the state 'running'.",
     "at_front": "Use priority=..., where higher runs first.",
     "context": "Remove it and add a 'ctx' parameter to the handler, as in def handler(ctx, order_id).",

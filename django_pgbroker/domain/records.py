@@ -48,6 +48,8 @@ class ClaimedJob(NamedTuple):
     follows: int | None = None
     #: When the job was created and leased, if it has headers and is known to have no earlier execution.
     first_run: list[float] | None = None
+    #: How many claims of the job were lost or reclaimed as overdue since it was enqueued or redriven.
+    lapses: int = 0
 
 
 class PollStatus(NamedTuple):
@@ -176,6 +178,8 @@ class ReclaimedJob(NamedTuple):
     is_charged: bool = True
     tenant: str = DEFAULT_TENANT
     correlation_id: str | None = None
+    #: The recorded reason, if the job became a dead letter.
+    dead_reason: str | None = None
 
 
 class Promotion(NamedTuple):

@@ -19,7 +19,7 @@ from django_pgbroker.domain.states import FAILURES, JobState
 from django_pgbroker.inline.executor import InlineExecutor
 from django_pgbroker.inline.memory import Job, Memory, Node, find_memory, lock, now
 from django_pgbroker.lazy import lazy_function
-from django_pgbroker.registry import registry
+from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.django_connections import leave_tenant_schema
 from django_pgbroker.runtime.signal_sender import HookCall, SignalCall, captured
 from django_pgbroker.store.job_queries import Run
@@ -125,7 +125,7 @@ class Runner:
         telemetry.warning("job.not_repeated", message, about=about)
         return False
 
-    def revise(self, result: AttemptResult) -> AttemptResult:
+    def revise(self, result: AttemptResult, job_type: JobType) -> AttemptResult:
         """Return the outcome to record."""
         return result
 
@@ -153,7 +153,7 @@ class Runner:
                 results = executor.execute_chunk(claims, Interruptible())
             else:
                 results = [executor.execute(claims[0], Interruptible())]
-        by_id = {result.job_id: self.revise(result) for result in results}
+        by_id = {result.job_id: self.revise(result, job_type) for result in results}
         with lock:
             for job in jobs:
                 self._waiting += self.memory.record(job, by_id[job.id])

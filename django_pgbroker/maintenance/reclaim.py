@@ -51,7 +51,7 @@ def identify(job: RevokedClaim | ReclaimedJob | OverdueJob) -> JobIdentity:
 def report_revoked_claim(job: RevokedClaim) -> list[Callable[[], None]]:
     """Return the callbacks to run after the commit. They send signals, call hooks and log a dead or parked job."""
     reports: list[Callable[[], None]] = [partial(_send_signals_and_hooks, job)]
-    if job.is_charged:
+    if job.is_charged or job.next_state is JobState.DEAD:
         reports.append(partial(report_revoked, identify(job), _describe_result(job)))
     if job.next_state is JobState.DEAD:
         message = f"{job.job_type} is now a dead letter: {job.reason}."
@@ -191,7 +191,7 @@ def _describe_expired(job: ReclaimedJob) -> RevokedClaim:
         job.correlation_id,
         Outcome.LOST,
         job.next_state,
-        "worker lost",
+        job.dead_reason or "worker lost",
         is_charged=job.is_charged,
     )
 

@@ -49,7 +49,7 @@ class Job(models.Model):
         claim_order: The position in the queue: ``available_at``, moved earlier by the priority.
         parked_on: The key that a parked job waits for: a ``LimitKey`` ID, or a negated job type ID or fingerprint.
         unmet: The number of unsatisfied dependencies.
-        lapses: How many times the job was lost with its worker, even if it hadn't started.
+        lapses: How many times the job was lost with its worker, even if it hadn't started, or reclaimed as overdue.
         deaths: How many of those losses counted as an attempt, because the job was running alone.
         suspicion: The number of consecutive worker crashes during the job. A job with any is called a suspect.
         is_tracked: Whether it may have ``JobProgress`` or ``JobStep`` rows.

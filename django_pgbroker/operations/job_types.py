@@ -88,6 +88,8 @@ def job(
     retry: RetryPolicy | RetryFunction | None = None,
     retry_on: ErrorNames = (),
     no_retry_on: ErrorNames = (),
+    retry_on_timeout: bool = True,
+    at_most_once: bool = False,
     on_failure: Hook | None = None,
     on_dead: Hook | None = None,
     on_lost: Hook | None = None,
@@ -139,6 +141,9 @@ def job(
             Defaults to `DEFAULT_RETRY`.
         retry_on: Exception classes, or their dotted paths, to retry. If set, other exceptions are not retried.
         no_retry_on: Exception classes, or their dotted paths, that make the job a dead letter without a retry.
+        retry_on_timeout: `False` makes the job a dead letter at its first timeout, even if it has attempts left.
+        at_most_once: Make the job a dead letter instead of running it again once its handler may have started, even
+            after a crash or a shutdown. Only `Retry`, `Snooze`, an exception in `retry_on` or a redrive runs it again.
         on_failure: A function called with a `JobFailure`, in a worker thread, after an attempt fails or times out.
         on_dead: Like `on_failure`, but called when the job becomes a dead letter.
         on_lost: Like `on_failure`, but called when the handler's outcome is discarded because the worker lost its
@@ -235,6 +240,8 @@ def job(
             retry_policy=retry,
             retry_on=retry_on,
             no_retry_on=no_retry_on,
+            retry_on_timeout=retry_on_timeout,
+            at_most_once=at_most_once,
             on_failure=on_failure,
             on_dead=on_dead,
             on_lost=on_lost,

@@ -21,6 +21,7 @@ id not in (select unnest({{ passed('pgbroker.without_history', bigint[]) }}))
 -- A job whose cancellation was requested is cancelled, whatever its next state would have been.
 -- Waiting for an encryption key, a deploy or a connection doesn't count against the job's snoozes. A job that waits
 -- for a connection has started, so is_tracked keeps a duplicate from replacing its arguments.
+-- Reclaiming an overdue job counts as a lapse, so that the next worker can refuse to repeat an at-most-once job.
 -- A job whose next state is parked is quarantined on the fingerprint of its error.
 -- Run group deltas and dependency updates are only appended here, and processed later.
 -- Progress moves to the archive, where a completed job is at its total. A dead letter keeps its steps, so that a
@@ -157,7 +158,11 @@ returned as (
                 end
             )
         )::int,
-        lapses = lapses + ((%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.lost }})::int,
+        lapses = lapses + (
+            (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.lost }}
+            or (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.timed_out }}
+            and starts_with((%(errors)s::text[])[width_bucket(id, %(ids)s::bigint[])]::jsonb ->> 'message', 'timeout exceeded and the worker did not stop') is true
+        )::int,
         deaths = deaths
             + (
                 (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.lost }}

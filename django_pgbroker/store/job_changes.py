@@ -7,7 +7,8 @@ from typing import NamedTuple
 from django_pgbroker.domain.job_spec import JobSpec, NewJob
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.graph import RELEASED_BY
-from django_pgbroker.store.arrays import array_of_integers
+from django_pgbroker.registry import registry
+from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.job_locks import LockedJob
 
@@ -47,6 +48,7 @@ def redrive_jobs(
     params = {
         "ids": array_of_integers(ids),
         "keep_attempts": keep_attempts,
+        "at_most_once": array_of_texts([name for each in registry.all() if each.at_most_once for name in each.names]),
         "timeout_seconds": timeout_seconds,
         "is_revival": False,
     }

@@ -49,13 +49,14 @@ returning id;
 -- purpose: requeue finished jobs, keeping their IDs
 -- params:  ids bigint[], keep_attempts boolean (keep the count and allow at least one more, instead of resetting it),
 --          timeout_seconds int (for jobs that were archived without one), is_revival boolean (they were cancelled by a
---          parent before starting, and keep their start times)
+--          parent before starting, and keep their start times), at_most_once text[] (names of job types)
 -- returns: id, state, queue (name), run_group_id
 -- moves:   dead | cancelled | expired -> pending | scheduled | blocked
 -- locks:   the archived rows and the jobs' parents, which the caller has locked; their edges
 -- index:   archived_job_pkey
 -- A job's expiry and deadline are cleared, because they applied to its previous run. So are the passed deadlines of its
 -- unsatisfied edges, unless is_revival is set.
+-- The interruptions of an at-most-once job are always reset, because a worker refuses to start it if it has any.
 -- A dependency update is added, which restores the jobs that were cancelled because of it.
 with taken as materialized (
     delete from pgbroker.archived_job
@@ -109,7 +110,9 @@ new_job as materialized (
         case when kept then least(attempt, 999) else 0 end as attempt,
         case when kept then greatest(max_attempts, least(attempt, 999) + 1) else max_attempts end as max_attempts,
         case when kept then deaths else 0 end as deaths,
-        case when kept then interruptions else 0 end as interruptions,
+        case when kept and (select name from pgbroker.job_type where job_type.id = taken.job_type_id) <> all (%(at_most_once)s::text[])
+            then interruptions else 0
+        end as interruptions,
         exists (select from pgbroker.job_step where job_step.job_id = taken.id) as is_tracked,
         {{ kept_payload_columns }}
     from taken

@@ -4,6 +4,7 @@ import random
 from collections.abc import Callable, Collection, Sequence
 
 from django_pgbroker.domain.attempt_results import decide_after_loss, decide_overdue
+from django_pgbroker.domain.failures.no_retry import decide_lost_for_good, forbid_retry
 from django_pgbroker.domain.failures.retry_by_error import wait_after
 from django_pgbroker.domain.records import (
     AttemptResult,
@@ -13,6 +14,7 @@ from django_pgbroker.domain.records import (
     ReclaimedJob,
     RenewalReport,
 )
+from django_pgbroker.domain.states import JobState
 from django_pgbroker.registry import choose_retry_policy, registry
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.arrays import array_of_booleans, array_of_integers
@@ -107,6 +109,7 @@ def reclaim_jobs(
             job.is_charged,
             job.tenant,
             job.correlation_id,
+            results[job.id].reason if results[job.id].next_state is JobState.DEAD else None,
         )
         for job in expired
         if job.id not in report.busy and job.id not in report.stale
@@ -115,7 +118,10 @@ def reclaim_jobs(
 
 def _decide_loss(job: ExpiredLease, spread_seconds: float, quarantine_after: int | None) -> AttemptResult:
     """Use the retry policy that the job was enqueued with, or else that of its type if this process knows it."""
-    policy = choose_retry_policy(registry.find(job.job_type), job.headers)
+    job_type = registry.find(job.job_type)
+    if job_type is not None and job_type.at_most_once:
+        return decide_lost_for_good(job.id, job.lease_token, job.job_type)
+    policy = choose_retry_policy(job_type, job.headers)
     seconds = wait_after(policy, job.attempt, random.random).seconds
     return decide_after_loss(job, seconds + spread_seconds * random.random(), quarantine_after)  # noqa: S311 - no secret
 
@@ -146,8 +152,12 @@ def reclaim_overdue_jobs(gateway: Gateway, jobs: Sequence[OverdueJob]) -> dict[i
 
     Return the results by job ID. Jobs that are locked or have just finished are left out.
     """
-    timeouts = [decide_overdue(job, choose_retry_policy(registry.find(job.job_type), job.headers)) for job in jobs]
-    results = divert_quarantined(gateway, timeouts)
+    results = divert_quarantined(gateway, map(_decide_overdue, jobs))
     report = acknowledge_jobs(gateway, results)
     skipped = report.busy | report.stale
     return {result.job_id: result for result in results if result.job_id not in skipped}
+
+
+def _decide_overdue(job: OverdueJob) -> AttemptResult:
+    job_type = registry.find(job.job_type)
+    return forbid_retry(decide_overdue(job, choose_retry_policy(job_type, job.headers)), job_type)

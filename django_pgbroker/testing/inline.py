@@ -54,8 +54,10 @@ class _TestRunner(Runner):
             raise AssertionError(_describe_loop(self.runs))
         return is_due
 
-    def revise(self, result: AttemptResult) -> AttemptResult:
-        return result if self._delivered is None else _drop_first_success(result, self._delivered)
+    def revise(self, result: AttemptResult, job_type: JobType) -> AttemptResult:
+        if self._delivered is None or job_type.at_most_once:
+            return result
+        return _drop_first_success(result, self._delivered)
 
     def report(self, job: Job, attempt: int, error: BaseException | None) -> None:
         self._add_run(JobRun(job.id, job.new.spec.job_type, attempt, job.state, error))

@@ -41,7 +41,7 @@ def run_jobs(
         *only: Run only these jobs, tasks or job type names. Defaults to all.
         raise_errors: Stop at the first failed attempt, record it and raise the handler's exception.
         deliver_twice: Run each job again after it first succeeds, as if its worker had stopped before recording the
-            result. Atomic jobs run once, because their result commits with their writes.
+            result. Atomic jobs run once, because their result commits with their writes. So do at-most-once jobs.
         schedules: First enqueue the jobs of schedules that are due. Requires `freeze_clock()`.
         max_jobs: Fail if jobs are still due after this many attempts.
 
@@ -91,7 +91,7 @@ def run_jobs(
                 worker.acknowledge(claims, [release(claim) for claim in claims])
                 raise AssertionError(_describe_loop(runs))
             results = worker.execute(claims)
-            if deliver_twice:
+            if deliver_twice and not worker.job_type_of(claims[0]).at_most_once:
                 first_runs = [claim for claim in claims if claim.id not in delivered]
                 results = [_drop_first_success(result, delivered) for result in results]
                 worker.repeat([claim for claim in first_runs if claim.id in delivered])

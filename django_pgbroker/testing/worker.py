@@ -101,6 +101,9 @@ class InlineWorker:
         run_maintenance(self._session.gateway)
         return self._claim_waiting()
 
+    def job_type_of(self, claim: ClaimedJob) -> JobType:
+        return self._types[claim.job_type_id]
+
     def repeat(self, claims: Sequence[ClaimedJob]) -> None:
         """Make these interrupted jobs the next claim. They don't wait for their limits or use up a rate limit again."""
         self._repeats = [*claims]

@@ -9,6 +9,7 @@ import psycopg
 from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import park_quarantined
 from django_pgbroker.domain.failures.breakers import StoredBreaker, list_ignored_errors
+from django_pgbroker.domain.failures.no_retry import is_refused_repeat
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob, Suspensions
@@ -131,7 +132,7 @@ class BreakerCounts:
         if not self._breakers:
             return
         for result, claim in finished:
-            is_failure = result.outcome in FAILURES
+            is_failure = result.outcome in FAILURES and not is_refused_repeat(result)
             if not (is_failure or result.outcome is Outcome.COMPLETED):
                 continue
             for breaker_id in (*self._by_type.get(claim.job_type_id, ()), *self._by_queue.get(claim.queue_id, ())):
@@ -186,7 +187,11 @@ class BreakerReporter:
         self._counts.count(accepted)
         if self._settings.quarantine_type_after_deaths is not None:
             types = self._session.directory.job_types
-            self._crashes += [types[claim.job_type_id].name for each, claim in accepted if each.outcome is Outcome.LOST]
+            self._crashes += [
+                types[claim.job_type_id].name
+                for each, claim in accepted
+                if each.outcome is Outcome.LOST and not is_refused_repeat(each)
+            ]
 
     def flush(self) -> None:
         """Save the counts that are due. After a ``psycopg.Error`` they are kept for the next call."""

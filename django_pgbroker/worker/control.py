@@ -103,7 +103,7 @@ class Controller:
         self._stacks.record(commands.stack_tokens, StackCause.REQUESTED)
 
     def may_begin(self, claim: ClaimedJob) -> bool:
-        return claim.queue_id not in self._paused_ids
+        return claim.queue_id not in self._paused_ids and not self._state.stopping.drain.is_set()
 
     def apply_commands(self) -> None:
         """Apply the requested concurrency and queue pauses. Main thread only."""

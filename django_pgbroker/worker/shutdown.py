@@ -10,7 +10,10 @@ from pathlib import Path
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import interrupt
+from django_pgbroker.domain.executor_kinds import ExecutorKind
+from django_pgbroker.domain.failures.no_retry import forbid_retry
 from django_pgbroker.domain.formatting import counted
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.runtime.tracing import find_tracer
 from django_pgbroker.worker.claims import release_waiting
@@ -96,16 +99,37 @@ class Drain:
         self._keeper.request_heartbeat()
 
     def _interrupt_running(self, reason: str) -> None:
-        running = self._in_flight.without_result()
+        running = self._leave_out_unstarted(self._in_flight.without_result())
         for claim in running:
             telemetry.warning(
                 "job.interrupted", f"Job interrupted: {reason}.", about=self._identify(claim), token=claim.lease_token
             )
-        results = [interrupt(claim, reason, self._job_types[claim.job_type_id].max_interruptions) for claim in running]
+        results = [self._interrupt(claim, reason) for claim in running]
         for claim, result in zip(running, results, strict=True):
             if result.next_state is JobState.DEAD and (tracer := find_tracer()):
                 tracer.end_unfinished(claim, self._identify, result)
         self._in_flight.interrupt(results)
+
+    def _interrupt(self, claim: ClaimedJob, reason: str) -> AttemptResult:
+        job_type = self._job_types[claim.job_type_id]
+        return forbid_retry(interrupt(claim, reason, job_type.max_interruptions), job_type)
+
+    def _leave_out_unstarted(self, claims: list[ClaimedJob]) -> list[ClaimedJob]:
+        """Return the claims to interrupt. An at-most-once job that isn't running gets time to deliver its own outcome.
+
+        It has just finished, or it is waiting inside a child process. A child that is stuck in C code can't return such
+        a job, so the children are killed, which shows that it never started.
+        """
+        running = self._pools.running_ids()
+        kept = [each for each in claims if each.id in running or not self._job_types[each.job_type_id].at_most_once]
+        if len(kept) == len(claims) or self.is_long_over:
+            return claims
+        for pool in self._pools:
+            if pool.kind is ExecutorKind.PROCESS and pool.backlog_size:
+                for claim, _ in pool.running():
+                    if claim.id in running:
+                        pool.abandon(claim.lease_token)
+        return kept
 
     def abandon_claims(self, reason: str) -> None:
         """Drop all claims without releasing them. The jobs are reclaimed when their leases expire."""

@@ -194,7 +194,7 @@ class SingleRun:
         """The first signal asks the handler to stop. The next one interrupts it."""
         if not self._state.stopping.drain.is_set():
             self._state.stopping.drain.set()
-            self._write("ctx.should_stop() now returns True. Press Ctrl-C again to abort and requeue the job.")
+            self._write("ctx.should_stop() now returns True. Press Ctrl-C again to interrupt the job.")
         elif self._region.is_entered:
             raise JobStopped(_ABORTED)
 

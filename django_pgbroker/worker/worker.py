@@ -296,7 +296,8 @@ class Worker:
             self._advance_suspects(session)
             self._update_groups(session)
             self._check_recycling()
-            if self._late_commits.is_due:
+            # Abandoned claims look like late commits, but their handlers may have started.
+            if self._late_commits.is_due and not self._drain.has_unreleased_jobs:
                 self._dispatch_claims()
                 self._late_commits.check(session, self._state.in_flight.claims)
         except psycopg.Error as error:

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import django
 import pytest
 from asgiref.sync import async_to_sync
-from django.db import transaction
+from django.db import connection, transaction
 from django.dispatch import Signal
 from django.urls import reverse
 from django.utils import timezone
@@ -19,6 +19,7 @@ from django_pgbroker.apps import default_worker_queues
 from django_pgbroker.backend.framework import InvalidTask
 from django_pgbroker.models import Job
 from django_pgbroker.registry import registry
+from django_pgbroker.testing import run_jobs
 from tests.django_tasks_backend import functions
 from tests.django_tasks_backend.api import BROKER, IMMEDIATE, exceptions, task, task_backends
 
@@ -242,3 +243,15 @@ def test_invalid_settings(settings, entry):
 
     with pytest.raises(ConfigurationError):
         task(functions.add)
+
+
+def test_lost_at_most_once_task_fails_without_running(settings):
+    settings.TASKS = {"default": {"BACKEND": BROKER, "OPTIONS": {"JOB_OPTIONS": {"*": {"at_most_once": True}}}}}
+    result = task(functions.add).enqueue(1, b=2)
+    with connection.cursor() as cursor:
+        cursor.execute("update pgbroker.job set lapses = 1")
+
+    run_jobs()
+
+    result.refresh()
+    assert (result.status, [error.exception_class for error in result.errors]) == ("FAILED", [JobFailed])

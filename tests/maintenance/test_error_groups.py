@@ -38,7 +38,14 @@ def fail(gateway, job_rows, fingerprint=FAULT, *, next_state=JobState.DEAD, coun
 def redrive(gateway, ids):
     with gateway.transaction():
         gateway.fetch(
-            "redrive_jobs", {"ids": as_array(ids), "keep_attempts": False, "timeout_seconds": 60, "is_revival": False}
+            "redrive_jobs",
+            {
+                "ids": as_array(ids),
+                "keep_attempts": False,
+                "timeout_seconds": 60,
+                "is_revival": False,
+                "at_most_once": "{}",
+            },
         )
 
 

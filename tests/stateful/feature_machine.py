@@ -20,6 +20,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
 import django_pgbroker as broker
 from django_pgbroker import DuplicateJob, IdempotencyKeyReused, InvalidOption, JobState
+from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.maintenance.limits import JobKeyPruner
 from django_pgbroker.models import ArchivedJob, Job, JobKey
 from django_pgbroker.operations.setup.installation import prepare_database
@@ -36,7 +37,7 @@ from tests.stateful.model import SECOND
 
 ACTOR = {"actor": "ada"}
 picks, flags = st.integers(0, 5), st.booleans()
-outcomes = st.sampled_from(["succeed", "succeed", "fail", "snooze", "enqueue itself", "enqueue another"])
+outcomes = st.sampled_from(["succeed", "succeed", "fail", "time out", "snooze", "enqueue itself", "enqueue another"])
 call_lists = st.lists(types.calls, min_size=1, max_size=3)
 
 #: Each step's method, its weight and its arguments. With a rule for each, many histories would never start a job.
@@ -86,6 +87,8 @@ class Work:
     #: The step at which an operator last cancelled it.
     cancelled: int | None = None
     has_enqueued_itself: bool = False
+    #: Whether the job's options forbid another start until it is redriven.
+    is_final: bool = False
 
 
 class FeatureHistories(RuleBasedStateMachine):
@@ -226,6 +229,7 @@ class FeatureHistories(RuleBasedStateMachine):
             arguments = given[self.kinds[work.number].parameter], given["event"]
             assert (claim.tenant_name, arguments) == (work.tenant, work.arguments)
             self._check_start(claim, work)
+            work.is_final = self.kinds[work.number].runs_once
             work.starts.append((next(self.steps), arguments))
             self.running[claim.id] = self.worker, claim
 
@@ -240,6 +244,7 @@ class FeatureHistories(RuleBasedStateMachine):
         kind = self.kinds[work.number]
         others = [self.work[job_id] for job_id in self.running]
         assert self.now >= work.not_before, "a job started early"
+        assert not work.is_final, "a job ran again although its options forbid it"
         assert Job.objects.get(id=claim.id).queue.name not in self.paused
         assert work.number not in self.held, "a job type that is on hold ran"
         if kind.concurrency:
@@ -279,7 +284,11 @@ class FeatureHistories(RuleBasedStateMachine):
         def act():
             if outcome == "fail":
                 raise ValueError("failed")
+            if outcome == "time out":
+                work.is_final |= not self.kinds[work.number].retry_on_timeout
+                raise JobStopped(Stop(StopKind.TIMED_OUT, "timeout exceeded"))
             if outcome == "snooze":
+                work.is_final = False
                 raise broker.Snooze(3)
             if outcome != "succeed" and work.cancelled is None:
                 number = work.number if outcome == "enqueue itself" else 1 - work.number
@@ -343,7 +352,7 @@ class FeatureHistories(RuleBasedStateMachine):
         if failed and broker.retry_jobs(job_id := failed[pick % len(failed)], **ACTOR).changed:
             self.seen["redrive"] += 1
             work = self.work[job_id]
-            work.cancelled, work.not_before = None, 0
+            work.cancelled, work.not_before, work.is_final = None, 0, False
 
     def edit(self, pick, arguments):
         work = self.work[job_id := self._pick(pick)]

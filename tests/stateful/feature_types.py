@@ -40,6 +40,8 @@ class Kind:
     has_sequence: bool = False
     max_attempts: int = 1
     storage: str = "all"
+    at_most_once: bool = False
+    retry_on_timeout: bool = True
     renames: int = 0
     version: int = 1
 
@@ -50,6 +52,10 @@ class Kind:
     @property
     def parameter(self):
         return "account" if self.version == 1 else "customer"
+
+    @property
+    def runs_once(self):
+        return self.at_most_once and self.storage != "atomic"
 
     def register(self, act):
         """Declare the job type. Its handler calls ``act()``."""
@@ -64,6 +70,7 @@ class Kind:
         template = f"{{{self.parameter}}}"
         key = template if self.is_keyed_by_account or self.duplicates == "replace" else None
         options = {"atomic": True} if self.storage == "atomic" else {"keep": self.storage}
+        options |= {"at_most_once": self.runs_once, "retry_on_timeout": self.retry_on_timeout}
         if self.duplicates == "debounce":
             options["debounce"] = Debounce(self.wait, max_wait=self.max_wait, key=key)
         elif self.duplicates:
@@ -128,6 +135,8 @@ kinds = st.builds(
     has_sequence=mostly(False, True),
     max_attempts=st.integers(1, 2),
     storage=mostly("all", "failures", "atomic"),
+    at_most_once=mostly(False, True),
+    retry_on_timeout=mostly(True, False),
 )
 kind_pairs = st.tuples(kinds, kinds).map(lambda pair: [replace(kind, number=n) for n, kind in enumerate(pair)])
 numbers = st.integers(0, 1)

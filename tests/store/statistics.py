@@ -212,7 +212,7 @@ def make_params(tables: Tables, held: list[ClaimedJob], done: list[ClaimedJob]) 
         "set_job_priorities": {"ids": ids, "priority": 9}, "move_jobs": {"ids": ids, "queue": "default"},
         "redrive_jobs": {
             "ids": array_of_integers(claim.id for claim in done), "keep_attempts": False, "timeout_seconds": 60,
-            "is_revival": False,
+            "is_revival": False, "at_most_once": "{}",
         },
         "expire_jobs": {"batch": BATCH},
         "find_job": {"id": held[0].id},

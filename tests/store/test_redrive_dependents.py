@@ -113,7 +113,13 @@ def test_held_dependency_is_satisfied_if_parent_completes_before_update(gateway,
     with gateway.transaction():
         gateway.fetch(
             "redrive_jobs",
-            {"ids": f"{{{parent}}}", "keep_attempts": False, "timeout_seconds": 1, "is_revival": False},
+            {
+                "ids": f"{{{parent}}}",
+                "keep_attempts": False,
+                "timeout_seconds": 1,
+                "is_revival": False,
+                "at_most_once": "{}",
+            },
         )
     assert complete(flow, gateway, parent) == ["default"]
     flow.update_dependents(gateway)
@@ -128,7 +134,13 @@ def test_cancelled_dependent_is_restored_if_parent_completes_before_update(gatew
     with gateway.transaction():
         gateway.fetch(
             "redrive_jobs",
-            {"ids": f"{{{parent}}}", "keep_attempts": False, "timeout_seconds": 1, "is_revival": False},
+            {
+                "ids": f"{{{parent}}}",
+                "keep_attempts": False,
+                "timeout_seconds": 1,
+                "is_revival": False,
+                "at_most_once": "{}",
+            },
         )
     complete(flow, gateway, parent)
     assert flow.state(child) is JobState.CANCELLED
@@ -173,7 +185,14 @@ def test_restored_job_sees_other_parents_failure_in_same_batch(gateway, flow):
     flow.kill(second)
     with gateway.transaction():
         gateway.fetch(
-            "redrive_jobs", {"ids": f"{{{first}}}", "keep_attempts": False, "timeout_seconds": 1, "is_revival": False}
+            "redrive_jobs",
+            {
+                "ids": f"{{{first}}}",
+                "keep_attempts": False,
+                "timeout_seconds": 1,
+                "is_revival": False,
+                "at_most_once": "{}",
+            },
         )
     flow.update_dependents(gateway)
     assert (flow.state(child), flow.notices()) == (JobState.CANCELLED, 0)

@@ -126,7 +126,13 @@ def test_updater_skips_parent_being_redriven(gateway, other_gateway, flow):
         assert flow.notices() == 1
         other_gateway.fetch(
             "redrive_jobs",
-            {"ids": f"{{{parent}}}", "keep_attempts": False, "timeout_seconds": 1, "is_revival": False},
+            {
+                "ids": f"{{{parent}}}",
+                "keep_attempts": False,
+                "timeout_seconds": 1,
+                "is_revival": False,
+                "at_most_once": "{}",
+            },
         )
         assert flow.update_dependents(gateway).edges == 0
     flow.update_dependents(gateway)

@@ -108,7 +108,9 @@ PARAMS = {
     "lock_parent_jobs": {"ids": LIVE_IDS},
     "try_lock_parent_jobs": {"ids": LIVE_IDS},
     "lock_parent_groups": {"ids": LIVE_IDS},
-    "redrive_jobs": {"ids": CANCELLED_IDS, "keep_attempts": False, "timeout_seconds": 60, "is_revival": True},
+    "redrive_jobs": {
+        "ids": CANCELLED_IDS, "keep_attempts": False, "timeout_seconds": 60, "is_revival": True, "at_most_once": "{}",
+    },
     "release_blocked_jobs": {"ids": BLOCKED_IDS, "reason": "released"},
     "lock_groups": {"ids": LIVE_IDS},
     "aggregate_groups": {"ids": LIVE_IDS, "batch": BATCH},

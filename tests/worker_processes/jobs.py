@@ -1,6 +1,7 @@
 """Handlers for the scenarios. They record their runs in the table ``effect``, and wait for rows in ``gate``."""
 
 import asyncio
+import ctypes
 import logging
 import os
 import signal
@@ -182,3 +183,26 @@ def until_interrupted(path):
             time.sleep(0.02)
     finally:
         Path(path).touch()
+
+
+@job("scenario.once", retry=Constant(0), at_most_once=True)
+def once(gate=None, then=None):
+    record_effect("begun")
+    if gate:
+        wait_for_gate(gate)
+    if then == "die" and not execute("select 1 from gate where name = 'repaired'"):
+        os.kill(os.getpid(), signal.SIGKILL)
+    if then == "ignore stops":
+        signal.signal(signal.SIGUSR1, signal.SIG_IGN)
+        time.sleep(LIMIT_SECONDS)
+
+
+@job("scenario.once_in_memory", retry=Constant(0), at_most_once=True)
+def once_in_memory(path, then=None):
+    """Record the start in a file, which is fast enough for the worker to prefetch."""
+    with Path(path).open("a") as file:
+        file.write(f"{current_job().id}\n")
+    if then == "die":
+        os.kill(os.getpid(), signal.SIGKILL)
+    if then == "hold the GIL":
+        ctypes.PyDLL(None).sleep(LIMIT_SECONDS)

@@ -11,7 +11,7 @@ from django_pgbroker.domain.failures.retry_by_error import Computed, walk_error_
 from django_pgbroker.domain.failures.retry_preview import DelayBounds, describe_delays, describe_policy, list_delays
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Job
-from django_pgbroker.registry import choose_retry_policy, registry
+from django_pgbroker.registry import JobType, choose_retry_policy, registry
 
 #: The number of delays to show.
 SHOWN_DELAYS = 5
@@ -57,7 +57,17 @@ def preview_retries(job: Any, payload_row: Any) -> RetryPreview | None:
         dotted_error_name(name): [] if isinstance(each, Computed) and each.takes_error else list_delays(each, attempts)
         for name, each in walk_error_policies(policy)
     }
-    return RetryPreview(describe_policy(policy), tuple(list_delays(policy, attempts)), by_error)
+    description = describe_policy(policy) + _describe_restriction(job_type)
+    return RetryPreview(description, tuple(list_delays(policy, attempts)), by_error)
+
+
+def _describe_restriction(job_type: JobType | None) -> str:
+    if job_type is not None and job_type.at_most_once:
+        causes = "Retry or an exception in retry_on" if job_type.error_rules.retry_on else "Retry"
+        return f"; only if the handler raises {causes} (at_most_once=True)"
+    if job_type is not None and not job_type.retry_on_timeout:
+        return "; not after a timeout (retry_on_timeout=False)"
+    return ""
 
 
 def _next_attempts(job: Any) -> list[int]:

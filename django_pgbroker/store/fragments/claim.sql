@@ -30,7 +30,8 @@ suspicion,
 ($3)::bigint as follows,
 case when payload.headers is not null and available_at = created_at and (attempt, lapses, interruptions) = (1, 0, 0) then
     array[date_part('epoch', created_at), date_part('epoch', pgbroker.clock())]
-end as first_run
+end as first_run,
+lapses
 
 
 -- fragment: claimed_jobs

@@ -166,6 +166,7 @@ def _restore(gateway: Gateway | CallerGateway, ids: Collection[int]) -> tuple[se
     params = {
         "ids": job_ids,
         "keep_attempts": False,
+        "at_most_once": "{}",
         "timeout_seconds": get_settings().default_timeout_seconds,
         "is_revival": True,
     }

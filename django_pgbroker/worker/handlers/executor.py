@@ -24,6 +24,7 @@ from django_pgbroker.domain.attempt_results import (
 )
 from django_pgbroker.domain.directives import Directive, TransactionEnded
 from django_pgbroker.domain.errors import EncryptionKeyUnavailable
+from django_pgbroker.domain.failures.no_retry import asks_for_retry, forbid_retry, refuse_repeat
 from django_pgbroker.domain.failures.tracebacks import walk_leaves
 from django_pgbroker.domain.names import is_delivery
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
@@ -113,6 +114,8 @@ class Executor:
         self._key_waits = KeyWaits()
         self._connection_waits = ConnectionWaits()
         self._arguments = ArgumentLoader(directory, _load_arguments)
+        #: The fencing tokens of the jobs whose arguments have just failed to load, so that no handler has started.
+        self._unstarted: set[int] = set()
 
     def execute(self, claim: ClaimedJob, region: Region) -> AttemptResult:
         """Run one job and return its outcome. Never raises. ``JobStopped`` can be raised in it through ``region``."""
@@ -165,7 +168,10 @@ class Executor:
             find_stop=self._link.find_stop,
             max_interruptions=job_type.max_interruptions,
         )
-        results += builder.build(jobs, raised)
+        results += [
+            forbid_retry(result, job_type) if result.outcome is Outcome.INTERRUPTED else result
+            for result in builder.build(jobs, raised)
+        ]
         if raised is not None and (seconds := pause_seconds(results[-1])):
             time.sleep(seconds)
         return results
@@ -173,7 +179,21 @@ class Executor:
     def _prepare_chunked(self, job_type: JobType, claim: ClaimedJob) -> ChunkJob:
         assert job_type.arguments is not None, "checked where it was declared"
         make_context = partial(self._context_of, job_type, claim)
-        return ChunkJob(claim, job_type.arguments(**self._arguments.load(job_type, claim)), make_context)
+        return ChunkJob(claim, job_type.arguments(**self._load(job_type, claim)), make_context)
+
+    def _load(self, job_type: JobType, claim: ClaimedJob) -> dict[str, Any]:
+        """Return the handler's arguments, or raise ``NotStarted`` if the job must not start."""
+        self._refuse_repeat(job_type, claim)
+        try:
+            return self._arguments.load(job_type, claim)
+        except Exception:
+            self._unstarted.add(claim.lease_token)
+            raise
+
+    def _refuse_repeat(self, job_type: JobType, claim: ClaimedJob) -> None:
+        if refusal := refuse_repeat(claim, job_type):
+            self._log(claim, refusal)
+            raise NotStarted(refusal)
 
     def _run_chunk(self, job_type: JobType, jobs: Sequence[ChunkJob], region: Region) -> BaseException | None:
         """Call the handler. Return its exception, or ``OpenTransaction`` if it left one open."""
@@ -267,7 +287,7 @@ class Executor:
     def _call(self, job_type: JobType, claim: ClaimedJob) -> Any:
         """Call the handler. Run this in a copied context, so that context variables don't leak into the next job."""
         enter_job(claim)
-        arguments = self._arguments.load(job_type, claim)
+        arguments = self._load(job_type, claim)
         get_context = self._prepare(job_type, claim, arguments)
         clean_up_after_asyncio_run()
         send_started(job_type, get_context)
@@ -309,13 +329,18 @@ class Executor:
     def _result_of_error(
         self, job_type: JobType, claim: ClaimedJob, error: BaseException, run_microseconds: int
     ) -> AttemptResult:
+        may_repeat = claim.lease_token in self._unstarted or not job_type.at_most_once
+        self._unstarted.discard(claim.lease_token)
         try:
             clean_up_connections(error, closes_all=self._is_forced(claim))
             if type(error) is NotStarted:
                 return error.result
             if type(error) is KeyMissing:
                 return self._key_waits.postpone(self._directory.identify(claim), claim, str(error))
-            if postponed := self._connection_waits.postpone(self._directory.identify(claim), claim, error):
+            may_repeat = may_repeat or asks_for_retry(error, job_type.error_rules)
+            if may_repeat and (
+                postponed := self._connection_waits.postpone(self._directory.identify(claim), claim, error)
+            ):
                 return postponed
             result = self._classify_error(job_type, claim, error, run_microseconds)
         except BaseException as broken:
@@ -331,6 +356,9 @@ class Executor:
             )
             with suppress(BaseException):  # The traceback includes the handler's exception.
                 result = result._replace(error=record_error(broken))
+        # A timeout or an interruption is not a request to retry, whichever exception it caused.
+        if not may_repeat or result.outcome in (Outcome.TIMED_OUT, Outcome.INTERRUPTED):
+            result = forbid_retry(result, job_type)
         self._log(claim, result, error)
         return result
 
@@ -373,6 +401,7 @@ class Executor:
         abandoned = stop._replace(reason=f"{stop.reason}; handler did not stop and was abandoned")
         policy = choose_retry_policy(job_type, claim.headers)
         result = decide_after_stop(claim, abandoned, run_microseconds, policy, job_type=job_type.name)
+        result = forbid_retry(result, job_type)
         self._log(claim, result)
         if self._tracer:
             self._tracer.end_unfinished(claim, self._directory.identify, result, is_muted=self._has_muted_error(result))
@@ -453,7 +482,7 @@ class AsyncExecutor(Executor):
     async def _run_async(self, job_type: JobType, claim: ClaimedJob, started: float) -> AttemptResult:
         try:
             enter_job(claim)
-            arguments = await self._arguments.aload(job_type, claim)
+            arguments = await self._aload(job_type, claim)
             get_context = self._prepare(job_type, claim, arguments)
             await asend_started(job_type, get_context)
             process_id = os.getpid()
@@ -473,6 +502,14 @@ class AsyncExecutor(Executor):
             with suppress(CancelledError):
                 await sleep(seconds)
         return result
+
+    async def _aload(self, job_type: JobType, claim: ClaimedJob) -> dict[str, Any]:
+        self._refuse_repeat(job_type, claim)
+        try:
+            return await self._arguments.aload(job_type, claim)
+        except Exception:
+            self._unstarted.add(claim.lease_token)
+            raise
 
     def _translate_cancellation(self, claim: ClaimedJob, error: BaseException) -> BaseException:
         """Treat a cancelled task as a stopped job if a stop was requested, and otherwise as a failure."""

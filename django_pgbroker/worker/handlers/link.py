@@ -110,7 +110,7 @@ class HandlerHeartbeats:
             self._logged.add(token)
             message = (
                 f"The handler has not called heartbeat() for {watch.timeout_seconds:g}s. Its lease will "
-                "expire and another worker will retry the job."
+                "expire and the job will be reclaimed."
             )
             telemetry.warning("lease.stalled", message, about=self.directory.identify(watch.claim), token=token)
 

@@ -78,10 +78,14 @@ RACERS = {
     JobState.RUNNING: [complete, retry_later, die],
     JobState.DEAD: [
         action("discard_jobs", **WHO),
-        action("redrive_jobs", keep_attempts=False, timeout_seconds=60, is_revival=False),
+        action("redrive_jobs", keep_attempts=False, timeout_seconds=60, is_revival=False, at_most_once="{}"),
     ],
-    JobState.CANCELLED: [action("redrive_jobs", keep_attempts=True, timeout_seconds=60, is_revival=False)],
-    JobState.EXPIRED: [action("redrive_jobs", keep_attempts=True, timeout_seconds=60, is_revival=False)],
+    JobState.CANCELLED: [
+        action("redrive_jobs", keep_attempts=True, timeout_seconds=60, is_revival=False, at_most_once="{}")
+    ],
+    JobState.EXPIRED: [
+        action("redrive_jobs", keep_attempts=True, timeout_seconds=60, is_revival=False, at_most_once="{}")
+    ],
 }
 
 #: The job's state after each competing operation.

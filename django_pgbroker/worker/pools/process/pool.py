@@ -11,6 +11,7 @@ from contextlib import suppress
 from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import decide_after_child_death, interrupt, release
 from django_pgbroker.domain.executor_kinds import ExecutorKind
+from django_pgbroker.domain.failures.no_retry import forbid_retry
 from django_pgbroker.domain.job_logs import LogLine
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState
@@ -366,20 +367,21 @@ class ProcessPool:
             return
         claim, (token, begun_at) = running
         self._stop_watching_heartbeat(token)
+        job_type = self._directory.job_types[claim.job_type_id]
         if child.killed_for is not None:
             # This job had just started when the child was killed because of the previous one.
-            self._deliver(interrupt(claim, "child process killed because of another job"))
+            self._deliver(forbid_retry(interrupt(claim, "child process killed because of another job"), job_type))
             return
         ran = int((time.monotonic() - begun_at) * 1_000_000)
-        job_type = self._directory.job_types[claim.job_type_id]
         result = decide_after_child_death(
             claim,
             child.describe_exit(),
             ran,
             choose_retry_policy(job_type, claim.headers),
             job_type=job_type.name,
-            quarantine_after=deaths_before_quarantine(job_type.name),
+            quarantine_after=None if job_type.at_most_once else deaths_before_quarantine(job_type.name),
         )
+        result = forbid_retry(result, job_type)
         is_muted = result.error is not None and result.error.fingerprint in self._list_muted()
         if tracer := find_tracer():
             tracer.end_unfinished(claim, self._directory.identify, result, is_muted=is_muted)

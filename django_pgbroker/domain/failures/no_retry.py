@@ -1,0 +1,72 @@
+"""The rules of the job options ``at_most_once`` and ``retry_on_timeout``, which replace a retry with a dead letter."""
+
+from typing import Protocol
+
+from django_pgbroker.domain.attempt_results import REASON_LIMIT, WORKER_LOST, record_without_exception
+from django_pgbroker.domain.directives import Retry, Snooze
+from django_pgbroker.domain.failures.classification import ErrorRules, explain_no_retry, list_classes
+from django_pgbroker.domain.payload import sanitise_text
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
+from django_pgbroker.domain.states import JobState, Outcome
+
+_AT_MOST_ONCE = "; not retried: at_most_once=True"
+_TIMEOUT_IS_FINAL = "; not retried: retry_on_timeout=False"
+
+#: The database can't tell which of a lost worker's jobs have run.
+_WORKER_LOST = "worker lost, and the job may or may not have run"
+_EARLIER_CLAIM = "an earlier claim was lost or interrupted, and the job may or may not have run"
+
+
+class RetryOptions(Protocol):
+    """The fields of ``JobType`` that these rules read."""
+
+    @property
+    def name(self) -> str: ...
+
+    @property
+    def at_most_once(self) -> bool: ...
+
+    @property
+    def retry_on_timeout(self) -> bool: ...
+
+
+def forbid_retry(result: AttemptResult, job_type: RetryOptions | None) -> AttemptResult:
+    """Return a dead letter if ``result`` would run the job again and its type forbids that, and otherwise ``result``.
+
+    Call this for every result of a handler that may have started, unless it has asked for another run.
+    """
+    if job_type is None or result.next_state.is_finished or result.outcome is Outcome.RELEASED:
+        return result
+    if result.outcome is Outcome.TIMED_OUT and not job_type.retry_on_timeout:
+        return _make_dead(result, _TIMEOUT_IS_FINAL)
+    return _make_dead(result, _AT_MOST_ONCE) if job_type.at_most_once else result
+
+
+def _make_dead(result: AttemptResult, explanation: str) -> AttemptResult:
+    cause = sanitise_text(result.reason or "", REASON_LIMIT - len(explanation))
+    return result._replace(next_state=JobState.DEAD, delay_seconds=0.0, reason=(cause + explanation).removeprefix("; "))
+
+
+def asks_for_retry(error: BaseException, own_rules: ErrorRules) -> bool:
+    """Return whether an exception requests another run: it is ``Retry`` or ``Snooze``, or ``retry_on`` lists it."""
+    if any(kind is Retry or kind is Snooze for kind in list_classes(error)):
+        return True
+    return bool(own_rules.retry_on) and explain_no_retry(error, [own_rules]) is None
+
+
+def decide_lost_for_good(job_id: int, lease_token: int, job_type: str, cause: str = _WORKER_LOST) -> AttemptResult:
+    """Return the dead letter for an at-most-once job whose claim was lost."""
+    error = record_without_exception(WORKER_LOST, job_type, cause)
+    return AttemptResult(job_id, lease_token, Outcome.LOST, JobState.DEAD, error=error, reason=cause + _AT_MOST_ONCE)
+
+
+def refuse_repeat(claim: ClaimedJob, job_type: RetryOptions) -> AttemptResult | None:
+    """Return a dead letter for an at-most-once job that was requeued by a process that didn't know the option."""
+    if job_type.at_most_once and (claim.lapses or claim.interruptions):
+        return decide_lost_for_good(claim.id, claim.lease_token, job_type.name, _EARLIER_CLAIM)
+    return None
+
+
+def is_refused_repeat(result: AttemptResult) -> bool:
+    """Return whether a result is from ``refuse_repeat()``. No handler ran, so it isn't a new failure or crash."""
+    return result.outcome is Outcome.LOST and result.reason == _EARLIER_CLAIM + _AT_MOST_ONCE

@@ -1,0 +1,105 @@
+"""At-most-once jobs in real workers that crash, shut down or kill their child processes."""
+
+import signal
+from collections import Counter
+
+import pytest
+
+from django_pgbroker import redrive_jobs
+from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.models import ArchivedJob, Execution, Job
+from django_pgbroker.store.leases import reclaim_jobs
+from tests.maintenance.waiting import wait_until
+from tests.worker_processes import jobs
+
+pytestmark = pytest.mark.slow
+
+IN_CHILDREN = {"QUEUES": {"default": {"executor": "process"}}, "STOP_GRACE_SECONDS": 1}
+
+
+def enqueue_backlog(tracker, path, then):
+    """Enqueue many short jobs, and return the one in their middle that does ``then``."""
+    handles = [
+        tracker.enqueue(jobs.once_in_memory, path=str(path), then=then if number == 200 else None)
+        for number in range(400)
+    ]
+    return handles[200]
+
+
+def count_starts(path):
+    return Counter(map(int, path.read_text().split())) if path.exists() else Counter()
+
+
+def ids_in(state):
+    return set(ArchivedJob.objects.filter(state=state).values_list("id", flat=True))
+
+
+def outcomes(handle):
+    return [Outcome(each.outcome) for each in Execution.objects.filter(job_id=handle.id).order_by("lease_token")]
+
+
+@pytest.mark.extended(except_ids=["unaware reclaimer"])
+@pytest.mark.parametrize("reclaimer", ["aware reclaimer", "unaware reclaimer"])
+def test_no_job_of_a_killed_worker_runs_twice(start, tracker, rows, gateway, tmp_path, monkeypatch, reclaimer):  # noqa: PLR0917
+    path = tmp_path / "starts"
+    waiting = tracker.enqueue(jobs.once, gate="never")
+    killer = enqueue_backlog(tracker, path, "die")
+    assert start("--concurrency", "3", wait=False).wait() == -signal.SIGKILL
+    rows.run("update pgbroker.job set lease_expires_at = now() - interval '1 s' where lease_token is not null")
+    held = set(Job.objects.filter(state=JobState.RUNNING).values_list("id", flat=True))
+    assert {waiting.id, killer.id} <= held
+
+    with monkeypatch.context() as patch:
+        if reclaimer == "unaware reclaimer":
+            patch.setattr("django_pgbroker.store.leases.registry.find", lambda name: None)
+        wait_until(lambda: reclaim_jobs(gateway, batch=1000), "the jobs are reclaimed")
+    assert ids_in(JobState.DEAD) == (held if reclaimer == "aware reclaimer" else set())
+    start("--concurrency", "3")
+    wait_until(lambda: not Job.objects.exists(), "all jobs have finished")
+
+    starts = count_starts(path)
+    assert set(starts.values()) == {1}
+    assert tracker.count("begun") <= 1
+    assert ids_in(JobState.DEAD) >= held
+    assert ids_in(JobState.COMPLETED) == set(tracker.job_ids) - held <= starts.keys()
+    assert all("may or may not have run" in each.reason for each in ArchivedJob.objects.filter(id__in=held))
+
+
+@pytest.mark.extended
+def test_job_whose_child_dies_is_dead_until_it_is_redriven(start, tracker):
+    start("--child-processes", "1", settings=IN_CHILDREN)
+    dying = tracker.enqueue(jobs.once, then="die")
+    others = [tracker.enqueue(jobs.once) for _ in range(20)]
+    wait_until(lambda: not Job.objects.exists(), "all jobs have finished")
+    assert ids_in(JobState.DEAD) == {dying.id}
+    assert tracker.count("begun") == 1 + len(others)
+
+    tracker.open("repaired")
+    redrive_jobs(dying.id, actor="test", keep_attempts=True)
+
+    wait_until(lambda: dying.status() is JobState.COMPLETED, "the redriven job completes")
+    assert outcomes(dying) == [Outcome.LOST, Outcome.COMPLETED]
+
+
+@pytest.mark.extended
+def test_shutdown_releases_the_jobs_that_wait_inside_a_stuck_child(start, tracker, tmp_path):
+    path = tmp_path / "starts"
+    stuck = enqueue_backlog(tracker, path, "hold the GIL")
+    worker = start("--child-processes", "1", settings={**IN_CHILDREN, "DRAIN_SECONDS": 1})
+    wait_until(lambda: stuck.id in count_starts(path), "the child is stuck")
+
+    worker.send(signal.SIGTERM)
+
+    assert worker.wait() == 0
+    assert ids_in(JobState.DEAD) == {stuck.id}
+    assert outcomes(stuck) == [Outcome.INTERRUPTED]
+    assert set(Job.objects.values_list("state", "attempt", "interruptions")) == {(JobState.PENDING, 0, 0)}
+    assert count_starts(path).keys() == ids_in(JobState.COMPLETED) | {stuck.id}
+
+
+@pytest.mark.extended
+def test_job_whose_child_is_killed_after_a_timeout_is_dead(start, tracker):
+    start("--child-processes", "1", settings=IN_CHILDREN)
+    handle = tracker.enqueue(jobs.once.using(timeout=1), then="ignore stops")
+    wait_until(lambda: handle.status() is JobState.DEAD, "the job is a dead letter")
+    assert outcomes(handle) == [Outcome.TIMED_OUT]
