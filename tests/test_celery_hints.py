@@ -30,7 +30,7 @@ from tests.operations.jobs import add
         ("retry_backoff", "Exponential"),
         ("default_retry_delay", "Constant"),
         ("soft_time_limit", "timeout="),
-        ("time_limit", "retry_on_timeout=False"),
+        ("time_limit", "'timeout'?"),
         ("ignore_result", "store_result=False"),
         ("acks_late", "Remove"),
         ("bind", "ctx"),

@@ -52,7 +52,6 @@ JOB_HINTS = {
     "serializer": _JSON,
     "soft_time_limit": "Use timeout=..., and clean up in a finally block. There is only one time limit.",
     "task_id": _ID,
-    "time_limit": "Use timeout=.... A job that times out is retried, unless you set @job(retry_on_timeout=False).",
     "track_started": "Remove it. A job that has started always has the state 'running'.",
     "at_front": "Use priority=..., where higher runs first.",
     "context": "Remove it and add a 'ctx' parameter to the handler, as in def handler(ctx, order_id).",
