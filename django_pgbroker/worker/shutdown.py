@@ -17,6 +17,7 @@ from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.runtime.tracing import find_tracer
 from django_pgbroker.worker.claims import release_waiting
+from django_pgbroker.worker.handlers.events import log_outcome
 from django_pgbroker.worker.leases import LeaseKeeper
 from django_pgbroker.worker.pools.base import Pools
 from django_pgbroker.worker.session import Session
@@ -106,8 +107,10 @@ class Drain:
             )
         results = [self._interrupt(claim, reason) for claim in running]
         for claim, result in zip(running, results, strict=True):
-            if result.next_state is JobState.DEAD and (tracer := find_tracer()):
-                tracer.end_unfinished(claim, self._identify, result)
+            if result.next_state is JobState.DEAD:
+                log_outcome(self._identify(claim), claim, result)
+                if tracer := find_tracer():
+                    tracer.end_unfinished(claim, self._identify, result)
         self._in_flight.interrupt(results)
 
     def _interrupt(self, claim: ClaimedJob, reason: str) -> AttemptResult:

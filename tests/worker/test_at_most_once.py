@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 from django.db import OperationalError, connection
 
-from django_pgbroker import CircuitBreaker, ConfigurationError, Retry, Snooze, redrive_jobs
+from django_pgbroker import CircuitBreaker, ConfigurationError, Retry, Snooze, cancel_job, redrive_jobs
 from django_pgbroker.domain.attempt_results import REASON_LIMIT, release
 from django_pgbroker.domain.failures.no_retry import forbid_retry
 from django_pgbroker.domain.records import AttemptResult
@@ -181,6 +181,35 @@ def test_interrupted_job_is_dead_and_runs_after_a_redrive_that_keeps_attempts(de
     redrive_jobs(handle.id, actor="test", keep_attempts=True)
     start(until_empty=True).join()
     assert handle.status() is JobState.COMPLETED
+
+
+def test_stop_of_one_job_makes_a_dead_letter_of_the_rest_of_its_chunk(declare, start, gate):
+    @declare(chunk=5, arguments=dict, **ONCE)
+    def together(jobs):
+        gate.wait()
+        wait_until(jobs[0].ctx.should_stop, "the first job is cancelled")
+        jobs[0].ctx.raise_if_stopped()
+
+    first, second = together.enqueue(), together.enqueue()
+    start()
+    gate.wait_until_arrived()
+    cancel_job(first.id, actor="test")
+    gate.open()
+    wait_until(lambda: not Job.objects.exists(), "both jobs have finished")
+    assert (first.status(), second.status()) == (JobState.CANCELLED, JobState.DEAD)
+    assert "another job in the chunk" in ArchivedJob.objects.get(pk=second.id).reason
+
+
+def test_only_the_pool_that_gets_at_most_once_jobs_prefetches_less(declare, start):
+    async def ordinary():
+        pass
+
+    declare("tests.once", **ONCE)(lambda: None).enqueue()
+    declare("tests.ordinary")(ordinary).enqueue()
+    worker = start(until_empty=True)
+    worker.join()
+    feeders = worker.worker._dispatcher._feeders
+    assert [kind.value for kind, each in feeders.items() if each.fetcher._at_most_once_at] == ["thread"]
 
 
 def test_job_in_a_child_that_was_killed_for_another_job_is_dead():

@@ -370,7 +370,10 @@ class ProcessPool:
         job_type = self._directory.job_types[claim.job_type_id]
         if child.killed_for is not None:
             # This job had just started when the child was killed because of the previous one.
-            self._deliver(forbid_retry(interrupt(claim, "child process killed because of another job"), job_type))
+            result = forbid_retry(interrupt(claim, "child process killed because of another job"), job_type)
+            if result.next_state is JobState.DEAD:
+                log_outcome(self._directory.identify(claim), claim, result)
+            self._deliver(result)
             return
         ran = int((time.monotonic() - begun_at) * 1_000_000)
         result = decide_after_child_death(
