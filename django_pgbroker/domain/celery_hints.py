@@ -16,7 +16,10 @@ _EXPIRES = "Set it when you enqueue the job, with handler.using(expires=...)."
 _ID = "The database assigns job IDs. To prevent duplicates, use handler.using(idempotency_key=...)."
 _LINK = "Use chain(first.s(...), second.s(...)).enqueue()."
 _RETENTION = "Use PGBROKER['RETENTION'] to set how long finished jobs and their results are kept."
-_ACKNOWLEDGED = "Remove it. A job is always acknowledged after it has run, and is retried if its worker dies."
+_ACKNOWLEDGED = (
+    "Remove it. A job is acknowledged after it has run, and is retried if its worker dies. To never run a job twice, "
+    "use @job(at_most_once=True)."
+)
 _JSON = "Remove it. Arguments and results are always stored as JSON."
 _ROUTING = "Use queue=... or PGBROKER['ROUTES']."
 
