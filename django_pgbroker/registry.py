@@ -95,6 +95,7 @@ class JobType:
 
     Args:
         check_change: Called with the old and new arguments of an edit or a clone. It raises to reject them.
+        no_retry_reason: If set, the handler's exceptions are not retried unless they ask for it, and this says why.
         payload_limit_bytes: Replaces a lower ``PAYLOAD_LIMIT_BYTES`` if there is no ``PAYLOAD_STORAGE``.
     """
 
@@ -136,6 +137,7 @@ class JobType:
     keep: str = "all"
     at_most_once: bool = False
     retry_on_timeout: bool = True
+    no_retry_reason: str | None = None
     payload_limit_bytes: int = 0
     check_change: Callable[[Mapping[str, Any], Mapping[str, Any]], None] | None = None
     types: HandlerTypes = field(init=False)

@@ -189,6 +189,15 @@ def test_inspect(app, blocked, echo, start):
     blocked.release.set()
 
 
+def test_purge_cancels_only_the_tasks_that_are_due(app, echo):
+    due = [echo.delay(), echo.delay()]
+    kept = {job_of(echo.apply_async(countdown=3600)).id, broker.job("shop.plain")(lambda: None).enqueue().id}
+
+    assert app.control.purge() == 2
+    assert {job.pk for job in Job.objects.all()} == kept
+    assert job_of(due[0]).status() is JobState.CANCELLED
+
+
 def test_threads_get_their_own_replies(app, start):
     start()
     wait_until(app.control.ping, "the worker starts")
@@ -211,7 +220,6 @@ def test_threads_get_their_own_replies(app, start):
     [
         (lambda app: app.control.shutdown(), "pgbroker_workers"),
         (lambda app: app.control.rate_limit("a", "1/s"), "pgbroker_limits"),
-        (lambda app: app.control.purge(), "pgbroker_queues"),
         (lambda app: app.control.inspect().memdump(), "memdump"),
         (lambda app: app.amqp.TaskConsumer(app.connection()).consume(), "pgbroker_worker"),
         (lambda app: app.amqp.Producer(app.connection()).publish({}, routing_key="a"), "outbox"),

@@ -62,7 +62,7 @@ def test_a_worker_from_start_to_shutdown(app, start, events):
     assert events().count("limited") == 1
 
 
-@pytest.mark.extended(except_ids=["worker"])
+@pytest.mark.extended(except_ids=["child"])
 @pytest.mark.parametrize("victim", ["worker", "child"])
 def test_only_a_task_with_acks_late_runs_again_after_a_crash(app, start, events, victim):
     results = {}

@@ -211,7 +211,8 @@ def test_canvas(app):
     assert result.get() == 7
 
 
-def test_a_failure_is_a_dead_letter_and_a_redrive_continues_the_chain(app, echo):
+def test_a_failure_is_a_dead_letter_and_a_redrive_continues_the_chain(app, echo, settings):
+    settings.PGBROKER = {"RETRY_ON": [KeyError]}  # Only Celery decides about retries.
     failures = [KeyError("sku")]
 
     @app.task(acks_late=True)

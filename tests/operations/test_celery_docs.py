@@ -19,7 +19,7 @@ PAGE = (Path(__file__).parents[2] / "docs/how-to/migrate-from-celery.md").read_t
 
 def table(heading):
     """Return the code that each cell starts with, or an empty string, for the rows under a heading."""
-    section = PAGE.split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    section = PAGE.split(f"\n### {heading}\n")[1].split("\n##")[0]
     rows = re.findall(r"^\|(.*)\|$", section, re.MULTILINE)[2:]
     assert rows
     return [[cell.split("`")[1] if cell.startswith(" `") else "" for cell in row.split("|")] for row in rows]
@@ -109,7 +109,7 @@ def test_schedules(page):
         recurrence = eval(code, page).declare("a").spec.recurrence
         return [f"{run:%m-%d %H:%M}" for run in recurrence.list_next(datetime(2027, 1, 1, 1, 1, tzinfo=UTC), 2)]
 
-    assert [next_runs(ours) for _, ours in table("Periodic tasks")] == [
+    assert [next_runs(ours) for _, ours in table("Schedules")] == [
         ["01-04 09:00", "02-01 09:00"],
         ["01-01 07:30", "01-04 07:30"],
         ["01-01 02:00", "01-01 22:00"],

@@ -10,7 +10,8 @@ from typing import Any
 
 from celery.utils.functional import maybe_list
 from celery.worker.control import Panel
-from django.db.models import F, Q, TextField
+from django.db import transaction
+from django.db.models import Exists, F, OuterRef, Q, QuerySet, Subquery, TextField
 from django.db.models.functions import Cast
 from kombu import Queue
 from kombu.exceptions import SerializationError, SerializerNotInstalled
@@ -25,13 +26,17 @@ from django_pgbroker.contrib.celery.publishing import CELERY_HEADER, find_queue
 from django_pgbroker.contrib.celery.reporting import make_request, read_message
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.worker_status import LOST_AFTER_HEARTBEATS
-from django_pgbroker.models import Job, Worker
+from django_pgbroker.models import Job, JobPayload, Worker
+from django_pgbroker.models import Queue as JobQueue
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.jobs import PREFETCHED
+from django_pgbroker.operations.actions.jobs import cancel_jobs
 from django_pgbroker.operations.queries.tags import jobs_for
 
 #: The most tasks that a command lists from each database.
 MAX_LISTED = 10_000
+
+_PURGE_BATCH = 1_000
 
 #: The workers on each host, by the host's name in Celery.
 type Nodes = Mapping[str, list[Worker]]
@@ -163,12 +168,32 @@ def _find_job_queue(celery_queue: str) -> str:
     return find_queue(celery_queue) or get_settings().default_queue
 
 
-def count_waiting(celery_queue: str) -> int:
-    """Return the number of jobs in a queue that are due but have not started."""
+def _find_waiting(celery_queue: str) -> QuerySet[Job]:
+    """Return the tasks in a queue that are due but have not started. Other jobs in the same queue are left out."""
     queue = _find_job_queue(celery_queue)
-    jobs = Job.objects.using(get_settings().database_of(queue)).filter(queue__name=queue)
+    is_task = Exists(JobPayload.objects.filter(job_id=OuterRef("pk"), headers__has_key=CELERY_HEADER))
+    queue_id = Subquery(JobQueue.objects.filter(name=queue).values("pk")[:1])
+    jobs: QuerySet[Job] = Job.objects.using(get_settings().database_of(queue))
+    return jobs.filter(is_task, queue_id=queue_id, state__in=(JobState.PENDING, JobState.PARKED))
+
+
+def count_waiting(celery_queue: str) -> int:
     with revocations.all_visible_tenants():
-        return use_database(jobs.filter(state__in=(JobState.PENDING, JobState.PARKED)).count)
+        return use_database(_find_waiting(celery_queue).count)
+
+
+def purge(celery_queue: str) -> int:
+    """Cancel the waiting tasks of a queue, and return their number. As in Celery, their results stay ``PENDING``."""
+    jobs = _find_waiting(celery_queue)
+
+    def cancel_batch() -> int:
+        with transaction.atomic(jobs.db):
+            # The lock keeps a worker from starting the jobs, which cancelling would then interrupt.
+            ids = list(jobs.select_for_update(skip_locked=True).values_list("pk", flat=True)[:_PURGE_BATCH])
+            return cancel_jobs(ids, actor="celery", reason="purged", using=jobs.db).changed if ids else 0
+
+    with revocations.all_visible_tenants():
+        return sum(iter(partial(use_database, cancel_batch), 0))
 
 
 def _revoke(nodes: Nodes, task_id: Any, terminate: bool = False, **_: Any) -> Mapping[str, Any]:

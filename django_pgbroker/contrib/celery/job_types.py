@@ -13,7 +13,6 @@ from django_pgbroker.contrib.celery.app import get_app, import_tasks
 from django_pgbroker.contrib.celery.names import job_type_name
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.executor_kinds import ExecutorKind
-from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.domain.limits.rules import RateLimit
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.registry import JobType, registry
@@ -86,8 +85,7 @@ def _describe_task(task_name: str, task: Any) -> JobType:
         _make_handler(task),
         max_attempts=MAX_ATTEMPTS,  # Celery counts the retries.
         max_snoozes=MAX_SNOOZES,
-        retry_policy=Constant(1),
-        no_retry_on=(BaseException,),
+        no_retry_reason="Celery scheduled no retry",
         at_most_once=not getattr(task, "acks_late", False),
         timeout_seconds=to_timeout(getattr(task, "time_limit", None) or app.conf.task_time_limit),
         retry_on_timeout=False,

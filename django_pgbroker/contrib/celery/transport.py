@@ -17,6 +17,7 @@ from django_pgbroker.domain.version import __version__
 from django_pgbroker.lazy import lazy_function
 
 _run_command = lazy_function("django_pgbroker.contrib.celery.control.run_command")
+_purge = lazy_function("django_pgbroker.contrib.celery.control.purge")
 _count_waiting = lazy_function("django_pgbroker.contrib.celery.control.count_waiting")
 
 NO_CONSUMERS = (
@@ -91,7 +92,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         raise NotImplementedError(NO_CONSUMERS)
 
     def _purge(self, queue: str) -> int:
-        raise NotImplementedError("pgbroker:// can't purge from Celery. Run `manage.py pgbroker_queues purge`.")
+        return int(_purge(queue))
 
     def after_reply_message_received(self, queue: str) -> None:
         _replies.waiting.clear()

@@ -29,6 +29,9 @@ class RetryOptions(Protocol):
     @property
     def retry_on_timeout(self) -> bool: ...
 
+    @property
+    def no_retry_reason(self) -> str | None: ...
+
 
 def forbid_retry(result: AttemptResult, job_type: RetryOptions | None) -> AttemptResult:
     """Return a dead letter if ``result`` would run the job again and its type forbids that, and otherwise ``result``.
@@ -39,6 +42,8 @@ def forbid_retry(result: AttemptResult, job_type: RetryOptions | None) -> Attemp
         return result
     if result.outcome is Outcome.TIMED_OUT and not job_type.retry_on_timeout:
         return _make_dead(result, _TIMEOUT_IS_FINAL)
+    if result.outcome is Outcome.FAILED and job_type.no_retry_reason:
+        return _make_dead(result, f"; not retried: {job_type.no_retry_reason}")
     return _make_dead(result, _AT_MOST_ONCE) if job_type.at_most_once else result
 
 

@@ -329,7 +329,7 @@ class Executor:
     def _result_of_error(
         self, job_type: JobType, claim: ClaimedJob, error: BaseException, run_microseconds: int
     ) -> AttemptResult:
-        may_repeat = claim.lease_token in self._unstarted or not job_type.at_most_once
+        may_repeat = claim.lease_token in self._unstarted or not (job_type.at_most_once or job_type.no_retry_reason)
         self._unstarted.discard(claim.lease_token)
         try:
             clean_up_connections(error, closes_all=self._is_forced(claim))

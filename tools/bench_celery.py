@@ -1,0 +1,122 @@
+"""Compare pgbroker:// with Redis as the broker of one Celery project. Usage: python -m tools.bench_celery
+
+Each run sends empty tasks with .delay(), and then drains them with one worker. The brokers alternate. Use the
+environment of `make bench`, which has hiredis. Set DATABASE_URL to use your own PostgreSQL server.
+"""
+
+import argparse
+import os
+import subprocess
+import sys
+import time
+from contextlib import closing
+from pathlib import Path
+from statistics import median
+from tempfile import TemporaryDirectory
+
+from psycopg.conninfo import conninfo_to_dict
+
+from tools.bench_peers.servers import Database, postgres, redis
+from tools.bench_peers.systems import HOME
+
+#: The size of each pool. Both are the defaults of pgbroker_worker on two cores.
+POOLS = {"prefork": 2, "threads": 10}
+
+#: Celery's best setting for each of its pools.
+PREFETCH_MULTIPLIERS = (4, 0)
+
+SETTINGS = """
+import os
+SECRET_KEY = "bench"
+INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes", "django_pgbroker"]
+DATABASES = {{"default": {{"ENGINE": "django.db.backends.postgresql", "NAME": {name!r}, "OPTIONS": {options!r}}}}}
+CELERY_BROKER_URL = os.environ["BROKER"]
+CELERY_WORKER_POOL = os.environ["POOL"]
+CELERY_WORKER_PREFETCH_MULTIPLIER = int(os.environ["PREFETCH"])
+import shop
+"""
+
+APP = """
+import time
+from pathlib import Path
+from celery import Celery
+
+app = Celery("shop")
+app.config_from_object("django.conf:settings", namespace="CELERY")
+
+@app.task
+def empty(marker):
+    if marker:
+        Path(marker + ".part").write_text(str(time.time()))
+        Path(marker + ".part").rename(marker)
+
+def send(tasks):
+    empty.delay("first")
+    started = time.perf_counter()
+    for _ in range(tasks - 1):
+        empty.delay(None)
+    empty.delay("last")
+    print(tasks / (time.perf_counter() - started))
+"""
+
+
+def run(folder: Path, broker: str, pool: str, prefetch: int, tasks: int) -> tuple[float, float]:
+    """Return the rates of sending and of draining, from the start of the first task to that of the last."""
+    environment = {
+        **os.environ, "BROKER": broker, "POOL": pool, "PREFETCH": str(prefetch), "DJANGO_SETTINGS_MODULE": "settings",
+        "PYTHONPATH": os.pathsep.join([str(folder), str(Path(__file__).parent.parent)]), "C_FORCE_ROOT": "1",
+    }  # fmt: skip
+    options = {"cwd": folder, "env": environment, "stdout": subprocess.PIPE, "stderr": subprocess.DEVNULL, "text": True}
+    subprocess.run([sys.executable, "-m", "django", "migrate"], check=True, **options)
+    script = f"import django, shop; django.setup(); shop.send({tasks})"
+    sent = float(subprocess.run([sys.executable, "-c", script], check=True, **options).stdout)
+    if broker == "pgbroker://":
+        command = f"django pgbroker_worker {'--child-processes' if pool == 'prefork' else '--concurrency'}"
+    else:
+        command = "celery -A shop worker --without-gossip --without-mingle --without-heartbeat --concurrency"
+    markers = [folder / "first", folder / "last"]
+    with subprocess.Popen([sys.executable, "-m", *command.split(), str(POOLS[pool])], **options) as worker:
+        try:
+            deadline = time.monotonic() + 600
+            while not all(each.exists() for each in markers):
+                if worker.poll() is not None or time.monotonic() > deadline:
+                    raise SystemExit(f"The worker did not finish: {command}")
+                time.sleep(0.2)
+        finally:
+            worker.terminate()
+    first, last = (float(each.read_text()) for each in markers)
+    for each in markers:
+        each.unlink()
+    return sent, tasks / (last - first)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--tasks", type=int, default=20_000, help="Tasks per run (default: 20000).")
+    parser.add_argument("--rounds", type=int, default=5, help="Runs per case (default: 5).")
+    options = parser.parse_args()
+    HOME.mkdir(parents=True, exist_ok=True)
+    rates: dict[str, dict[str, list[float]]] = {name: {"pgbroker://": [], "Redis": []} for name in (".delay()", *POOLS)}
+    with postgres() as url, closing(Database(url)) as server, TemporaryDirectory() as directory:
+        folder = Path(directory)
+        (folder / "shop.py").write_text(APP)
+        for index in range(options.rounds):
+            for pool, prefetch in zip(POOLS, PREFETCH_MULTIPLIERS, strict=True):
+                for name in sorted(rates[pool], reverse=bool(index % 2)):
+                    with server.temporary() as database, redis() as socket:
+                        params = conninfo_to_dict(database.url)
+                        (folder / "settings.py").write_text(SETTINGS.format(name=params.pop("dbname"), options=params))
+                        broker = f"redis+socket://{socket}" if name == "Redis" else name
+                        sent, drained = run(folder, broker, pool, prefetch, options.tasks)
+                    rates[".delay()"][name].append(sent)
+                    rates[pool][name].append(drained)
+                    print(f"round {index + 1}, {pool}, {name}: {sent:,.0f}/s, {drained:,.0f}/s", file=sys.stderr)
+    print("| Tasks per second | pgbroker:// | Redis | Ratio |\n| --- | --- | --- | --- |")
+    for case, by_broker in rates.items():
+        cells = [f"{median(each):,.0f} ({min(each):,.0f} to {max(each):,.0f})" for each in by_broker.values()]
+        ours, theirs = map(median, by_broker.values())
+        print(f"| {case} | {' | '.join(cells)} | {ours / theirs:.2f} |")
+
+
+if __name__ == "__main__":
+    main()
