@@ -95,6 +95,7 @@ class JobType:
 
     Args:
         check_change: Called with the old and new arguments of an edit or a clone. It raises to reject them.
+        no_retry_reason: If set, the handler's exceptions are not retried unless they ask for it, and this says why.
         payload_limit_bytes: Replaces a lower ``PAYLOAD_LIMIT_BYTES`` if there is no ``PAYLOAD_STORAGE``.
     """
 
@@ -136,6 +137,7 @@ class JobType:
     keep: str = "all"
     at_most_once: bool = False
     retry_on_timeout: bool = True
+    no_retry_reason: str | None = None
     payload_limit_bytes: int = 0
     check_change: Callable[[Mapping[str, Any], Mapping[str, Any]], None] | None = None
     types: HandlerTypes = field(init=False)
@@ -173,6 +175,7 @@ class JobType:
         object.__setattr__(self, "session_limits", self._read_session_limits())
         self._check_executor()
         self._check_keep()
+        self._check_retry_options()
         self._read_failure_options()
         with prefixing_errors(f"Job type {self.name!r}"):
             types = HandlerTypes(self.arguments or self.handler, self.signature, self.version, self.upcasters)
@@ -256,6 +259,23 @@ class JobType:
                 f"Job type {self.name!r}: keep='failures' cannot be used with atomic=True, because the history is the "
                 "record that the transaction committed. Use a short period in PGBROKER['RETENTION'] instead."
             )
+
+    def _check_retry_options(self) -> None:
+        for option in ("at_most_once", "retry_on_timeout"):
+            if not isinstance(value := getattr(self, option), bool):
+                raise ConfigurationError(
+                    f"Job type {self.name!r}: {option} must be True or False, got {show_value(value)}."
+                )
+        for is_set, option, reason in (
+            (self.is_atomic, "atomic=True", "an atomic job already commits its writes exactly once"),
+            (self.max_interruptions is not None, "max_interruptions", "the first interruption is final"),
+            (self.quarantine_after is not None, "quarantine_after", "the first crash is final"),
+        ):
+            if is_set and self.at_most_once:
+                raise ConfigurationError(
+                    f"Job type {self.name!r}: at_most_once=True cannot be combined with {option}, because {reason}. "
+                    "Remove one of them."
+                )
 
     def _check_chunk(self) -> None:
         if self.chunk is None:
