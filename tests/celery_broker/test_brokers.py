@@ -110,6 +110,9 @@ def start_celery(app, redis, tmp_path, settings):
 
     with ExitStack() as cleanup:
         yield start
+    # A result that is garbage collected after Redis has stopped would otherwise try to unsubscribe for a minute.
+    app.backend.result_consumer.stop()
+    app.backend.result_consumer._pubsub = None
 
 
 def finish(result):
@@ -265,6 +268,7 @@ def test_an_unreachable_broker_raises_without_its_password(app, echo, route):
         with pytest.raises(OperationalError, match="direct") as raised:
             echo.apply_async(queue="direct")
 
+    assert raised.value.__cause__ is None
     report = traceback.TracebackException.from_exception(raised.value, capture_locals=True)
     assert "hunter2" not in "".join(report.format()) + repr(get_settings())
 
