@@ -33,7 +33,9 @@ def test_ignored_settings_are_listed(app):
     assert all(any(name in each for each in found) for name in ("worker_concurrency", "per_child", "Probe"))
 
 
-@pytest.mark.parametrize("setting", [{"result_backend": "rpc://"}, {"task_protocol": 1}])
+@pytest.mark.parametrize(
+    "setting", [{"result_backend": "rpc://"}, {"result_backend": "pgbroker://"}, {"task_protocol": 1}]
+)
 def test_unsupported_settings_are_errors(app, setting):
     app.conf.update(setting)
     assert len(messages("E024")) == 1

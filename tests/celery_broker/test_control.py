@@ -186,6 +186,7 @@ def test_inspect(app, blocked, echo, start):
     assert inspect.stats()[node]["pool"]["max-concurrency"] == 1
     with app.connection() as broker_connection:
         assert broker_connection.default_channel.queue_declare("celery", passive=True).message_count == 1
+        assert tuple(broker_connection.default_channel.queue_declare(queue="celery", durable=True)) == ("celery", 1, 0)
     blocked.release.set()
 
 

@@ -113,3 +113,25 @@ def test_the_time_limit_of_a_call_and_terminate(app, start, events):
     assert app.send_task("add", [1, 1]).get(**WAIT) == 2
     wait_until(lambda: "task_revoked" in events(), "the signal is sent")
     assert (events().count("timed"), events().count("task_revoked")) == (1, 1)
+
+
+@pytest.mark.extended
+def test_the_celery_program(app, start, events, tmp_path):
+    def celery(*arguments):
+        environment = {"DJANGO_SETTINGS_MODULE": "tests.celery_broker.settings", "C_FORCE_ROOT": "1"}
+        environment["SCENARIO_CELERY"] = json.dumps({"CELERY_EVENTS": str(tmp_path / "events")})
+        # The installed package loads this module through an entry point.
+        script = "import django_pgbroker.contrib.celery.cli, celery.__main__ as program; program.main()"
+        process = ManageProcess(
+            ("-A", "tests.celery_broker.shop.app", *arguments), {}, database_of_this_run(), environment,
+            program=("-c", script),
+        )  # fmt: skip
+        return process.wait(), process.output
+
+    start()
+    status, output = celery("inspect", "ping")
+    assert (status, "pong" in output) == (0, True)
+    status, output = celery("call", "add", "--args", "[1, 2]")
+    assert app.AsyncResult(output.split()[-1]).get(**WAIT) == 3
+    status, output = celery("worker", "--pool", "solo")
+    assert (status, "pgbroker_worker" in output) == (1, True)

@@ -31,7 +31,7 @@ def page(broker_database, settings):
     before = set(registry.names())
     scope = {"__name__": "celery_page"}
     for block in re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL):
-        if "from celery" not in block:
+        if "from celery" not in block and "# settings.py" not in block:
             exec(block, scope)
     yield {name: getattr(broker, name) for name in broker.__all__} | scope
     for name in set(registry.names()) - before:

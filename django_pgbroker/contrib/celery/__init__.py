@@ -18,6 +18,8 @@ from django_pgbroker.lazy import lazy_function
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.lifecycle import worker_event
 
+TRANSPORT = f"{__name__}.transport:Transport"
+
 _check_celery = lazy_function(f"{__name__}.checks.check_celery")
 _prepare_celery_worker = lazy_function(f"{__name__}.brokers.prepare_celery_worker")
 _register_tasks = lazy_function(f"{__name__}.job_types.register_tasks")
@@ -26,7 +28,7 @@ _send_worker_signals = lazy_function(f"{__name__}.worker_signals.send_worker_sig
 
 def install() -> None:
     """Make ``pgbroker://`` a known transport. Nothing else changes unless a Celery app uses it."""
-    import_module("kombu.transport").TRANSPORT_ALIASES[SCHEME] = f"{__name__}.transport:Transport"
+    import_module("kombu.transport").TRANSPORT_ALIASES[SCHEME] = TRANSPORT
     registry.load_later(_load)
     register(_check)
     signals.beat_init.connect(_on_beat_init)

@@ -15,6 +15,11 @@ from django_pgbroker.domain.errors import ConfigurationError
 
 SCHEME = "pgbroker"
 
+NO_CONSUMERS = (
+    "Celery's workers and event monitors can't read from pgbroker://. Run `manage.py pgbroker_worker` instead, and "
+    "monitor it in the admin."
+)
+
 #: The name of the app that Celery creates if code uses it before the project's app exists.
 _FALLBACK_APP = "default"
 

@@ -3,14 +3,13 @@
 from collections.abc import Mapping
 from typing import Any
 
-from celery._state import get_current_worker_task
 from kombu import Queue, pools
 from kombu.exceptions import OperationalError
 from kombu.transport.base import to_rabbitmq_queue_arguments
 from kombu.utils import json
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.contrib.celery.app import get_app, is_pgbroker_url
+from django_pgbroker.contrib.celery.app import NO_CONSUMERS, get_app, is_pgbroker_url
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.uncommitted import remember_until_commit
 from django_pgbroker.domain.destinations import DIRECT, Destination
@@ -123,20 +122,11 @@ def _list_controlled_brokers() -> list[Destination]:
     return [each for each in by_url.values() if _connect(each).transport.driver_type in _CONTROLLED_DRIVERS]
 
 
-def continues_current_task(message: TaskMessage) -> bool:
-    """Return whether a message comes from ``retry()`` or ``replace()``, which raise after they publish."""
-    if (task := get_current_worker_task()) is None:
-        return False
-
-    def has_more(header: str) -> bool:
-        return bool((message.headers.get(header) or 0) > (task.request.get(header) or 0))
-
-    return (message.task_id == task.request.id and has_more("retries")) or has_more("replaced_task_nesting")
-
-
 def prepare_celery_worker(consumer: Any) -> None:
     """Keep a Celery worker's events, mingle and control replies on the broker that it reads from."""
     conf = consumer.app.conf
-    if is_pgbroker_url(conf.broker_write_url) and not is_pgbroker_url(conf.broker_read_url):
+    if is_pgbroker_url(conf.broker_read_url):
+        raise SystemExit(NO_CONSUMERS)  # Celery would log any other exception and continue.
+    if is_pgbroker_url(conf.broker_write_url):
         consumer.connection_for_write = lambda url=None, heartbeat=None: consumer.connection_for_read(heartbeat)
         consumer.app.control.mailbox.producer_pool = None  # The mailbox then uses the connection that it is given.

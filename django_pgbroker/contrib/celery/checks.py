@@ -10,7 +10,7 @@ from kombu.common import Broadcast
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery import beat
-from django_pgbroker.contrib.celery.app import get_app, is_pgbroker_url, list_apps
+from django_pgbroker.contrib.celery.app import SCHEME, get_app, is_pgbroker_url, list_apps
 from django_pgbroker.contrib.celery.job_types import uses_child_processes
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.registry import registry
@@ -31,7 +31,7 @@ _IGNORED = {
     "worker_concurrency": "Use --child-processes, or --concurrency for threads.",
     "worker_consumer": "There is no Celery consumer.",
     "worker_direct": "Give the worker its own queue with --queues.",
-    "worker_max_memory_per_child": "Use PGBROKER['CHILD_MEMORY_LIMIT_MB'].",
+    "worker_max_memory_per_child": "Replace child processes regularly with PGBROKER['CHILD_MAX_JOBS'].",
     "worker_max_tasks_per_child": "Use PGBROKER['CHILD_MAX_JOBS'].",
     "worker_prefetch_multiplier": "Only short tasks are prefetched. See PGBROKER['PREFETCH_LIMIT'].",
     "worker_redirect_stdouts_level": "Output from print() isn't logged.",
@@ -58,8 +58,9 @@ def check_celery() -> list[CheckMessage]:
 
 def _find_unsupported(app: Any) -> list[tuple[str, str]]:
     found = []
-    if str(app.conf.result_backend).startswith("rpc"):
-        found.append(("pgbroker:// doesn't support the result backend 'rpc://'.", "Use django-celery-results."))
+    if (backend := str(app.conf.result_backend).partition(":")[0]) in ("rpc", SCHEME):
+        hint = "Set result_backend to Redis, or to 'django-db' with django-celery-results."
+        found.append((f"The result backend {backend}:// doesn't work with the broker pgbroker://.", hint))
     if app.conf.task_protocol != 2:
         found.append(("pgbroker:// doesn't support Celery's task protocol 1.", "Remove the setting task_protocol."))
     if get_settings().celery_beat:

@@ -11,7 +11,7 @@ from celery.app import trace
 
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import node_name
-from django_pgbroker.contrib.celery.publishing import hold_message, publish
+from django_pgbroker.contrib.celery.publishing import held_messages, publish
 from django_pgbroker.contrib.celery.reporting import NOT_STARTED, report_lost
 from django_pgbroker.contrib.celery.revocations import is_revoked
 from django_pgbroker.contrib.celery.time_limits import enforce_time_limits
@@ -21,29 +21,6 @@ from django_pgbroker.domain.errors import PayloadTooLarge
 from django_pgbroker.domain.stops import JobStopped
 from django_pgbroker.store.errors import BrokerUnavailable
 from django_pgbroker.worker.handlers.context import JobContext
-
-
-class _Successors:
-    """Hold the messages from ``retry()`` and ``replace()`` until the task has returned.
-
-    Both methods publish and then raise, which would roll their messages back inside ``transaction.atomic()``.
-    """
-
-    def __init__(self, running: TaskMessage) -> None:
-        self._running = running
-        self.messages: list[TaskMessage] = []
-
-    def hold(self, message: TaskMessage) -> bool:
-        is_held = self.is_retry(message) or self._has_more(message, "replaced_task_nesting")
-        if is_held:
-            self.messages.append(message)
-        return is_held
-
-    def is_retry(self, message: TaskMessage) -> bool:
-        return message.task_id == self._running.task_id and self._has_more(message, "retries")
-
-    def _has_more(self, message: TaskMessage, header: str) -> bool:
-        return bool((message.headers.get(header) or 0) > (self._running.headers.get(header) or 0))
 
 
 def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | None:
@@ -57,20 +34,20 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
     request = _receive(ctx, task, message)
     request.delivery_info["redelivered"] = ctx.attempt > retried["attempt"] + 1 or _was_requeued(ctx)
 
-    successors = _Successors(message)
-    hold_message.set(successors.hold)
+    successors: list[TaskMessage] = []
+    held_messages.set(successors)
     try:
         info, failure, text = _trace(ctx, request)
     finally:
-        hold_message.set(None)
+        held_messages.set(None)
 
-    if failure and failure.state == states.RETRY and len(successors.messages) == 1:
-        _try_as_next_attempt(ctx, arguments, message, successors.messages[0], failure.retval)
-    for each in successors.messages:
+    if failure and failure.state == states.RETRY and len(successors) == 1:
+        _try_as_next_attempt(ctx, arguments, message, successors[0], failure.retval)
+    for each in successors:
         publish(each)
     if not failure:
         return None if request.ignore_result or text == "None" else text
-    if failure.state == states.IGNORED or (failure.state == states.RETRY and successors.messages):
+    if failure.state == states.IGNORED or (failure.state == states.RETRY and successors):
         return str(failure.retval) or None
     if failure.state == states.REJECTED:
         _reject(request, failure.retval, info)

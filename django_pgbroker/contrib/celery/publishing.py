@@ -1,9 +1,9 @@
 """Store a task message as a job, in the caller's transaction."""
 
-from collections.abc import Callable
 from contextvars import ContextVar
 from functools import partial
 
+from celery._state import get_current_worker_task
 from kombu.exceptions import ContentDisallowed
 from kombu.serialization import prepare_accept_content
 
@@ -24,8 +24,8 @@ CELERY_HEADER = "pgbroker.celery"
 
 _PICKLE = "application/x-python-serialize"
 
-#: Set while a task runs. It returns whether it keeps a message, to publish it after the task.
-hold_message: ContextVar[Callable[[TaskMessage], bool] | None] = ContextVar("pgbroker_hold_message", default=None)
+#: While a job runs a task, the messages to publish after it has returned.
+held_messages: ContextVar[list[TaskMessage] | None] = ContextVar("pgbroker_held_messages", default=None)
 
 
 def publish(message: TaskMessage) -> None:
@@ -35,18 +35,26 @@ def publish(message: TaskMessage) -> None:
             f"Task {message.task_name!r} uses pickle, which workers would refuse. Use JSON, or add 'pickle' to "
             "Celery's accept_content if you trust everyone who can write to the database."
         )
-    if (hold := hold_message.get()) is None or not hold(message):
-        _route(message)
-
-
-def _route(message: TaskMessage) -> None:
-    broker = brokers.find_broker(message.queue)
-    if broker and broker.kind == DIRECT:
+    # retry() and replace() publish and then raise, which would roll their messages back inside atomic().
+    must_outlast_task = _continues_current_task(message)
+    if must_outlast_task and (held := held_messages.get()) is not None:
+        held.append(message)
+    elif (broker := brokers.find_broker(message.queue)) and broker.kind == DIRECT:
         brokers.send_directly(broker, message)
-        return
-    store = partial(brokers.store_in_outbox, broker, message) if broker else partial(_enqueue, message)
-    # Nothing holds a retry in a Celery worker, so it must commit outside of the task's transaction.
-    (run_in_background if brokers.continues_current_task(message) else use_database)(store)
+    else:
+        store = partial(brokers.store_in_outbox, broker, message) if broker else partial(_enqueue, message)
+        (run_in_background if must_outlast_task else use_database)(store)  # A Celery worker holds no messages.
+
+
+def _continues_current_task(message: TaskMessage) -> bool:
+    """Return whether a message comes from ``retry()`` or ``replace()``."""
+    if (task := get_current_worker_task()) is None:
+        return False
+
+    def has_more(header: str) -> bool:
+        return bool((message.headers.get(header) or 0) > (task.request.get(header) or 0))
+
+    return (message.task_id == task.request.id and has_more("retries")) or has_more("replaced_task_nesting")
 
 
 def find_queue(celery_queue: str) -> str | None:

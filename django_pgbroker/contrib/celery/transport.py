@@ -2,6 +2,7 @@
 
 import threading
 from collections import deque
+from functools import cached_property
 from typing import Any, ClassVar
 
 from amqp.protocol import queue_declare_ok_t
@@ -10,7 +11,7 @@ from kombu.serialization import dumps
 from kombu.transport import virtual
 from kombu.utils import json
 
-from django_pgbroker.contrib.celery.app import SCHEME, get_app
+from django_pgbroker.contrib.celery.app import NO_CONSUMERS, SCHEME, get_app
 from django_pgbroker.contrib.celery.brokers import forward_command
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.publishing import publish
@@ -20,11 +21,6 @@ from django_pgbroker.lazy import lazy_function
 _run_command = lazy_function("django_pgbroker.contrib.celery.control.run_command")
 _purge = lazy_function("django_pgbroker.contrib.celery.control.purge")
 _count_waiting = lazy_function("django_pgbroker.contrib.celery.control.count_waiting")
-
-NO_CONSUMERS = (
-    "Celery's workers and event monitors can't read from pgbroker://. Run `manage.py pgbroker_worker` instead, and "
-    "monitor it in the admin."
-)
 
 
 class _Replies(threading.local):
@@ -71,8 +67,6 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     def _answer(self, message: dict[str, Any]) -> None:
         command = self.Message(self._deliverable(message), channel=self).decode()
-        if command["method"] == "hello":  # A Celery worker is starting.
-            raise NotImplementedError(NO_CONSUMERS)
         replies = _run_command(command)
         forward_command(command)
         _replies.waiting.clear()
@@ -99,9 +93,24 @@ class Channel(virtual.Channel):  # type: ignore[misc]
     def after_reply_message_received(self, queue: str) -> None:
         _replies.waiting.clear()
 
-    def queue_declare(self, queue: str | None = None, passive: bool = False, **kwargs: Any) -> Any:
-        """A passive declaration is how Celery code asks for the length of a queue."""
-        return queue_declare_ok_t(queue, _count_waiting(queue) if passive else 0, 0)
+    def queue_declare(self, queue: str | None = None, *args: Any, **kwargs: Any) -> "_DeclaredQueue":
+        return _DeclaredQueue(queue)
+
+
+class _DeclaredQueue:
+    """Like ``queue_declare_ok_t``. Every publisher declares queues, so the tasks are only counted on request."""
+
+    consumer_count = 0
+
+    def __init__(self, queue: str | None) -> None:
+        self.queue = queue
+
+    @cached_property
+    def message_count(self) -> int:
+        return int(_count_waiting(self.queue))
+
+    def __getitem__(self, index: int) -> Any:
+        return getattr(self, queue_declare_ok_t._fields[index])
 
 
 class Transport(virtual.Transport):  # type: ignore[misc]
