@@ -22,9 +22,6 @@ from tools.bench_peers.systems import HOME
 #: The size of each pool. Both are the defaults of pgbroker_worker on two cores.
 POOLS = {"prefork": 2, "threads": 10}
 
-#: Celery's best setting for each of its pools.
-PREFETCH_MULTIPLIERS = (4, 0)
-
 SETTINGS = """
 import os
 SECRET_KEY = "bench"
@@ -32,7 +29,6 @@ INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes", "django_
 DATABASES = {{"default": {{"ENGINE": "django.db.backends.postgresql", "NAME": {name!r}, "OPTIONS": {options!r}}}}}
 CELERY_BROKER_URL = os.environ["BROKER"]
 CELERY_WORKER_POOL = os.environ["POOL"]
-CELERY_WORKER_PREFETCH_MULTIPLIER = int(os.environ["PREFETCH"])
 import shop
 """
 
@@ -60,10 +56,10 @@ def send(tasks):
 """
 
 
-def run(folder: Path, broker: str, pool: str, prefetch: int, tasks: int) -> tuple[float, float]:
+def run(folder: Path, broker: str, pool: str, tasks: int) -> tuple[float, float]:
     """Return the rates of sending and of draining, from the start of the first task to that of the last."""
     environment = {
-        **os.environ, "BROKER": broker, "POOL": pool, "PREFETCH": str(prefetch), "DJANGO_SETTINGS_MODULE": "settings",
+        **os.environ, "BROKER": broker, "POOL": pool, "DJANGO_SETTINGS_MODULE": "settings",
         "PYTHONPATH": os.pathsep.join([str(folder), str(Path(__file__).parent.parent)]), "C_FORCE_ROOT": "1",
     }  # fmt: skip
     options = {"cwd": folder, "env": environment, "stdout": subprocess.PIPE, "stderr": subprocess.DEVNULL, "text": True}
@@ -92,7 +88,7 @@ def run(folder: Path, broker: str, pool: str, prefetch: int, tasks: int) -> tupl
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--tasks", type=int, default=20_000, help="Tasks per run (default: 20000).")
+    parser.add_argument("--tasks", type=int, default=10_000, help="Tasks per run (default: 10000).")
     parser.add_argument("--rounds", type=int, default=5, help="Runs per case (default: 5).")
     options = parser.parse_args()
     HOME.mkdir(parents=True, exist_ok=True)
@@ -101,13 +97,13 @@ def main() -> None:
         folder = Path(directory)
         (folder / "shop.py").write_text(APP)
         for index in range(options.rounds):
-            for pool, prefetch in zip(POOLS, PREFETCH_MULTIPLIERS, strict=True):
+            for pool in POOLS:
                 for name in sorted(rates[pool], reverse=bool(index % 2)):
                     with server.temporary() as database, redis() as socket:
                         params = conninfo_to_dict(database.url)
                         (folder / "settings.py").write_text(SETTINGS.format(name=params.pop("dbname"), options=params))
                         broker = f"redis+socket://{socket}" if name == "Redis" else name
-                        sent, drained = run(folder, broker, pool, prefetch, options.tasks)
+                        sent, drained = run(folder, broker, pool, options.tasks)
                     rates[".delay()"][name].append(sent)
                     rates[pool][name].append(drained)
                     print(f"round {index + 1}, {pool}, {name}: {sent:,.0f}/s, {drained:,.0f}/s", file=sys.stderr)

@@ -11,6 +11,8 @@ from django_pgbroker.store.gateway import CallerGateway, Params
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
+_encoder = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), default=datetime.isoformat)
+
 
 def insert_jobs(gateway: CallerGateway, jobs: Sequence[NewJob], *, guarded: bool = True) -> list[int]:
     """Insert jobs with one statement and return their IDs, which ascend in the order given.
@@ -67,4 +69,4 @@ def write_spec(spec: JobSpec) -> str:
 
 def write_json(value: object) -> str:
     """Return rows as JSON text for ``jsonb_to_recordset()``."""
-    return json.dumps(value, ensure_ascii=False, separators=(",", ":"), default=datetime.isoformat)
+    return _encoder.encode(value)

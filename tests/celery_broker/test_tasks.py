@@ -402,9 +402,17 @@ def test_inline_mode(app, echo, settings):
 
 
 def test_the_stored_format_stays_readable():
-    envelope = (
-        '{"queue": "celery", "content_type": "application/json", "content_encoding": "utf-8", "is_base64": false, '
-        '"headers": {"task": "add", "id": "7"}, "properties": {"delivery_info": {}}}'
-    )
-    message = TaskMessage.from_arguments({"task_id": "7", "body": "[[1], {}, {}]", "envelope": envelope})
-    assert (message.task_name, message.headers["retries"], message.body) == ("add", 0, "[[1], {}, {}]")
+    envelope = '{"queue":"mail","headers":{"task":"add","argsrepr":"(1,)"},"properties":{"reply_to":"a"}}'
+    arguments = {"task_id": "7", "body": "[[1], {}, {}]", "envelope": envelope}
+    message = TaskMessage.from_arguments(arguments)
+
+    assert (message.task_name, message.task_id, message.headers["root_id"]) == ("add", "7", "7")
+    assert (message.content_type, message.properties["delivery_info"]["routing_key"]) == ("application/json", "mail")
+    assert message.to_arguments() == arguments
+
+
+def test_custom_headers_keep_their_types(app):
+    headers = {"price": Decimal("1.50"), "sent": datetime(2027, 1, 1, tzinfo=UTC)}
+    result = declare(app, bind=True)(lambda self: self.request.headers).apply_async(headers=headers)
+    run_jobs()
+    assert headers.items() <= result.get().items()

@@ -3,6 +3,7 @@
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import cache
 from importlib import import_module
 from types import SimpleNamespace
 from typing import Any
@@ -82,6 +83,12 @@ def get_app() -> Any:
             "project's __init__.py, or add it to PGBROKER['JOB_MODULES']."
         )
     return app
+
+
+@cache
+def read_setting(app: Any, name: str) -> Any:
+    """Return a setting that is needed for every task. One lookup in ``app.conf`` costs as much as an empty task."""
+    return app.conf[name]
 
 
 def import_tasks(app: Any) -> None:

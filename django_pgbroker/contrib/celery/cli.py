@@ -1,4 +1,4 @@
-"""The ``celery`` program loads this entry point. ``celery inspect`` and ``celery call`` don't set Django up themselves."""
+"""An entry point of the ``celery`` program, whose ``inspect`` and ``call`` commands do not set Django up."""
 
 import click
 import django
@@ -10,7 +10,7 @@ from django_pgbroker.contrib.celery.app import SCHEME
 
 
 def _load_transport() -> str:
-    if not apps.loading:  # type: ignore[attr-defined]
+    if not apps.loading:
         django.setup()
     return TRANSPORT
 

@@ -1,27 +1,26 @@
 """A Celery task message, and its stored form: the arguments of a job."""
 
+import json
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
 from datetime import datetime
+from functools import cache
 from typing import Any, NamedTuple
 
 from celery.utils.imports import symbol_by_name
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from kombu import Message
 from kombu.serialization import prepare_accept_content
-from kombu.utils import json
+from kombu.utils import json as kombu_json
 
-from django_pgbroker.contrib.celery.app import get_app
+from django_pgbroker.contrib.celery.app import get_app, read_setting
 from django_pgbroker.contrib.celery.names import node_name
 
-#: Headers that are left out while they have these values, so that a job's row stays small.
-_DEFAULT_HEADERS: dict[str, object] = {
-    **dict.fromkeys(("shadow", "eta", "expires", "group", "group_index", "parent_id", "stamped_headers")),
-    "lang": "py",
-    "retries": 0,
-    "replaced_task_nesting": 0,
-}
-_REQUIRED = object()
+_DEFAULT_FORMAT = {"content_type": "application/json", "content_encoding": "utf-8", "is_base64": False}
+_MISSING = object()
+
+_encoder = kombu_json.JSONEncoder(separators=(",", ":"))
+_import_class = cache(symbol_by_name)
 
 
 class TaskMessage(NamedTuple):
@@ -64,33 +63,30 @@ class TaskMessage(NamedTuple):
     def to_arguments(self) -> dict[str, str]:
         """Both parts are text, because ``jsonb`` would reorder keys and refuse NUL. JSON stays readable."""
         is_text = isinstance(self.body, str) and self.content_type == "application/json"
+        body = self.body if is_text else b64encode(self.body.encode() if isinstance(self.body, str) else self.body)
+        task_id = str(self.task_id).replace("\0", "")
+        body_format = dict(zip(_DEFAULT_FORMAT, (self.content_type, self.content_encoding, not is_text), strict=True))
         envelope = {
             "queue": self.queue,
-            "content_type": self.content_type,
-            "content_encoding": self.content_encoding,
-            "is_base64": not is_text,
-            "headers": {
-                name: value for name, value in self.headers.items() if value != _DEFAULT_HEADERS.get(name, _REQUIRED)
-            },
-            "properties": self.properties,
+            **_without(_DEFAULT_FORMAT, body_format),
+            "headers": _without(_default_headers(task_id), self.headers),
+            "properties": _without(_default_properties(task_id, self.queue), self.properties),
         }
-        body = self.body if is_text else b64encode(self.body.encode() if isinstance(self.body, str) else self.body)
-        return {
-            "task_id": str(self.task_id).replace("\0", ""),
-            "body": body if isinstance(body, str) else body.decode(),
-            "envelope": json.dumps(envelope),
-        }
+        text = body if isinstance(body, str) else body.decode()
+        return {"task_id": task_id, "body": text, "envelope": _encoder.encode(envelope)}
 
     @classmethod
     def from_arguments(cls, arguments: Mapping[str, Any]) -> "TaskMessage":
-        envelope = json.loads(arguments["envelope"])
+        task_id, text = arguments["task_id"], arguments["envelope"]
+        # kombu's decoder is much slower, and is only needed for the values that its encoder has marked.
+        envelope = _DEFAULT_FORMAT | (kombu_json.loads(text) if '"__type__"' in text else json.loads(text))
         return cls(
             envelope["queue"],
             b64decode(arguments["body"]) if envelope["is_base64"] else arguments["body"],
             envelope["content_type"],
             envelope["content_encoding"],
-            _DEFAULT_HEADERS | envelope["headers"],
-            envelope["properties"],
+            _default_headers(task_id) | envelope["headers"],
+            _default_properties(task_id, envelope["queue"]) | envelope["properties"],
         )
 
     def to_request(self, task: Any, hostname: str = node_name()) -> Any:
@@ -102,6 +98,27 @@ class TaskMessage(NamedTuple):
             headers=self.headers,
             properties=self.properties,
             delivery_info=self.properties["delivery_info"],
-            accept=prepare_accept_content(task.app.conf.accept_content),
+            accept=prepare_accept_content(read_setting(task.app, "accept_content")),
         )
-        return symbol_by_name(task.Request)(received, app=task.app, task=task, hostname=hostname)
+        return _import_class(task.Request)(received, app=task.app, task=task, hostname=hostname)
+
+
+# The envelope leaves out these values, because a smaller row is faster to store. They are part of the stored format.
+
+
+def _default_headers(task_id: str) -> dict[str, Any]:
+    return {
+        "lang": "py", "id": task_id, "root_id": task_id, "parent_id": None, "shadow": None, "eta": None,
+        "expires": None, "group": None, "group_index": None, "retries": 0, "timelimit": [None, None],
+        "argsrepr": "()", "kwargsrepr": "{}", "ignore_result": False, "replaced_task_nesting": 0,
+        "stamped_headers": None, "stamps": {},
+    }  # fmt: skip
+
+
+def _default_properties(task_id: str, queue: str) -> dict[str, Any]:
+    delivery_info = {"exchange": "", "routing_key": queue}
+    return {"correlation_id": task_id, "delivery_mode": 2, "delivery_info": delivery_info, "priority": 0}
+
+
+def _without(defaults: Mapping[str, Any], values: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in values.items() if value != defaults.get(name, _MISSING)}

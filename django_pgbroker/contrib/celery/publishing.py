@@ -2,20 +2,21 @@
 
 from contextvars import ContextVar
 from functools import partial
+from typing import Any
 
 from celery._state import get_current_worker_task
 from kombu.exceptions import ContentDisallowed
 from kombu.serialization import prepare_accept_content
 
 from django_pgbroker.contrib.celery import brokers
-from django_pgbroker.contrib.celery.app import get_app
+from django_pgbroker.contrib.celery.app import get_app, read_setting
 from django_pgbroker.contrib.celery.connections import run_in_background, use_database
 from django_pgbroker.contrib.celery.job_types import find_job_type, to_timeout
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import make_key, queue_name, task_tag
 from django_pgbroker.contrib.celery.uncommitted import remember_until_commit
 from django_pgbroker.domain.destinations import DIRECT
-from django_pgbroker.domain.options import HIGHEST_PRIORITY, LOWEST_PRIORITY, JobOptions
+from django_pgbroker.domain.options import HIGHEST_PRIORITY, LOWEST_PRIORITY, NO_OPTIONS, JobOptions
 from django_pgbroker.operations.enqueue.pipeline import run_pipeline
 from django_pgbroker.operations.enqueue.prepare import prepare_job
 
@@ -59,20 +60,21 @@ def _continues_current_task(message: TaskMessage) -> bool:
 
 def find_queue(celery_queue: str) -> str | None:
     """Return the queue for one of Celery's. Its default queue is left to our own settings."""
-    return None if celery_queue == get_app().conf.task_default_queue else queue_name(celery_queue)
+    return None if celery_queue == read_setting(get_app(), "task_default_queue") else queue_name(celery_queue)
 
 
 def _enqueue(message: TaskMessage) -> None:
     hard_limit = message.time_limits[0]
-    options = JobOptions(
-        queue=find_queue(message.queue),
-        priority=min(max(message.priority, LOWEST_PRIORITY), HIGHEST_PRIORITY) or None,
-        run_at=message.eta,
-        timeout=to_timeout(hard_limit) if hard_limit else None,
-        correlation_id=make_key(message.headers.get("root_id") or message.task_id),
-        tags=task_tag(message.task_id),
-    )
+    given: dict[str, Any] = {
+        "queue": find_queue(message.queue),
+        "priority": min(max(message.priority, LOWEST_PRIORITY), HIGHEST_PRIORITY) or None,
+        "run_at": message.eta,
+        "timeout": to_timeout(hard_limit) if hard_limit else None,
+    }
+    options = JobOptions(**given) if any(given.values()) else NO_OPTIONS
     job_type = find_job_type(message.task_name)
     job = prepare_job(job_type, message.to_arguments(), options, None, own_headers={CELERY_HEADER: 1})
-    run_pipeline([job])
+    # These differ for every task, and as options they would bypass the cached defaults.
+    spec = job.spec._replace(correlation_id=make_key(message.headers.get("root_id") or message.task_id))
+    run_pipeline([job._replace(spec=spec, tags=(task_tag(message.task_id),))])
     remember_until_commit(message.task_id, job.using)

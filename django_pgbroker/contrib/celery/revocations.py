@@ -2,6 +2,7 @@
 
 import json
 import math
+import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
@@ -34,14 +35,14 @@ _ID_PREFIX = "id:"
 #: A worker keeps up to this many revocations in memory. If there are more, it runs a query for each task.
 _MAX_CACHED = 200
 
-#: A task that is revoked after a worker has claimed it can still start for this long.
-_CACHE_SECONDS = 0.05
+#: A task can still start for this long if it is revoked while its job is prefetched, or not committed yet.
+_CACHE_SECONDS = 0.1
 
 _UNSTARTED_STATES = (states.PENDING, states.RECEIVED, states.RETRY, states.REJECTED)
 
 
 class _Cache(NamedTuple):
-    """A tenant's revocations, or ``None`` if there are too many. It covers the jobs claimed up to ``claimed_at``."""
+    """A tenant's revocations, or ``None`` if there are too many. They were read after ``claimed_at``."""
 
     tenant: str
     claimed_at: float
@@ -50,23 +51,33 @@ class _Cache(NamedTuple):
 
 
 _cache = _Cache("", 0.0, -math.inf, None)
+_refreshing = threading.Lock()
 
 
 def is_revoked(request: Any, claim: ClaimedJob) -> bool:
-    """Return whether a task's ID or one of its stamps is revoked. One query serves a whole batch of claims."""
-    global _cache  # noqa: PLW0603
+    """Return whether a task's ID or one of its stamps is revoked."""
     settings = get_settings()
     if settings.inline:
         return False
     tenant = claim.tenant_name if settings.tenancy else DEFAULT_TENANT
-    claimed_at, now, cache = claim.first_run[1] if claim.first_run else math.nan, time.monotonic(), _cache
-    if not (cache.tenant == tenant and claimed_at == cache.claimed_at and now - cache.read_at < _CACHE_SECONDS):
-        found = _query(find_revocations, tenant, _MAX_CACHED + 1)
-        cache = _cache = _Cache(tenant, claimed_at, now, frozenset(found) if len(found) <= _MAX_CACHED else None)
-    if cache.keys is not None and not cache.keys:
+    revoked = _read_revocations(tenant, *(claim.first_run or (math.inf, 0.0)))
+    if revoked is not None and not revoked:
         return False
     keys = [_id_key(request.id), *stamp_keys(request.stamps)]
-    return _query(has_revocation, tenant, keys) if cache.keys is None else not cache.keys.isdisjoint(keys)
+    return _query(has_revocation, tenant, keys) if revoked is None else not revoked.isdisjoint(keys)
+
+
+def _read_revocations(tenant: str, created_at: float, claimed_at: float) -> frozenset[str] | None:
+    """One query serves many jobs, because it sees the revocations from before any of them were created."""
+    global _cache  # noqa: PLW0603
+    with _refreshing:
+        cache, now = _cache, time.monotonic()
+        is_covered = cache.tenant == tenant and created_at <= cache.claimed_at
+        if not is_covered or now - cache.read_at >= _CACHE_SECONDS:
+            found = _query(find_revocations, tenant, _MAX_CACHED + 1)
+            keys = frozenset(found) if len(found) <= _MAX_CACHED else None
+            cache = _cache = _Cache(tenant, claimed_at, now, keys)
+    return cache.keys
 
 
 def _query[T](statement: Callable[..., T], *args: object) -> T:

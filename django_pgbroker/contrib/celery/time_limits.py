@@ -10,6 +10,7 @@ from celery.exceptions import SoftTimeLimitExceeded
 from django.db import connections
 from psycopg.pq import TransactionStatus
 
+from django_pgbroker.contrib.celery.app import read_setting
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.runtime.django_connections import transaction_status
 from django_pgbroker.worker.handlers.hygiene import cancel_statement
@@ -20,8 +21,11 @@ _NO_LIMITS = nullcontext()
 def find_time_limits(request: Any) -> tuple[float | None, float | None]:
     """Return the hard and the soft limit in seconds."""
     hard, soft = request.time_limits
-    task, conf = request.task, request.app.conf
-    return hard or task.time_limit or conf.task_time_limit, soft or task.soft_time_limit or conf.task_soft_time_limit
+    task = request.task
+    return (
+        hard or task.time_limit or read_setting(task.app, "task_time_limit"),
+        soft or task.soft_time_limit or read_setting(task.app, "task_soft_time_limit"),
+    )
 
 
 def enforce_time_limits(request: Any, job_timeout: int | None) -> AbstractContextManager[None]:
