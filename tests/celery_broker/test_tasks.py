@@ -402,7 +402,7 @@ def test_inline_mode(app, echo, settings):
 
 
 def test_the_stored_format_stays_readable():
-    envelope = '{"queue":"mail","headers":{"task":"add","argsrepr":"(1,)"},"properties":{"reply_to":"a"}}'
+    envelope = '{"queue":"mail","headers":{"argsrepr":"(1,)","task":"add"},"properties":{"reply_to":"a"}}'
     arguments = {"task_id": "7", "body": "[[1], {}, {}]", "envelope": envelope}
     message = TaskMessage.from_arguments(arguments)
 

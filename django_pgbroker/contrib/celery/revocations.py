@@ -35,7 +35,7 @@ _ID_PREFIX = "id:"
 #: A worker keeps up to this many revocations in memory. If there are more, it runs a query for each task.
 _MAX_CACHED = 200
 
-#: A task can still start for this long if it is revoked while its job is prefetched, or not committed yet.
+#: A task can still start for about this long if it is revoked while its job is prefetched, or not committed yet.
 _CACHE_SECONDS = 0.1
 
 _UNSTARTED_STATES = (states.PENDING, states.RECEIVED, states.RETRY, states.REJECTED)
@@ -48,6 +48,9 @@ class _Cache(NamedTuple):
     claimed_at: float
     read_at: float
     keys: frozenset[str] | None
+
+    def covers(self, tenant: str, created_at: float, max_age: float) -> bool:
+        return self.tenant == tenant and created_at <= self.claimed_at and time.monotonic() - self.read_at < max_age
 
 
 _cache = _Cache("", 0.0, -math.inf, None)
@@ -70,10 +73,12 @@ def is_revoked(request: Any, claim: ClaimedJob) -> bool:
 def _read_revocations(tenant: str, created_at: float, claimed_at: float) -> frozenset[str] | None:
     """One query serves many jobs, because it sees the revocations from before any of them were created."""
     global _cache  # noqa: PLW0603
+    # While one thread renews an old copy, the others keep using it instead of waiting.
+    if (cache := _cache).covers(tenant, created_at, _CACHE_SECONDS * (2 if _refreshing.locked() else 1)):
+        return cache.keys
     with _refreshing:
-        cache, now = _cache, time.monotonic()
-        is_covered = cache.tenant == tenant and created_at <= cache.claimed_at
-        if not is_covered or now - cache.read_at >= _CACHE_SECONDS:
+        if not (cache := _cache).covers(tenant, created_at, _CACHE_SECONDS):
+            now = time.monotonic()
             found = _query(find_revocations, tenant, _MAX_CACHED + 1)
             keys = frozenset(found) if len(found) <= _MAX_CACHED else None
             cache = _cache = _Cache(tenant, claimed_at, now, keys)
