@@ -53,7 +53,7 @@ class _Cache(NamedTuple):
         return self.tenant == tenant and created_at <= self.claimed_at and time.monotonic() - self.read_at < max_age
 
 
-_cache = _Cache("", 0.0, -math.inf, None)
+_cache = _NO_CACHE = _Cache("", 0.0, -math.inf, None)
 _refreshing = threading.Lock()
 
 
@@ -117,6 +117,8 @@ def _find_owner() -> str:
 
 
 def store_revocations(keys: Collection[str], tenant: str | None = None) -> None:
+    global _cache  # noqa: PLW0603
+    _cache = _NO_CACHE  # A test may have frozen the database's clock.
     tenant = tenant if tenant and get_settings().tenancy else _find_owner()
     gateway = open_caller_gateway(get_settings().database)
     with Scoped(Scope((tenant,))):
