@@ -301,7 +301,7 @@ def test_a_replacement_survives_the_rollback_that_it_causes(app, shape):
 
 
 def test_autoretry(app):
-    failures = [OSError(), OSError()]
+    failures = [OSError("down"), OSError("down")]
 
     @app.task(autoretry_for=[OSError], retry_backoff=True)
     def fetch():
@@ -312,6 +312,7 @@ def test_autoretry(app):
     result = fetch.delay()
     run_all()
     assert (result.get(), ArchivedJob.objects.get().attempt) == ("ok", 3)
+    assert Execution.objects.filter(reason="OSError: down").count() == 2
 
 
 @pytest.mark.parametrize(

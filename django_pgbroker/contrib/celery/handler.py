@@ -18,6 +18,7 @@ from django_pgbroker.contrib.celery.time_limits import enforce_time_limits
 from django_pgbroker.contrib.celery.worker_signals import Sender
 from django_pgbroker.domain.directives import Cancel, Retry, Snooze
 from django_pgbroker.domain.errors import PayloadTooLarge
+from django_pgbroker.domain.failures.tracebacks import quote_error
 from django_pgbroker.domain.stops import JobStopped
 from django_pgbroker.store.errors import BrokerUnavailable
 from django_pgbroker.worker.handlers.context import JobContext
@@ -120,8 +121,8 @@ def _try_as_next_attempt(
         if stopped.stop.is_forced:
             raise
         # The worker is shutting down. The task has ended, so this is no interruption.
-    now = datetime.now(UTC)
-    raise Retry(max(((retry.eta or now) - now).total_seconds(), 0)) from reason.exc
+    now, note = datetime.now(UTC), "" if reason.exc is None else quote_error(reason.exc)
+    raise Retry(max(((retry.eta or now) - now).total_seconds(), 0), note) from reason.exc
 
 
 def _reject(request: Any, error: Any, info: Any) -> NoReturn:

@@ -65,6 +65,8 @@ def _describe_restriction(job_type: JobType | None) -> str:
     if job_type is not None and job_type.at_most_once:
         causes = "Retry or an exception in retry_on" if job_type.error_rules.retry_on else "Retry"
         return f"; only if the handler raises {causes} (at_most_once=True)"
+    if job_type is not None and job_type.no_retry_reason:
+        return "; only after a crash, or if the handler raises Retry"
     if job_type is not None and not job_type.retry_on_timeout:
         return "; not after a timeout (retry_on_timeout=False)"
     return ""
