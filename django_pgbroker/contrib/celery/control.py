@@ -62,7 +62,7 @@ def run_command(command: Mapping[str, Any]) -> list[dict[str, Any]]:
 
 
 def _run(function: Callable[..., Mapping[str, Any]], command: Mapping[str, Any]) -> list[dict[str, Any]]:
-    nodes = _find_nodes()
+    nodes = _find_nodes() if "ticket" in command else {}  # The producer role can revoke, but can't list workers.
     replies = function(nodes, **command["arguments"])
     return [{name: replies[name]} for name in nodes if _is_addressed(name, command)]
 

@@ -140,6 +140,9 @@ def revoke(task_ids: Iterable[object], *, terminate: bool) -> None:
     for task_id in task_ids:
         with all_visible_tenants():
             cancelled, is_running = _cancel_jobs_of(task_id, terminate=terminate)
+        if get_settings().tenancy and not (cancelled or is_running):
+            with unless_active(Scope((DEFAULT_TENANT,))):  # The producer role sees no rows in all tenants.
+                cancelled, is_running = _cancel_jobs_of(task_id, terminate=terminate)
         if terminate or not is_running:
             _after_commit(partial(_announce, task_id, cancelled, is_terminated=terminate and is_running))
 
