@@ -14,9 +14,10 @@ from typing import Any
 import kombu.exceptions
 from asgiref.sync import AsyncToSync
 from django.db import InterfaceError, OperationalError, connections
+from psycopg.pq import TransactionStatus
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.runtime.django_connections import has_open_transaction, is_readable
+from django_pgbroker.runtime.django_connections import has_open_transaction, is_readable, simulated, transaction_status
 from django_pgbroker.store.errors import BrokerUnavailable, wrap_database_error
 
 #: How long async code waits for the thread of its request, which may itself be waiting for the event loop.
@@ -86,15 +87,31 @@ def _start_thread(_process_id: int) -> SimpleQueue[tuple[Future[Any], Callable[[
 
 
 def _call[T](function: Callable[[], T]) -> T:
-    for alias in get_settings().databases:
-        _close_if_broken(connections[alias])
+    wrappers, is_manual = [connections[alias] for alias in get_settings().databases], False
+    for wrapper in wrappers:
+        _close_if_broken(wrapper)
+        is_manual = is_manual or not wrapper.settings_dict["AUTOCOMMIT"]
     try:
+        # With AUTOCOMMIT = False, Celery code doesn't commit after delay(), and can't after the next step of a chain.
+        if is_manual and not any(map(_will_commit, wrappers)):
+            return run_in_background(function)
         return function()
     except (OperationalError, InterfaceError) as error:
         wrapped = wrap_database_error(error, "use the database")
         if type(wrapped) is not BrokerUnavailable:
             raise
         raise BrokerConnectionError.of(wrapped, str(wrapped)) from error
+
+
+def _will_commit(wrapper: Any) -> bool:
+    """Return whether the caller has its own reason to end a transaction: an atomic block, or writes."""
+    if wrapper.in_atomic_block or wrapper in simulated:
+        return True
+    if (status := transaction_status(wrapper)) != TransactionStatus.INTRANS:
+        return status == TransactionStatus.INERROR
+    with wrapper.cursor() as cursor:
+        cursor.execute("select pg_current_xact_id_if_assigned() is not null")
+        return bool(cursor.fetchone()[0])
 
 
 def _close_if_broken(wrapper: Any) -> None:

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from celery import states
 from celery.utils.functional import maybe_list
-from django.db import transaction
+from django.db import connections, transaction
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.app import get_app
@@ -176,7 +176,8 @@ def _announce(task_id: object, cancelled: list[TaskMessage], *, is_terminated: b
 
 
 def _after_commit(callback: Callable[[], None]) -> None:
-    if aliases := list_open_transactions():
+    # With AUTOCOMMIT = False, Django has no commit hook outside atomic().
+    if aliases := [alias for alias in list_open_transactions() if connections[alias].in_atomic_block]:
         transaction.on_commit(callback, using=aliases[0])
     else:
         callback()
