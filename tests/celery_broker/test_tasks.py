@@ -300,6 +300,24 @@ def test_a_replacement_survives_the_rollback_that_it_causes(app, shape):
     assert result.get(timeout=5) == expected
 
 
+@pytest.mark.parametrize("action", ["retry", "replace"])
+def test_a_task_fails_if_its_successor_is_refused(app, echo, settings, action):
+    settings.PGBROKER = {"QUEUES": ["default", "bulk"]}
+
+    @app.task(name="moves", bind=True)
+    def moves(self):
+        raise self.retry(queue="typo") if action == "retry" else self.replace(echo.s().set(queue="typo"))
+
+    errors = []
+    errback = declare(app, name="errback")(lambda request, error, traceback: errors.append(error))
+    result = moves.apply_async(link_error=errback.s())
+    run_jobs(raise_errors=False)
+
+    assert (result.state, job_of(result).status()) == ("FAILURE", JobState.DEAD)
+    assert "typo" in str(result.result)
+    assert len(errors) == 1
+
+
 def test_autoretry(app):
     failures = [OSError(), OSError()]
 

@@ -43,8 +43,12 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
 
     if failure and failure.state == states.RETRY and len(successors) == 1:
         _try_as_next_attempt(ctx, arguments, message, successors[0], failure.retval)
-    for each in successors:
-        publish(each)
+    try:
+        for each in successors:
+            publish(each)
+    except Exception as error:  # Celery believes that they were sent, so the result would never be ready.
+        task.backend.mark_as_failure(request.id, error, request=request._context, store_result=request.store_errors)
+        raise
     if not failure:
         return None if request.ignore_result or text == "None" else text
     if failure.state == states.IGNORED or (failure.state == states.RETRY and successors):
