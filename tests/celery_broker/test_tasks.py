@@ -11,6 +11,7 @@ from asgiref.sync import async_to_sync
 from celery import Task, chain, chord, signals
 from celery.exceptions import Ignore, MaxRetriesExceededError, Reject, TaskRevokedError
 from django.contrib.auth.models import Group
+from django.db import OperationalError as DatabaseUnavailable
 from django.db import connection, connections, transaction
 from django.utils import timezone
 from kombu import Exchange, Queue
@@ -316,6 +317,28 @@ def test_a_task_fails_if_its_successor_is_refused(app, echo, settings, action):
     assert (result.state, job_of(result).status()) == ("FAILURE", JobState.DEAD)
     assert "typo" in str(result.result)
     assert len(errors) == 1
+
+
+@pytest.mark.parametrize("failed_connects", [0, 2])
+def test_a_retry_survives_the_loss_of_the_connection(app, monkeypatch, failed_connects):
+    monkeypatch.setattr("django_pgbroker.contrib.celery.handler._RECONNECT_SECONDS", 0)
+    errors, connect = [DatabaseUnavailable("connection refused")] * failed_connects, connection.get_new_connection
+
+    def connect_later(params):
+        if errors:
+            raise errors.pop()
+        return connect(params)
+
+    @app.task(name="disconnects", bind=True, autoretry_for=(DatabaseUnavailable,))
+    def disconnects(self):
+        if not self.request.retries:
+            monkeypatch.setattr(connections["default"], "get_new_connection", connect_later)
+            connection.cursor().execute("select pg_terminate_backend(pg_backend_pid())")
+        return self.request.retries
+
+    result = disconnects.delay()
+    run_all()
+    assert (result.result, job_of(result).status()) == (1, JobState.COMPLETED)
 
 
 def test_autoretry(app):

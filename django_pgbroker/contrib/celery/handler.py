@@ -1,14 +1,16 @@
 """The job handler that runs a task through Celery's tracer, and turns the task's state into the job's outcome."""
 
+import time
 from collections.abc import Mapping
 from datetime import UTC, datetime
-from functools import cache
+from functools import cache, partial
 from typing import Any, NoReturn
 
 from billiard.einfo import ExceptionInfo
 from celery import exceptions, signals, states
 from celery.app import trace
 
+from django_pgbroker.contrib.celery.connections import use_database
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import node_name
 from django_pgbroker.contrib.celery.publishing import held_messages, publish
@@ -21,6 +23,10 @@ from django_pgbroker.domain.errors import PayloadTooLarge
 from django_pgbroker.domain.stops import JobStopped
 from django_pgbroker.store.errors import BrokerUnavailable
 from django_pgbroker.worker.handlers.context import JobContext
+
+#: How long a task's retry waits for the database.
+_OUTAGE_SECONDS = 60
+_RECONNECT_SECONDS = 0.5
 
 
 def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | None:
@@ -41,11 +47,13 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
     finally:
         held_messages.set(None)
 
-    if failure and failure.state == states.RETRY and len(successors) == 1:
-        _try_as_next_attempt(ctx, arguments, message, successors[0], failure.retval)
     try:
+        if failure and failure.state == states.RETRY and len(successors) == 1:
+            _try_as_next_attempt(ctx, arguments, message, successors[0], failure.retval)
         for each in successors:
             publish(each)
+    except Retry:
+        raise
     except Exception as error:  # Celery believes that they were sent, so the result would never be ready.
         task.backend.mark_as_failure(request.id, error, request=request._context, store_result=request.store_errors)
         raise
@@ -117,15 +125,27 @@ def _try_as_next_attempt(
         return
     changed = {name: value for name, value in retry.to_arguments().items() if value != arguments[name]}
     try:
-        ctx.save_cursor({"attempt": ctx.attempt, **changed})
+        _save_cursor(ctx, {"attempt": ctx.attempt, **changed})
     except PayloadTooLarge:
         return
-    except JobStopped as stopped:
-        if stopped.stop.is_forced:
-            raise
-        # The worker is shutting down. The task has ended, so this is no interruption.
     now = datetime.now(UTC)
     raise Retry(max(((retry.eta or now) - now).total_seconds(), 0)) from reason.exc
+
+
+def _save_cursor(ctx: JobContext, value: object) -> None:
+    """Reconnect, and wait for the database if necessary. Tasks often retry because it was unavailable."""
+    deadline = time.monotonic() + _OUTAGE_SECONDS
+    while True:
+        try:
+            return use_database(partial(ctx.save_cursor, value))
+        except BrokerUnavailable:
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(_RECONNECT_SECONDS)
+        except JobStopped as stopped:
+            if stopped.stop.is_forced:
+                raise
+            return None  # The worker is shutting down. No task is running, so this is no interruption.
 
 
 def _reject(request: Any, error: Any, info: Any) -> NoReturn:
