@@ -55,10 +55,11 @@ def test_a_worker_from_start_to_shutdown(app, start, events):
     wait_until(lambda: "heartbeat_sent" in events(), "a heartbeat")
     worker.send(signal.SIGTERM)
     assert worker.wait() == 0
-    assert [each for each in events() if each not in ("heartbeat_sent", "limited")] == [
-        "celeryd_init", "worker_init", "worker_process_init", "worker_ready", "worker_shutting_down",
-        "worker_process_shutdown", "worker_shutdown",
-    ]  # fmt: skip
+    seen = [each for each in events() if each not in ("heartbeat_sent", "limited")]
+    assert seen[:4] == ["celeryd_init", "worker_init", "worker_process_init", "worker_ready"]
+    # The signal thread sends worker_shutting_down, so an idle child can exit first.
+    assert sorted(seen[4:6]) == ["worker_process_shutdown", "worker_shutting_down"]
+    assert seen[6:] == ["worker_shutdown"]
     assert events().count("limited") == 1
 
 
