@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from celery import states
 from celery.utils.functional import maybe_list
-from django.db import transaction
+from django.db import connections, transaction
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.app import get_app
@@ -140,6 +140,9 @@ def revoke(task_ids: Iterable[object], *, terminate: bool) -> None:
     for task_id in task_ids:
         with all_visible_tenants():
             cancelled, is_running = _cancel_jobs_of(task_id, terminate=terminate)
+        if get_settings().tenancy and not (cancelled or is_running):
+            with unless_active(Scope((DEFAULT_TENANT,))):  # The producer role sees no rows in all tenants.
+                cancelled, is_running = _cancel_jobs_of(task_id, terminate=terminate)
         if terminate or not is_running:
             _after_commit(partial(_announce, task_id, cancelled, is_terminated=terminate and is_running))
 
@@ -173,7 +176,8 @@ def _announce(task_id: object, cancelled: list[TaskMessage], *, is_terminated: b
 
 
 def _after_commit(callback: Callable[[], None]) -> None:
-    if aliases := list_open_transactions():
+    # With AUTOCOMMIT = False, Django has no commit hook outside atomic().
+    if aliases := [alias for alias in list_open_transactions() if connections[alias].in_atomic_block]:
         transaction.on_commit(callback, using=aliases[0])
     else:
         callback()
