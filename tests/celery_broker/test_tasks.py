@@ -41,7 +41,7 @@ def test_a_task_is_a_job_with_its_own_name(echo):
     assert (job.job_type.name, job.queue.name, job.pk) == ("shop.echo", "default", job_of(result).id)
     assert result.state == "PENDING"
     run_jobs()
-    assert result.get() == [[1], {"price": Decimal("9.90")}]
+    assert result.get(timeout=5) == [[1], {"price": Decimal("9.90")}]
     assert job_of(result).status() is JobState.COMPLETED
 
 
@@ -78,7 +78,7 @@ def test_arguments_arrive_unchanged(echo):
     values = [{"z": 1, "a": 2}, "nul \0 and \ud800", "x" * 2 * 1024 * 1024, 1e100, {"pgbroker.file": "x"}]
     result = echo.apply_async(values, argsrepr="\0")
     run_jobs()
-    assert json.dumps(result.get()[0]) == json.dumps(values)
+    assert json.dumps(result.get(timeout=5)[0]) == json.dumps(values)
 
 
 def test_a_message_over_the_limit_is_refused(echo):
@@ -89,7 +89,7 @@ def test_a_message_over_the_limit_is_refused(echo):
 def test_compression(echo):
     result = echo.apply_async(["é"], compression="zlib")
     run_jobs()
-    assert result.get() == [["é"], {}]
+    assert result.get(timeout=5) == [["é"], {}]
 
 
 def test_pickle_needs_accept_content(app, echo):
@@ -99,7 +99,7 @@ def test_pickle_needs_accept_content(app, echo):
     app.conf.accept_content = ["json", "pickle"]
     allowed = echo.apply_async([1], serializer="pickle")
     run_jobs()
-    assert allowed.get() == [[1], {}]
+    assert allowed.get(timeout=5) == [[1], {}]
 
 
 def test_a_worker_never_unpickles_a_stored_message_that_is_not_accepted(app, echo, monkeypatch):
@@ -123,7 +123,7 @@ def test_any_name_works(app):
     assert len({(job.job_type_id, "type") for job in Job.objects.all()}) == 4
     assert len({job.queue_id for job in Job.objects.all()}) == 4
     run_jobs()
-    assert [each.get() for each in results] == names
+    assert [each.get(timeout=5) for each in results] == names
 
 
 def test_a_name_that_a_job_has_is_refused(app):
@@ -139,7 +139,7 @@ def test_an_unknown_task_waits_for_a_worker_that_has_it(app):
 
     declare(app, name="later.add")(lambda x, y: x + y).delay(0, 0)
     run_jobs()
-    assert result.get() == 3
+    assert result.get(timeout=5) == 3
 
 
 def test_options_become_those_of_the_job(app, echo):
@@ -209,7 +209,7 @@ def test_canvas(app):
     add, total = declare(app, name="add")(lambda x, y: x + y), declare(app, name="total")(lambda values: sum(values, 0))
     result = chain(add.s(1, 1), chord([add.s(1), add.s(2)], total.s())).delay()
     run_jobs()
-    assert result.get() == 7
+    assert result.get(timeout=5) == 7
 
 
 def test_a_failure_is_a_dead_letter_and_a_redrive_continues_the_chain(app, echo, settings):
@@ -234,7 +234,7 @@ def test_a_failure_is_a_dead_letter_and_a_redrive_continues_the_chain(app, echo,
 
     broker.redrive_jobs(dead.pk, actor="test")
     run_jobs()
-    assert app.AsyncResult(result.id).get() == [["fixed"], {}]
+    assert app.AsyncResult(result.id).get(timeout=5) == [["fixed"], {}]
 
 
 def test_retries_are_attempts_of_one_job_and_a_redrive_starts_over(app):
@@ -276,7 +276,7 @@ def test_a_retry_survives_the_rollback_that_it_causes(app, echo, options, jobs):
     result = charge.delay()
     run_all()
 
-    assert result.get() == "paid"
+    assert result.get(timeout=5) == "paid"
     assert Group.objects.get().name == "try 1"
     assert len(broker.jobs_for(f"celery:{result.id}")) == jobs
     assert ArchivedJob.objects.filter(job_type__name="shop.echo").count() == 1
@@ -341,6 +341,22 @@ def test_a_retry_survives_the_loss_of_the_connection(app, monkeypatch, failed_co
     assert (result.result, job_of(result).status()) == (1, JobState.COMPLETED)
 
 
+def test_a_crash_after_a_redrive_does_not_resume_an_old_retry(app):
+    seen = []
+
+    @app.task(bind=True, max_retries=1, acks_late=True)
+    def task(self):
+        seen.append(self.request.retries)
+        raise self.retry(countdown=0)
+
+    result = task.delay()
+    run_all()
+    broker.redrive_jobs(job_of(result).id, actor="test")
+    connection.cursor().execute("update pgbroker.job set attempt = 1, deaths = 1")
+    run_all()
+    assert seen == [0, 1, 0, 1]
+
+
 def test_autoretry(app):
     failures = [OSError("down"), OSError("down")]
 
@@ -352,7 +368,7 @@ def test_autoretry(app):
 
     result = fetch.delay()
     run_all()
-    assert (result.get(), ArchivedJob.objects.get().attempt) == ("ok", 3)
+    assert (result.get(timeout=5), ArchivedJob.objects.get().attempt) == ("ok", 3)
     assert Execution.objects.filter(reason="OSError: down").count() == 2
 
 
@@ -383,7 +399,7 @@ def test_an_expired_task_is_revoked(echo):
     run_jobs()
     assert job_of(result).status() is JobState.CANCELLED
     with pytest.raises(TaskRevokedError):
-        result.get()
+        result.get(timeout=5)
 
 
 def test_delay_in_async_code(echo):
@@ -432,7 +448,7 @@ def test_a_task_inherits_the_tenant_of_its_sender(app, settings):
     with broker.tenant("acme"):
         result = (whose.s() | whose.s()).delay()
     run_jobs()
-    assert (result.parent.get(), result.get()) == ("acme", "acme")
+    assert (result.parent.get(timeout=5), result.get(timeout=5)) == ("acme", "acme")
 
 
 def test_inline_mode(app, echo, settings):
@@ -440,7 +456,7 @@ def test_inline_mode(app, echo, settings):
     with transaction.atomic():
         result = (echo.s(1) | echo.si(2)).delay()
         assert not result.ready()
-    assert result.get() == [[2], {}]
+    assert result.get(timeout=5) == [[2], {}]
 
 
 def test_the_stored_format_stays_readable():
@@ -457,4 +473,4 @@ def test_custom_headers_keep_their_types(app):
     headers = {"price": Decimal("1.50"), "sent": datetime(2027, 1, 1, tzinfo=UTC)}
     result = declare(app, bind=True)(lambda self: self.request.headers).apply_async(headers=headers)
     run_jobs()
-    assert headers.items() <= result.get().items()
+    assert headers.items() <= result.get(timeout=5).items()

@@ -33,8 +33,8 @@ _RECONNECT_SECONDS = 0.5
 def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | None:
     """Run a task. The job's result is only a text for the admin. The real result is in Celery's result backend."""
     _prepare_process(task.app)
-    # A redrive starts at attempt 1 again, and with the original message.
-    retried = ctx.cursor if ctx.attempt > 1 else None
+    # A redrive starts over with the original message, so the cursor is only current once an attempt has retried.
+    retried = ctx.cursor if ctx.attempt - ctx._claim.deaths > 1 else None
     if retried is None or retried["attempt"] >= ctx.attempt:
         retried = {"attempt": 0}
     message = TaskMessage.from_arguments({**arguments, **retried})
