@@ -38,6 +38,7 @@ def app(broker_database, settings, monkeypatch):
     adapter.install()
     yield app
 
+    registry.load_later(None)  # Restoring the settings would load the tasks, and connect the receivers again.
     app.close()
     trace.reset_worker_optimizations(app)
     handler._prepare_process.cache_clear()

@@ -120,6 +120,7 @@ ALLOWED_USES = {
     "management/overrides.py": {"import_module"},  # a command of an app in INSTALLED_APPS
     "models/managers.py": {"compile"},  # Django's SQL compiler, not the built-in function
     "outbox/protocols.py": {"import_string"},  # a class of the package
+    "contrib/celery/app.py": {"import_module"},  # the Celery app in CELERY_APP or next to the settings
     "bench/worker_process.py": {"import_module"},  # a module of the package
 }
 

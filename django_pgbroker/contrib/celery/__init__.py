@@ -6,11 +6,11 @@ Celery stays the API. ``transport`` receives its messages, and ``publishing`` st
 Every process that uses Celery imports this module, so it loads the others only when they are needed.
 """
 
-from importlib import import_module
 from typing import Any
 
 from celery import signals
 from django.core.checks import CheckMessage, register
+from kombu.transport import TRANSPORT_ALIASES
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.app import SCHEME, find_app, is_in_settings
@@ -28,7 +28,7 @@ _send_worker_signals = lazy_function(f"{__name__}.worker_signals.send_worker_sig
 
 def install() -> None:
     """Make ``pgbroker://`` a known transport. Nothing else changes unless a Celery app uses it."""
-    import_module("kombu.transport").TRANSPORT_ALIASES[SCHEME] = TRANSPORT
+    TRANSPORT_ALIASES[SCHEME] = TRANSPORT
     registry.load_later(_load)
     register(_check)
     signals.beat_init.connect(_on_beat_init)
