@@ -39,6 +39,8 @@ def has_open_transaction(wrapper: BaseDatabaseWrapper) -> bool:
 
 def is_readable(connection: psycopg.Connection[Any]) -> bool:
     """Return whether the socket is readable, which for an idle connection means that the server has closed it."""
+    if not hasattr(select, "poll"):  # Windows, which can send Celery tasks.
+        return bool(select.select([connection.fileno()], [], [], 0)[0])
     poll = select.poll()
     poll.register(connection.fileno(), select.POLLIN)
     return bool(poll.poll(0))

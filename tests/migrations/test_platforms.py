@@ -43,6 +43,7 @@ class Test(TestCase):
 WINDOWS = """
 # These choose their implementation by the real platform.
 import asyncio, concurrent.futures.thread, logging, multiprocessing.connection, random, shutil, subprocess, uuid
+import celery.beat, celery.worker.control
 import os, select, selectors, signal, socket, sys, time
 
 for name in ("pwd", "grp", "resource", "fcntl", "termios", "tty", "pty", "syslog"):
@@ -72,6 +73,8 @@ for module in pkgutil.walk_packages(django_pgbroker.__path__, "django_pgbroker."
     importlib.import_module(module.name)
 call_command("migrate", verbosity=0)
 call_command("check", databases=["default"])
+tasks = celery.Celery(broker="pgbroker://")
+tasks.send_task("shop.other").revoke()
 first, second = add.enqueue(1, 2), add.enqueue(3, 4)
 for line in (
     f"jobs cancel {first.id}", f"run {second.id}", "status", "reaper --once", "scheduler --once", "queues list",

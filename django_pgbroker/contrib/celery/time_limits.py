@@ -34,7 +34,7 @@ def enforce_time_limits(request: Any, job_timeout: int | None) -> AbstractContex
     alarms: list[tuple[float, BaseException]] = [(soft, SoftTimeLimitExceeded())] if soft else []
     if hard and (job_timeout is None or hard < job_timeout):
         alarms.append((hard, JobStopped(Stop(StopKind.TIMED_OUT, f"timeout of {hard:g}s exceeded"))))
-    if not alarms or threading.current_thread() is not threading.main_thread():
+    if not alarms or not hasattr(signal, "setitimer") or threading.current_thread() is not threading.main_thread():
         return _NO_LIMITS
     # A test runner may have its own alarm.
     return _NO_LIMITS if signal.getitimer(signal.ITIMER_REAL)[0] else _raising(sorted(alarms, key=lambda each: each[0]))
