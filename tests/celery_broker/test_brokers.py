@@ -200,6 +200,8 @@ def test_both_kinds_of_worker_cooperate(app, route, broker, start_celery, queue)
     with app.connection_for_write(broker.url) as plain:
         old = app.send_task("retry_in_transaction", queue=drained, connection=plain)
     worker = start_celery(f"{direct},{relayed},{drained}", CELERY_BROKER_READ_URL=broker.url)
+    # A Celery worker publishes a retry before it stores RETRY, which could overwrite the result of the next attempt.
+    wait_until(lambda: old.state == "RETRY", "the first attempt has stored its state")
 
     assert finish(visit(app, direct, []).delay()) == ["celery"]
     assert not Job.objects.exclude(queue__name=drained).exists()

@@ -282,6 +282,24 @@ def test_a_retry_survives_the_rollback_that_it_causes(app, echo, options, jobs):
     assert ArchivedJob.objects.filter(job_type__name="shop.echo").count() == 1
 
 
+def test_the_state_is_stored_before_a_retry_can_start(app):
+    seen = []
+
+    def on_retry(self, error, task_id, *_):
+        seen.append((self.AsyncResult(task_id).state, Job.objects.count()))
+
+    @app.task(bind=True, on_retry=on_retry)
+    def move(self):
+        if not self.request.retries:
+            raise self.retry(countdown=0, queue="slow")
+
+    result = move.delay()
+    run_all()
+
+    assert seen == [("RETRY", 1)]
+    assert (result.state, ArchivedJob.objects.count()) == ("SUCCESS", 2)
+
+
 @pytest.mark.parametrize("shape", ["task", "chain", "group"])
 def test_a_replacement_survives_the_rollback_that_it_causes(app, shape):
     add = declare(app, name="add")(lambda x, y: x + y)
