@@ -92,6 +92,18 @@ def test_an_edit_keeps_the_idempotency_key_of_the_request(deploy, name, aliases)
         sync.enqueue(3)
 
 
+def test_a_repeat_that_cannot_be_compared_after_an_edit_and_an_upcaster_names_its_job(deploy):
+    handle = deploy("sync").using(idempotency_key="request").enqueue(1)
+    assert edit(handle, account=2)
+    sync = deploy("sync", renamed, **VERSION_2).using(idempotency_key="request")
+
+    with pytest.raises(IdempotencyKeyReused) as raised:
+        sync.enqueue(1)
+
+    assert raised.value.job_id == handle.id
+    assert sync.using(idempotency_conflict="ignore").enqueue(1) == handle
+
+
 def test_an_edit_and_an_enqueue_cannot_both_take_a_key(deploy, race):
     sync = deploy("sync", unique=True)
     handle = sync.enqueue(1)

@@ -101,6 +101,8 @@ class FeatureHistories(RuleBasedStateMachine):
         self.database, self.gateway = database, database.gateway
         self.kinds, self.jobs = [], {}
         self.work, self.running, self.requests, self.last_starts = {}, {}, {}, {}
+        #: For each idempotency key, its job and the version of the call that took it.
+        self.key_holders = {}
         self.paused, self.held = set(), set()
         self.now, self.steps, self.calls = 0, count(), []
         self.origin = datetime.now(UTC).replace(microsecond=0)
@@ -134,7 +136,8 @@ class FeatureHistories(RuleBasedStateMachine):
             assert any(self.kinds[call.number].duplicates == "raise" for call in calls)
         except IdempotencyKeyReused:
             requests = dict(self.requests)
-            assert not all(self._is_consistent(call, requests) for call in calls), "a true repeat was refused"
+            is_repeat = all(self._is_consistent(call, requests) for call in calls)
+            assert not is_repeat or any(map(self._has_only_an_older_hash, calls)), "a true repeat was refused"
         else:
             for call, handle, tag in zip(calls, handles, tags, strict=True):
                 self._accept(call, handle, tag, is_warned=bool(warned))
@@ -162,6 +165,14 @@ class FeatureHistories(RuleBasedStateMachine):
             call.idempotency_key is None or requests.setdefault((call.tenant, call.idempotency_key), request) == request
         )
 
+    def _has_only_an_older_hash(self, call):
+        """Return whether the arguments that took the call's key can't be upcast, because its job no longer has them."""
+        job_id, version = self.key_holders.get((call.tenant, call.idempotency_key), (None, None))
+        if job_id is None or version == self.kinds[call.number].version:
+            return False
+        exists = any(model.objects.filter(id=job_id).exists() for model in (Job, ArchivedJob))
+        return not exists or self.work[job_id].arguments != call.arguments
+
     def _accept(self, call, handle, tag, *, is_warned):
         kind = self.kinds[call.number]
         is_repeat = (call.tenant, call.idempotency_key) in self.requests
@@ -177,6 +188,8 @@ class FeatureHistories(RuleBasedStateMachine):
             assert self._is_consistent(call, self.requests) or is_served, "another request passed for a repeat"
             return
         self._is_consistent(call, self.requests)
+        if call.idempotency_key:
+            self.key_holders[call.tenant, call.idempotency_key] = handle.id, kind.version
         assert (work.number, work.tenant) == (call.number, call.tenant)
         row = Job.objects.filter(id=handle.id).values("id").first()
         assert row is None or [each.id for each in broker.jobs_for(tag, tenant=call.tenant)] == [handle.id]
