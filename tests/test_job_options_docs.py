@@ -1,4 +1,4 @@
-"""docs/reference/jobs.md matches the code in every option name, default and bound."""
+"""docs/reference/options.md matches the code in every option name, default and bound."""
 
 import inspect
 import re
@@ -30,14 +30,14 @@ from django_pgbroker.registry import JobType, registry
 from tests.worker.claims import make_claim
 from tests.worker.links import make_fake_context
 
-PAGE = Path(__file__).resolve().parents[1] / "docs/reference/jobs.md"
-DECLARED, GIVEN, HANDLE, CONTEXT, DIRECTIVES = re.split(r"^## ", PAGE.read_text(), flags=re.MULTILINE)[1:]
+PAGE = Path(__file__).resolve().parents[1] / "docs/reference/options.md"
+DECLARED, GIVEN, CONTEXT = re.split(r"^## ", PAGE.read_text(), flags=re.MULTILINE)[1:4]
 REFUSED = (ConfigurationError, InvalidName, InvalidOption)
 
 
 def table(section: str) -> dict[str, list[str]]:
     """Return a mapping of each option to its default and bounds."""
-    rows = (line.strip("| ").split("|") for line in section.splitlines() if re.match(r"\| `\w+` \|", line))
+    rows = (line[1:].split("|") for line in section.splitlines() if re.match(r"\| `\w+` \|", line))
     return {row[0].strip("` "): [row[1].strip(), row[2].strip()] for row in rows}
 
 
@@ -164,4 +164,4 @@ def test_page_shows_signature_of_each_directive(directive):
     bare = inspect.signature(directive).replace(return_annotation=inspect.Signature.empty)
     parameters = [each.replace(annotation=each.empty) for each in bare.parameters.values()]
     shown = str(bare.replace(parameters=parameters)).replace("'", '"')
-    assert f"| `{directive.__name__}{shown}` |" in DIRECTIVES
+    assert f"| `{directive.__name__}{shown}` |" in (PAGE.parents[1] / "write/failures.md").read_text()

@@ -15,6 +15,7 @@ def test_relative_links_exist():
 
 
 def test_pages_named_in_messages_and_docstrings_exist():
-    source = "".join(path.read_text() for path in (ROOT / "django_pgbroker").rglob("*.py"))
+    files = [*(ROOT / "django_pgbroker").rglob("*.py"), *(ROOT / "deploy").rglob("*.y*ml")]
+    source = "".join(path.read_text() for path in files)
 
     assert [path for path in re.findall(r"docs/[\w/-]+\.md", source) if not (ROOT / path).exists()] == []

@@ -1,4 +1,4 @@
-"""The table of events in docs/how-to/logging.md matches the events and levels that the code logs."""
+"""The table of events in docs/reference/events.md matches the events and levels that the code logs."""
 
 import ast
 import logging
@@ -11,8 +11,8 @@ import pytest
 from django_pgbroker import telemetry
 
 ROOT = Path(__file__).resolve().parents[1]
-PAGE = (ROOT / "docs/how-to/logging.md").read_text()
-ROWS = dict(re.findall(r"^\| `([\w.]+)` \| ([^|]+) \|", PAGE.partition("## Events")[2], re.MULTILINE))
+PAGE = (ROOT / "docs/reference/events.md").read_text()
+ROWS = dict(re.findall(r"^\| `([\w.]+)` \| ([^|]+) \|", PAGE.partition("## Log events")[2], re.MULTILINE))
 LEVELS = {"debug", "info", "warning", "error"}
 
 
@@ -45,7 +45,7 @@ def test_every_logged_event_is_documented_with_its_level():
 
     assert len(events) > 20
     for event, levels in events.items():
-        assert event in ROWS, f"add {event} to docs/how-to/logging.md"
+        assert event in ROWS, f"add {event} to docs/reference/events.md"
         assert levels <= set(re.findall(r"\w+", ROWS[event])), event
 
 
@@ -61,7 +61,7 @@ def test_documented_json_formatter_outputs_event_and_fields(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     scope: dict[str, type[logging.Formatter]] = {}
-    exec(re.findall(r"```python\n(import json.*?)```", PAGE, re.DOTALL)[0], scope)
+    exec(re.findall(r"```python\n(import json.*?)```", (ROOT / "docs/run/metrics.md").read_text(), re.DOTALL)[0], scope)
 
     with caplog.at_level("INFO", "django_pgbroker"):
         telemetry.info("worker.started", "ready", worker=7)

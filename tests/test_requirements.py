@@ -26,6 +26,6 @@ def test_the_docs_list_each_dependency_and_extra():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     extras = project["optional-dependencies"]
     packages = {Requirement(each).name for each in chain(project["dependencies"], *extras.values())} - {"django"}
-    _, section = (ROOT / "docs/how-to/deploy.md").read_text().split("## Dependencies\n")
+    _, section = (ROOT / "docs/run/deploy.md").read_text().split("## Dependencies\n")
 
     assert {*packages, *extras} <= set(re.findall(r"`(\S+)`", section))

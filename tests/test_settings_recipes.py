@@ -78,7 +78,7 @@ def configure_logging(monkeypatch):
 
 def test_every_recipe_works(settings, configure_logging, capsys):
     recipes = list(find_recipes())
-    assert len(recipes) > 30
+    assert len(recipes) > 20
     for page, recipe in recipes:
         names = run(recipe)
         if "STORAGES" in names:

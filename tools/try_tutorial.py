@@ -1,4 +1,4 @@
-"""Follow docs/tutorial.md in an empty directory and compare the output with the page.
+"""Follow docs/start/tutorial.md in an empty directory and compare the output with the page.
 
 A ``python`` block is appended to the file named in its first line, a ``pycon`` block runs as a doctest in
 ``manage.py shell``, and each command of a ``console`` block must print the lines below it. ``...`` matches any text.
@@ -9,7 +9,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-PAGE = Path(__file__).resolve().parent.parent / "docs/tutorial.md"
+PAGE = Path(__file__).resolve().parent.parent / "docs/start/tutorial.md"
 
 #: The caller has installed the wheel and created the database.
 PREPARED = ("pip install ", "createdb ")

@@ -1,4 +1,4 @@
-# Copy this next to your project's manage.py. See docs/how-to/deploy.md.
+# Copy this next to your project's manage.py. See docs/run/deploy.md.
 x-app: &app
   build: .
   env_file: .env

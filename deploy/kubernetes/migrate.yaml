@@ -1,4 +1,4 @@
-# Wait for this job to complete before you apply the other files. See docs/how-to/deploy.md.
+# Wait for this job to complete before you apply the other files. See docs/run/deploy.md.
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -11,7 +11,7 @@ groups:
         labels: {severity: warning}
         annotations: &OldestPendingAge
           summary: "The oldest pending job in {{ $labels.queue }} has waited {{ $value | humanizeDuration }}."
-          runbook: docs/how-to/runbook.md#pgbrokeroldestpendingage
+          runbook: docs/run/incidents.md#pgbrokeroldestpendingage
       - alert: PgbrokerOldestPendingAge
         expr: |
           max by (job, queue) (pgbroker_oldest_pending_age_seconds) > 1800
@@ -28,7 +28,7 @@ groups:
         labels: {severity: warning}
         annotations: &LatencyBudgetBurn
           summary: "Queue {{ $labels.queue }} has {{ $value | humanize }} times as many late jobs as its objective allows."
-          runbook: docs/how-to/runbook.md#pgbrokerlatencybudgetburn
+          runbook: docs/run/incidents.md#pgbrokerlatencybudgetburn
       - alert: PgbrokerLatencyBudgetBurn
         expr: |
           max by (job, queue) (pgbroker_latency_burn_rate{window="1h"}) > 14.4
@@ -46,7 +46,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A job in {{ $labels.queue }} has waited {{ $value | humanizeDuration }}, which exceeds the objective."
-          runbook: docs/how-to/runbook.md#pgbrokerlatencyobjectiveatrisk
+          runbook: docs/run/incidents.md#pgbrokerlatencyobjectiveatrisk
 
       - alert: PgbrokerQueueGrowing
         expr: |
@@ -56,7 +56,7 @@ groups:
         labels: {severity: warning}
         annotations: &QueueGrowing
           summary: "Queue {{ $labels.queue }} is growing by {{ $value | humanize }} jobs per minute."
-          runbook: docs/how-to/runbook.md#pgbrokerqueuegrowing
+          runbook: docs/run/incidents.md#pgbrokerqueuegrowing
       - alert: PgbrokerQueueGrowing
         expr: |
           deriv(max by (job, queue) (pgbroker_jobs{state="pending"})[5m:1m]) * 60 > 1000
@@ -73,14 +73,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Jobs are pending and no workers are running."
-          runbook: docs/how-to/runbook.md#pgbrokernoworkers
+          runbook: docs/run/incidents.md#pgbrokernoworkers
 
       - alert: PgbrokerDeadLetters
         expr: increase(sum by (job, queue) (max by (job, queue, job_type) (pgbroker_jobs_dead_total))[15m:1m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "Queue {{ $labels.queue }} has new dead letters."
-          runbook: docs/how-to/runbook.md#pgbrokerdeadletters
+          runbook: docs/run/incidents.md#pgbrokerdeadletters
 
       - alert: PgbrokerExpiredLeases
         expr: max by (job) (pgbroker_expired_leases) > 10
@@ -88,7 +88,7 @@ groups:
         labels: {severity: warning}
         annotations: &ExpiredLeases
           summary: "{{ $value | humanize }} jobs have an expired lease and have not been reclaimed."
-          runbook: docs/how-to/runbook.md#pgbrokerexpiredleases
+          runbook: docs/run/incidents.md#pgbrokerexpiredleases
       - alert: PgbrokerExpiredLeases
         expr: max by (job) (pgbroker_expired_leases) > 100
         for: 1m
@@ -100,7 +100,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "About {{ $value | humanize }} attempts were lost with their workers in 15 minutes."
-          runbook: docs/how-to/runbook.md#pgbrokerjobslost
+          runbook: docs/run/incidents.md#pgbrokerjobslost
 
       - alert: PgbrokerHandlerSlower
         expr: |
@@ -111,14 +111,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The p99 run time of {{ $labels.job_type }} has risen to {{ $value | humanizeDuration }}."
-          runbook: docs/how-to/runbook.md#pgbrokerhandlerslower
+          runbook: docs/run/incidents.md#pgbrokerhandlerslower
 
       - alert: PgbrokerScheduleLate
         expr: max by (job) (pgbroker_schedule_lateness_seconds) > 60
         labels: {severity: warning}
         annotations: &ScheduleLate
           summary: "A schedule is {{ $value | humanizeDuration }} overdue."
-          runbook: docs/how-to/runbook.md#pgbrokerschedulelate
+          runbook: docs/run/incidents.md#pgbrokerschedulelate
       - alert: PgbrokerScheduleLate
         expr: max by (job) (pgbroker_schedule_lateness_seconds) > 300
         labels: {severity: critical}
@@ -130,14 +130,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The maintenance task {{ $labels.task }} keeps failing."
-          runbook: docs/how-to/runbook.md#pgbrokermaintenancefailing
+          runbook: docs/run/incidents.md#pgbrokermaintenancefailing
 
       - alert: PgbrokerMaintenanceStopped
         expr: max by (job) (pgbroker_maintenance_age_seconds) > 120
         labels: {severity: critical}
         annotations:
           summary: "Maintenance last ran {{ $value | humanizeDuration }} ago."
-          runbook: docs/how-to/runbook.md#pgbrokermaintenancestopped
+          runbook: docs/run/incidents.md#pgbrokermaintenancestopped
 
       - alert: PgbrokerMetricsMissing
         expr: |
@@ -147,7 +147,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No process exports the job metrics."
-          runbook: docs/how-to/runbook.md#pgbrokermetricsmissing
+          runbook: docs/run/incidents.md#pgbrokermetricsmissing
 
   - name: pgbroker-postgresql
     rules:
@@ -157,7 +157,7 @@ groups:
         labels: {severity: warning}
         annotations: &ClaimLatency
           summary: "The p99 claim latency is {{ $value | humanizeDuration }}."
-          runbook: docs/how-to/runbook.md#pgbrokerclaimlatency
+          runbook: docs/run/incidents.md#pgbrokerclaimlatency
       - alert: PgbrokerClaimLatency
         expr: max by (job) (pgbroker_claim_p99_seconds) > 0.5
         for: 10m
@@ -174,7 +174,7 @@ groups:
         labels: {severity: warning}
         annotations: &DeadRows
           summary: "{{ $value | humanizePercentage }} of the rows in {{ $labels.table }} are dead."
-          runbook: docs/how-to/runbook.md#pgbrokerdeadrows
+          runbook: docs/run/incidents.md#pgbrokerdeadrows
       - alert: PgbrokerDeadRows
         expr: |
           max by (job, table) (
@@ -190,7 +190,7 @@ groups:
         labels: {severity: warning}
         annotations: &TableBloat
           summary: "Table {{ $labels.table }} is {{ $value | humanize }} times the size of its live data."
-          runbook: docs/how-to/runbook.md#pgbrokertablebloat
+          runbook: docs/run/incidents.md#pgbrokertablebloat
       - alert: PgbrokerTableBloat
         expr: max by (job, table) (pgbroker_table_bloat_ratio) > 5
         for: 30m
@@ -202,7 +202,7 @@ groups:
         labels: {severity: warning}
         annotations: &VacuumDuration
           summary: "A vacuum of {{ $labels.table }} has been running for {{ $value | humanizeDuration }}."
-          runbook: docs/how-to/runbook.md#pgbrokervacuumduration
+          runbook: docs/run/incidents.md#pgbrokervacuumduration
       - alert: PgbrokerVacuumDuration
         expr: max by (job, table) (pgbroker_vacuum_duration_seconds) > 3600
         labels: {severity: critical}
@@ -213,7 +213,7 @@ groups:
         labels: {severity: warning}
         annotations: &TransactionIdAge
           summary: "The oldest unfrozen transaction ID is {{ $value | humanize }} transactions old."
-          runbook: docs/how-to/runbook.md#pgbrokertransactionidage
+          runbook: docs/run/incidents.md#pgbrokertransactionidage
       - alert: PgbrokerTransactionIdAge
         expr: max by (job) (pgbroker_transaction_id_age) > 1e9
         labels: {severity: critical}
@@ -225,4 +225,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Standby {{ $labels.standby }} is {{ $value | humanizeDuration }} behind."
-          runbook: docs/how-to/runbook.md#pgbrokerreplicationlag
+          runbook: docs/run/incidents.md#pgbrokerreplicationlag

@@ -79,7 +79,7 @@ _TLS_CHOICES: dict[str, dict[str, Any]] = {
 
 @dataclass(frozen=True, repr=False)
 class Destination:
-    """An entry of ``PGBROKER["OUTBOX"]``. See docs/how-to/outbox.md."""
+    """An entry of ``PGBROKER["OUTBOX"]``. See docs/advanced/outbox.md."""
 
     name: str
     kind: str

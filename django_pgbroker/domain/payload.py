@@ -1,6 +1,6 @@
 """Strict JSON encoding: a value either survives the round trip unchanged, or is rejected with its path.
 
-``domain/typed`` extends this for arguments and results. The rules are in docs/reference/payload.md.
+``domain/typed`` extends this for arguments and results. The rules are in docs/reference/options.md.
 """
 
 import json

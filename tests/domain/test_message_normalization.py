@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from django_pgbroker.domain.failures import fingerprint
 from django_pgbroker.domain.failures.fingerprint import normalize_message
 
-PAGE = Path(__file__).parents[2] / "docs" / "how-to" / "errors.md"
+PAGE = Path(__file__).parents[2] / "docs/write/failures.md"
 
 _WORDS = st.text(st.sampled_from("abcdefghijklmnopqrstuvwxyz"), min_size=1, max_size=12)
 _HEX = st.text(st.sampled_from("0123456789abcdef"), min_size=12, max_size=40).filter(

@@ -1,4 +1,4 @@
-"""Payload encoding: every row of the table in docs/reference/payload.md, plus limits and error paths."""
+"""Payload encoding: every row of the table in docs/reference/options.md, plus limits and error paths."""
 
 import json
 import uuid
@@ -22,7 +22,7 @@ from django_pgbroker.domain.typed.annotations import KnownClasses
 from django_pgbroker.domain.typed.serialization import decode, encode, encode_result
 from tests.messages import mentioning, numbers_in
 
-PAGE = Path(__file__).parents[2] / "docs/reference/payload.md"
+PAGE = Path(__file__).parents[2] / "docs/reference/options.md"
 
 Point = namedtuple("Point", "x y")
 
@@ -106,7 +106,8 @@ ELSEWHERE = {
 
 
 def rows_of_page() -> list[str]:
-    table = [line for line in PAGE.read_text().partition("\n## ")[0].splitlines() if line.startswith("| ")]
+    section = PAGE.read_text().partition("## Supported values")[2]
+    table = [line for line in section.partition("\n#")[0].splitlines() if line.startswith("| ")]
     return [line.split(" | ")[0].removeprefix("| ") for line in table[2:]]
 
 

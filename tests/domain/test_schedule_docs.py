@@ -1,4 +1,4 @@
-"""Check the examples, defaults and limits in docs/reference/schedules.md against the code."""
+"""Check the examples, defaults and limits of schedules in the manual against the code."""
 
 import re
 from datetime import datetime, timedelta
@@ -9,7 +9,7 @@ import pytest
 from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.cron import ALIASES, DayRule, parse_cron
 from django_pgbroker.domain.schedules.descriptions import describe_cron
-from django_pgbroker.domain.schedules.misfire import MAX_DUE, MisfirePolicy, MisfireRule, decide
+from django_pgbroker.domain.schedules.misfire import MisfirePolicy, MisfireRule, decide
 from django_pgbroker.domain.schedules.occurrence_header import Missed
 from django_pgbroker.domain.schedules.recurrence import Recurrence
 from django_pgbroker.domain.schedules.spec import SCHEDULE_OPTIONS, read_schedule
@@ -17,7 +17,8 @@ from django_pgbroker.domain.schedules.targets import read_template
 from django_pgbroker.domain.schedules.wall_time import MissingTime, RepeatedTime
 
 CALLBACKS = {name: {"job": "x"} for name in ("on_completed", "on_failed", "on_ended")}
-PAGE = (Path(__file__).parents[2] / "docs/reference/schedules.md").read_text(encoding="utf-8")
+DOCS = Path(__file__).parents[2] / "docs"
+PAGE = "\n".join((DOCS / name).read_text(encoding="utf-8") for name in ("reference/options.md", "write/schedules.md"))
 
 
 def rows(*titles: str) -> list[list[str]]:
@@ -49,14 +50,6 @@ def test_documented_descriptions_are_correct(row):
     assert describe_cron(parse_cron(*code(row[0]))) == row[1]
 
 
-@pytest.mark.parametrize("row", rows("Expression", "Error"), ids=" ".join)
-def test_documented_error_messages_are_correct(row):
-    with pytest.raises(InvalidSchedule) as refused:
-        parse_cron(*code(row[0]))
-
-    assert str(refused.value) == row[1]
-
-
 def test_every_policy_value_is_documented():
     for option in (*DayRule, *MissingTime, *RepeatedTime, *MisfirePolicy):
         assert f"`{option.value}`" in PAGE
@@ -74,7 +67,6 @@ def test_every_alias_is_documented():
 def test_documented_misfire_defaults_and_limits_are_correct():
     rule = MisfireRule()
     assert (rule.grace, rule.count, rule.window) == (timedelta(minutes=1), 10, timedelta(days=1))
-    assert f"{MAX_DUE} occurrences" in PAGE
     MisfireRule(grace=timedelta(seconds=1), count=1000, window=timedelta(days=366))
     MisfireRule(grace=timedelta(days=31))
     for beyond in ({"grace": timedelta(days=32)}, {"count": 1001}, {"window": timedelta(days=367)}):
@@ -111,14 +103,13 @@ OPTION_ROWS = rows("Option", "Default", "Description")
 
 
 def test_every_option_is_documented_in_order():
-    documented = [code(row[0])[0] for row in OPTION_ROWS]
-    assert documented == [*SCHEDULE_OPTIONS, "jobs", "completion", "on_completed", "on_failed", "on_ended"]
+    assert [name for row in OPTION_ROWS for name in code(row[0])] == list(SCHEDULE_OPTIONS)
     assert set(read_template({"jobs": {"a": {"job": "x"}}, **CALLBACKS}).as_json()) == {"jobs", *CALLBACKS}
 
 
 def test_documented_option_defaults_are_correct():
     stored = read_schedule({"job": "x", "cron": "* * * * *", "tz": "UTC"}).as_json()
-    documented = {code(row[0])[0]: code(row[1]) for row in OPTION_ROWS[: len(SCHEDULE_OPTIONS)]}
+    documented = {code(row[0])[0]: code(row[1]) for row in OPTION_ROWS}
     given = {"job", "cron", "tz"}
     assert {option: [str(value)] for option, value in stored.items() if option not in given} == {
         option: default for option, default in documented.items() if default

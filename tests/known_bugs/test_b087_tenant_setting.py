@@ -15,7 +15,7 @@ __all__ = ["applied_roles", "roles", "start_bouncer"]
 
 pytestmark = pytest.mark.slow
 
-#: The policy in docs/how-to/tenants.md.
+#: The policy in docs/advanced/tenants.md.
 INVOICES = """
 create table invoice as select * from unnest(array['a', 'b']) as tenant;
 alter table invoice enable row level security, force row level security;

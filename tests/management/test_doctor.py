@@ -400,8 +400,8 @@ def test_unknown_or_unmigrated_database_is_an_error(rows):
 
 
 def test_documentation_lists_every_topic():
-    page = (Path(__file__).parents[2] / "docs/how-to/doctor.md").read_text(encoding="utf-8")
-    table = page.partition("## Checks and thresholds")[2]
+    page = (Path(__file__).parents[2] / "docs/reference/events.md").read_text(encoding="utf-8")
+    table = page.partition("## Doctor checks")[2].partition("With `--json`")[0]
     assert re.findall(r"^\| `(\w+)` \|", table, re.MULTILINE) == [DISPLAY_NAMES.get(key, key) for key in CHECKS]
     assert all(f"| `{name}` | `{topic}` |" in page for topic, name in DISPLAY_NAMES.items())
 

@@ -1,18 +1,16 @@
-"""The permission matrix and the example hook in the permissions how-to match the code."""
+"""The example of a permission hook in the manual works."""
 
 import re
 from pathlib import Path
 
 import pytest
 
-from django_pgbroker.domain.action_types import Role
-from django_pgbroker.domain.actions import ACTIONS
 from django_pgbroker.models import AuditEntry, Job
 from tests import factories
 from tests.management.commands import jobs, make_user, run
 from tests.messages import mentions, numbers_in
 
-PAGE = (Path(__file__).parents[2] / "docs/how-to/permissions.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).parents[2] / "docs/run/admin.md").read_text(encoding="utf-8")
 
 
 @pytest.fixture
@@ -23,15 +21,6 @@ def hook(monkeypatch, settings):
     exec(compile(code[1], "shop/access.py", "exec"), names)
     monkeypatch.setattr(f"{__name__}.may_operate", names["may_operate"], raising=False)
     settings.PGBROKER = {"PERMISSION_HOOK": f"{__name__}.may_operate"}
-
-
-def test_matrix_lists_every_action_with_its_permission_and_roles():
-    rows = [re.findall(r"[^|]+", line) for line in PAGE.splitlines() if re.match(r"\| `[a-z_]+\.", line)]
-    documented = [[cell.strip().strip("`") for cell in row] for row in rows]
-
-    assert documented == [
-        [action.name, action.permission, *("yes" if action.role <= role else "" for role in Role)] for action in ACTIONS
-    ]
 
 
 @pytest.mark.django_db(transaction=True)

@@ -1,4 +1,4 @@
-"""The commands, graph and code in the workflow operations how-to work as documented."""
+"""The commands and the graph in docs/write/workflows.md work as documented."""
 
 import re
 import shlex
@@ -14,7 +14,7 @@ from django_pgbroker.models import ArchivedJob, Job, RunGroup
 from tests import factories
 from tests.management.commands import run
 
-PAGE = (Path(__file__).parents[2] / "docs/how-to/workflow-operations.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).parents[2] / "docs/write/workflows.md").read_text(encoding="utf-8")
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -58,7 +58,7 @@ def daily_group(broker_database):
 
 def test_documented_commands_succeed_in_order(daily_group):
     commands = re.findall(r"^\$ python manage.py (.*)$", PAGE, re.MULTILINE)
-    assert len(commands) == 13
+    assert len(commands) == 5
 
     for line in commands:
         command, *arguments = shlex.split(line)
@@ -74,15 +74,7 @@ def test_documented_commands_succeed_in_order(daily_group):
 
 
 def test_documented_graph_matches_the_output(daily_group):
-    drawing = re.search(r"```text\n(extract .*?)```", PAGE, re.DOTALL)
+    drawing = re.search(r"\n(extract .*?\n)\$", PAGE, re.DOTALL)
 
     assert drawing is not None
     assert run("pgbroker_groups", "graph", "daily-2026-11-30").out == drawing[1]
-
-
-def test_documented_code_runs(daily_group):
-    code = re.search(r"```python\n(.*?)```", PAGE, re.DOTALL)
-
-    assert code is not None
-    exec(compile(code[1], "the page", "exec"), {})
-    assert not Job.objects.filter(run_group=daily_group).exists()

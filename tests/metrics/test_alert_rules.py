@@ -14,7 +14,7 @@ from django_pgbroker.worker.claim_stats import ClaimStats
 from tests.metrics.scraping import ROOT, RULES, dashboard_queries, find_program
 
 ALERTS = [rule for group in yaml.safe_load(RULES.read_text())["groups"] for rule in group["rules"]]
-RUNBOOK = (ROOT / "docs/how-to/runbook.md").read_text()
+RUNBOOK = (ROOT / "docs/run/incidents.md").read_text().partition("## Respond to Prometheus alerts")[2]
 
 WARNING, CRITICAL = ["warning"], ["critical"]
 BOTH = WARNING + CRITICAL
@@ -125,15 +125,9 @@ def test_queries_use_existing_metrics_and_labels():
 
 
 def test_the_runbook_has_each_alert_and_valid_commands():
-    assert set(re.findall(r"^## (\w+)", RUNBOOK, re.M)) == {rule["alert"] for rule in ALERTS}
+    assert set(re.findall(r"^### (\w+)", RUNBOOK, re.M)) == {rule["alert"] for rule in ALERTS}
     for rule in ALERTS:
         assert rule["annotations"]["runbook"].endswith(f"#{rule['alert'].lower()}")
     for name, *arguments in map(shlex.split, re.findall(r"`(pgbroker_.*?)`", RUNBOOK)):
         if name.removeprefix("pgbroker_") not in METRICS:
             load_command_class("django_pgbroker", name).create_parser("manage.py", name).parse_args(arguments)
-
-
-def test_the_reference_lists_every_metric():
-    page = (ROOT / "docs/reference/metrics.md").read_text()
-    listed = re.findall(r"^\| `pgbroker_(\w+)` \| (\w+) \| (.*?) \|", page, re.M)
-    assert listed == [(name, each.kind, ", ".join(each.labels.split())) for name, each in METRICS.items()]

@@ -1,4 +1,4 @@
-"""The recipes in docs/how-to/backup.md work, with real dumps and a real subscriber."""
+"""The recipes in docs/run/postgresql.md work, with real dumps and a real subscriber."""
 
 import re
 import shlex
@@ -23,7 +23,7 @@ from tests.worker.links import make_fake_context
 
 pytestmark = pytest.mark.slow
 
-PAGE = (ROOT / "docs/how-to/backup.md").read_text()
+PAGE = (ROOT / "docs/run/postgresql.md").read_text()
 DUMP, RENAME, RESTORE, DROP = re.findall(r"^\$ (.*)", PAGE, re.MULTILINE)[:4]
 
 ADD_EXECUTION = """

@@ -21,7 +21,7 @@ from tests.operations_guides.deployment import read_block
 pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 
 DUMP, RESTORE = read_block("backup", "Back up with row-level security", "console").splitlines()
-REMOVE = re.search(r"REASSIGN[^`]*", (ROOT / "docs/how-to/database-roles.md").read_text())[0]
+REMOVE = re.search(r"REASSIGN[^`]*", (ROOT / "docs/advanced/tenants.md").read_text())[0]
 
 
 class Site:

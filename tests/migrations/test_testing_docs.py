@@ -1,4 +1,4 @@
-"""Run the examples of docs/how-to/testing.md in a project of their own, with Django's test runner and with pytest."""
+"""Run the examples of docs/write/testing.md in a project of their own, with Django's test runner and with pytest."""
 
 import re
 import tomllib
@@ -9,7 +9,7 @@ from tests.migrations.conftest import ROOT, SQLITE
 
 pytestmark = pytest.mark.slow
 
-PAGE = (ROOT / "docs/how-to/testing.md").read_text()
+PAGE = (ROOT / "docs/write/testing.md").read_text()
 PLUGIN = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["entry-points"]["pytest11"]["pgbroker"]
 PYTEST = ("-m", "pytest", "--disable-plugin-autoload", "-p", PLUGIN)
 PYTEST_DJANGO = (*PYTEST, "-p", "pytest_django.plugin")

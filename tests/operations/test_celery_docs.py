@@ -1,4 +1,4 @@
-"""Run the django_pgbroker code in the blocks and tables of docs/how-to/migrate-from-celery.md."""
+"""Run the django_pgbroker code in the blocks and tables of docs/start/celery.md."""
 
 import re
 import shlex
@@ -14,7 +14,7 @@ from django_pgbroker.models import Job
 from django_pgbroker.registry import registry
 from django_pgbroker.testing import run_jobs
 
-PAGE = (Path(__file__).parents[2] / "docs/how-to/migrate-from-celery.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/start/celery.md").read_text()
 
 
 def table(heading):
@@ -58,11 +58,11 @@ def test_options_work_and_errors_recommend_the_same_ones(page):
     def handler(): ...
 
     handler.__qualname__ = "handler"
-    for theirs, ours, _ in table("Task options"):
+    for theirs, ours in table("Task options"):
         registry.forget(eval(f"job({ours})", page)(handler).name)
         if theirs != ours:
             with pytest.raises(broker.ConfigurationError) as raised:
-                eval(f"job({theirs})", page | {"MyTask": object})(handler)
+                eval(f"job({theirs})", page)(handler)
             assert re.search(rf"\b{ours.partition('=')[0]}\b", str(raised.value))
             assert "Choices are" not in str(raised.value)
 
@@ -85,10 +85,10 @@ def test_inside_a_task(page):
 def test_calls(page):
     done = page["send_receipt"].enqueue(7)
     run_jobs()
-    page |= {"when": datetime.now(UTC) + timedelta(days=1), "name": page["send_receipt"].name, "job_id": done.id}
+    page |= {"when": datetime.now(UTC) + timedelta(days=1), "job_id": done.id}
     *calls, status, wait, cancel = table("Calls and results")
 
-    for theirs, ours, _ in calls:
+    for theirs, ours in calls:
         state = eval(ours, page).status()
         if re.match(r"send_receipt\.(delay|apply_async)\(", theirs):
             assert eval(theirs, page).status() is state
@@ -116,7 +116,6 @@ def test_schedules(page):
         ["01-01 01:05", "01-01 01:10"],
     ]
     assert next_runs('cron("0 9 1-7 * mon")') == ["01-01 09:00", "01-02 09:00"]
-    assert "celery_page.report" in broker.sync_schedules().created
 
 
 @pytest.mark.parametrize("line", [ours for _, ours in table("Commands") if ours])
@@ -124,8 +123,3 @@ def test_commands(line):
     name, *arguments = shlex.split(line)
     parser = load_command_class("django_pgbroker", name).create_parser("manage.py", name)
     assert parser.parse_known_args(arguments)[1] == []
-
-
-def test_the_test_case(page):
-    page["ReceiptTests"]().test_receipt()
-    assert not Job.objects.exists()

@@ -81,7 +81,7 @@ def test_the_public_function_refuses_bad_input(observer, call, sqlstate, named):
 
 def test_the_documented_grants_are_enough_to_run_the_documented_examples(observer):
     add.enqueue(1)
-    page = (Path(__file__).parents[2] / "docs/how-to/enqueue-from-sql.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/advanced/producers.md").read_text()
     examples, wake, grants = re.findall(r"```sql\n(.*?)```", page.replace("shop.send_receipt", "tests.add"), re.DOTALL)
 
     with observer.connection.transaction(force_rollback=True):

@@ -16,7 +16,7 @@ from tests.maintenance.waiting import wait_until
 from tests.messages import mentioning
 from tests.operations.threads import in_thread
 
-PAGE = Path(__file__).parents[2] / "docs/how-to/queues.md"
+PAGE = Path(__file__).parents[2] / "docs/run/incidents.md"
 
 pytestmark = pytest.mark.django_db
 

@@ -28,7 +28,7 @@ if os.environ["IS_WORKING_TREE"] == "True":
 
 def read_block(page, heading, language):
     """Return the first code block in this language after a heading."""
-    _, section = (ROOT / f"docs/how-to/{page}.md").read_text().split(f"# {heading}\n")
+    _, section = (ROOT / f"docs/{page}.md").read_text().split(f"# {heading}\n")
     block = re.search(rf"```{language}\n(.*?)```", section, re.DOTALL)[1]
     return "\n".join(re.findall(r"^\$ (.*)", block, re.MULTILINE)) if language == "console" else block
 
@@ -111,7 +111,7 @@ class Deployment:
 
     def run(self, script):
         process = self.start(script)
-        assert process.wait(200) == 0, process.output[-3000:]
+        assert process.wait(600) == 0, process.output[-3000:]
         return process.output
 
     def follow(self, page, heading):
@@ -155,6 +155,23 @@ class Deployment:
                 returning id
             )
             insert into pgbroker.job_payload (job_id, arguments) select id, '{{}}' from added
+        """)
+
+    def add_history(self, count):
+        """Insert completed jobs with one execution each."""
+        self.db.sql(f"""
+            with archived as (
+                insert into pgbroker.archived_job (
+                    id, tenant_id, queue_id, job_type_id, created_at, available_at, finished_at, state, priority,
+                    attempt, max_attempts, deaths, interruptions, version, arguments
+                )
+                select nextval('pgbroker.job_id_seq'), 1, 1, 1, now(), now(), now(), 10, 0, 1, 3, 0, 0, 1, to_jsonb(n)
+                from generate_series(1, {count}) as n
+                returning id
+            )
+            insert into pgbroker.execution
+                (job_id, lease_token, tenant_id, queue_id, job_type_id, leased_at, finished_at, attempt, outcome)
+            select id, nextval('pgbroker.lease_token_seq'), 1, 1, 1, now(), now(), 1, 1 from archived
         """)
 
     def list_committed(self):

@@ -1,25 +1,10 @@
-"""Follow docs/how-to/backup.md with three million rows. tests/migrations/test_backup_docs.py has the other recipes."""
+"""Follow docs/run/postgresql.md with three million rows."""
 
 import pytest
 
 from tests.operations_guides.deployment import ROOT
 
 pytestmark = pytest.mark.drill
-
-ADD_HISTORY = """
-with archived as (
-    insert into pgbroker.archived_job (
-        id, tenant_id, queue_id, job_type_id, created_at, available_at, finished_at, state, priority, attempt,
-        max_attempts, deaths, interruptions, version, arguments
-    )
-    select nextval('pgbroker.job_id_seq'), 1, 1, 1, now(), now(), now(), 10, 0, 1, 3, 0, 0, 1, to_jsonb(n)
-    from generate_series(1, 1000000) as n
-    returning id
-)
-insert into pgbroker.execution
-    (job_id, lease_token, tenant_id, queue_id, job_type_id, leased_at, finished_at, attempt, outcome)
-select id, nextval('pgbroker.lease_token_seq'), 1, 1, 1, now(), now(), 1, 1 from archived
-"""
 
 CHECKSUMS = " union all ".join(
     f"select array[count(*), sum(hashtext(({key}, {columns})::text))] from pgbroker.{table} where {key} <= 1500000"
@@ -36,22 +21,22 @@ LARGE_FILES = "select relfilenode from pg_class where relkind = 'r' and pg_relat
 
 def test_dump_and_migrate_under_load_then_restore_the_old_dump_with_the_new_release(deploy, releases):
     site = deploy(package=releases["0.1.0"])
-    site.db.sql(ADD_HISTORY)
+    site.add_history(1_000_000)
     site.add_backlog(500_000)
     checksums, files = sorted(site.db.sql(CHECKSUMS)), site.db.sql(LARGE_FILES)
     assert sum(count for count, _ in checksums) == 3_000_000
     site.start_load()
     before_dump = site.list_committed()
-    site.follow("backup", "Back up, restore and replicate")
+    site.follow("run/postgresql", "Back up and restore")
 
     site.package = ROOT
-    site.follow("deploy", "Upgrade")
+    site.follow("run/deploy", "Upgrade")
     site.wait_for_progress()
     assert site.finish() == set()
     assert (sorted(site.db.sql(CHECKSUMS)), site.db.sql(LARGE_FILES)) == (checksums, files)
 
     site.db = site.add_server().start()
-    site.follow("backup", "Restore a large database")
+    site.follow("run/postgresql", "Restore a large database")
     before_restore = site.list_committed()
     site.start_load()
     found = site.doctor()

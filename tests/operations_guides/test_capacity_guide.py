@@ -1,4 +1,4 @@
-"""Compare the worksheet in docs/how-to/capacity.md with a real run."""
+"""Compare the worksheet in docs/advanced/scaling.md with a real run."""
 
 import pytest
 
@@ -12,7 +12,7 @@ LIVE, HISTORY = SIZE.format("^job(_payload)?$"), SIZE.format("^(archived_job|exe
 
 
 def run_worksheet(argument_bytes=200, concurrency=10):
-    code = read_block("capacity", "Plan capacity", "python")
+    code = read_block("advanced/scaling", "Plan capacity", "python")
     code = code.replace("argument_bytes = 200", f"{argument_bytes = }").replace("concurrency = 10", f"{concurrency = }")
     values = {}
     exec(code, values)
@@ -21,7 +21,7 @@ def run_worksheet(argument_bytes=200, concurrency=10):
 
 def test_the_worksheet_prints_the_documented_output(capsys):
     run_worksheet()
-    assert capsys.readouterr().out == read_block("capacity", "Plan capacity", "text")
+    assert capsys.readouterr().out == read_block("advanced/scaling", "Plan capacity", "text")
 
 
 @pytest.mark.drill

@@ -1,4 +1,4 @@
-"""Follow docs/how-to/failover.md under load. No worker or producer is restarted."""
+"""Follow docs/run/postgresql.md under load. No worker or producer is restarted."""
 
 import pytest
 
@@ -20,8 +20,8 @@ def site(deploy):
 def standby(site):
     standby = site.add_server()
     standby.prepare_empty()
-    standby.shell(read_block("failover", "Create the standby", "console").replace("db1", site.db.host))
-    settings = read_block("failover", "Fail over to a streaming replica", "python")
+    standby.shell(read_block("run/postgresql", "Create the standby", "console").replace("db1", site.db.host))
+    settings = read_block("run/postgresql", "Fail over to a streaming replica", "python")
     site.configure(settings.replace("db1,db2", f"{site.db.host},{standby.host}"))
     site.start_load()
     site.start_load()
@@ -31,12 +31,12 @@ def standby(site):
 def fail_over(site, standby):
     site.db.shell("pg_ctl stop --mode=immediate")
     wait_until(lambda: all("ERROR" in each.output for each in site.producers), "the producers notice")
-    standby.sql(read_block("failover", "Promote the standby", "sql"))
+    standby.sql(read_block("run/postgresql", "Promote the standby", "sql"))
     site.db = standby
 
 
 def test_a_synchronous_failover_loses_nothing(site, standby):
-    site.db.sql(read_block("failover", "Make replication synchronous", "sql"))
+    site.db.sql(read_block("run/postgresql", "Make replication synchronous", "sql"))
     wait_until(lambda: site.db.sql("select sync_state from pg_stat_replication") == ["sync"], "it is synchronous")
     site.wait_for_progress()
     token = site.db.one(HIGHEST_TOKEN)
@@ -63,7 +63,7 @@ def test_an_asynchronous_failover_loses_only_transactions_that_were_not_replicat
     fail_over(site, standby)
 
     before_failover = site.list_committed()
-    standby.sql(read_block("backup", "After a restore or a failover", "sql"))
+    standby.sql(read_block("run/postgresql", "After a restore or a failover", "sql"))
     assert standby.one(NEXT_TOKEN) > token
     site.wait_for_progress()
     assert set() < site.finish() <= before_failover - replicated

@@ -1,4 +1,4 @@
-"""Follow docs/how-to/vacuum.md under load, with the default thresholds."""
+"""Follow docs/run/postgresql.md under load, with the default thresholds."""
 
 import os
 from datetime import UTC, datetime
@@ -43,16 +43,16 @@ def test_recover_from_a_long_transaction(deploy):
     assert "dead_rows" in found["exit_signs"]["figures"]["signs"]
 
     age = site.db.one(f"select (now() - xact_start)::text from pg_stat_activity where pid = {pid}")
-    assert site.db.sql(read_block("vacuum", "End long transactions", "sql").replace("10 minutes", age)) == [pid]
-    site.db.sql(read_block("vacuum", "Tune autovacuum", "sql"))
+    assert site.db.sql(read_block("run/postgresql", "End long transactions", "sql").replace("10 minutes", age)) == [pid]
+    site.db.sql(read_block("run/postgresql", "Tune autovacuum", "sql"))
     wait_until(lambda: site.doctor()["dead_rows"]["level"] == "ok", "autovacuum catches up", 120)
 
     assert site.doctor()["index_bloat"]["level"] == "warning"
-    assert "job_claim" in site.follow("vacuum", "Rebuild bloated indexes")
+    assert "job_claim" in site.follow("run/postgresql", "Rebuild bloated indexes")
     assert site.doctor()["index_bloat"]["level"] == "ok"
 
     before = size_of(site, "job")
-    site.db.sql(read_block("vacuum", "Recover from a bloat emergency", "sql"))
+    site.db.sql(read_block("run/postgresql", "Recover from a bloat emergency", "sql"))
     assert size_of(site, "job") < before / 4
     site.wait_for_progress()
     assert site.finish() == set()
@@ -101,7 +101,7 @@ def test_pg_repack_shrinks_the_live_tables(deploy, with_roles):
     site.start_load()
     site.start_load()
 
-    site.follow("vacuum", "Shrink a table with pg_repack")
+    site.follow("run/postgresql", "Shrink a table with pg_repack")
 
     after = {name: size_of(site, name) for name in before}
     print("Sizes:", before, after)  # noqa: T201 - the guide's figures

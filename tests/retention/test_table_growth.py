@@ -1,4 +1,4 @@
-"""Every table has a rule that limits its size. Add a new table here and to docs/how-to/retention.md."""
+"""Every table has a rule that limits its size. Add a new table here and to docs/run/postgresql.md."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The setup in docs/how-to/tracing.md, with real processes that export to a loopback collector."""
+"""The setup in docs/run/metrics.md, with real processes that export to a loopback collector."""
 
 import re
 import socket
@@ -13,7 +13,8 @@ from tests.ports import reserved_port
 otlp = pytest.importorskip("opentelemetry.proto.collector.trace.v1.trace_service_pb2")
 pytestmark = pytest.mark.extended
 
-SETTINGS, APPS = re.findall(r"```python\n(.*?)```", (ROOT / "docs/how-to/tracing.md").read_text(), re.DOTALL)
+SECTION = (ROOT / "docs/run/metrics.md").read_text().partition("## Tracing")[2]
+SETTINGS, APPS = re.findall(r"```python\n(.*?)```", SECTION, re.DOTALL)
 JOBS = """
 import os
 from django.http import HttpResponse

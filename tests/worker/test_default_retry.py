@@ -99,7 +99,7 @@ def test_only_the_deployment_check_mentions_unset_defaults(settings, given):
     assert not any(each.is_serious(level=30) for each in check_retry_defaults(None))
 
 
-@pytest.mark.parametrize("page", ["tutorial.md", "how-to/retries.md"])
+@pytest.mark.parametrize("page", ["start/tutorial.md", "write/failures.md"])
 def test_recommended_settings_span_about_a_day(settings, page):
     given = eval(re.search(r"^PGBROKER = (.*DEFAULT_RETRY.*)", (DOCS / page).read_text(), re.MULTILINE)[1])
     delays = preview_delays(given["DEFAULT_RETRY"], given["DEFAULT_MAX_ATTEMPTS"] - 1)

@@ -122,7 +122,7 @@ def test_a_quiet_success_builds_no_identity(declare, run_until_empty, monkeypatc
 @pytest.mark.parametrize("header", ["abc-123", "", "x" * 201, "a\tb"], ids=["valid", "empty", "long", "tab"])
 def test_the_documented_request_id_becomes_the_correlation_id(broker_database, declare, rf, header):
     scope = {"send_receipt": declare("tests.receipt")(lambda order_id: None)}
-    exec(re.search(r"```python\n(import re\n.*?)```", (ROOT / "docs/how-to/logging.md").read_text(), re.S)[1], scope)
+    exec(re.search(r"```python\n(import re\n.*?)```", (ROOT / "docs/run/metrics.md").read_text(), re.S)[1], scope)
 
     scope["checkout"](rf.post("/", headers={"X-Request-ID": header}), 1)
 

@@ -1,4 +1,4 @@
-"""Run Celery tasks as jobs when Celery's broker URL is ``pgbroker://``. See docs/how-to/migrate-from-celery.md.
+"""Run Celery tasks as jobs when Celery's broker URL is ``pgbroker://``. See docs/start/celery.md.
 
 Celery stays the API. ``transport`` receives its messages, and ``publishing`` stores each as a job of a type from
 ``job_types``. In a worker, ``handler`` passes the message to Celery's tracer. ``control`` answers ``app.control``.

@@ -109,7 +109,7 @@ def _search(expression: CronExpression, method: str, wall: datetime) -> Iterable
 
 
 def parse_cron(text: object, *, has_seconds: bool = False, day_rule: DayRule | str = DayRule.EITHER) -> CronExpression:
-    """Parse five fields, or an alias such as ``@daily``. docs/reference/schedules.md describes the dialect.
+    """Parse five fields, or an alias such as ``@daily``. docs/reference/options.md describes the dialect.
 
     Raises:
         InvalidSchedule: The expression is invalid, or no date ever matches it.

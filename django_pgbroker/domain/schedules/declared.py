@@ -12,7 +12,7 @@ from django_pgbroker.domain.validation import make_fields_plain, plain
 
 
 class ScheduleOptions(TypedDict, total=False):
-    """The other keyword arguments of ``cron()``, ``every()`` and ``once()``. See docs/reference/schedules.md.
+    """The other keyword arguments of ``cron()``, ``every()`` and ``once()``. See docs/reference/options.md.
 
     Durations are timedeltas or whole seconds, and times are aware datetimes.
     """

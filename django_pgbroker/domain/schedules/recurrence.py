@@ -45,7 +45,7 @@ class Recurrence:
 
     Args:
         zone: The IANA name of a location, or ``UTC``.
-        cron: An expression in the dialect of docs/reference/schedules.md.
+        cron: An expression in the dialect of docs/reference/options.md.
         every: An interval of elapsed time, from 1 second to 10 years.
         at: An aware datetime.
         has_seconds: Whether the expression starts with a field for seconds.

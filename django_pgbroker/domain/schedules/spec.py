@@ -74,7 +74,7 @@ class ScheduleSpec:
 
 
 def read_schedule(given: Mapping[str, Any]) -> ScheduleSpec:
-    """Validate a schedule definition, or raise ``InvalidSchedule``. docs/reference/schedules.md lists the options.
+    """Validate a schedule definition, or raise ``InvalidSchedule``. docs/reference/options.md lists the options.
 
     Durations are timedeltas or whole seconds. Times are aware datetimes or ISO 8601 strings.
     """
@@ -86,7 +86,7 @@ def read_schedule(given: Mapping[str, Any]) -> ScheduleSpec:
             hint = (
                 SCHEDULE_HINTS.get(shown)
                 or (shown not in JOB_HINTS and suggest(shown, SCHEDULE_OPTIONS))
-                or "See docs/reference/schedules.md for the available options."
+                or "See docs/reference/options.md for the available options."
             )
             raise InvalidSchedule(shown, f"Unknown schedule option. {hint}")
     values = {option: plain(value) for option, value in given.items() if value is not None}

@@ -1,4 +1,4 @@
 """Store and restore arguments and results that aren't JSON types, such as decimals, dates and dataclasses.
 
-docs/reference/payload.md describes the stored format.
+docs/reference/options.md describes the stored format.
 """

@@ -43,7 +43,7 @@ exit status:
 "unseen" means that a check could not run in full, usually because the database
 role lacks a privilege. "notice" reports new dead letters. Neither affects the
 exit status. The topics and their thresholds are
-listed in docs/how-to/doctor.md.
+listed in docs/reference/events.md.
 """
 
 

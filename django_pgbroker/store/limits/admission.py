@@ -4,7 +4,7 @@ A key is a row of ``limit_key``: the state of one sequence, or of a limit for on
 free concurrency slots or rate limit tokens. A job is parked while one of its keys has no room.
 
 The statements of one transaction pass their results on in transaction-local settings, so that all of them travel in one
-round trip. See docs/decisions/0032-limits-in-the-claim.md.
+round trip. See docs/design.md.
 """
 
 from collections.abc import Callable, Iterable

@@ -1,5 +1,7 @@
 """Jobs that work with both the released package and the working tree."""
 
+import time
+
 from django.db import connection
 
 from django_pgbroker import Constant, job
@@ -18,6 +20,11 @@ def email(order):
 @job("orders.charge", retry=Constant(1), max_attempts=20, atomic=True)
 def charge(order):
     record("charges", order)
+
+
+@job("orders.pack")
+def pack(order):
+    time.sleep(0.2)
 
 
 @job("orders.noop")

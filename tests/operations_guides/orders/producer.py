@@ -8,26 +8,31 @@ from secrets import token_hex
 
 from django.db import Error, connection, transaction
 
-from .jobs import charge, email, noop, record
+from .jobs import charge, email, noop, pack, record
 
 
-def place_orders():
-    """Print each order after its commit, until SIGTERM or the end of the test process."""
+def place_orders(pause=0.02, jobs=(email, charge)):
+    """Print each order and its duration after its commit, until SIGTERM or the end of the test process."""
     signals, parent = [], os.getppid()
     signal.signal(signal.SIGTERM, lambda *_: signals.append(1))
     while not signals and os.getppid() == parent:
-        order = token_hex(16)
+        order, started = token_hex(16), time.time()
         try:
             with transaction.atomic():
                 record("orders", order)
-                email.enqueue(order=order)
-                charge.enqueue(order=order)
+                for job in jobs:
+                    job.enqueue(order=order)
         except Error as error:
-            sys.stdout.write(f"ERROR {error}\n")
+            sys.stdout.write(f"ERROR at {time.time():.3f}: {error}\n")
             connection.close()
         else:
-            sys.stdout.write(f"committed {order}\n")
-        time.sleep(0.02)
+            sys.stdout.write(f"committed {order} in {time.time() - started:.3f}\n")
+        time.sleep(pause)
+
+
+def place_orders_with_packing():
+    """Keep a few handlers running at all times, so that every fault interrupts some."""
+    place_orders(0.05, (email, charge, pack))
 
 
 def enqueue_noops(count, argument_bytes):

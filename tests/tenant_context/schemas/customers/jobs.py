@@ -36,7 +36,7 @@ async def in_loop(**options):
 
 
 def tenant_schema(call_next):
-    """The middleware in docs/how-to/tenants.md."""
+    """The middleware in docs/advanced/tenants.md."""
 
     def run(ctx):
         with schema_context("public" if ctx.tenant == "default" else ctx.tenant):
