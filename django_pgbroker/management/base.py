@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from io import TextIOWrapper
 from textwrap import fill
-from typing import Any, NoReturn
+from typing import Any, NoReturn, cast
 
 from django.core.management.base import BaseCommand, CommandError, CommandParser, SystemCheckError
 from django.db import Error, connections
@@ -42,6 +42,7 @@ from django_pgbroker.management.errors import (
     printable_message,
 )
 from django_pgbroker.management.output.text import DatabaseOutput, write_json
+from django_pgbroker.management.overview import write_overview
 from django_pgbroker.operations.databases import committing
 from django_pgbroker.runtime.tracing import flush_spans
 from django_pgbroker.tenancy import ALL_TENANTS, unless_active
@@ -57,6 +58,7 @@ class PrintableCommand(BaseCommand):
         parser = super().create_parser(prog_name, subcommand, **kwargs)
         # Django has no hook for the parser class.
         parser.__class__ = PrintableParser
+        cast("PrintableParser", parser).footer = write_overview(subcommand)
         return parser
 
     def run_from_argv(self, argv: list[str]) -> None:
@@ -92,6 +94,11 @@ def _refuse_inline() -> None:
 
 
 class PrintableParser(CommandParser):
+    footer = ""
+
+    def format_help(self) -> str:
+        return super().format_help() + self.footer
+
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
         given = sys.argv[1:] if args is None else args
         options, rest = super().parse_known_args([read_utf8(each) for each in given], namespace)

@@ -1,31 +1,23 @@
-"""The command reference documents every command, option, exit code and JSON key."""
+"""The command reference is up to date and documents every JSON key, and the help guides new users."""
 
 import argparse
 import re
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 from django.core.management import get_commands, load_command_class
-from django.core.management.base import BaseCommand
 from django.utils import timezone
 
 from django_pgbroker import open_breaker
 from django_pgbroker.domain.schedules.spec import read_schedule
-from django_pgbroker.management.errors import BROKEN_PIPE, INTERRUPTED, ExitCode
+from django_pgbroker.management.errors import ExitCode
+from django_pgbroker.management.overview import EVERYDAY_COMMANDS, SIMILAR_COMMANDS
 from tests import factories
 from tests.management.commands import audit, run
+from tools.write_reference import COMMANDS_PAGE, render_commands_page
 
-PAGE = (Path(__file__).parents[2] / "docs/reference/commands.md").read_text(encoding="utf-8")
+PAGE = COMMANDS_PAGE.read_text(encoding="utf-8")
 COMMAND_NAMES = sorted(name for name in get_commands() if name.startswith("pgbroker_"))
-
-#: Django's standard options, and the shared options that the page documents only once.
-COMMON = {
-    *(option for action in BaseCommand().create_parser("", "")._actions for option in action.option_strings),
-    "--database",
-    "--json",
-    *("--as", "--reason", "--dry-run", "--yes", "--after", "--limit"),
-}
 
 
 def parsers_of(name: str) -> Iterator[tuple[str, argparse.ArgumentParser]]:
@@ -42,28 +34,21 @@ def section_of(name: str) -> str:
     return found[1]
 
 
-@pytest.mark.parametrize("name", COMMAND_NAMES)
-def test_every_command_has_a_section_with_its_subcommands_and_options(name):
-    section = section_of(name) + (section_of("pgbroker_jobs") if name == "pgbroker_redrive" else "")
-    for subcommand, parser in parsers_of(name):
-        assert f"`{subcommand}" in section or not subcommand
-        if name == "pgbroker_bench":
-            continue
-        for action in parser._actions:
-            if action.help != argparse.SUPPRESS:
-                named = [option for option in action.option_strings if option in COMMON or option in section]
-                assert named or not action.option_strings, f"{name} {subcommand}: {action.option_strings}"
+def test_page_is_up_to_date():
+    assert render_commands_page() == PAGE, "Run: .venv/bin/python tools/write_reference.py"
 
 
-def test_shared_options_are_documented():
-    for option in ("--as", "--reason", "--dry-run", "--yes", "--json", "--database", "--after", "--limit"):
-        assert f"`{option}" in PAGE
+def test_page_starts_with_the_everyday_commands_and_has_every_command():
+    names = re.findall(r"^## (pgbroker_\w+)$", PAGE, re.MULTILINE)
+
+    assert (names[:5], sorted(names)) == (list(EVERYDAY_COMMANDS), COMMAND_NAMES)
 
 
-def test_every_exit_status_is_documented():
-    for status in ExitCode:
-        assert re.search(rf"^\| {status.value} \|", PAGE, re.MULTILINE)
-    assert f"| {INTERRUPTED}, {BROKEN_PIPE} |" in PAGE
+def test_help_names_the_everyday_commands_and_the_similar_command():
+    similar = {name: set(pair) for pair in SIMILAR_COMMANDS for name in pair}
+    for name in COMMAND_NAMES:
+        _, parser = next(parsers_of(name))
+        assert {*EVERYDAY_COMMANDS, *similar.get(name, ())} <= set(re.findall(r"\w+", parser.format_help()))
 
 
 @pytest.mark.parametrize(
@@ -144,7 +129,7 @@ def test_every_json_key_is_documented():
         ran = run(name, *arguments, "--json")
         assert ran.out, ran.error
         for key in keys_of(ran.json):
-            assert f"`{key}`" in section_of(name) + section_of(SHARED.get(name, name)), (name, key)
+            assert key in list_keys(section_of(name) + section_of(SHARED.get(name, name))), (name, key)
     for key in keys_of(run("pgbroker_jobs", "cancel", str(live.pk), str(dead.pk), "--yes", "--json").json):
         assert f"`{key}`" in PAGE, key
 
@@ -161,6 +146,12 @@ SHARED = {
 
 #: The values under these keys are stored data, so their own keys aren't documented.
 STORED = {"arguments", "headers", "result", "target", "before", "after", "payload", "definition", "policies"}
+
+
+def list_keys(section: str) -> set[str]:
+    """Return the words in backticks, and those in the text that the page copies from ``--help``."""
+    copied = " ".join(re.findall(r"```text\n(.*?)```", section, re.DOTALL))
+    return {*re.findall(r"`(\w+)`", section), *re.findall(r"\w+", copied)}
 
 
 def keys_of(value: object) -> set[str]:

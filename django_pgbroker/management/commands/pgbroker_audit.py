@@ -34,7 +34,7 @@ manage.py pgbroker_audit --queue mail --until 2026-11-30T08:00+01:00
         parser.add_argument("--actor", help="Show actions by this actor (exact match).")
         parser.add_argument("--action", help="Show only this action, such as job.cancel or queue.pause.")
         parser.add_argument(
-            "--source", help="Show actions from this source: ui (the admin), command, code or maintenance."
+            "--source", help="Show actions from this source: ui (the admin), command, code, http or maintenance."
         )
         parser.add_argument(
             "--since", type=parse_time_or_duration, metavar="WHEN", help=f"Show entries since {TIME_HELP} ago."
