@@ -17,6 +17,7 @@ from django_pgbroker.domain.errors import ConfigurationError, EncryptionKeyUnava
 from django_pgbroker.domain.failures.retry_by_error import walk_error_policies
 from django_pgbroker.domain.options import NO_OPTIONS
 from django_pgbroker.domain.sensitive import looks_like_credential
+from django_pgbroker.http.access import load_hook
 from django_pgbroker.operations.databases import is_same_database
 from django_pgbroker.operations.enqueue.prepare import resolve_options
 from django_pgbroker.operations.schedules.occurrences import check_target
@@ -54,7 +55,7 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
         messages += _check_routers(alias)
         messages += _check_pooled(alias) if settings.transaction_pooler else []
     messages += _check_distinct(settings.databases) + _check_atomic_jobs()
-    messages += _check_encryption()
+    messages += _check_encryption() + _check_http()
     if settings.refuse_plain_credentials:
         messages += _find_credentials(Error, "django_pgbroker.E020")
     return messages + _check_middleware(settings.middleware) + _check_schedules() + _check_error_names()
@@ -133,6 +134,19 @@ def _find_credentials(level: type[Error | CheckWarning], check_id: str) -> list[
         if each.name not in job_type.sensitive
         and looks_like_credential(each.name, bool if isinstance(each.default, bool) else each.annotation)
     ]
+
+
+def _check_http() -> list[CheckMessage]:
+    """Check that the hook and the job types of the HTTP API exist."""
+    if (http := get_settings().http) is None:
+        return []
+    try:
+        load_hook(http.hook)
+        for name in sorted(http.job_types):
+            registry.get(name)
+    except PgbrokerError as error:
+        return [Error(str(error), hint="Fix PGBROKER['HTTP'].", id="django_pgbroker.E001")]
+    return []
 
 
 def _check_encryption() -> list[CheckMessage]:

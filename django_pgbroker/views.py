@@ -3,7 +3,6 @@
 from collections.abc import Callable
 from http import HTTPStatus
 
-from django.db import connections, transaction
 from django.http import HttpRequest, HttpResponse, JsonResponse
 from django.utils.crypto import constant_time_compare
 from django.views.decorators.cache import never_cache
@@ -11,6 +10,7 @@ from django.views.decorators.debug import sensitive_variables
 from django.views.decorators.http import require_safe
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.http.responses import standalone
 from django_pgbroker.metrics.combined import respond
 
 
@@ -27,12 +27,7 @@ def _make_view(endpoint: str) -> Callable[[HttpRequest], HttpResponse]:
         response = respond(endpoint, request.GET)
         return HttpResponse(response.body, content_type=response.content_type, status=response.status)
 
-    # For LoginRequiredMiddleware.
-    view.login_required = False  # type: ignore[attr-defined]
-    # With ATOMIC_REQUESTS, an outage would fail the request before the view can report it.
-    for alias in connections:
-        transaction.non_atomic_requests(alias)(view)
-    return view
+    return standalone(view)
 
 
 @sensitive_variables()

@@ -34,6 +34,8 @@ LAYERS = {
     "presenters": 5,
     "metrics": 5.5,
     "views": 6,
+    "http": 6,
+    "templatetags": 6,
     "urls": 7,
     "migrations": 6,
     "jobs": 6,

@@ -191,4 +191,4 @@ class SourceFilter(TextFilter):
     parameter_name = column = "source"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        return [(source, source_label(source)) for source in ("ui", "command", "code", "duty")]
+        return [(source, source_label(source)) for source in ("ui", "command", "code", "http", "duty")]

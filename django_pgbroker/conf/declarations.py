@@ -53,6 +53,14 @@ def _setting(
 
 
 @dataclass(frozen=True)
+class HttpSettings:
+    """The validated ``HTTP`` setting."""
+
+    hook: str
+    job_types: frozenset[str]
+
+
+@dataclass(frozen=True)
 class Settings:
     """The validated settings. Each field is a key of ``settings.PGBROKER`` in lowercase."""
 
@@ -310,6 +318,12 @@ class Settings:
         None,
         "The bearer token for the monitoring views in `django_pgbroker.urls`. If `None`, they refuse every request.",
         is_secret=True,
+    )
+    http: HttpSettings | None = _setting(  # noqa: RUF009
+        None,
+        "A dict that enables the HTTP API in `django_pgbroker.urls`. `hook` is the dotted path of the function that "
+        "authorizes each request, and `job_types` lists the job types that the API can reach. If `None`, it refuses "
+        "every request.",
     )
     listen: bool = _setting(
         True, "Whether to wake workers with `LISTEN`/`NOTIFY` when jobs are enqueued. Workers also poll in either case."

@@ -8,12 +8,12 @@ from typing import Any
 from django.conf import settings as django_settings
 from django.views.decorators.debug import sensitive_variables
 
-from django_pgbroker.conf.declarations import LOG_MODES, MAX_PARTITIONS, PARTITION_PERIODS, Settings
+from django_pgbroker.conf.declarations import LOG_MODES, MAX_PARTITIONS, PARTITION_PERIODS, HttpSettings, Settings
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName, InvalidOption, show_value
 from django_pgbroker.domain.failures.classification import ErrorName, read_error_names, read_error_rules
 from django_pgbroker.domain.failures.retry_by_error import read_policy
 from django_pgbroker.domain.limits.tenant_settings import read_tenants
-from django_pgbroker.domain.names import OUTBOX_QUEUE, check_queue_name, suggest
+from django_pgbroker.domain.names import OUTBOX_QUEUE, check_queue_name, is_built_in, suggest
 from django_pgbroker.domain.options import resolve_priority
 from django_pgbroker.domain.queue_settings import (
     QueueSettings,
@@ -123,6 +123,17 @@ def _read_job_modules(value: Any, _: int) -> tuple[str, ...]:
     return tuple(map(plain, value))
 
 
+def _read_http(value: Any, _: int) -> HttpSettings | None:
+    if value is None:
+        return None
+    match value:
+        case {"hook": str(hook), "job_types": [*names], **rest} if not rest and all(isinstance(n, str) for n in names):
+            if built_in := sorted(filter(is_built_in, names)):
+                raise ConfigurationError(f"PGBROKER['HTTP'] lists the internal job type {built_in[0]!r}. Remove it.")
+            return HttpSettings(hook, frozenset(map(plain, names)))
+    raise _invalid("HTTP", value, "must be a dict such as {'hook': 'shop.api.authorize', 'job_types': ['shop.export']}")
+
+
 def _read_retry_on(value: Any, _: int) -> tuple[ErrorName, ...]:
     return read_error_names("PGBROKER['RETRY_ON']", value)
 
@@ -223,6 +234,7 @@ _READERS: dict[str, Callable[[Any, int], Any]] = {
     "QUEUE_DATABASES": lambda value, _: read_queue_databases(value),
     "OUTBOX": lambda value, _: _read_destinations(value),
     "ALERTS": lambda value, _: _read_alerts(value),
+    "HTTP": _read_http,
     "TENANTS": lambda value, _: read_tenants(value),
     "ENCRYPTION_KEYS": lambda value, _: read_keys_setting(value),
     "RETENTION": lambda value, _: read_retention(value),

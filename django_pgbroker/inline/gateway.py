@@ -137,6 +137,10 @@ class InlineGateway(CallerGateway):
         error_class, message = job.error[:2] if job.error else (None, None)
         return [astuple(FoundJob(job.state, job.new.spec.job_type, job.result, job.reason, error_class, message))]
 
+    def _sql_find_job_summaries(self, *, ids: str) -> list[Row]:
+        jobs = filter(None, (_find(Job, int(each)) for each in ids.strip("{}").split(",") if each))
+        return [(job.id, job.state, job.created_at, job.new.spec.job_type, job.new.spec.tenant) for job in jobs]
+
     def _sql_find_job_progress(self, **params: Any) -> list[Row]:
         job = _find(Job, params["id"])
         return [job.progress] if job and job.progress else []

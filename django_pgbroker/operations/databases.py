@@ -122,9 +122,9 @@ def committing(alias: str) -> AbstractContextManager[None]:
 
 
 @contextmanager
-def limiting_lock_waits() -> Iterator[None]:
+def limiting_lock_waits(alias: str | None = None) -> Iterator[None]:
     """Make an action in a web request fail with ``BrokerDatabaseError`` instead of waiting for a long transaction."""
-    with open_caller_gateway(current_database()).limiting_lock_waits(_REQUEST_LOCK_TIMEOUT_MILLISECONDS):
+    with open_caller_gateway(alias or current_database()).limiting_lock_waits(_REQUEST_LOCK_TIMEOUT_MILLISECONDS):
         yield
 
 

@@ -62,6 +62,16 @@ def inspect_visibility(gateway: CallerGateway, job_id: int) -> tuple[bool, str]:
     return is_uncommitted, isolation
 
 
+def find_transaction_id(gateway: CallerGateway) -> str | None:
+    transaction_id: str | None = gateway.fetch("find_transaction_id")[0][0]
+    return transaction_id
+
+
+def find_transaction_status(gateway: CallerGateway, transaction_id: str) -> str | None:
+    status: str | None = gateway.fetch("find_transaction_status", {"id": transaction_id})[0][0]
+    return status
+
+
 class Run(NamedTuple):
     """One claim of a job. ``outcome`` is ``None`` while it runs."""
 

@@ -47,6 +47,26 @@ from (
 ) as found;
 
 
+-- name: find_transaction_id
+-- purpose: read the ID of the current transaction without assigning one
+-- params:
+-- returns: id (text, null if the transaction has written nothing)
+-- moves:
+-- locks:   none
+-- index:
+select pg_current_xact_id_if_assigned()::text;
+
+
+-- name: find_transaction_status
+-- purpose: tell whether a job that can't be found may still be committed
+-- params:  id text
+-- returns: status (in progress, committed or aborted; null if the transaction is too old)
+-- moves:
+-- locks:   none
+-- index:
+select pg_xact_status(%(id)s::text::xid8);
+
+
 -- name: find_job_progress
 -- purpose: read the last reported progress of a job, live or finished, in one snapshot
 -- params:  id bigint

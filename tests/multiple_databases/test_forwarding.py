@@ -20,6 +20,7 @@ from django_pgbroker.testing import run_jobs
 from tests.dev_environment.clones import wait_until
 from tests.django_tasks_backend import functions
 from tests.django_tasks_backend.api import BROKER, task
+from tests.http_api import api as http
 from tests.multiple_databases.conftest import MAPPED
 
 pytestmark = pytest.mark.oldest
@@ -389,3 +390,20 @@ def test_actions_that_name_no_queue_cover_all_databases(report, local):
     assert broker.cancel_jobs(broker.JobFilter(tenant="acme"), actor="ops").changed == 2
     with pytest.raises(broker.UnknownJobType):
         broker.cancel_jobs(broker.JobFilter(job_type="misspelt"), actor="ops")
+
+
+def test_http_api_and_progress_bar_follow_a_forwarded_job(report, settings, forward, work):
+    http.configure(settings, "report")
+    direct = http.enqueue("report", token="default").json()["id"]
+    assert live("jobs") == ["tests.report"]
+    assert http.call("POST", f"jobs/{direct}/cancel", token="default").json()["outcome"] == "cancelled"
+
+    handle = in_transaction(report, 21)
+    poll = http.bar(handle.id)
+    assert poll().json()["state"] == "waiting"
+    forward()
+    work()
+
+    assert poll().json()["state"] == "completed"
+    assert http.call("GET", f"jobs/{handle.id}/result", token="default").json()["result"] == 42
+    assert http.call("GET", f"jobs/{handle.id}/result", token="globex").code == "job_not_found"

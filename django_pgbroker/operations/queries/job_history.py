@@ -5,6 +5,8 @@ from datetime import UTC, datetime
 
 from django.db import DatabaseError, InterfaceError
 
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.errors import JobNotFound
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.databases import open_caller_gateway
@@ -12,9 +14,25 @@ from django_pgbroker.operations.enqueue.forwarded_jobs import find_real_history
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.store.errors import wrap_database_error
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.job_queries import JobHistory, Run, find_enqueue_time, find_job_history
+from django_pgbroker.store.job_queries import (
+    JobHistory,
+    Run,
+    find_enqueue_time,
+    find_job_history,
+    find_job_summaries,
+    find_transaction_id,
+    find_transaction_status,
+)
 
-__all__ = ["JobHistory", "derive_history", "read_enqueue_time", "read_history"]
+__all__ = [
+    "JobHistory",
+    "derive_history",
+    "read_enqueue_time",
+    "read_history",
+    "read_open_transaction",
+    "read_tenant",
+    "read_transaction_status",
+]
 
 
 def read_history(handle: JobHandle) -> JobHistory | None:
@@ -39,6 +57,24 @@ def read_enqueue_time(handle: JobHandle) -> datetime | None:
         return time
     history = _read(find_job_history, handle)
     return history.created_at if history else None
+
+
+def read_tenant(handle: JobHandle) -> str:
+    """Return the name of the job's tenant, or raise ``JobNotFound``."""
+    for job in _read(lambda gateway, job_id: find_job_summaries(gateway, [job_id]), handle):
+        return job.tenant
+    raise JobNotFound(f"Job {handle.id} does not exist.")
+
+
+def read_open_transaction(alias: str) -> str | None:
+    """Return the ID of the caller's transaction, if it has written anything."""
+    gateway = open_caller_gateway(alias)
+    return find_transaction_id(gateway) if gateway.is_in_transaction and not get_settings().inline else None
+
+
+def read_transaction_status(alias: str, transaction_id: str) -> str | None:
+    """Return ``in progress``, ``committed`` or ``aborted``, or ``None`` if the transaction is too old."""
+    return find_transaction_status(open_caller_gateway(alias), transaction_id)
 
 
 def _read[T](find: Callable[[CallerGateway, int], T], handle: JobHandle) -> T:
