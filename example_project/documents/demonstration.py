@@ -26,6 +26,18 @@ TICK_SECONDS = 0.25
 #: Longer than a lease plus the reclaim interval, so that a killed worker's jobs run again before the demo gives up.
 STALL_SECONDS = 120
 
+INTRODUCTION = """\
+This demo counts the lines and tokens of Python files, with one job for each file.
+Some jobs fail on purpose: a flaky service causes retries, and broken files become dead letters.
+"""
+
+#: The pages to visit, as paths below the web server's address.
+TOUR = {
+    "Click Export to see a progress bar": "export/",
+    "Watch the queues on the dashboard": "admin/django_pgbroker/",
+    "Open an error to see its traceback": "admin/django_pgbroker/errorgroup/",
+}
+
 
 class Result(NamedTuple):
     """The comparison, the time from the first enqueue until the last job finished, and the result of the repair."""
@@ -66,6 +78,7 @@ class Demonstration:
             DatabaseUnusable: The database cannot be reached or migrated, or has stopped.
         """
         choose_port(settings.PORT)  # Fail early if the port is unavailable.
+        self.write(INTRODUCTION)
         self.write("Migrating the database.")
         migrate()
         with Children() as self.children:
@@ -80,10 +93,10 @@ class Demonstration:
 
     def work(self, after: Callable[[Result], None]) -> Result:
         """Start the child processes, run the jobs, and compare the results."""
-        account = describe_account(open_account())
+        self.account = describe_account(open_account())
         self.children.start("worker", "pgbroker_worker", "--queues", "default", "--concurrency", str(self.concurrency))
-        address = start_web_server(self.children, self.pause)
-        self.write(f"Admin: {address}  {account}")
+        self.address = start_web_server(self.children, self.pause)
+        self.write(f"Admin: {self.address}  {self.account}")
         started = time.monotonic()
         batch, summary = self.enqueue_and_wait()
         seconds = time.monotonic() - started
@@ -136,6 +149,12 @@ class Demonstration:
                 self.write(f"No progress for {STALL_SECONDS} seconds.")
                 return
             self.pause()
+
+    def show_tour(self) -> None:
+        """Print where to click."""
+        self.write(f"\nLog in as {self.account}, and then:")
+        for purpose, path in TOUR.items():
+            self.write(f"  {purpose + ':':37}{self.address.removesuffix('admin/')}{path}")
 
     def run_forever(self) -> None:
         """Keep the processes running until the demo is stopped."""

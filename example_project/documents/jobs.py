@@ -1,5 +1,7 @@
 """The example's jobs. A job may run more than once, so each handler is idempotent."""
 
+import csv
+import io
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -13,6 +15,8 @@ from example_project.documents.catalogue import MAX_CONCURRENT_REQUESTS, ask_cat
 from example_project.documents.models import CatalogueEntry, Document
 
 SOON = Exponential(base_seconds=0.2, cap_seconds=2)
+#: The report is the job's result, so it must fit in ``RESULT_LIMIT_BYTES``.
+EXPORTED_DOCUMENTS = 200
 
 
 @job("documents.analyse_document", max_attempts=3, retry=SOON)
@@ -51,6 +55,21 @@ def summarise_batch(ctx: JobContext) -> dict[str, int]:
     """Add up the summaries of all folders."""
     sums = {name: sum(summary[name] for summary in ctx.results) for name in ("files", "lines", "tokens")}
     return {"folders": len(ctx.results), **sums}
+
+
+@job("documents.export_report")
+def export_report(ctx: JobContext) -> str:
+    """Analyse the newest readable documents again, report the progress, and return a CSV file."""
+    documents = Document.objects.filter(line_count__isnull=False).order_by("-pk")[:EXPORTED_DOCUMENTS]
+    output = io.StringIO()
+    writer = csv.writer(output)
+    writer.writerow(["file", "lines", "tokens"])
+    for done, document in enumerate(documents):
+        path = Path(document.path)
+        ctx.progress(done, len(documents), path.name)
+        analysis = analyse_file(path, document.encoding)
+        writer.writerow([path.name, analysis.line_count, analysis.token_count])
+    return output.getvalue()
 
 
 @job("documents.compare_with_files", schedule=every(timedelta(minutes=1), misfire="skip", overlap="skip"))

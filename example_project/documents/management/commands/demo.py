@@ -55,6 +55,7 @@ class Command(BaseCommand):
                 def stay(result: Result) -> None:
                     self.summarise(result.report, result.repair)
                     if not once:
+                        demonstration.show_tour()
                         self.print_line("The worker, web server and schedules are still running. Press Ctrl-C to stop.")
                         demonstration.run_forever()
 

@@ -1,0 +1,3 @@
+document.addEventListener("pgbroker:finished", (event) => {
+  document.getElementById("download").hidden = event.detail.state !== "completed";
+});
