@@ -321,3 +321,14 @@ def test_inline_mode_runs_the_job_and_refuses_actions(add, settings, django_capt
     assert (status.json()["state"], result.json()["result"]) == ("completed", 3)
     assert (cancel.code, retry.code) == ("not_supported", "not_supported")
     assert call("GET", f"jobs/{job_id}", token="globex").code == "job_not_found"
+
+
+@pytest.mark.django_db(transaction=True)
+def test_a_job_is_committed_even_if_autocommit_is_off(add, monkeypatch):
+    connection.close()
+    with monkeypatch.context() as patch:
+        patch.setitem(connection.settings_dict, "AUTOCOMMIT", False)
+        job_id = enqueue("add", {"left": 1}).json()["id"]
+        connection.close()
+
+    assert JobHandle(job_id).status() is JobState.PENDING
