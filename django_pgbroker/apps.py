@@ -30,6 +30,7 @@ _CHECKS = [
 _check_credentials = lazy_function("django_pgbroker.checks.check_credentials")
 _check_retry_defaults = lazy_function("django_pgbroker.checks.check_retry_defaults")
 _check_inline = lazy_function("django_pgbroker.checks.check_inline")
+_extend_main_help = lazy_function("django_pgbroker.management.overview.extend_main_help")
 _reconcile_schema = lazy_function("django_pgbroker.migrations._hooks.reconcile_schema")
 _prepare_migrated_schema = lazy_function("django_pgbroker.migrations._hooks.prepare_migrated_schema")
 
@@ -73,6 +74,8 @@ class PgbrokerConfig(AppConfig):
         tenant_cursors.install()
         if get_settings().worker_in_process:
             import_module("django_pgbroker.in_process.servers").install()
+        if sys.argv[1:] in (["help"], ["--help"], ["-h"]) or [*map(os.path.basename, sys.argv)] == ["manage.py"]:
+            _extend_main_help()
         discover()
         if tasks := _import_task_registration():
             tasks.discover_tasks()

@@ -1,31 +1,36 @@
-"""The guide to the commands that ends each command's ``--help`` and starts the command reference.
+"""The guide to the commands, for ``manage.py help``, the end of each command's ``--help`` and the command reference."""
 
-``manage.py help`` only lists names in alphabetical order, and Django has no hook to change that.
-"""
-
+import re
 from textwrap import fill
 
+from django.core.management import ManagementUtility
+
 EVERYDAY_COMMANDS = {
-    "pgbroker_worker": "Run jobs.",
+    "pgbroker_worker": "Start a worker to run jobs.",
     "pgbroker_status": "Show queues, workers and schedules.",
     "pgbroker_jobs": "List, inspect, cancel and retry jobs.",
     "pgbroker_redrive": "Return dead letters to their queues.",
-    "pgbroker_doctor": "Diagnose problems and suggest fixes.",
+    "pgbroker_doctor": "Diagnose the running database and workers.",
 }
 
-#: Pairs of commands that are easy to confuse, with the purpose of each.
+_CONFUSABLE = {
+    "pgbroker_workers": "List and control the running workers.",
+    "pgbroker_roles": "Create Django permission groups.",
+    "pgbroker_dbroles": "Create PostgreSQL roles.",
+    "pgbroker_check": "Test new code against stored jobs before a deploy.",
+}
+_PURPOSES = EVERYDAY_COMMANDS | _CONFUSABLE
+
+#: Pairs of commands that are easy to confuse.
 SIMILAR_COMMANDS = (
-    {"pgbroker_worker": "starts a worker", "pgbroker_workers": "lists and controls the workers that are running"},
-    {"pgbroker_roles": "creates Django permission groups", "pgbroker_dbroles": "creates PostgreSQL roles"},
-    {
-        "pgbroker_check": "tests new code against stored jobs before a deploy",
-        "pgbroker_doctor": "diagnoses the running database and workers",
-    },
+    ("pgbroker_worker", "pgbroker_workers"),
+    ("pgbroker_roles", "pgbroker_dbroles"),
+    ("pgbroker_check", "pgbroker_doctor"),
 )
 
 
-def contrast(pair: dict[str, str]) -> str:
-    return " ".join(f"`{name}` {purpose}." for name, purpose in pair.items())
+def contrast(pair: tuple[str, str]) -> str:
+    return " ".join(f"Use `{name}` to {_PURPOSES[name][0].lower()}{_PURPOSES[name][1:]}" for name in pair)
 
 
 def write_overview(command: str) -> str:
@@ -33,3 +38,19 @@ def write_overview(command: str) -> str:
     lines = [f"{fill(contrast(pair))}\n" for pair in SIMILAR_COMMANDS if command in pair]
     lines += ["everyday commands:", *(f"  {name:18}{purpose}" for name, purpose in EVERYDAY_COMMANDS.items())]
     return "\n" + "\n".join(lines) + "\n"
+
+
+def extend_main_help() -> None:
+    """Put the everyday commands first in ``manage.py help``. Django sorts the names and has no hook to change that."""
+    original = ManagementUtility.main_help_text
+
+    def main_help_text(self: ManagementUtility, commands_only: bool = False) -> str:
+        return re.sub(r"(?m)(?:^    pgbroker_\w+$\n?)+", _describe_commands, original(self, commands_only))
+
+    ManagementUtility.main_help_text = main_help_text  # type: ignore[method-assign]
+
+
+def _describe_commands(listed: re.Match[str]) -> str:
+    names = listed[0].split()
+    ordered = dict.fromkeys([*(name for name in EVERYDAY_COMMANDS if name in names), *names])
+    return "".join(f"    {name:19}{_PURPOSES.get(name, '')}".rstrip() + "\n" for name in ordered)
