@@ -1,8 +1,6 @@
-"""Validating the ``PGBROKER`` setting, and keeping docs/reference/settings.md in sync with it."""
+"""Validating the ``PGBROKER`` setting."""
 
-import re
 from dataclasses import FrozenInstanceError
-from pathlib import Path
 
 import pytest
 from django.test import override_settings
@@ -11,7 +9,6 @@ from django_pgbroker.conf import Settings, describe_settings, get_settings, read
 from django_pgbroker.domain.errors import ConfigurationError
 from tests.messages import mentioning
 
-PAGE = Path(__file__).parents[1] / "docs/reference/settings.md"
 DATABASES = ("default", "jobs")
 
 
@@ -36,14 +33,6 @@ def test_by_default_a_crashed_workers_jobs_are_reclaimed_within_a_minute():
 
 def test_the_default_lease_grows_with_a_long_heartbeat_interval():
     assert read_settings({"HEARTBEAT_SECONDS": 30}, ["default"]).lease_seconds == 60
-
-
-def test_reference_page_matches_settings_in_code():
-    rows = [line for line in PAGE.read_text().splitlines() if re.match(r"\| `[A-Z]", line)]
-
-    assert rows == [
-        f"| `{key}` | `{default}` | {bounds} | {purpose} |" for key, default, bounds, purpose in describe_settings()
-    ]
 
 
 BOUNDED = [row for row in describe_settings() if row[2]]

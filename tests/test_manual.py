@@ -4,17 +4,22 @@
 testing and PostgreSQL have tests of their own.
 """
 
+import hmac
 import re
 import shlex
+import sys
 from importlib.util import find_spec
 from pathlib import Path
-from types import SimpleNamespace
+from types import ModuleType, SimpleNamespace
 from unittest import mock
 
 import pytest
 from cryptography.fernet import Fernet
 from django.contrib.auth.models import User
+from django.core.files.uploadedfile import SimpleUploadedFile
 from django.core.management import load_command_class
+from django.template import RequestContext, Template
+from django.test import Client
 
 from django_pgbroker import JobState, job
 from django_pgbroker.models import ArchivedJob, Job
@@ -89,6 +94,54 @@ def test_examples_run_and_their_jobs_complete(run_page, settings, page):
     completed = ArchivedJob.objects.filter(state=JobState.COMPLETED)
     assert set(completed.values_list("job_type__name", flat=True)) == COMPLETED[page]
     assert not Job.objects.exclude(state=JobState.SCHEDULED).exists()
+
+
+@pytest.fixture
+def recipes(run_page, monkeypatch, settings):
+    """The recipes' jobs and views as one module, with mocks for the models."""
+    shop = ModuleType("shop")
+    vars(shop).update(Order=mock.Mock(), Product=mock.Mock())
+    for name in ("shop", "shop.models", "shop.jobs"):
+        monkeypatch.setitem(sys.modules, name, shop)
+    for block in read_blocks("start/recipes.md", "python"):
+        exec(block, vars(shop))
+    settings.PAYMENT_SECRET = "secret"
+    settings.STORAGES = settings.STORAGES | {"default": {"BACKEND": "django.core.files.storage.InMemoryStorage"}}
+    return shop
+
+
+def test_mail_recipe(recipes, mailoutbox):
+    User.objects.update(email="new@example.com")
+    recipes.send_welcome.enqueue(User.objects.get().pk)
+    run_jobs()
+
+    assert [each.to for each in mailoutbox] == [["new@example.com"]]
+
+
+def test_webhook_recipe_stores_a_signed_event_once(recipes, rf):
+    body = b'{"id": "evt_1", "order_id": 7}'
+    signature = hmac.new(b"secret", body, "sha256").hexdigest()
+    requests = [
+        rf.post("/", body, "application/json", headers={"X-Signature": each}) for each in ("é", signature, signature)
+    ]
+
+    assert [recipes.payment_webhook(each).status_code for each in requests] == [403, 202, 202]
+    run_jobs()
+    recipes.Order.objects.filter.assert_called_once_with(pk=7)
+
+
+def test_import_recipe(recipes, rf):
+    request = rf.post("/import/", {"file": SimpleUploadedFile("a.csv", b"sku,name\nA1,Tea\nB2,Rice\n")})
+    request.user, request.session = User.objects.get(), {}
+
+    assert recipes.upload(request).status_code == 302
+    run_jobs()
+
+    assert recipes.Product.objects.update_or_create.call_count == 2
+    [template] = read_blocks("start/recipes.md", "django")
+    page = Template(template).render(RequestContext(request, {"job_id": request.session["import_job"]}))
+    url = re.search(r'data-url="([^"]+)"', page)[1]
+    assert Client().get(url).json()["state"] == "completed"
 
 
 @pytest.mark.parametrize("page", GUIDES)

@@ -2,12 +2,15 @@
 
 import re
 
+import pytest
+
 import django_pgbroker
-from tools.write_reference import PAGE, render_page
+from tools.write_reference import PAGE, PAGES
 
 
-def test_states_page_is_up_to_date():
-    assert PAGE.read_text(encoding="utf-8") == render_page(), "Run: .venv/bin/python tools/write_reference.py"
+@pytest.mark.parametrize("path", PAGES, ids=lambda path: path.name)
+def test_page_is_up_to_date(path):
+    assert path.read_text(encoding="utf-8") == PAGES[path](), "Run: .venv/bin/python tools/write_reference.py"
 
 
 def test_api_page_covers_every_public_name():

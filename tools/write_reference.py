@@ -1,7 +1,7 @@
-"""Generate states.md and commands.md in docs/reference.
+"""Generate the pages of docs/reference that follow from the code.
 
-The states come from the enums and the headers of the SQL statements. The commands come from their argparse parsers and
-from commands_template.md, which has the facts that ``--help`` leaves out.
+The commands come from their argparse parsers and from commands_template.md, which has the facts that ``--help`` leaves
+out.
 """
 
 import argparse
@@ -17,9 +17,12 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 import django
 from django.core.management import BaseCommand, get_commands, load_command_class
 
+from django_pgbroker.conf import describe_settings
+from django_pgbroker.domain.actions import ACTIONS
 from django_pgbroker.domain.states import LIVE_STATES, UNCOUNTED_OUTCOMES, JobState, Outcome, ParkedReason
 from django_pgbroker.management.errors import EXIT_CODES_HELP
 from django_pgbroker.management.overview import EVERYDAY_COMMANDS, SIMILAR_COMMANDS, contrast
+from django_pgbroker.metrics.catalog import JOB_METRICS, POSTGRESQL_METRICS, PROCESS_METRICS
 from django_pgbroker.store.statement import statement, statement_names
 
 PAGE = Path(__file__).resolve().parent.parent / "docs/reference/states.md"
@@ -100,6 +103,51 @@ def _transitions() -> Iterator[tuple[str, str]]:
     for origin in ("", *(state.label for state in JobState)):
         if targets := [f"*{state.label}*" for state in JobState if (origin, state.label) in moves]:
             yield f"*{origin}*" if origin else "(enqueued)", ", ".join(targets)
+
+
+def render_settings_page() -> str:
+    return _join(
+        "# Settings",
+        GENERATED,
+        "These are the keys of the `PGBROKER` dict in your Django settings. All are optional. An unknown key, a value "
+        "out of range or two conflicting values raise `ConfigurationError` when any process starts.",
+        _table(
+            ("Key", "Default", "Range", "Description"),
+            ((f"`{key}`", f"`{default}`", *rest) for key, default, *rest in describe_settings()),
+        ),
+    )
+
+
+def render_metrics_page() -> str:
+    parts = {"Job metrics": JOB_METRICS, "PostgreSQL metrics": POSTGRESQL_METRICS, "Process metrics": PROCESS_METRICS}
+    sections = []
+    for title, metrics in parts.items():
+        rows = [
+            (f"`pgbroker_{name}`", each.kind, ", ".join(each.labels.split()), each.description)
+            for name, each in metrics.items()
+        ]
+        sections += [f"## {title}", _table(("Metric", "Type", "Labels", "Description"), rows)]
+    return _join(
+        "# Metrics",
+        GENERATED,
+        "Job metrics are read from the database. They cover all workers, and don't reset when one restarts. Each "
+        "health port also reports its own process metrics. See [how to scrape them](../run/metrics.md).",
+        *sections,
+    )
+
+
+def render_permissions_page() -> str:
+    return _join(
+        "# Permissions",
+        GENERATED,
+        "The app label is `django_pgbroker`. Each group of `pgbroker_roles` can view everything, and has the "
+        "permissions of the groups before it: viewer, operator and admin. The action is the name that a "
+        "[permission hook](../run/admin.md#grant-permissions) receives.",
+        _table(
+            ("Action", "Permission", "Group"),
+            ((f"`{each.name}`", f"`{each.permission}`", each.role.name.lower()) for each in ACTIONS),
+        ),
+    )
 
 
 def render_commands_page() -> str:
@@ -229,8 +277,16 @@ def _join(*parts: str) -> str:
     return "\n\n".join(part if part.startswith("|") else textwrap.fill(part, 120) for part in parts) + "\n"
 
 
+PAGES = {
+    PAGE: render_page,
+    COMMANDS_PAGE: render_commands_page,
+    PAGE.with_name("settings.md"): render_settings_page,
+    PAGE.with_name("metrics.md"): render_metrics_page,
+    PAGE.with_name("permissions.md"): render_permissions_page,
+}
+
 if __name__ == "__main__":
     os.environ.setdefault("DJANGO_SETTINGS_MODULE", "example_project.settings")
     django.setup()
-    PAGE.write_text(render_page(), encoding="utf-8")
-    COMMANDS_PAGE.write_text(render_commands_page(), encoding="utf-8")
+    for path, render in PAGES.items():
+        path.write_text(render(), encoding="utf-8")

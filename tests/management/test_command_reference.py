@@ -2,10 +2,12 @@
 
 import argparse
 import re
+import sys
 from collections.abc import Iterator
 
 import pytest
-from django.core.management import get_commands, load_command_class
+from django.apps import apps
+from django.core.management import ManagementUtility, get_commands, load_command_class
 from django.utils import timezone
 
 from django_pgbroker import open_breaker
@@ -14,7 +16,7 @@ from django_pgbroker.management.errors import ExitCode
 from django_pgbroker.management.overview import EVERYDAY_COMMANDS, SIMILAR_COMMANDS
 from tests import factories
 from tests.management.commands import audit, run
-from tools.write_reference import COMMANDS_PAGE, render_commands_page
+from tools.write_reference import COMMANDS_PAGE
 
 PAGE = COMMANDS_PAGE.read_text(encoding="utf-8")
 COMMAND_NAMES = sorted(name for name in get_commands() if name.startswith("pgbroker_"))
@@ -32,10 +34,6 @@ def section_of(name: str) -> str:
     found = re.search(rf"^## {name}\n(.*?)(?=^## |\Z)", PAGE, re.MULTILINE | re.DOTALL)
     assert found, f"docs/reference/commands.md has no section {name}"
     return found[1]
-
-
-def test_page_is_up_to_date():
-    assert render_commands_page() == PAGE, "Run: .venv/bin/python tools/write_reference.py"
 
 
 def test_page_starts_with_the_everyday_commands_and_has_every_command():
@@ -160,3 +158,22 @@ def keys_of(value: object) -> set[str]:
     if isinstance(value, dict):
         return set(value).union(*(keys_of(value[key]) for key in value if key not in STORED))
     return set()
+
+
+@pytest.mark.parametrize("argv", [["manage.py", "help"], ["./manage.py"]])
+def test_main_help_lists_the_everyday_commands_first_and_changes_no_other_line(monkeypatch, argv):
+    monkeypatch.setattr(ManagementUtility, "main_help_text", ManagementUtility.main_help_text)
+    monkeypatch.setattr(sys, "argv", argv)
+    before, names = (ManagementUtility().main_help_text(each).splitlines() for each in (False, True))
+
+    apps.get_app_config("django_pgbroker").ready()
+
+    after = ManagementUtility().main_help_text().splitlines()
+    ours = [line.split()[0] for line in after if line.startswith("    pgbroker_")]
+    assert ours[:5] == list(EVERYDAY_COMMANDS)
+    assert sorted(ours) == [name for name in names if name.startswith("pgbroker_")]
+    assert [line for line in after if "pgbroker_" not in line] == [line for line in before if "pgbroker_" not in line]
+    assert {line.split()[0] for line in after if line.startswith("    pgbroker_") and line.endswith(".")} >= {
+        name for pair in SIMILAR_COMMANDS for name in pair
+    }
+    assert ManagementUtility().main_help_text(commands_only=True).splitlines() == names
