@@ -57,7 +57,7 @@ class PgBrokerBackend(BaseTaskBackend):
         if isinstance(queues := params.get("QUEUES"), str):
             raise ConfigurationError(f"TASKS[{alias!r}]['QUEUES'] must be a list, such as [{queues!r}].")
         super().__init__(alias, params)
-        self._job_options = read_job_options(alias, self.options)
+        self._job_options = read_job_options(alias, self.options, is_subclass=type(self) is not PgBrokerBackend)
 
     def validate_task(self, task: AnyTask) -> None:
         """Validate a task and register its job type. Django calls this when the task is declared."""

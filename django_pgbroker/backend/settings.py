@@ -1,6 +1,7 @@
 """Read the entries of the ``TASKS`` setting that use this backend."""
 
 from collections.abc import Mapping
+from difflib import get_close_matches
 from fnmatch import fnmatchcase
 from functools import cache
 from typing import Any
@@ -29,16 +30,20 @@ def _is_broker(path: str) -> bool:
         return False
 
 
-def read_job_options(alias: str, options: Mapping[str, Any]) -> Mapping[str, Mapping[str, Any]]:
-    """Validate a backend's ``OPTIONS``, and return the job options by task path or pattern."""
+def read_job_options(alias: str, options: Mapping[str, Any], *, is_subclass: bool) -> Mapping[str, Mapping[str, Any]]:
+    """Validate a backend's ``OPTIONS``, and return the job options by task path or pattern.
+
+    A subclass can have options of its own, unless they look like a misspelling of ``JOB_OPTIONS``.
+    """
     place, example = f"TASKS[{alias!r}]['OPTIONS']", "{'JOB_OPTIONS': {'shop.tasks.*': {'max_attempts': 5}}}"
     patterns = options.get("JOB_OPTIONS", {}) if isinstance(options, Mapping) else None
     if not isinstance(patterns, Mapping) or not all(
         isinstance(pattern, str) and isinstance(each, Mapping) for pattern, each in patterns.items()
     ):
         raise ConfigurationError(f"{place} must look like {example}, got {show_value(options)}.")
-    for key in options.keys() - {"JOB_OPTIONS"}:
-        raise ConfigurationError(f"{place}: {describe_unknown(str(key), ['JOB_OPTIONS'])} For example: {example}.")
+    for key in map(str, options.keys() - {"JOB_OPTIONS"}):
+        if not is_subclass or get_close_matches(key.upper(), ["JOB_OPTIONS"], cutoff=0.85):
+            raise ConfigurationError(f"{place}: {describe_unknown(key, ['JOB_OPTIONS'])} For example: {example}.")
     return patterns
 
 
@@ -47,7 +52,8 @@ def configured_options(task_path: str) -> Mapping[str, Any]:
     """Return a task's job options from the settings. All aliases apply, because a task has only one job type."""
     merged: dict[str, Any] = {}
     for alias, entry in broker_backends().items():
-        for pattern, options in read_job_options(alias, entry.get("OPTIONS", {})).items():
+        # Each backend checks the names of its own options.
+        for pattern, options in read_job_options(alias, entry.get("OPTIONS", {}), is_subclass=True).items():
             if fnmatchcase(task_path, pattern):
                 merged.update(options)
     return merged

@@ -16,6 +16,7 @@ from django.utils import timezone
 
 from django_pgbroker import ConfigurationError, InvalidPayload, JobFailed, JobHandle, JobState, job
 from django_pgbroker.apps import default_worker_queues
+from django_pgbroker.backend import PgBrokerBackend
 from django_pgbroker.backend.framework import InvalidTask
 from django_pgbroker.models import Job
 from django_pgbroker.registry import registry
@@ -255,3 +256,18 @@ def test_lost_at_most_once_task_fails_without_running(settings):
 
     result.refresh()
     assert (result.status, [error.exception_class for error in result.errors]) == ("FAILED", [JobFailed])
+
+
+class Subclass(PgBrokerBackend): ...
+
+
+def test_only_a_subclass_can_have_options_of_its_own(settings):
+    options = {"prefix": "shop", "JOB_OPTIONS": {"*": {"max_attempts": 7}}}
+    settings.TASKS = {"default": {"BACKEND": f"{__name__}.Subclass", "OPTIONS": options}}
+
+    result = task(functions.add).enqueue(1, 2)
+
+    assert (task_backends["default"].options["prefix"], Job.objects.get(id=result.id).max_attempts) == ("shop", 7)
+    for backend, name in [(PgBrokerBackend, "prefix"), (Subclass, "job_option")]:
+        with pytest.raises(ConfigurationError, match=name):
+            backend("default", {"OPTIONS": {name: {}}})
