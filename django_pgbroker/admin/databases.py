@@ -198,8 +198,7 @@ def read_from_replica[R](view: Callable[..., R]) -> Callable[..., R]:
 
     @wraps(view)
     def wrapper(request: HttpRequest, *args: Any, **kwargs: Any) -> R:
-        settings = get_settings()
-        alias = settings.read_database if current_database() == settings.database else None
+        alias = get_settings().replica_of(current_database())
         # A message means that the user just changed something, which the replica may not have yet.
         if alias and request.method == "GET" and not get_messages(request):
             token = replica_alias.set(alias)

@@ -69,7 +69,8 @@ class Settings:
     read_database: str | None = _setting(
         None,
         "The alias in `DATABASES` of a read replica of `DATABASE`. The admin's dashboard, lists and searches read "
-        "from it. Detail pages, actions and workers never do.",
+        "from it. So do the metrics view and `pgbroker_export`, unless it lags. Detail pages, actions and workers "
+        "never do.",
     )
     worker_in_process: bool = _setting(
         False,
@@ -385,9 +386,13 @@ class Settings:
         number = (parse_id(row_id) if isinstance(row_id, int | str) else None) or 0
         return next((alias for alias in self.databases[1:] if number in id_range_of(alias)), self.database)
 
+    def replica_of(self, alias: str) -> str | None:
+        """Return the alias of a database's read replica, if it has one."""
+        return self.read_database if alias == self.database else None
+
     def is_pooled(self, alias: str) -> bool:
         """Return whether an alias connects through a pooler in transaction mode."""
-        return self.transaction_pooler and alias in self.databases
+        return self.transaction_pooler and (alias in self.databases or alias == self.read_database)
 
     def retry_share_of(self, queue: str) -> float:
         """Return the largest fraction of a queue's started jobs that can be retries while new jobs wait."""

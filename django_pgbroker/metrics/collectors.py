@@ -1,8 +1,8 @@
 """Collect Prometheus samples from the database and from this process."""
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 
 import psycopg
 
@@ -58,13 +58,23 @@ class _Sources:
             _unavailable.discard(key)
 
 
-def collect_database(samples: Samples, gateway: Gateway) -> None:
+def collect_database(samples: Samples, gateway: Gateway, *, with_jobs: bool = True) -> None:
     sources = _Sources(gateway)
-    _collect_jobs(samples, gateway, sources)
+    if with_jobs:
+        _collect_jobs(samples, gateway, sources.optional)
+    # This includes the last job ID. A standby's sequences run ahead of the primary's.
+    with sources.optional("cluster"):
+        for name, value in metrics.read_cluster(gateway)._asdict().items():
+            samples.add(name, value)
     _collect_postgresql(samples, gateway, sources)
 
 
-def _collect_jobs(samples: Samples, gateway: Gateway, sources: _Sources) -> None:
+def collect_all_job_metrics(samples: Samples, gateway: Gateway) -> None:
+    """Collect the metrics that a replica can provide. Raise an error rather than leave one out."""
+    _collect_jobs(samples, gateway, nullcontext)
+
+
+def _collect_jobs(samples: Samples, gateway: Gateway, guard: Callable[[str], AbstractContextManager[object]]) -> None:
     settings, queues = get_settings(), metrics.read_queues(gateway)
     declared = settings.queues or {}
     labels = {
@@ -72,19 +82,16 @@ def _collect_jobs(samples: Samples, gateway: Gateway, sources: _Sources) -> None
         for index, queue in enumerate(queues)
     }
     _collect_queues(samples, queues, labels)
-    with sources.optional("tenants"):
+    with guard("tenants"):
         for queue_id, tenant, count in metrics.read_tenant_depths(gateway, MAX_TENANTS, settings.tenants):
             if queue_id in labels:
                 samples.add("tenant_pending_jobs", count, labels[queue_id], tenant or OTHER)
-    with sources.optional("latency"):
+    with guard("latency"):
         for name, latency in measure_latencies(gateway, labels.items()).items():
             samples.add("latency_objective_seconds", latency.objective_seconds, name)
             samples.add("latency_burn_rate", latency.burn_rate_5m, name, "5m")
             samples.add("latency_burn_rate", latency.burn_rate_1h, name, "1h")
-    with sources.optional("cluster"):
-        for name, value in metrics.read_cluster(gateway)._asdict().items():
-            samples.add(name, value)
-    with sources.optional("totals"):
+    with guard("totals"):
         _collect_totals(samples, gateway, labels)
 
 

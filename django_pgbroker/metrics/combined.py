@@ -26,7 +26,7 @@ def respond(endpoint: str, params: QueryDict) -> Response:
             return _backlog(params)
         elif endpoint == "health":
             return _health()
-    response: Response = getattr(Exporter(alias), endpoint)(params.urlencode())
+    response: Response = getattr(Exporter(alias, replica=settings.replica_of(alias)), endpoint)(params.urlencode())
     return response
 
 

@@ -15,6 +15,7 @@ from django_pgbroker.domain.errors import ConfigurationError, InvalidName
 from django_pgbroker.domain.names import check_queue_name
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.metrics.collectors import collect_claims, collect_database, collect_maintenance
+from django_pgbroker.metrics.replica import read_job_metrics
 from django_pgbroker.metrics.samples import CONTENT_TYPE, Samples
 from django_pgbroker.operations.queries.overview import STALE_AFTER_SECONDS
 from django_pgbroker.runtime.connections import open_gateway
@@ -33,7 +34,8 @@ class Exporter:
     """Serves the monitoring endpoints for one database.
 
     With ``elects``, only one process exports the database's metrics: the first to take a lock during a scrape. That
-    process keeps its connection. The others connect for each request.
+    process keeps its connection. The others connect for each request. With ``replica``, the metrics about jobs are
+    read from that alias, on a second connection.
     """
 
     def __init__(
@@ -43,11 +45,12 @@ class Exporter:
         elects: bool = False,
         claims: ClaimStats | None = None,
         runner: MaintenanceRunner | None = None,
+        replica: str | None = None,
     ) -> None:
         settings = get_settings()
         if elects and settings.is_pooled(alias):
             alias = settings.listening_alias(alias) or alias
-        self._alias = alias
+        self._alias, self._replica = alias, replica
         # A session's lock would stay with one of the pooler's connections.
         self._elects = elects and not settings.is_pooled(alias)
         self._claims, self._runner = claims, runner
@@ -112,7 +115,9 @@ class Exporter:
             if not try_exporter_lock(gateway):
                 return samples
             self._active_until = time.monotonic() + ACTIVE_SECONDS
-        collect_database(samples, gateway)
+        from_replica = read_job_metrics(gateway, self._replica, _connect) if self._replica else None
+        samples = from_replica or samples
+        collect_database(samples, gateway, with_jobs=from_replica is None)
         samples.add("exporter_active", 1)
         return samples
 
@@ -145,19 +150,23 @@ class Exporter:
                 if not self._gateway.connection.closed:
                     raise
             self._disconnect()
-        self._gateway = open_gateway(
-            self._alias,
-            "metrics",
-            statement_timeout=f"{_TIMEOUT_SECONDS}s",
-            lock_timeout="1s",
-            idle_session_timeout=f"{ACTIVE_SECONDS}s",
-        )
+        self._gateway = _connect(self._alias)
         return read(self._gateway)
 
     def _disconnect(self) -> None:
         if self._gateway is not None:
             self._gateway.connection.close()
         self._gateway, self._active_until = None, -math.inf
+
+
+def _connect(alias: str) -> Gateway:
+    return open_gateway(
+        alias,
+        "metrics",
+        statement_timeout=f"{_TIMEOUT_SECONDS}s",
+        lock_timeout="1s",
+        idle_session_timeout=f"{ACTIVE_SECONDS}s",
+    )
 
 
 def _count_work(queue: QueueMetrics) -> tuple[int, float]:

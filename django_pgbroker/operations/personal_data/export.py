@@ -3,11 +3,16 @@
 import json
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import replace
 from enum import IntEnum
 from functools import lru_cache
 from typing import Any, TextIO
 
+import psycopg
+from django.db import Error
+
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.errors import NotPermitted
 from django_pgbroker.domain.payload import FILE_KEY
 from django_pgbroker.domain.personal_data.audit import EXPORT, as_dict
 from django_pgbroker.domain.personal_data.tables import FILES, TABLES, Table
@@ -18,12 +23,18 @@ from django_pgbroker.models import JobType, Queue, Tenant
 from django_pgbroker.operations.enqueue.forwarded_jobs import find_real_type
 from django_pgbroker.operations.personal_data.arguments import Problems
 from django_pgbroker.operations.personal_data.files import find_files
-from django_pgbroker.operations.personal_data.request import Request, require_autocommit
+from django_pgbroker.operations.personal_data.request import Request, open_for_all_tenants, require_autocommit
 from django_pgbroker.operations.personal_data.selection import Batch, Selection, list_recorded_arguments
 from django_pgbroker.runtime.encryption import redact_arguments
 from django_pgbroker.runtime.schedule_secrets import list_planned_jobs
+from django_pgbroker.store.errors import BrokerDatabaseError
+from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.personal_data import lookup, rows
 from django_pgbroker.store.personal_data.rows import Record
+from django_pgbroker.store.replicas import StaleReplica, log_skipped_replica, wait_for_replica
+
+#: How long an export waits for the replica to catch up.
+REPLICA_WAIT_SECONDS = 10.0
 
 _NAMED: dict[str, Any] = {"tenant": Tenant, "queue": Queue, "job_type": JobType}
 _LABELLED: dict[str, tuple[str, type[IntEnum]]] = {
@@ -43,17 +54,45 @@ def export_data(requests: list[Request], out: TextIO, *, reveal: bool) -> dict[s
         require_autocommit(request.gateway)
         # The audit entry is committed first, so that no data leaves the database without one.
         request.audit(EXPORT, {"revealed": reveal})
-        origin = {"database": request.gateway.alias} if get_settings().has_several_databases else {}
-        with rows.snapshot(request.gateway):
-            selection = Selection(request, for_erasure=False)
-            for table, row in _Records(selection, reveal=reveal):
-                out.write(json.dumps({"table": table, "row": row, **origin}, ensure_ascii=False) + "\n")
-                counts[table] += 1
-        problems.include(selection.reader.problems, request.prefix)
+        written, found = _write_from_replica(request, out, reveal=reveal) or _write(
+            request, request.gateway, out, reveal=reveal
+        )
+        counts += written
+        problems.include(found, request.prefix)
     summary = {"is_complete": not problems.count, "rows": dict(counts)}
     # The problems are not in the file, because they can be about other people's jobs.
     out.write(json.dumps({"summary": summary}) + "\n")
     return summary | problems.as_json()
+
+
+def _write_from_replica(request: Request, out: TextIO, *, reveal: bool) -> tuple[Counter[str], Problems] | None:
+    """Like ``_write()``. Return ``None`` and leave the file as it was if there is no usable replica."""
+    alias = get_settings().replica_of(request.gateway.alias)
+    if alias is None or not out.seekable():
+        return None
+    start = out.tell()
+    try:
+        replica = open_for_all_tenants(alias)
+        wait_for_replica(request.gateway, replica, REPLICA_WAIT_SECONDS)
+        return _write(request, replica, out, reveal=reveal)
+    # A standby also cancels a long transaction that conflicts with replication.
+    except (Error, psycopg.Error, BrokerDatabaseError, NotPermitted, StaleReplica) as error:
+        log_skipped_replica(alias, error)
+        out.seek(start)
+        out.truncate()
+        return None
+
+
+def _write(request: Request, source: CallerGateway, out: TextIO, *, reveal: bool) -> tuple[Counter[str], Problems]:
+    """Write the rows of one database from one snapshot. Return their numbers by table, and the problems."""
+    counts: Counter[str] = Counter()
+    origin = {"database": request.gateway.alias} if get_settings().has_several_databases else {}
+    with rows.snapshot(source):
+        selection = Selection(replace(request, gateway=source), for_erasure=False)
+        for table, row in _Records(selection, reveal=reveal):
+            out.write(json.dumps({"table": table, "row": row, **origin}, ensure_ascii=False) + "\n")
+            counts[table] += 1
+    return counts, selection.reader.problems
 
 
 class _Records:
