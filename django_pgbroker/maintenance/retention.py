@@ -9,6 +9,7 @@ from psycopg.errors import LockNotAvailable
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.dbroles.declaration import MAINTENANCE
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.retention import RetentionPolicy
 from django_pgbroker.maintenance.base import MaintenanceTask, TickResult
@@ -251,7 +252,7 @@ class PayloadFilePruner(MaintenanceTask):
         del self._files[-batch:]
         existing = find_existing(gateway, [job_id for job_id, _ in files])
         # A job that row-level security hides would look deleted.
-        require_worker_access(gateway)
+        require_worker_access(gateway, MAINTENANCE)
         unused = [(job_id, name) for job_id, name in files if job_id not in existing]
         for index, (_, name) in enumerate(unused):
             try:

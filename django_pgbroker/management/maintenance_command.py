@@ -30,6 +30,8 @@ class MaintenanceCommand(PrintableCommand):
     #: Shown in ``pg_stat_activity``.
     label: str
     tasks: Sequence[type[MaintenanceTask]]
+    #: The least privileged database role that can run the tasks.
+    role = "worker"
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument("--database", help="Use this database alias. Defaults to PGBROKER['DATABASE'].")
@@ -47,7 +49,7 @@ class MaintenanceCommand(PrintableCommand):
                 f"Pass --database, and run one {self.label} for each of: {', '.join(get_settings().databases)}."
             )
         alias = database or current_database()
-        check_database(alias)
+        check_database(alias, self.role)
         stopping = Stopping()
         with stopping.on_signals():
             if once:

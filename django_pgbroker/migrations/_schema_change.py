@@ -18,7 +18,7 @@ from django.db.migrations.state import ProjectState
 
 from django_pgbroker.domain.dbroles.comparison import Difference
 from django_pgbroker.domain.schema_locks import LOCK_TABLES, LOCK_TIMEOUT, MIGRATE_LOCK
-from django_pgbroker.migrations._schema_version import read_version, write_version
+from django_pgbroker.migrations._schema_version import list_newer_versions, read_version, write_version
 from django_pgbroker.operations.databases import ignoring_inline
 from django_pgbroker.operations.setup.database_roles import apply_roles, read_access
 from django_pgbroker.operations.setup.partition_indexes import index_partitions
@@ -182,8 +182,7 @@ def restore_roles(alias: str) -> list[Difference]:
     if "owner" not in read_access(alias).roles:
         return []
     # After a rollback of the code, an older declaration would undo the grants of the newer schema.
-    latest = max(int(path.name[:4]) for path in _FOLDER.glob("*.sql"))
-    return apply_roles(alias) if (read_version(alias) or 0) <= latest else []
+    return [] if list_newer_versions(alias) else apply_roles(alias, adds_maintenance=False)
 
 
 def add_permissions(app_label: str, alias: str, *, in_new_database: bool = False) -> None:

@@ -1,6 +1,7 @@
 """Record the last applied migration in the schema itself, because it can outlive the table ``django_migrations``."""
 
 import re
+from pathlib import Path
 
 from django.db.backends.base.schema import BaseDatabaseSchemaEditor
 
@@ -23,3 +24,9 @@ def read_version(alias: str) -> int | None:
     if found := re.fullmatch(rf"{_PREFIX}(\d+)", comment or ""):
         return int(found[1])
     return 8 if is_first_release else None
+
+
+def list_newer_versions(alias: str) -> range:
+    """Return the numbers of the schema's migrations that this code doesn't have."""
+    latest = max(int(path.name[:4]) for path in (Path(__file__).parent / "sql").glob("*.sql"))
+    return range(latest + 1, (read_version(alias) or 0) + 1)

@@ -4,7 +4,15 @@ from django_pgbroker.models.alerts import AlertChannel, AlertState
 from django_pgbroker.models.failures import Breaker, BreakerChange, ErrorDelta, ErrorGroup, ErrorGroupMember
 from django_pgbroker.models.history import ArchivedJob, AuditEntry, DeadLetter, Execution, JobLog, RetentionPass
 from django_pgbroker.models.jobs import Job, JobPayload, JobProgress, JobStep, JobTag, Revocation
-from django_pgbroker.models.limits import EnqueueCount, Installation, JobKey, Limit, LimitJobType, LimitKey
+from django_pgbroker.models.limits import (
+    EnqueueCount,
+    EnqueueQuota,
+    Installation,
+    JobKey,
+    Limit,
+    LimitJobType,
+    LimitKey,
+)
 from django_pgbroker.models.queues import JobType, Queue
 from django_pgbroker.models.schedules import Schedule, ScheduleRun
 from django_pgbroker.models.statistics import StatDelta, StatMinute, StatSummary, StatTotal
@@ -21,6 +29,7 @@ __all__ = [
     "BreakerChange",
     "DeadLetter",
     "EnqueueCount",
+    "EnqueueQuota",
     "ErrorDelta",
     "ErrorGroup",
     "ErrorGroupMember",

@@ -174,3 +174,25 @@ class Installation(models.Model):
 
     def __str__(self) -> str:
         return "installation"
+
+
+class EnqueueQuota(models.Model):
+    """A copy of a quota in the settings, for the SQL function ``pgbroker.enqueue``."""
+
+    pk = models.CompositePrimaryKey("owner", "kind", "name")
+    owner = models.TextField()
+    kind = models.TextField()
+    name = models.TextField()
+    maximum = models.BigIntegerField()
+    per_seconds = models.FloatField(null=True, blank=True)
+    is_large = models.BooleanField()
+
+    objects = BrokerManager()
+
+    class Meta:
+        managed = False
+        required_db_vendor = "postgresql"
+        db_table = '"pgbroker"."enqueue_quota"'
+
+    def __str__(self) -> str:
+        return f"{self.kind} of {self.name}"

@@ -60,6 +60,7 @@ class JobType(models.Model):
     quarantine_reason = models.TextField(null=True, blank=True)
     death_count = models.IntegerField(default=0)
     deaths_since = UTCDateTimeField(null=True, blank=True)
+    enqueue_rules = models.JSONField(null=True, blank=True)
 
     objects = BrokerManager()
 

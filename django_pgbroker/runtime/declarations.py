@@ -8,6 +8,7 @@ from django_pgbroker.domain.failures.breakers import DeclaredBreaker, collect_br
 from django_pgbroker.domain.limits.declared import list_setting_limits
 from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.enqueue_rules import sync_enqueue_rules
 from django_pgbroker.runtime.key_holders import update_older_keys
 from django_pgbroker.store.failures.quarantine import share_quarantine
 from django_pgbroker.store.gateway import CallerGateway
@@ -39,6 +40,7 @@ def sync_limits(alias: str) -> None:
                 share_quarantine(gateway, job_type.names)
         if job_type.upcasters and job_type.deduplication:
             update_older_keys(gateway, job_type)
+    sync_enqueue_rules(gateway)
 
 
 def _store_limits(gateway: CallerGateway) -> None:

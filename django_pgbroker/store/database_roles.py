@@ -66,15 +66,18 @@ def read_catalog(gateway: CallerGateway) -> Catalog:
     return catalog
 
 
-def require_worker_access(gateway: Gateway | CallerGateway) -> None:
-    """Raise ``ConfigurationError`` if row-level security hides jobs, or the login has only another runtime role."""
+def require_worker_access(gateway: Gateway | CallerGateway, role: str = "worker") -> None:
+    """Raise ``ConfigurationError`` if row-level security hides jobs, or the login has only another runtime role.
+
+    ``role`` is accepted besides the worker and the owner.
+    """
     access = inspect_access(gateway)
     # Without TENANCY, even a superuser would run handlers outside their tenants.
     affected = access._replace(obeys_rls=access.obeys_rls or not get_settings().tenancy)
     if problem := affected.explain_hidden_rows(tenancy=get_settings().tenancy):
         raise ConfigurationError(" ".join(problem))
-    if access.roles and {"worker", "owner"}.isdisjoint(access.roles):
+    if access.roles and {role, "worker", "owner"}.isdisjoint(access.roles):
+        accepted = " or ".join(f"{access.prefix}_{each}" for each in sorted({role, "worker"}))
         raise ConfigurationError(
-            f"The database role {access.user} cannot run jobs or maintenance tasks. Use a login that is a member of "
-            f"{access.prefix}_worker."
+            f"The database role {access.user} cannot run this process. Use a login that is a member of {accepted}."
         )

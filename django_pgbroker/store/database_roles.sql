@@ -14,8 +14,13 @@ select
     array(
         select substr(rolname, length(prefix) + 2)
         from pg_roles
-        where rolname ~ ('^' || prefix || '_(owner|producer|worker|operator|reader)$')
+        where rolname ~ ('^' || prefix || '_(owner|producer|worker|operator|reader|maintenance)$')
             and pg_has_role(pg_roles.oid, 'usage')
+            -- The name may belong to a project's own login, and the policies that 0.2.0 applies hide all rows from the role.
+            and not (rolname = prefix || '_maintenance' and (rolcanlogin or exists (
+                select from pg_proc
+                where proname = 'sees_all_tenants' and pronamespace = home.oid and strpos(prosrc, rolname) = 0
+            )))
     ),
     job.relrowsecurity and exists (select from pg_proc where proname = 'sees_all_tenants' and pronamespace = home.oid),
     row_security_active(job.oid)
@@ -136,3 +141,13 @@ select
     array(select roleid::regrole::text from membership where member = pg_roles.oid order by 1)
 from pg_roles
 order by rolname;
+
+
+-- name: can_create_roles
+-- purpose: check whether the current role can create roles
+-- params:
+-- returns: one boolean
+-- moves:
+-- locks:   none
+-- index:
+select rolsuper or rolcreaterole from pg_roles where rolname = current_user;

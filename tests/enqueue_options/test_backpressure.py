@@ -19,6 +19,7 @@ from django_pgbroker import (
     redrive_jobs,
 )
 from django_pgbroker.conf import read_settings
+from django_pgbroker.domain.limits.quotas import EXACT_JOBS
 from django_pgbroker.maintenance.limits import JobKeyPruner
 from django_pgbroker.models import EnqueueCount, Job, JobKey, RunGroup
 from django_pgbroker.operations.enqueue import backpressure
@@ -143,7 +144,7 @@ def test_the_enqueue_rate_is_a_sliding_window(make, configure, move_clock, gatew
 
 
 def test_a_large_limit_reuses_its_measurement_and_adds_its_own_jobs(make, configure, monkeypatch):
-    configure(QUEUES={"default": {"max_pending": backpressure.EXACT_JOBS + 1}})
+    configure(QUEUES={"default": {"max_pending": EXACT_JOBS + 1}})
     now = [0.0]
 
     def monotonic():
@@ -152,7 +153,7 @@ def test_a_large_limit_reuses_its_measurement_and_adds_its_own_jobs(make, config
 
     monkeypatch.setattr(backpressure, "monotonic", monotonic)
     sync = make()
-    handles = sync.enqueue_many([{}] * backpressure.EXACT_JOBS)
+    handles = sync.enqueue_many([{}] * EXACT_JOBS)
     with CaptureQueriesContext(connection) as queries:
         sync.enqueue()
         with pytest.raises(QueueFull):

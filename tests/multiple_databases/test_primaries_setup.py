@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 from django.core.management import CommandError, call_command
-from django.db import connections, transaction
+from django.db import DatabaseError, connections, transaction
 from django.test import TestCase
 
 import django_pgbroker as broker
@@ -206,3 +206,17 @@ def test_a_debounce_counts_from_the_enqueue(declare):
         index.enqueue()
         clock.advance(3)
         assert len(run_jobs()) == 1
+
+
+def test_each_database_gets_the_quotas_for_sql_producers(settings):
+    settings.PGBROKER = {**MAPPED, "QUEUES": {"default": {}, "reports": {"max_pending": 1}}}
+    name = broker.job("tests.by_sql")(lambda: None).name
+    try:
+        prepare_database("jobs")
+    finally:
+        registry.forget(name)
+    with connections["jobs"].cursor() as cursor:
+        cursor.execute("select pgbroker.enqueue(%s, queue => 'reports')", [name])
+        with pytest.raises(DatabaseError) as raised:
+            cursor.execute("select pgbroker.enqueue(%s, queue => 'reports')", [name])
+    assert raised.value.__cause__.sqlstate == "PB001"

@@ -48,6 +48,7 @@ BOUNDED_BY = {
     "schedule": "schedules",
     "breaker": "declared circuit breakers",
     "job_limit": "limits",
+    "enqueue_quota": "quotas in the settings",
     "limit_job_type": "limits times job types",
     "alert": "error groups, queues, job types, breakers and schedules",
     "revocation": "the revocations of a tenant in one week, because adding one deletes expired ones",

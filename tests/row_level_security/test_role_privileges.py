@@ -390,3 +390,24 @@ def test_a_worker_follows_a_rename_and_an_upcaster(roles, declare, run_until_emp
 
     assert run_sql("select name from pgbroker.job_limit") == [("tests.new:{number}",)]
     assert ("7",) in run_sql("select key from pgbroker.limit_key")
+
+
+def test_a_sql_producer_gets_the_quotas_without_seeing_other_tenants(roles, declare, settings, run_until_empty):
+    quotas = {"max_pending": 5, "max_bytes": 99, "enqueue_rate": broker.RateLimit(1, per=600)}
+    settings.PGBROKER = {**QUICK, "TENANCY": True, "TENANTS": {"*": quotas}}
+    job = declare("tests.work")(lambda: None)
+    with tenant("globex"):
+        job.enqueue()
+    run_sql("insert into pgbroker.tenant (name) values ('acme')")
+    with roles.login("worker"):
+        run_until_empty()
+    enqueue = "select pgbroker.enqueue('tests.work', tenant => %s)"
+    with roles.connect("producer") as client:
+        client.execute("set pgbroker.tenant = 'acme'")
+        with client.transaction():
+            client.execute(enqueue, ["acme"])
+            assert client.execute("select name from pgbroker.tenant").fetchall() == [("acme",)]
+        for name, sqlstate in [("acme", "PB002"), ("globex", "42704")]:
+            with pytest.raises(psycopg.Error) as raised:
+                client.execute(enqueue, [name])
+            assert raised.value.sqlstate == sqlstate

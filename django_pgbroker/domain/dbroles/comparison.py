@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from django_pgbroker.domain.dbroles import declaration
 from django_pgbroker.domain.dbroles.catalog import SCHEMA_COMMENT, Catalog, Role, SchemaObject
-from django_pgbroker.domain.dbroles.declaration import RUNTIME_ROLES, UNRESTRICTED_ROLES, Access
+from django_pgbroker.domain.dbroles.declaration import MAINTENANCE, RUNTIME_ROLES, UNRESTRICTED_ROLES, Access
 from django_pgbroker.domain.dbroles.policies import POLICY_NAME, Policy, list_policy_functions
 from django_pgbroker.domain.retention import DETACHED_NAME
 from django_pgbroker.domain.schema_locks import LOCK_TABLES, LOCK_TIMEOUT
@@ -15,6 +15,7 @@ from django_pgbroker.domain.schema_locks import LOCK_TABLES, LOCK_TIMEOUT
 type Grant = tuple[str, str, str]
 
 _BYPASSING = {"superuser", "bypassrls"}
+_MAX_NAME_LENGTH = 63
 
 
 class Difference(NamedTuple):
@@ -39,15 +40,26 @@ def write_statements(differences: list[Difference]) -> list[str]:
 
 
 class Comparison:
-    """The differences between a catalog and the declaration, with or without row-level security."""
+    """The differences between a catalog and the declaration, with or without row-level security.
 
-    def __init__(self, catalog: Catalog, prefix: str, *, rls: bool) -> None:
+    The maintenance role is only expected if it has grants already, or with ``adds_maintenance``.
+    """
+
+    def __init__(self, catalog: Catalog, prefix: str, *, rls: bool, adds_maintenance: bool = False) -> None:
         self.catalog = catalog
         self.prefix = prefix
         self.rls = rls
         self.owner = f"{prefix}_owner"
-        self.runtime = {f"{prefix}_{role}": role for role in RUNTIME_ROLES}
-        self.functions = list_policy_functions([f"{prefix}_{role}" for role in UNRESTRICTED_ROLES])
+        self.maintenance = name = f"{prefix}_{MAINTENANCE}"
+        self.can_have_maintenance = (
+            len(name) <= _MAX_NAME_LENGTH and "login" not in catalog.roles.get(name, Role(name)).attributes
+        )
+        is_granted = any(grant[0] == name for each in catalog.objects for grant in each.grants)
+        absent = () if self.can_have_maintenance and (adds_maintenance or is_granted) else (MAINTENANCE,)
+        self.runtime = {f"{prefix}_{role}": role for role in RUNTIME_ROLES if role not in absent}
+        self.functions = list_policy_functions(
+            [f"{prefix}_{role}" for role in UNRESTRICTED_ROLES if role not in absent]
+        )
 
     def list_differences(self) -> list[Difference]:
         """Return the differences in the order in which they must be repaired."""

@@ -21,8 +21,10 @@ from django_pgbroker.domain.dbroles.policies import (
 from django_pgbroker.domain.limits.rules import LimitScope
 
 DEFAULT_PREFIX = "pgbroker"
-RUNTIME_ROLES = ("producer", "worker", "operator", "reader")
-UNRESTRICTED_ROLES = ("worker", "operator", "reader", "owner")
+#: This role is optional, because 0.2.0 didn't create it and the login that migrates may be unable to.
+MAINTENANCE = "maintenance"
+RUNTIME_ROLES = ("producer", "worker", "operator", "reader", MAINTENANCE)
+UNRESTRICTED_ROLES = ("worker", "operator", "reader", "owner", MAINTENANCE)
 
 #: ``update`` without a list of columns leaves these out.
 IMMUTABLE_COLUMNS = {"id", "tenant_id", "created_by", "job_id", "run_group_id", "schedule_id", "name"}
@@ -36,6 +38,9 @@ class Access(NamedTuple):
 
     Workers and operators also get the privileges of ``producer`` and ``both``. They and readers can select from every
     table. To lock a row, a role needs ``update`` on at least one column.
+
+    The maintenance role has the privileges of a worker, unless ``maintenance`` replaces them. ``select(-a, -b)`` means
+    every other column, including ``ctid``, by which rows are pruned.
     """
 
     policy: Policy | None = None
@@ -44,13 +49,19 @@ class Access(NamedTuple):
     worker: str = ""
     operator: str = ""
     reader: str = ""
+    maintenance: str | None = None
     is_definer: bool = False
 
     def list_privileges(self, role: str, columns: Sequence[str]) -> Iterator[tuple[str, str]]:
         """Yield each privilege of a role with its column, which is empty for the whole object."""
+        if role == MAINTENANCE and self.maintenance is None:
+            role = "worker"
         shared = f"{self.producer} {self.both}" if role in {"worker", "operator"} else ""
         for privilege, listed in re.findall(r"(\w+)(?:\((.*?)\))?", f"{getattr(self, role)} {shared}"):
-            if listed:
+            if listed.startswith("-"):
+                hidden = listed.replace("-", "").split(", ")
+                yield from ((privilege, column) for column in (*columns, "ctid") if column not in hidden)
+            elif listed:
                 yield from ((privilege, column) for column in listed.split(", ") if column in columns)
             elif privilege == "update":
                 yield from ((privilege, column) for column in columns if column not in IMMUTABLE_COLUMNS)
@@ -64,11 +75,11 @@ _UNUSED_KEY = all_of("(job_id IS NULL)", "(tenant_id IS NULL)", IN_ANY_TENANT)
 
 TABLES = {
     # Names and configuration
-    "tenant": Access(policy(HAS_ACTIVE_NAME), producer="select insert(name)"),
-    "queue": Access(SHARED, producer="select insert(name, ageing_seconds)", both="update"),
-    "job_type": Access(SHARED, producer="select insert(name)", both="update"),
+    "tenant": Access(policy(HAS_ACTIVE_NAME), producer="select insert(name)", maintenance="select"),
+    "queue": Access(SHARED, producer="select insert(name, ageing_seconds)", both="update", maintenance="select update"),
+    "job_type": Access(SHARED, producer="select insert(name)", both="update", maintenance="select update"),
     "installation": Access(SHARED, producer="select"),
-    "worker": Access(SHARED, both="update", worker="insert delete"),
+    "worker": Access(SHARED, both="update", worker="insert delete", maintenance="select update delete"),
     # Jobs
     "job": Access(
         by_tenant(run_group_id="group"),
@@ -76,21 +87,34 @@ TABLES = {
         "cancel_requested_at, cancel_requested_by, cancel_reason, queue_id, job_type_id, priority, max_attempts, "
         "timeout_seconds, expires_at, deadline_at, fair_tenant_id, sequence_id, transaction_id)",
         worker="update",
+        maintenance="select update delete",
     ),
     "job_payload": Access(
         policy(sees("live_job", "job_id"), check=sees("new_job", "job_id")),
         producer="select insert delete update(arguments, version, headers, correlation_id)",
+        maintenance="select delete",
     ),
-    "job_progress": Access(policy(sees("job", "job_id")), producer="select delete", worker="insert update"),
-    "job_step": Access(policy(sees("job", "job_id")), producer="select delete", worker="insert update"),
+    "job_progress": Access(
+        policy(sees("job", "job_id")), producer="select delete", worker="insert update", maintenance="select delete"
+    ),
+    "job_step": Access(
+        policy(sees("job", "job_id")),
+        producer="select delete",
+        worker="insert update",
+        maintenance="select(job_id) delete",
+    ),
     "job_tag": Access(
-        policy(is_active(), check=all_of(is_active(), sees("job", "job_id"))), producer="select insert", both="delete"
+        policy(is_active(), check=all_of(is_active(), sees("job", "job_id"))),
+        producer="select insert",
+        both="delete",
+        maintenance="select delete",
     ),
     "job_key": Access(
         policy(is_active(), _UNUSED_KEY, check=any_of(_UNUSED_KEY, all_of(is_active(), *links(job_id="job")))),
         producer="select insert delete update(job_id, tenant_id, held_until, request)",
+        maintenance="select delete update(held_until)",
     ),
-    "enqueue_count": Access(by_tenant(), producer="select insert", worker="delete"),
+    "enqueue_count": Access(by_tenant(), producer="select insert", worker="delete", maintenance="select delete"),
     # History
     "archived_job": Access(
         by_tenant(id="job", run_group_id="group"),
@@ -99,8 +123,18 @@ TABLES = {
         operator="update(arguments, version)",
     ),
     "execution": Access(by_tenant(job_id="job"), producer="select", worker="insert"),
-    "job_log": Access(by_tenant(job_id="job"), producer="select", both="delete", worker="insert"),
-    "audit_entry": Access(policy(is_active(), check=any_of(is_active(), "(tenant_id IS NULL)")), producer="insert"),
+    "job_log": Access(
+        by_tenant(job_id="job"),
+        producer="select",
+        both="delete",
+        worker="insert",
+        maintenance="select(-message) delete",
+    ),
+    "audit_entry": Access(
+        policy(is_active(), check=any_of(is_active(), "(tenant_id IS NULL)")),
+        producer="insert",
+        maintenance="select(id, occurred_at) insert",
+    ),
     "legal_hold": Access(by_tenant(), operator="insert delete"),
     "retention_pass": Access(ALL_TENANTS_ONLY, worker=_WRITE),
     "stat_minute": Access(ALL_TENANTS_ONLY, worker=_WRITE),
@@ -120,19 +154,32 @@ TABLES = {
         policy(f"(scope <> {LimitScope.TENANT.value})", is_active("target_id")),
         producer="select",
         both=f"{_WRITE} update(name)",
+        maintenance="select",
     ),
-    "limit_job_type": Access(SHARED, producer="select", both=_WRITE),
+    "limit_job_type": Access(SHARED, producer="select", both=_WRITE, maintenance="select"),
+    "enqueue_quota": Access(ALL_TENANTS_ONLY, both="insert delete", maintenance=""),
     "limit_key": Access(by_tenant(), both="insert update", worker="delete"),
     # Workflows
     "job_dependency": Access(
         by_tenant(job_id="job", depends_on_job_id="job", depends_on_group_id="group"),
         producer="select insert update",
         worker="delete",
+        maintenance="select update delete",
     ),
-    "job_name": Access(by_tenant(job_id="job", run_group_id="group"), producer="select insert", worker="delete"),
-    "revocation": Access(by_tenant(), producer=f"select {_WRITE}"),
-    "signal": Access(by_tenant(), producer="select insert", worker="delete"),
-    "run_group": Access(by_tenant(parent_id="group"), producer="select insert update", worker="delete"),
+    "job_name": Access(
+        by_tenant(job_id="job", run_group_id="group"),
+        producer="select insert",
+        worker="delete",
+        maintenance="select delete",
+    ),
+    "revocation": Access(by_tenant(), producer=f"select {_WRITE}", maintenance=""),
+    "signal": Access(by_tenant(), producer="select insert", worker="delete", maintenance="select delete"),
+    "run_group": Access(
+        by_tenant(parent_id="group"),
+        producer="select insert update",
+        worker="delete",
+        maintenance="select update delete",
+    ),
     "run_group_delta": Access(
         policy(sees("group", "run_group_id"), check=all_of(IN_ANY_TENANT, *links(run_group_id="group"))),
         producer="select insert delete",
@@ -146,7 +193,7 @@ TABLES = {
         producer=f"select {_WRITE}",
     ),
     # Schedules
-    "schedule": Access(by_tenant(), producer=f"select {_WRITE} update(name)"),
+    "schedule": Access(by_tenant(), producer=f"select {_WRITE} update(name)", maintenance="select(-definition)"),
     "schedule_run": Access(
         policy(
             HAS_VISIBLE_SCHEDULE,
@@ -155,6 +202,7 @@ TABLES = {
         producer="select",
         both="insert update update(job_id, run_group_id)",
         worker="delete",
+        maintenance="select delete",
     ),
 }
 
@@ -167,19 +215,23 @@ PARTITIONS = {
 }
 
 #: Identity columns need no grant on their sequence. The metrics read the last job ID.
-SEQUENCES = {"lease_token_seq": Access(worker="usage"), "job_id_seq": Access(both="select", reader="select")}
+SEQUENCES = {
+    "lease_token_seq": Access(worker="usage", maintenance=""),
+    "job_id_seq": Access(both="select", reader="select"),
+}
 
 SCHEMA = Access(producer="usage", reader="usage")
 CALLABLE_BY_ALL = Access(producer="execute", reader="execute")
 
 FUNCTIONS = {
     "clock": CALLABLE_BY_ALL,
-    "enqueue": Access(producer="execute"),
-    "insert_job_v1": Access(producer="execute"),
-    "insert_keyed_job_v1": Access(producer="execute"),
-    "insert_tagged_job_v1": Access(producer="execute"),
-    "complete_job": Access(worker="execute", is_definer=True),
-    "count_queue_depth": Access(producer="execute", is_definer=True),
+    "enqueue": Access(producer="execute", maintenance=""),
+    "insert_job_v1": Access(producer="execute", maintenance=""),
+    "insert_keyed_job_v1": Access(producer="execute", maintenance=""),
+    "insert_tagged_job_v1": Access(producer="execute", maintenance=""),
+    "complete_job": Access(worker="execute", is_definer=True, maintenance=""),
+    "charge_quotas": Access(producer="execute", is_definer=True, maintenance=""),
+    "count_queue_depth": Access(producer="execute", is_definer=True, maintenance=""),
     "create_partition": Access(worker="execute", is_definer=True),
     "drop_partition": Access(worker="execute", is_definer=True),
     "detach_partition": Access(worker="execute", is_definer=True),

@@ -85,6 +85,7 @@ KEPT_TABLES = {
     "queue": "Configuration.",
     "job_type": "Configuration.",
     "job_limit": "Configuration.",
+    "enqueue_quota": "Configuration.",
     "limit_job_type": "Configuration.",
     "worker": "Describes processes.",
 }

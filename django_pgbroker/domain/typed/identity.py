@@ -71,6 +71,11 @@ def identify(value: Any, hint: Any = Any, distinguish: Distinguish = Distinguish
     return {TYPES_KEY: name, VALUE_KEY: data} if name and is_ambiguous and distinguish else data
 
 
+def allows_scalar(hint: Any) -> bool:
+    """Return whether an annotation names a type such as ``Decimal``, whose equal values can have different texts."""
+    return any(isinstance(origin, type) and find_scalar(origin) for origin, _ in _list_allowed(hint))
+
+
 def _list_allowed(hint: Any) -> list[tuple[Any, tuple[Any, ...]]]:
     """Return the origin and arguments of each type that an annotation allows, except ``None``."""
     origin, parts = split(hint)

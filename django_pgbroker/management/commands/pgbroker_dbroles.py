@@ -13,8 +13,8 @@ from django_pgbroker.operations.setup.database_roles import apply_roles, choose_
 
 class Command(BrokerCommand):
     help = (
-        "Manage the PostgreSQL roles owner, producer, worker, operator and reader. With PGBROKER['TENANCY'] on, also "
-        "manage row-level security. For Django's permission groups, use pgbroker_roles."
+        "Manage the PostgreSQL roles owner, producer, worker, maintenance, operator and reader. With "
+        "PGBROKER['TENANCY'] on, also manage row-level security. For Django's permission groups, use pgbroker_roles."
     )
     examples = """
 manage.py pgbroker_dbroles apply
@@ -81,7 +81,8 @@ manage.py pgbroker_dbroles sql --prefix shop_jobs
             raise CommandError(f"Found {counted(len(found), 'problem')}.{next_step}")
 
     def _print_sql(self, options: Namespace) -> None:
-        comparison = compare_roles(options.database, options.prefix, rls=choose_rls(disable=options.disable_rls))
+        rls = choose_rls(disable=options.disable_rls)
+        comparison = compare_roles(options.database, options.prefix, rls=rls, adds_maintenance=True)
         found = comparison.list_differences()
         self.stdout.write(write_script(found))
         for each in found:
@@ -90,6 +91,13 @@ manage.py pgbroker_dbroles sql --prefix shop_jobs
 
     def _summarize(self, comparison: Comparison) -> None:
         self.stdout.write(f"Roles: {', '.join([comparison.owner, *comparison.runtime])}.")
+        if comparison.maintenance not in comparison.runtime:
+            next_step = (
+                "To add it, run `manage.py pgbroker_dbroles apply` with a login that has CREATEROLE."
+                if comparison.can_have_maintenance
+                else "Its name is too long or belongs to a login. Rename that login, or use another prefix."
+            )
+            self.stdout.write(f"The optional role {comparison.maintenance} is not set up. {next_step}")
         self.stdout.write(f"Row-level security is {'on' if comparison.rls else 'off'}.")
         if comparison.rls and not choose_rls():
             self.stderr.write(

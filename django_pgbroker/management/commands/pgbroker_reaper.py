@@ -1,5 +1,6 @@
 """``manage.py pgbroker_reaper``: run the cleanup tasks for workers that use ``--no-maintenance``."""
 
+from django_pgbroker.domain.dbroles.declaration import MAINTENANCE
 from django_pgbroker.maintenance.registry import REAPER_TASKS
 from django_pgbroker.management.maintenance_command import MaintenanceCommand
 
@@ -13,3 +14,4 @@ class Command(MaintenanceCommand):
     )
     label = "reaper"
     tasks = REAPER_TASKS
+    role = MAINTENANCE

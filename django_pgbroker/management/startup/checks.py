@@ -1,26 +1,35 @@
 """The checks that the worker, reaper and scheduler run before they start."""
 
+from functools import cache
 from importlib import import_module
 
 from django.core.management.base import CommandError
 from django.db import Error, InterfaceError, OperationalError, connections
 
+from django_pgbroker import telemetry
 from django_pgbroker.domain.errors import PgbrokerError
+from django_pgbroker.migrations._schema_version import list_newer_versions
 from django_pgbroker.operations.setup.database_roles import require_worker_login
-from django_pgbroker.operations.setup.installation import read_migration_state, require_id_range, require_installed
+from django_pgbroker.operations.setup.installation import (
+    MigrationState,
+    read_migration_state,
+    require_id_range,
+    require_installed,
+)
 from django_pgbroker.worker.connection_budget import Budget, make_budget
 from django_pgbroker.worker.options import WorkerOptions
 
 
-def check_database(alias: str) -> None:
+def check_database(alias: str, role: str = "worker") -> None:
     """Raise ``CommandError`` if the alias is unknown or not PostgreSQL, rejects this role, or lacks migrations.
 
-    An unreachable database passes, because the process waits for it as in any outage.
+    An unreachable database passes, because the process waits for it as in any outage. ``role`` is the least
+    privileged database role that can run the process.
     """
     try:
-        require_worker_login(alias)
+        require_worker_login(alias, role)
         require_installed(alias)
-        _require_migrations(alias)
+        _check_migrations(alias)
         require_id_range(alias)
     except PgbrokerError as error:
         raise CommandError(str(error)) from error
@@ -60,15 +69,30 @@ def _disconnect(alias: str) -> None:
         connections[alias].close()
 
 
-def _require_migrations(alias: str) -> None:
-    """Reject a schema that is older than this code, on which the process would fail repeatedly."""
+def _check_migrations(alias: str) -> None:
+    """Reject a schema that is older than this code, on which the process would fail repeatedly. Log a newer one."""
     try:
         state = read_migration_state(alias)
     except Error:
         # A role that can run jobs may lack permission to read django_migrations.
-        return
-    if state.missing and state.is_recorded:
+        state = MigrationState(is_recorded=False)
+    if not state.is_recorded:
+        state = MigrationState(unknown=tuple(f"{number:04}" for number in list_newer_versions(alias)))
+    if state.missing:
         raise CommandError(
             f"Database {alias!r} has unapplied django_pgbroker migrations: {', '.join(state.missing)}. Run `manage.py "
             f"migrate --database {alias}` before you start this release."
         )
+    if state.unknown:
+        _warn_of_newer_schema(alias, state)
+
+
+@cache
+def _warn_of_newer_schema(alias: str, state: MigrationState) -> None:
+    """Log once per process, although an in-process worker repeats its checks whenever it restarts."""
+    telemetry.warning(
+        "schema.newer",
+        f"{state.describe_unknown()} This is normal during a rolling deploy or a rollback, so this process keeps "
+        "running. Otherwise, upgrade django_pgbroker here.",
+        database=alias,
+    )

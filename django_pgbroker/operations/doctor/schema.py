@@ -14,6 +14,7 @@ EXPECTED_INDEXES = {
     "breaker": {"breaker_pkey", "breaker_name_key", "breaker_tripped"},
     "breaker_change": {"breaker_change_pkey", "breaker_change_breaker"},
     "enqueue_count": {"enqueue_count_pkey", "enqueue_count_tenant"},
+    "enqueue_quota": {"enqueue_quota_pkey"},
     "error_delta": {"error_delta_pkey"},
     "error_group": {"error_group_pkey", "error_group_dead", "error_group_minded", "error_group_seen"},
     "error_group_member": {"error_group_member_pkey", "error_group_member_key"},
@@ -98,7 +99,7 @@ def check_migrations(context: CheckContext) -> Finding:
     if state.unknown:
         return Finding(
             Level.WARNING,
-            f"The database has migrations from a newer release: {', '.join(state.unknown)}.",
+            state.describe_unknown(),
             "Finish the deployment. Run two releases side by side only during a rollout.",
             figures,
         )

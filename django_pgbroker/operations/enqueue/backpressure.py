@@ -12,13 +12,10 @@ from django.core.signals import setting_changed
 from django_pgbroker.conf import Settings, get_settings
 from django_pgbroker.domain.errors import QueueFull, QuotaExceeded
 from django_pgbroker.domain.job_spec import NewJob
+from django_pgbroker.domain.limits.quotas import is_large_quota
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits.quotas import find_enqueue_delay, measure, record_enqueues
 
-#: A limit of up to this many jobs is measured before every rejection, and for every enqueue unless that is slow.
-EXACT_JOBS = 1_000
-#: Assumed size of a job, to compare ``max_bytes`` with ``EXACT_JOBS``.
-_BYTES_PER_JOB = 100
 _SLOW_SECONDS = 0.02
 #: A process reuses a measurement for this multiple of the time it took, so it spends about 5% of its time measuring.
 REUSE_FACTOR = 20
@@ -104,7 +101,7 @@ def record_usage(gateway: CallerGateway, demands: Sequence[Demand]) -> None:
 
 def _find_usage(gateway: CallerGateway, demand: Demand) -> int:
     key, started = (gateway.alias, demand.quota, demand.name), monotonic()
-    is_large = demand.limit > EXACT_JOBS * (_BYTES_PER_JOB if demand.quota == "max_bytes" else 1)
+    is_large = is_large_quota(demand.quota, demand.limit)
     measurement = _measurements.get(key)
     if (
         measurement

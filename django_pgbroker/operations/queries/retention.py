@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 
 from django_pgbroker.conf import current_database, get_settings
+from django_pgbroker.domain.dbroles.declaration import MAINTENANCE
 from django_pgbroker.domain.retention import RetentionPolicy
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.store.database_roles import require_worker_access
@@ -71,4 +72,4 @@ def count_records(using: str) -> Records:
 
 def require_retention_access(using: str) -> None:
     """Raise ``ConfigurationError`` for a login that can't run maintenance, or from which legal holds are hidden."""
-    require_worker_access(open_caller_gateway(using))
+    require_worker_access(open_caller_gateway(using), MAINTENANCE)

@@ -1,6 +1,7 @@
 """Apply and check the PostgreSQL roles and row-level security."""
 
 import re
+from functools import partial
 
 from django.db import DatabaseError
 
@@ -23,7 +24,9 @@ _NEXT_STEPS = {
 }
 
 
-def compare_roles(alias: str, prefix: str | None = None, *, rls: bool | None = None) -> Comparison:
+def compare_roles(
+    alias: str, prefix: str | None = None, *, rls: bool | None = None, adds_maintenance: bool = False
+) -> Comparison:
     """Compare the database with the declaration. With ``rls=None``, row-level security should stay as it is."""
     if prefix is not None and not re.fullmatch(r"(?!pg(_|$))[a-z][a-z0-9_]{0,53}", prefix):
         raise ConfigurationError(
@@ -39,11 +42,13 @@ def compare_roles(alias: str, prefix: str | None = None, *, rls: bool | None = N
         raise ConfigurationError(f"The database {alias!r} has unapplied migrations. Run `manage.py migrate` first.")
     if prefix and prefix != catalog.prefix and catalog.objects[0].owner == f"{catalog.prefix}_owner":
         raise ConfigurationError(
-            f"This database already uses the prefix {catalog.prefix!r}. Leave out --prefix, or rename the five roles "
+            f"This database already uses the prefix {catalog.prefix!r}. Leave out --prefix, or rename the roles "
             "with ALTER ROLE first."
         )
     prefix = prefix or catalog.prefix or DEFAULT_PREFIX
-    comparison = Comparison(catalog, prefix, rls=catalog.has_rls if rls is None else rls)
+    comparison = Comparison(
+        catalog, prefix, rls=catalog.has_rls if rls is None else rls, adds_maintenance=adds_maintenance
+    )
     for name in (comparison.owner, *comparison.runtime) if prefix != catalog.prefix else ():
         if name in catalog.roles and "login" in catalog.roles[name].attributes:
             raise ConfigurationError(f"{name} is already the name of a login. Choose other role names with --prefix.")
@@ -62,25 +67,37 @@ def choose_rls(*, disable: bool = False) -> bool | None:
     return True
 
 
-def apply_roles(alias: str, prefix: str | None = None, *, rls: bool | None = None) -> list[Difference]:
-    """Repair the differences in one transaction, and return those that were repaired."""
-    if not write_statements(compare_roles(alias, prefix, rls=rls).list_differences()):
+def apply_roles(
+    alias: str, prefix: str | None = None, *, rls: bool | None = None, adds_maintenance: bool = True
+) -> list[Difference]:
+    """Repair the differences in one transaction, and return those that were repaired.
+
+    The maintenance role is left out if it doesn't exist and this login can't create it.
+    """
+    adds_maintenance = adds_maintenance and _can_add_maintenance(alias, prefix)
+    compare = partial(compare_roles, alias, prefix, rls=rls, adds_maintenance=adds_maintenance)
+    if not write_statements(compare().list_differences()):
         return []
     gateway = CallerGateway(alias)
     try:
         with gateway.all_or_nothing(read_committed=True):
             gateway.run_sql(_LOCK)
-            differences = compare_roles(alias, prefix, rls=rls).list_differences()
+            differences = compare().list_differences()
             for statement in write_statements(differences):
                 gateway.run_sql(statement)
             # Without the privilege for it, GRANT only warns.
-            remaining = compare_roles(alias, prefix, rls=rls).list_differences()
+            remaining = compare().list_differences()
     except DatabaseError as error:
         if next_step := _NEXT_STEPS.get(find_sqlstate(error) or ""):
             cause = str(error).splitlines()[0]
             raise ConfigurationError(f"The database roles were not applied: {cause}. {next_step}") from error
         raise
     return [each for each in differences if each.statements and each not in remaining]
+
+
+def _can_add_maintenance(alias: str, prefix: str | None) -> bool:
+    comparison = compare_roles(alias, prefix)
+    return comparison.maintenance in comparison.catalog.roles or CallerGateway(alias).fetch("can_create_roles")[0][0]
 
 
 def write_script(differences: list[Difference]) -> str:
@@ -95,6 +112,6 @@ def read_access(alias: str) -> SessionAccess:
     return inspect_access(open_caller_gateway(alias))
 
 
-def require_worker_login(alias: str) -> None:
+def require_worker_login(alias: str, role: str = "worker") -> None:
     """Raise ``ConfigurationError`` if workers and maintenance tasks would not work with this login."""
-    require_worker_access(open_caller_gateway(alias))
+    require_worker_access(open_caller_gateway(alias), role)

@@ -142,6 +142,9 @@ class MigrationState:
     is_disabled: bool = False
     is_recorded: bool = True
 
+    def describe_unknown(self) -> str:
+        return f"The database has migrations from a newer release: {', '.join(self.unknown)}."
+
 
 def read_migration_state(database: str) -> MigrationState:
     """Compare this code's migrations with ``database``. The role must be able to read ``django_migrations``."""
