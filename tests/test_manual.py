@@ -144,6 +144,22 @@ def test_import_recipe(recipes, rf):
     assert Client().get(url).json()["state"] == "completed"
 
 
+def test_http_example(run_page, monkeypatch, settings, client):
+    names = run_page("advanced/producers.md")
+    job("shop.send_receipt")(lambda order_id: None)
+    monkeypatch.setitem(sys.modules, "shop.api", SimpleNamespace(__spec__=mock.Mock(_initializing=False), authorize=names["authorize"]))
+    exec(read_blocks("advanced/producers.md", "python")[0], names)
+    settings.PGBROKER, settings.BILLING_TOKEN = names["PGBROKER"], "secret"
+    [command] = read_blocks("advanced/producers.md", "console")
+    path, body = re.search(r"8000(\S+).*--json '(.*)'", command, re.DOTALL).groups()
+
+    def post(token):
+        headers = {"Authorization": f"Bearer {token}", "Idempotency-Key": "order-7"}
+        return client.post(path, body, "application/json", headers=headers).status_code
+
+    assert [post("wrong"), post("secret"), post("secret")] == [403, 201, 200]
+
+
 @pytest.mark.parametrize("page", GUIDES)
 def test_page_starts_with_code_and_its_commands_are_valid(page):
     text = (DOCS / page).read_text()
