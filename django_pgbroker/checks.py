@@ -21,7 +21,7 @@ from django_pgbroker.operations.databases import is_same_database
 from django_pgbroker.operations.enqueue.prepare import resolve_options
 from django_pgbroker.operations.schedules.occurrences import check_target
 from django_pgbroker.operations.schedules.sync import list_declared
-from django_pgbroker.plugins import import_middleware, load_function
+from django_pgbroker.plugins import import_middleware, load_drop_hook, load_function
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.discovery import find_undiscovered
 from django_pgbroker.runtime.encryption import import_fernet
@@ -41,6 +41,8 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
     """Check the settings, and the job types against them, without connecting to a database."""
     try:
         settings = get_settings()
+        if hook := settings.retention_policy.before_drop:
+            load_drop_hook(hook)
     except ConfigurationError as error:
         return [Error(str(error), hint="Fix the PGBROKER setting.", id="django_pgbroker.E001")]
     messages: list[CheckMessage] = _check_vendor("DATABASE", settings.database)

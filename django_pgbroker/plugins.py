@@ -1,5 +1,6 @@
 """Import the middleware and functions that ``PGBROKER`` names."""
 
+import inspect
 from collections.abc import Callable
 from functools import lru_cache
 from typing import Any
@@ -43,3 +44,18 @@ def load_function(key: str, path: str) -> Callable[..., Any]:
     if not callable(function):
         raise ConfigurationError(f"PGBROKER[{key!r}] refers to {path!r}, which is not callable.")
     return function
+
+
+def load_drop_hook(path: str) -> Callable[..., Any]:
+    """Import ``RETENTION["before_drop"]``. Raise ``ConfigurationError`` unless a call would run it."""
+    hook = load_function("RETENTION", path)
+    where = f"PGBROKER['RETENTION']['before_drop'] refers to {path!r}"
+    if inspect.iscoroutinefunction(hook) or inspect.isgeneratorfunction(hook) or inspect.isasyncgenfunction(hook):
+        raise ConfigurationError(f"{where}, which is async or a generator. Use a plain function.")
+    try:
+        inspect.signature(hook).bind(database=None, table=None, partition=None, start=None, end=None)
+    except TypeError as error:
+        raise ConfigurationError(
+            f"{where}, which must accept the keyword arguments database, table, partition, start and end ({error})."
+        ) from error
+    return hook

@@ -250,14 +250,14 @@ class JobType:
             )
 
     def _check_keep(self) -> None:
-        if self.keep not in ("all", "failures"):
+        if self.keep not in ("all", "failures", "none"):
             raise ConfigurationError(
-                f"Job type {self.name!r}: keep must be 'all' or 'failures', got {show_value(self.keep)}."
+                f"Job type {self.name!r}: keep must be 'all', 'failures' or 'none', got {show_value(self.keep)}."
             )
-        if self.keep == "failures" and self.is_atomic:
+        if self.keep != "all" and self.is_atomic:
             raise ConfigurationError(
-                f"Job type {self.name!r}: keep='failures' cannot be used with atomic=True, because the history is the "
-                "record that the transaction committed. Use a short period in PGBROKER['RETENTION'] instead."
+                f"Job type {self.name!r}: keep={self.keep!r} cannot be used with atomic=True, because the history is "
+                "the record that the transaction committed. Use a short period in PGBROKER['RETENTION'] instead."
             )
 
     def _check_retry_options(self) -> None:

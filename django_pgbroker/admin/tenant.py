@@ -168,6 +168,8 @@ def _quota_section(tenant: Tenant) -> Section:
         (_("Maximum waiting jobs"), options.max_pending),
         (_("Maximum size of waiting jobs"), options.max_bytes and describe_bytes(options.max_bytes)),
         (_("Enqueue rate"), rate),
+        (_("Maximum finished jobs"), options.max_history_jobs),
+        (_("Maximum size of finished jobs"), options.max_history_bytes and describe_bytes(options.max_history_bytes)),
         (_("Queue"), options.queue),
     )
     remark = _("These come from PGBROKER['TENANTS'].") if facts else _("This tenant has no quotas.")

@@ -118,7 +118,7 @@ class PgBrokerBackend(BaseTaskBackend):
             worker_ids=[],
         )
         if handle.is_duplicate:
-            error = ResultNotStored(f"Task result {handle.id} has been deleted by retention or keep='failures'.")
+            error = ResultNotStored(f"Task result {handle.id} has been deleted by retention or the keep option.")
             object.__setattr__(result, "_return_value", error)
         else:
             send_signal("task_enqueued", result)

@@ -114,7 +114,7 @@ def require_history(handle: JobHandle) -> JobHistory:
     if job is None:
         raise missing_result(
             f"Task result {handle.id} does not exist. It was never committed, or has been deleted by retention or "
-            "keep='failures'."
+            "the keep option."
         )
     return job
 

@@ -1,5 +1,6 @@
 """Every key of ``settings.PGBROKER``, with its default, its bounds and its description for the reference page."""
 
+import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from functools import cached_property
@@ -94,7 +95,7 @@ class Settings:
     tenants: Mapping[str, TenantSettings] = _setting(
         {},
         "A dict that maps tenant names, or `*` for every tenant, to options (`weight`, `concurrency`, `rate_limit`, "
-        "`queue`, `max_pending`, `max_bytes`, `enqueue_rate`).",
+        "`queue`, `max_pending`, `max_bytes`, `enqueue_rate`, `max_history_jobs`, `max_history_bytes`).",
     )
     tenancy: bool = _setting(
         False,
@@ -266,7 +267,8 @@ class Settings:
     retention: RetentionPolicy | None = _setting(  # noqa: RUF009
         None,
         "A dict of exceptions to `RETENTION_DAYS`: `rules` (periods by outcome, queue, job type and tenant), "
-        "`result_days`, `error_days`, `audit_days` and `detach`.",
+        "`result_days`, `error_days`, `audit_days`, `schedule_run_days`, `worker_days`, `minute_stat_days`, "
+        "`dashboard_stat_days`, `detach` and `before_drop`.",
     )
     job_logs: str = _setting(
         "failed_or_long",
@@ -351,6 +353,13 @@ class Settings:
     def _merged_tenants(self) -> Mapping[str, TenantSettings]:
         every = self.tenants.get(EVERY_TENANT, TenantSettings())
         return {EVERY_TENANT: every} | {name: own.over(every) for name, own in self.tenants.items()}
+
+    @cached_property
+    def history_quotas_json(self) -> str | None:
+        """The maximum number and size of finished jobs by tenant name, or ``None`` if no tenant has either."""
+        quotas = {name: (each.max_history_jobs, each.max_history_bytes) for name, each in self._merged_tenants.items()}
+        limited = {name: quota for name, quota in quotas.items() if any(quota)}
+        return json.dumps(limited, sort_keys=True) if limited else None
 
     def tenant(self, name: str) -> TenantSettings:
         """Return a tenant's own options, and those of ``"*"`` where it has none."""

@@ -5,6 +5,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Self
 
+from django_pgbroker.domain.activity import RANGES
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName, show_value
 from django_pgbroker.domain.names import check_job_type_name, check_queue_name, check_tenant_name, suggest
 from django_pgbroker.domain.states import JobState
@@ -12,11 +13,22 @@ from django_pgbroker.domain.validation import plain
 
 MAX_DAYS = 3_650
 
+#: The default period of stopped workers and statistics.
+DEFAULT_SHORT_DAYS = 7
+
 #: The function ``pgbroker.detach_partition`` gives tables these names.
 DETACHED_NAME = "^detached_(archived_job_finished|execution)_"
 
 _SETTING = "PGBROKER['RETENTION']"
-_PERIODS = ("result_days", "error_days", "audit_days")
+_NULLABLE_PERIODS = ("result_days", "error_days", "audit_days")
+#: The shortest value of the other periods. The dashboard's statistics must cover its longest range.
+_MIN_DAYS = {
+    "schedule_run_days": 1,
+    "worker_days": 1,
+    "minute_stat_days": 1,
+    "dashboard_stat_days": max(each.step_seconds * each.points for each in RANGES.values()) // 86_400,
+}
+_PERIODS = (*_NULLABLE_PERIODS, *_MIN_DAYS)
 _OUTCOMES = {state.label: state for state in JobState if state.is_finished}
 _NOT_DEAD = frozenset(_OUTCOMES.values()) - {JobState.DEAD}
 _NAME_CHECKS = {"queue": check_queue_name, "job_type": check_job_type_name, "tenant": check_tenant_name}
@@ -44,6 +56,12 @@ class RetentionPolicy:
     error_days: int | None = None
     audit_days: int | None = None
     detach: bool = False
+    before_drop: str | None = None
+    #: ``None`` means ``days``.
+    schedule_run_days: int | None = None
+    worker_days: int = DEFAULT_SHORT_DAYS
+    minute_stat_days: int = DEFAULT_SHORT_DAYS
+    dashboard_stat_days: int = DEFAULT_SHORT_DAYS
 
     def with_days(self, days: int | None) -> Self:
         return replace(self, days=days)
@@ -57,6 +75,21 @@ class RetentionPolicy:
 
         return replace(self, rules=tuple(map(widen, self.rules)))
 
+    def without_history_of(self, job_types: Collection[str]) -> Self:
+        """Return a policy that deletes all finished jobs of these types after the shortest possible period."""
+        rule = Rule(1, frozenset(_OUTCOMES.values()), {"job_type": frozenset(job_types)})
+        return replace(self, rules=(rule, *self.rules)) if job_types else self
+
+    @property
+    def occurrence_days(self) -> int | None:
+        """The period of schedule runs."""
+        return self.schedule_run_days or self.days
+
+    @property
+    def archive_option(self) -> str | None:
+        """The option that saves a partition's rows elsewhere, if one is set. They must not be deleted before that."""
+        return "detach" if self.detach else self.before_drop and "before_drop"
+
     @property
     def partition_days(self) -> int | None:
         """The age at which a partition is dropped: the longest period of any job that it can contain."""
@@ -65,8 +98,8 @@ class RetentionPolicy:
 
     @property
     def default_partition_days(self) -> int | None:
-        """The age at which rows are deleted from a default partition, which cannot be detached."""
-        return None if self.detach else self.partition_days
+        """The age at which rows are deleted from a partition that can't be dropped: a default or a held one."""
+        return None if self.archive_option else self.partition_days
 
     @property
     def row_rules(self) -> list[Rule]:
@@ -105,12 +138,18 @@ class RetentionPolicy:
                 f"A rule in {_SETTING} has 'days': None, so no partition could ever be dropped. Give it a number of "
                 "days, limit it to the outcome 'dead', or set 'RETENTION_DAYS' to None."
             )
-        if self.detach and longest is None:
-            raise ConfigurationError(f"{_SETTING}['detach'] has no effect. Set 'RETENTION_DAYS' to a number of days.")
-        if self.detach and longest != self.days:
+        if self.detach and self.before_drop:
             raise ConfigurationError(
-                f"{_SETTING}['detach'] cannot be combined with a rule that is longer than 'RETENTION_DAYS', because "
-                f"all other jobs would be deleted before their partition is detached. Raise it to {longest}."
+                f"{_SETTING}['before_drop'] would never be called, because 'detach' keeps partitions instead of "
+                "dropping them. Remove one of them."
+            )
+        option = self.archive_option
+        if option and longest is None:
+            raise ConfigurationError(f"{_SETTING}[{option!r}] has no effect. Set 'RETENTION_DAYS' to a number of days.")
+        if option and longest != self.days:
+            raise ConfigurationError(
+                f"{_SETTING}[{option!r}] cannot be combined with a rule that is longer than 'RETENTION_DAYS', because "
+                f"all other jobs would be deleted before their partition is saved. Raise it to {longest}."
             )
         for key in ("result_days", "error_days"):
             if longest is not None and (getattr(self, key) or 0) > longest:
@@ -124,12 +163,15 @@ def read_retention(value: Any) -> RetentionPolicy | None:
     """Validate the setting, or raise ``ConfigurationError``."""
     if value is None:
         return None
-    _check_keys(_SETTING, value, ("rules", *_PERIODS, "detach"))
+    _check_keys(_SETTING, value, ("rules", *_PERIODS, "detach", "before_drop"))
     given, detach = value.get("rules", ()), value.get("detach", False)
     if not isinstance(given, list | tuple):
         raise _invalid(f"{_SETTING}['rules']", "a list of dicts, such as [{'queue': 'mail', 'days': 7}]", given)
     if not isinstance(detach, bool):
         raise _invalid(f"{_SETTING}['detach']", "True or False", detach)
+    hook = value.get("before_drop")
+    if hook is not None and not (isinstance(hook, str) and "." in hook):
+        raise _invalid(f"{_SETTING}['before_drop']", "the dotted path of a function", hook)
     rules: list[Rule] = []
     for number, each in enumerate(given):
         where = f"{_SETTING}['rules'][{number}]"
@@ -140,8 +182,18 @@ def read_retention(value: Any) -> RetentionPolicy | None:
                 "it up or remove it."
             )
         rules.append(rule)
-    periods = {key: _read_days(f"{_SETTING}[{key!r}]", value.get(key)) for key in _PERIODS}
-    return RetentionPolicy(rules=tuple(rules), detach=detach, **periods)
+    periods: dict[str, Any] = {key: _read_period(key, value[key]) for key in _PERIODS if key in value}
+    return RetentionPolicy(rules=tuple(rules), detach=detach, before_drop=hook, **periods)
+
+
+def _read_period(key: str, value: Any) -> int | None:
+    where = f"{_SETTING}[{key!r}]"
+    if key in _NULLABLE_PERIODS:
+        return _read_days(where, value)
+    days = plain(value)
+    if type(days) is int and _MIN_DAYS[key] <= days <= MAX_DAYS:
+        return days
+    raise _invalid(where, f"an integer between {_MIN_DAYS[key]} and {MAX_DAYS:,} (omit the key for the default)", value)
 
 
 def _read_rule(where: str, value: Any) -> Rule:

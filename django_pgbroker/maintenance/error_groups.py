@@ -4,6 +4,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.maintenance.base import MaintenanceTask, OnDemandTask, TickResult
 from django_pgbroker.store.failures.error_groups import aggregate_error_deltas, prune_error_groups
 from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.personal_data.holds import lock_holds
 
 
 class ErrorAggregator(OnDemandTask):
@@ -29,5 +30,6 @@ class ErrorGroupPruner(MaintenanceTask):
         days = get_settings().retention_days
         if days is None:
             return TickResult(0)
+        lock_holds(gateway)
         pruned = prune_error_groups(gateway, days, batch)
         return TickResult(pruned, has_more=pruned >= batch)

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from contextlib import closing
 from datetime import datetime, timedelta
+from functools import partial
 
 import psycopg
 from psycopg.errors import LockNotAvailable
@@ -12,18 +13,27 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.retention import RetentionPolicy
 from django_pgbroker.maintenance.base import MaintenanceTask, TickResult
+from django_pgbroker.maintenance.drop_hook import drop_after_hook
+from django_pgbroker.maintenance.tenant_retention import (
+    BETWEEN_PASSES,
+    HeldPartitionPruner,
+    HistoryQuotaPruner,
+    describe_work,
+)
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.runtime.payload_files import delete_file, list_files
 from django_pgbroker.store.database_roles import require_worker_access
 from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.held_partitions import split_by_hold
 from django_pgbroker.store.job_locks import find_existing
 from django_pgbroker.store.job_logs import prune_logs
+from django_pgbroker.store.partitions import OldPartition
 from django_pgbroker.store.payloads import find_folder
 from django_pgbroker.store.personal_data.holds import lock_holds
 from django_pgbroker.store.retention import (
     JobPartition,
-    OldPartition,
     Pass,
+    complete_policy,
     drop_partition,
     find_old_partitions,
     list_job_partitions,
@@ -33,6 +43,8 @@ from django_pgbroker.store.retention import (
     refresh_passes,
     save_pass,
 )
+from django_pgbroker.store.statistics import prune_stat_summary, prune_stats
+from django_pgbroker.store.workers import prune_workers
 from django_pgbroker.store.workflows.pruning import (
     PruneResult,
     prune_edges,
@@ -42,8 +54,6 @@ from django_pgbroker.store.workflows.pruning import (
     prune_signals,
     prune_tags,
 )
-
-_BETWEEN_PASSES = timedelta(days=1)
 
 #: The maximum number of partitions to drop per tick, so that other tasks can run in between.
 _PARTITIONS_PER_TICK = 8
@@ -74,16 +84,17 @@ class HistoryPruner(MaintenanceTask):
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Read the next ``batch`` jobs of one partition."""
-        policy = get_settings().retention_policy
-        if not policy.has_row_periods or lock_holds(gateway):
+        policy = complete_policy(get_settings().retention_policy)
+        if not policy.has_row_periods:
             return TickResult(0)
+        work = describe_work(policy.as_json(), lock_holds(gateway))
         (now,) = gateway.fetch_one("read_clock")
         partitions = list_job_partitions(gateway)
-        passes = refresh_passes(gateway, policy, partitions)
+        passes = refresh_passes(gateway, work, partitions)
         for partition in partitions:
             if progress := _find_next_pass(policy, partition, passes.get(partition.name), now):
                 changed, progress = purge_batch(gateway, policy, partition, progress, batch)
-                save_pass(gateway, policy, partition, progress)
+                save_pass(gateway, work, partition, progress)
                 return TickResult(changed, has_more=True)
         return TickResult(0)
 
@@ -117,8 +128,8 @@ class AuditPruner(MaintenanceTask):
 
 
 def apply_rules_now(alias: str) -> None:
-    """Prune the history and the audit log now. Row locks make this safe while the tasks are running elsewhere."""
-    policy = get_settings().retention_policy
+    """Apply all periods and quotas that delete rows. Row locks make this safe while the tasks are running elsewhere."""
+    policy = complete_policy(get_settings().retention_policy)
     gateway = open_gateway(alias, "maintenance retention")
     with closing(gateway.connection):
         (now,) = gateway.fetch_one("read_clock")
@@ -126,31 +137,56 @@ def apply_rules_now(alias: str) -> None:
             progress = _find_next_pass(policy, partition, None, now)
             while progress and progress.after_id is not None:
                 with gateway.transaction():
-                    if lock_holds(gateway):
-                        return
+                    lock_holds(gateway)
                     _, progress = purge_batch(gateway, policy, partition, progress, HistoryPruner.batch_size)
-        for prune, batch in ((_prune_logs, LogPruner.batch_size), (_prune_audit_log, AuditPruner.batch_size)):
+        HeldPartitionPruner().run_now(gateway)
+        HistoryQuotaPruner().run_now(gateway)
+        _prune_schedule_runs_now(gateway, policy.occurrence_days)
+        prune_stat_summary(gateway, policy.dashboard_stat_days)
+        pruners: tuple[Callable[[Gateway, int], int], ...] = (
+            partial(prune_workers, days=policy.worker_days),
+            partial(prune_stats, days=policy.minute_stat_days),
+            _prune_logs,
+            _prune_audit_log,
+        )
+        for prune in pruners:
             while True:
                 with gateway.transaction():
-                    if not prune(gateway, batch):
+                    if not prune(gateway, MaintenanceTask.batch_size):
                         break
+
+
+def _prune_schedule_runs_now(gateway: Gateway, days: int | None) -> None:
+    after = 0
+    while days is not None:
+        with gateway.transaction():
+            lock_holds(gateway)
+            after = prune_schedule_runs(gateway, after, days, WorkflowPruner.batch_size).reached
+        if not after:
+            return
 
 
 def _prune_logs(gateway: Gateway, batch: int) -> int:
     days = get_settings().retention_policy.partition_days
-    return 0 if days is None or lock_holds(gateway) else prune_logs(gateway, days, batch)
+    if days is None:
+        return 0
+    lock_holds(gateway)
+    return prune_logs(gateway, days, batch)
 
 
 def _prune_audit_log(gateway: Gateway, batch: int) -> int:
     days = get_settings().retention_policy.audit_days
-    return 0 if days is None or lock_holds(gateway) else prune_audit_log(gateway, days, batch)
+    if days is None:
+        return 0
+    lock_holds(gateway)
+    return prune_audit_log(gateway, days, batch)
 
 
 def _find_next_pass(policy: RetentionPolicy, partition: JobPartition, last: Pass | None, now: datetime) -> Pass | None:
     """Return the pass to continue or start on a partition, or ``None`` if it doesn't need one now."""
     if last and last.after_id is not None:
         return last
-    if last and now - last.started_at < _BETWEEN_PASSES:
+    if last and now - last.started_at < BETWEEN_PASSES:
         return None
     for days in policy.list_row_periods(dead=partition.is_dead):
         period = timedelta(days=days)
@@ -170,6 +206,9 @@ class PartitionPruner(MaintenanceTask):
     # Dropping a partition blocks acknowledgements, so each one is committed separately.
     in_transaction = False
 
+    def __init__(self) -> None:
+        self.calls_service = get_settings().retention_policy.before_drop is not None
+
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Drop a few old partitions, and delete up to ``batch`` old rows from each default partition.
 
@@ -180,26 +219,32 @@ class PartitionPruner(MaintenanceTask):
         days = policy.partition_days
         if days is None:
             return TickResult(0)
-        old = find_old_partitions(gateway, days)
-        dropped, failure = _drop_partitions(gateway, old[:_PARTITIONS_PER_TICK], days, detach=policy.detach)
+        old, _ = split_by_hold(gateway, find_old_partitions(gateway, days))
+        # With a hook, the task has its own thread, and partitions on which the hook fails must not crowd out the rest.
+        limit = len(old) if policy.before_drop else _PARTITIONS_PER_TICK
+        dropped, failure = _drop_partitions(gateway, old[:limit], days, policy)
         # Do this last: a default partition that holds the whole history may be too large to scan before the timeout.
         pruned = prune_default_rows(gateway, days, batch) if policy.default_partition_days else 0
         if failure is not None:
             raise failure
-        return TickResult(pruned + dropped, has_more=pruned >= batch or len(old) > _PARTITIONS_PER_TICK)
+        return TickResult(pruned + dropped, has_more=pruned >= batch or len(old) > limit)
 
 
 def _drop_partitions(
-    gateway: Gateway, partitions: list[OldPartition], days: int, *, detach: bool
+    gateway: Gateway, partitions: list[OldPartition], days: int, policy: RetentionPolicy
 ) -> tuple[int, psycopg.Error | None]:
     """Return the number of partitions dropped, and the error of one that couldn't be dropped, if any."""
     dropped = 0
     failure: psycopg.Error | None = None
     for partition in partitions:
         try:
-            if drop_partition(gateway, partition, days, detach=detach):
+            if policy.before_drop:
+                is_dropped = drop_after_hook(gateway, partition, days, policy.before_drop)
+            else:
+                is_dropped = drop_partition(gateway, partition, days, detach=policy.detach)
+            if is_dropped:
                 dropped += 1
-                _log_dropped(partition, days, detach=detach)
+                _log_dropped(partition, days, detach=policy.detach)
         except LockNotAvailable as error:
             # Let the runner retry after a backoff, because each wait for the lock blocks acknowledgements.
             return dropped, failure or error
@@ -223,7 +268,14 @@ def _log_dropped(partition: OldPartition, days: int, *, detach: bool) -> None:
     )
 
 
-RETENTION_TASKS: tuple[type[MaintenanceTask], ...] = (PartitionPruner, HistoryPruner, LogPruner, AuditPruner)
+RETENTION_TASKS: tuple[type[MaintenanceTask], ...] = (
+    PartitionPruner,
+    HistoryPruner,
+    HeldPartitionPruner,
+    HistoryQuotaPruner,
+    LogPruner,
+    AuditPruner,
+)
 
 
 class PayloadFilePruner(MaintenanceTask):
@@ -285,14 +337,16 @@ class WorkflowPruner(MaintenanceTask):
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
         """Check up to ``batch`` rows of each table that this pass hasn't finished."""
         policy = get_settings().retention_policy
-        if policy.days is None or policy.partition_days is None or lock_holds(gateway):
+        if policy.occurrence_days is None:
             return TickResult(0)
+        lock_holds(gateway)
+        periods: dict[object, int | None] = {prune_signals: policy.days, prune_schedule_runs: policy.occurrence_days}
         rows = 0
         for number, prune in enumerate(_WORKFLOW_PRUNERS):
             if not self._is_done[number]:
                 # Rows that belong to jobs are only left behind when a partition is dropped.
-                days = policy.days if prune in {prune_signals, prune_schedule_runs} else policy.partition_days
-                pruned = prune(gateway, self._reached[number], days, batch)
+                days = periods.get(prune, policy.partition_days)
+                pruned = prune(gateway, self._reached[number], days, batch) if days else PruneResult(0, 0)
                 rows += pruned.rows
                 self._reached[number] = pruned.reached
                 self._is_done[number] = not pruned.reached

@@ -6,6 +6,7 @@ import time
 import psycopg
 
 from django_pgbroker import telemetry
+from django_pgbroker.conf import get_settings
 from django_pgbroker.maintenance.base import MaintenanceTask, OnDemandTask, TickResult
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.store.gateway import Gateway
@@ -59,14 +60,14 @@ def take_final_samples(alias: str, label: str) -> None:
 
 
 class StatPruner(MaintenanceTask):
-    """Delete per-minute statistics after seven days."""
+    """Delete per-minute statistics after ``minute_stat_days``."""
 
     name = "stat_pruner"
     interval_seconds = 600
     batch_size = 5000
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        pruned = prune_stats(gateway, batch)
+        pruned = prune_stats(gateway, batch, get_settings().retention_policy.minute_stat_days)
         return TickResult(pruned, has_more=pruned >= batch)
 
 
@@ -79,5 +80,6 @@ class StatSummarizer(MaintenanceTask):
     is_routine = True
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
-        count = summarize_stats(gateway, batch) + aggregate_stat_deltas(gateway, batch)
+        days = get_settings().retention_policy.dashboard_stat_days
+        count = summarize_stats(gateway, batch, days) + aggregate_stat_deltas(gateway, batch)
         return TickResult(count, has_more=count >= batch)

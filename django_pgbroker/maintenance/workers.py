@@ -3,6 +3,7 @@
 from functools import partial
 
 from django_pgbroker import telemetry
+from django_pgbroker.conf import get_settings
 from django_pgbroker.maintenance.base import OnDemandTask, TickResult
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.sessions import terminate_frozen_sessions
@@ -20,7 +21,7 @@ class WorkerMonitor(OnDemandTask):
 
     def tick(self, gateway: Gateway, batch: int) -> TickResult:
         lost = [] if self.grace.was_outage(seconds_ago=0) else mark_lost_workers(gateway, batch)
-        pruned = prune_workers(gateway, batch)
+        pruned = prune_workers(gateway, batch, get_settings().retention_policy.worker_days)
         reports = tuple(
             partial(
                 telemetry.warning,

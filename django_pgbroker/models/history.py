@@ -186,6 +186,7 @@ class RetentionPass(models.Model):
     started_at = UTCDateTimeField()
     after_id = models.BigIntegerField(null=True)
     has_skipped = models.BooleanField()
+    progress = models.JSONField(null=True)
 
     objects = BrokerManager()
 

@@ -240,7 +240,7 @@ class JobHandle(Generic[Result_co]):  # noqa: UP046
         if found is None:
             raise JobNotFound(
                 f"Job {self.id} does not exist in database {self.using!r}. It was never committed, has been deleted "
-                "by retention, or has succeeded with keep='failures'."
+                "by retention, or has succeeded with keep='failures' or 'none'."
             )
         forwarding = self._query(partial(find_forwarding_job, found=found))
         if forwarding is None:

@@ -96,7 +96,7 @@ def job(
     version: int = 1,
     upcasters: Mapping[int, Upcaster] | None = None,
     store_result: bool = True,
-    keep: Literal["all", "failures"] = "all",
+    keep: Literal["all", "failures", "none"] = "all",
     aliases: tuple[str, ...] | list[str] = (),
     executor: ExecutorKind | str | None = None,
     atomic: bool = False,
@@ -153,7 +153,8 @@ def job(
             the arguments of the next version.
         store_result: Whether to store the handler's return value.
         keep: `"failures"` deletes a job that succeeds on its first attempt, with its result, instead of keeping it in
-            the history.
+            the history. `"none"` does the same, and maintenance deletes all other finished jobs of the type, including
+            dead letters, one to two days after they finish.
         aliases: Previous names of the job type, so that jobs stored under those names still run.
         executor: Where the handler runs, one of `"thread"`, `"async"` (the event loop, only for `async def`) and
             `"process"` (a child process). Defaults to the queue's setting, then to `"async"` for `async def` and

@@ -12,6 +12,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, array_of_texts
 from django_pgbroker.store.encoding import storable_results
 from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.personal_data.holds import HOLD_LOCK
 
 
 def send_acknowledge_jobs(
@@ -68,7 +69,8 @@ def send_omit_history(gateway: Gateway, results: Sequence[AttemptResult], job_ty
     claims = sorted((each.job_id, each.lease_token) for each in results if each.next_state is JobState.COMPLETED)
     if claims:
         ids, tokens = map(array_of_integers, zip(*claims, strict=True))
-        gateway.send("lock_successes", {"ids": ids, "tokens": tokens, "job_type_ids": array_of_integers(job_type_ids)})
+        types = array_of_integers(job_type_ids)
+        gateway.send("lock_successes", {"ids": ids, "tokens": tokens, "job_type_ids": types, "hold_lock": HOLD_LOCK})
         gateway.send("omit_history")
 
 

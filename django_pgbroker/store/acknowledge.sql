@@ -321,12 +321,13 @@ where (select count(*) from finished) < cardinality(%(ids)s::bigint[])
 
 
 -- name: lock_successes
--- purpose: lock completed jobs of types with keep="failures", and pass them to omit_history
--- params:  ids bigint[] (sorted, unique), tokens bigint[] (by the same position), job_type_ids bigint[]
+-- purpose: lock completed jobs of types with keep="failures" or "none", and pass them to omit_history
+-- params:  ids bigint[] (sorted, unique), tokens bigint[] (by the same position), job_type_ids bigint[], hold_lock bigint
 -- returns: nothing
 -- moves:
--- locks:   job rows by id, skipping locked rows
+-- locks:   job rows by id, skipping locked rows; the advisory lock of legal holds, without waiting
 -- index:   job_pkey
+-- No job is passed while a legal hold is being placed, because its tenant isn't visible yet.
 with locked as materialized (
     select id, created_at, run_group_id is null and cancel_requested_at is null and job_type_id = any (%(job_type_ids)s::bigint[]) as is_plain
     from pgbroker.job
@@ -337,7 +338,7 @@ with locked as materialized (
 select set_config('pgbroker.successes', coalesce(array_agg(id), '{}')::text, true)
     || set_config('pgbroker.successes_since', array[min(created_at)]::text, true) is null
 from locked
-where is_plain;
+where is_plain and (select pg_try_advisory_xact_lock_shared(%(hold_lock)s::bigint));
 
 
 -- name: omit_history
@@ -348,15 +349,18 @@ where is_plain;
 -- moves:
 -- locks:   the tags and logs of locked jobs
 -- index:   job_dependency_parent, job_dependency_child, job_name_job, job_tag_job, execution_pkey, job_payload_pkey,
---          job_dependency_wanted, job_log_pkey
+--          job_dependency_wanted, job_log_pkey, job_pkey
 -- This is a separate statement so that it sees every dependency that was committed before the jobs were locked.
 -- A schedule gives each of its jobs a key, which keeps the job only if a deferred dependency waits for it.
 with given as materialized (
     select {{ passed('pgbroker.successes', bigint[]) }} as ids
 ),
 omitted as materialized (
-    select unnest(ids) as id from given where {{ has_no_legal_hold }}
+    select unnest(ids) as id from given
     except (
+        select id from pgbroker.job
+        where {{ has_legal_holds }} and id = any ((select ids from given)::bigint[]) and {{ is_held(tenant_id) }}
+        union all
         select depends_on_job_id from pgbroker.job_dependency
         where depends_on_job_id = any ((select ids from given)::bigint[]) and depends_on_job_id is not null
         union all

@@ -68,7 +68,7 @@ delete from pgbroker.job_log
 where ctid = any (array(
     select ctid
     from pgbroker.job_log
-    where logged_at < {{ days_ago(%(days)s) }}
+    where logged_at < {{ days_ago(%(days)s) }} and not {{ is_held(tenant_id) }}
     order by logged_at
     limit %(batch)s::bigint
 ));

@@ -30,6 +30,17 @@ class Partition(NamedTuple):
     is_default: bool
 
 
+class OldPartition(NamedTuple):
+    """A partition that is entirely past the retention period. ``rows`` is the server's estimate."""
+
+    parent: str
+    name: str
+    lower: datetime | None
+    upper: datetime | None
+    rows: int
+    bytes: int
+
+
 class _Gap(NamedTuple):
     parent: str
     name: str

@@ -1,6 +1,9 @@
 """Delete old history: by dropping partitions where possible, and otherwise row by row."""
 
-from datetime import UTC, datetime
+import json
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from datetime import UTC, datetime, timedelta
 from typing import LiteralString, NamedTuple
 
 from django_pgbroker.domain.errors import ConfigurationError
@@ -9,25 +12,18 @@ from django_pgbroker.domain.schema_locks import PARTITION_LOCK
 from django_pgbroker.registry import registry
 from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
-from django_pgbroker.store.partitions import list_partitions
+from django_pgbroker.store.held_partitions import split_by_hold
+from django_pgbroker.store.maintenance import try_task_lock
+from django_pgbroker.store.partitions import OldPartition, list_partitions
 from django_pgbroker.store.personal_data.holds import lock_holds
+from django_pgbroker.store.statistics import SUMMARY_PARAMS
+from django_pgbroker.store.workflows.pruning import KEPT_OCCURRENCES
 
 #: A waiting DETACH blocks every acknowledgement, so this is the longest delay that it can cause.
 _LOCK_TIMEOUT: LiteralString = "set local lock_timeout = '200ms'"
 
 #: Default partitions should be empty, so counting their rows stops here.
 DEFAULT_ROWS_BOUND = 100_001
-
-
-class OldPartition(NamedTuple):
-    """A partition that is entirely past the retention period. ``rows`` is the server's estimate."""
-
-    parent: str
-    name: str
-    lower: datetime | None
-    upper: datetime | None
-    rows: int
-    bytes: int
 
 
 class DefaultRows(NamedTuple):
@@ -45,22 +41,51 @@ class RecordCount(NamedTuple):
     oldest: datetime | None = None
 
 
+_RECORD_KINDS = (
+    "jobs", "dead_letters", "results", "executions", "errors", "audit_entries",
+    "schedule_runs", "workers", "minute_stats", "dashboard_stats",
+)  # fmt: skip
+
+
+def complete_policy(policy: RetentionPolicy) -> RetentionPolicy:
+    """Add what the job types declare to the policy from the settings: ``keep="none"`` and aliases."""
+    without_history = [each.name for each in registry.all() if each.keep == "none"]
+    return policy.without_history_of(without_history).with_aliases(registry.names_of)
+
+
 def count_history(
-    gateway: CallerGateway, policy: RetentionPolicy, dropped: list[str]
+    gateway: CallerGateway, policy: RetentionPolicy, dropped: list[str], trimmed: list[str], quotas: str | None
 ) -> tuple[dict[str, RecordCount], dict[str, RecordCount]]:
-    """Return the counts now, and after applying the policy and dropping the partitions. Reads the whole history."""
+    """Return the counts now, and after applying the policy. Reads the whole history.
+
+    Args:
+        dropped: The partitions to drop.
+        trimmed: The partitions that only keep the rows of held tenants.
+        quotas: ``Settings.history_quotas_json``.
+    """
     params = {
         "policy": policy.as_json() if policy.has_row_periods else None,
         "dropped": array_of_texts(dropped),
+        "trimmed": array_of_texts(trimmed),
+        "quotas": quotas,
         "default_days": policy.default_partition_days,
         "audit_days": policy.audit_days,
     }
-    before = dict.fromkeys(("jobs", "dead_letters", "results", "executions", "errors", "audit_entries"), RecordCount())
+    other_params = {
+        "run_days": policy.occurrence_days,
+        "kept": KEPT_OCCURRENCES,
+        "worker_days": policy.worker_days,
+        "minute_days": policy.minute_stat_days,
+        "dashboard_days": policy.dashboard_stat_days,
+        **SUMMARY_PARAMS,
+    }
+    before = dict.fromkeys(_RECORD_KINDS, RecordCount())
     after = before.copy()
     with gateway.all_or_nothing():
         gateway.run_sql("select set_config('statement_timeout', '0', true), set_config('jit', 'off', true)")
-        for kind, rows, oldest, rows_left, oldest_left in gateway.fetch("count_history", params):
-            before[kind], after[kind] = RecordCount(rows, _in_utc(oldest)), RecordCount(rows_left, _in_utc(oldest_left))
+        counts = [*gateway.fetch("count_history", params), *gateway.fetch("count_other_records", other_params)]
+    for kind, rows, oldest, rows_left, oldest_left in counts:
+        before[kind], after[kind] = RecordCount(rows, _in_utc(oldest)), RecordCount(rows_left, _in_utc(oldest_left))
     return before, after
 
 
@@ -97,8 +122,26 @@ def prune_default_rows(gateway: Gateway, days: int, batch: int) -> int:
         return max(gateway.execute(name, params) for name in ("prune_default_archive", "prune_default_executions"))
 
 
+def is_still_old(gateway: Gateway, partition: OldPartition, days: int) -> bool:
+    return partition[:2] in {each[:2] for each in find_old_partitions(gateway, days)}
+
+
+@contextmanager
+def reserve_partition(gateway: Gateway, partition: OldPartition, days: int) -> Iterator[bool]:
+    """Yield whether the partition still exists and no other process has reserved it. The block can take any time.
+
+    The transaction has an advisory lock, which works through a pooler, but no table lock or snapshot. Its application
+    name exempts it from ``FrozenSessionTerminator``.
+    """
+    with gateway.transaction():
+        is_reserved = try_task_lock(gateway, "before_drop") and is_still_old(gateway, partition, days)
+        gateway.connection.execute("set local application_name = 'pgbroker before_drop'")
+        gateway.connection.execute("set local idle_in_transaction_session_timeout = 0")
+        yield is_reserved
+
+
 def drop_partition(gateway: Gateway, partition: OldPartition, days: int, *, detach: bool = False) -> bool:
-    """Detach and drop an old partition in one transaction. Return ``False`` if another process already has.
+    """Detach and drop an old partition in one transaction. Return ``False`` if it is gone or under a legal hold.
 
     This blocks acknowledgements for at most 200 ms, plus a few milliseconds for the work itself.
 
@@ -113,7 +156,8 @@ def drop_partition(gateway: Gateway, partition: OldPartition, days: int, *, deta
     with gateway.transaction():
         gateway.connection.execute(_LOCK_TIMEOUT)
         gateway.connection.execute("select pg_advisory_xact_lock(%s)", [PARTITION_LOCK])
-        if partition[:2] not in {each[:2] for each in find_old_partitions(gateway, days)}:
+        # No hold can be placed while this transaction has the lock.
+        if not is_still_old(gateway, partition, days) or not split_by_hold(gateway, [partition])[0]:
             return False
         gateway.execute("detach_partition" if detach else "drop_partition", {"name": partition.name})
     return True
@@ -149,16 +193,24 @@ def list_job_partitions(gateway: Gateway) -> list[JobPartition]:
     return [JobPartition("archived_job_dead", is_dead=True), *by_time]
 
 
-def refresh_passes(gateway: Gateway, policy: RetentionPolicy, partitions: list[JobPartition]) -> dict[str, Pass]:
-    """Return this policy's latest pass over each partition, and delete all other passes."""
-    params = {"names": array_of_texts(each.name for each in partitions), "policy": _policy_as_json(policy)}
+def refresh_passes(gateway: Gateway, work: str, partitions: list[JobPartition]) -> dict[str, Pass]:
+    """Return the latest pass over each partition, and delete the passes for any other ``work``."""
+    params = {"names": array_of_texts(each.name for each in partitions), "policy": work}
     return {name: Pass(*row) for name, *row in gateway.fetch("refresh_retention_passes", params)}
 
 
-def save_pass(gateway: Gateway, policy: RetentionPolicy, partition: JobPartition, progress: Pass) -> None:
-    gateway.execute(
-        "save_retention_pass", {"name": partition.name, "policy": _policy_as_json(policy), **progress._asdict()}
-    )
+def save_pass(gateway: Gateway, work: str, partition: JobPartition, progress: Pass) -> None:
+    gateway.execute("save_retention_pass", {"name": partition.name, "policy": work, **progress._asdict()})
+
+
+def resume_task_pass(gateway: Gateway, name: str, work: str, start: Sequence[int], pause: timedelta) -> Sequence[int]:
+    """Return the position at which a task continues, which is ``start`` for a new pass and empty if none is due."""
+    params = {"name": name, "work": work, "start": json.dumps(start), "seconds": pause.total_seconds()}
+    return next((progress for (progress,) in gateway.fetch("resume_task_pass", params)), ())
+
+
+def save_task_pass(gateway: Gateway, name: str, position: Sequence[int]) -> None:
+    gateway.execute("save_task_pass", {"name": name, "progress": json.dumps(position)})
 
 
 def purge_batch(
@@ -168,7 +220,7 @@ def purge_batch(
 
     Call ``lock_holds()`` first.
     """
-    params = {"policy": _policy_as_json(policy), "after": progress.after_id, "batch": batch, **partition._asdict()}
+    params = {"policy": policy.as_json(), "after": progress.after_id, "batch": batch, **partition._asdict()}
     after_id, has_skipped, *ids = gateway.fetch_one("lock_jobs_to_purge", params)
     if changed := len(set().union(*ids)):
         jobs, results, errors = map(array_of_integers, ids)
@@ -190,7 +242,3 @@ def prune_audit_log(gateway: Gateway, days: int, batch: int) -> int:
             f"`UPDATE pgbroker.installation SET audit_min_days = {days};` as the owner of the tables."
         )
     return int(entries) + gateway.execute("prune_breaker_changes", params)
-
-
-def _policy_as_json(policy: RetentionPolicy) -> str:
-    return policy.with_aliases(registry.names_of).as_json()

@@ -44,7 +44,8 @@ and finished_at < (select coalesce(%(upper)s::timestamptz, 'infinity'))
 
 
 -- fragment: retention_actions
--- CTEs that apply the parameter "policy" (RetentionPolicy.as_json) to the CTE "seen", which has retention_columns.
+-- CTEs that apply the parameter "policy" (RetentionPolicy.as_json) to the CTE "seen", which has retention_columns and
+-- is_over_quota.
 -- The last one, "action", has a row for each job with a period that has ended.
 rule as materialized (
     select
@@ -71,7 +72,7 @@ due as materialized (
                   and (tenant_ids is null or tenant_id = any (tenant_ids))
                 order by position
                 limit 1
-            )) is true as is_old,
+            ) or is_over_quota and finished_at < {{ days_ago(1) }}) is true as is_old,
             (
                 has_result and state = {{ job.completed }}
                 and finished_at < {{ days_ago(%(policy)s::text::jsonb ->> 'result_days') }}
@@ -88,6 +89,7 @@ due as materialized (
                 else false
             end as has_old_errors
         from seen
+        where not {{ is_held(seen.tenant_id) }}
         offset 0
     ) as aged
     where is_old or has_old_result or has_old_errors
@@ -153,7 +155,8 @@ result is not null as has_result, error_message is not null as has_error
 
 -- name: count_history
 -- purpose: count the whole history as it is, and as a policy would leave it. Only for pgbroker_retention.
--- params:  policy text, dropped text[] (partitions), default_days int (or null), audit_days int (or null)
+-- params:  policy text, dropped text[] (partitions), trimmed text[] (partitions that only keep held rows),
+--          default_days int (or null), audit_days int (or null), quotas text (JSON, or null)
 -- returns: the kind of record, its number and oldest time now, and both afterwards
 -- moves:
 -- locks:   none
@@ -161,10 +164,31 @@ result is not null as has_result, error_message is not null as has_error
 with dropped as materialized (
     select oid from pg_class where relnamespace = 'pgbroker'::regnamespace and relname = any (%(dropped)s::text[])
 ),
+trimmed as materialized (
+    select oid from pg_class where relnamespace = 'pgbroker'::regnamespace and relname = any (%(trimmed)s::text[])
+),
+-- Maps the ID of each tenant that is over its quota to the newest job that doesn't fit.
+excess as materialized (
+    select jsonb_object_agg(tenant_id, job_id) as job_ids
+    from (
+        select tenant_id, max(job.id) as job_id
+        from (
+            select id, tenant_id, count(*) over newer as jobs, sum({{ history_bytes }}) over newer as bytes
+            from pgbroker.archived_job_finished
+            where %(quotas)s::text is not null
+            window newer as (partition by tenant_id order by id desc)
+        ) as job
+        join ({{ history_quotas }}) as quota on quota.id = tenant_id
+        where jobs > max_jobs or bytes > max_bytes
+        group by tenant_id
+    ) as newest
+),
 seen as not materialized (
-    select {{ retention_columns }}
+    select
+        {{ retention_columns }},
+        state <> {{ job.dead }} and id <= ((select job_ids from excess) ->> tenant_id::text)::bigint as is_over_quota
     from pgbroker.archived_job
-    where %(policy)s::text is not null
+    where (%(policy)s::text is not null or %(quotas)s::text is not null)
       and tableoid <> all (array(select oid from dropped))
       and tableoid <> 'pgbroker.archived_job_finished_default'::regclass
 ),
@@ -173,21 +197,22 @@ seen as not materialized (
 stored as (
     select
         case when state = {{ job.dead }} then 'dead_letters' else 'jobs' end as kind, finished_at, archived_job.tableoid as home,
-        deletes_job, case when result is not null then 'results' end as part, clears_result as clears_part
+        tenant_id, deletes_job, case when result is not null then 'results' end as part, clears_result as clears_part
     from pgbroker.archived_job
     full join action using (id)
     union all
     select
         case when job_id is not null then 'executions' end, finished_at, execution.tableoid,
-        deletes_job, case when num_nonnulls(error_message, traceback) > 0 then 'errors' end, clears_errors
+        tenant_id, deletes_job, case when num_nonnulls(error_message, traceback) > 0 then 'errors' end, clears_errors
     from pgbroker.execution
     full join action on action.id = job_id
 ),
 counted as materialized (
     select
         kind, part, clears_part,
-        deletes_job or home = any (array(select oid from dropped)) or (
-            home in ('pgbroker.archived_job_finished_default'::regclass, 'pgbroker.execution_default'::regclass)
+        deletes_job or home = any (array(select oid from dropped)) or not {{ is_held(stored.tenant_id) }} and (
+            home = any (array(select oid from trimmed))
+            or home in ('pgbroker.archived_job_finished_default'::regclass, 'pgbroker.execution_default'::regclass)
             and finished_at < {{ days_ago(%(default_days)s) }}
         ) as is_deleted,
         count(*) as records, min(finished_at) as oldest
@@ -202,9 +227,43 @@ from (
     union all
     select part, is_deleted or clears_part, records, oldest from counted where part is not null
     union all
-    select 'audit_entries', occurred_at < {{ days_ago(%(audit_days)s) }}, count(*), min(occurred_at)
+    select
+        'audit_entries',
+        occurred_at < {{ days_ago(%(audit_days)s) }}
+            and not case when tenant_id is null then {{ has_legal_holds }} else {{ is_held(tenant_id) }} end,
+        count(*), min(occurred_at)
     from pgbroker.audit_entry
     group by 2
+) as everything
+group by kind;
+
+
+-- name: count_other_records
+-- purpose: as count_history, for schedule runs, workers and statistics
+-- params:  run_days int (or null), kept int, worker_days int, minute_days int, dashboard_days int, points int,
+--          steps int[]
+-- returns: as count_history
+-- moves:
+-- locks:   none
+-- index:
+with seen as materialized (
+    select {{ schedule_run_columns(%(run_days)s) }} from pgbroker.schedule_run
+),
+{{ old_schedule_runs }}
+select
+    kind, count(*), min(since),
+    count(*) filter (where is_deleted is not true), min(since) filter (where is_deleted is not true)
+from (
+    select 'schedule_runs' as kind, created_at as since, old_run.id is not null as is_deleted
+    from seen
+    full join old_run using (id)
+    union all
+    select 'workers', coalesce(stopped_at, heartbeat_at), stopped_at < {{ days_ago(%(worker_days)s) }} from pgbroker.worker
+    union all
+    select 'minute_stats', minute, minute < {{ minute_stat_cutoff(%(minute_days)s) }} from pgbroker.stat_minute
+    union all
+    select 'dashboard_stats', starts_at, starts_at < {{ summary_cutoff(summary.step_seconds, %(dashboard_days)s) }}
+    from pgbroker.stat_summary as summary
 ) as everything
 group by kind;
 
@@ -249,7 +308,6 @@ cross join lateral (
 where parent.relnamespace = 'pgbroker'::regnamespace
     and parent.relname in ('archived_job_finished', 'execution')
     and bounds.upper <= pgbroker.clock() - %(days)s::bigint * interval '24 hours'
-    and {{ has_no_legal_hold }}
 order by bounds.upper, parent.relname, child.relname;
 
 
@@ -265,13 +323,14 @@ select
     count(stranded.finished_at) as rows,
     count(*) filter (
         where stranded.finished_at < (select pgbroker.clock()) - %(days)s::bigint * interval '24 hours'
+          and not {{ is_held(stranded.tenant_id) }}
     ) as old
 from (values ('archived_job_finished'), ('execution')) as parents (parent)
 left join (
-    (select 'execution' as parent, finished_at from pgbroker.execution_default limit %(bound)s::bigint)
+    (select 'execution' as parent, finished_at, tenant_id from pgbroker.execution_default limit %(bound)s::bigint)
     union all
     (
-        select 'archived_job_finished', finished_at
+        select 'archived_job_finished', finished_at, tenant_id
         from pgbroker.archived_job_finished_default
         limit %(bound)s::bigint
     )
@@ -292,7 +351,7 @@ where ctid = any (array(
     select ctid
     from pgbroker.archived_job_finished_default
     where finished_at < (select pgbroker.clock() - %(days)s::bigint * interval '24 hours')
-      and {{ has_no_legal_hold }}
+      and not {{ is_held(tenant_id) }}
     limit %(batch)s::bigint
     for update skip locked
 ));
@@ -310,7 +369,7 @@ where ctid = any (array(
     select ctid
     from pgbroker.execution_default
     where finished_at < (select pgbroker.clock() - %(days)s::bigint * interval '24 hours')
-      and {{ has_no_legal_hold }}
+      and not {{ is_held(tenant_id) }}
     limit %(batch)s::bigint
     for update skip locked
 ));
@@ -344,11 +403,13 @@ select pgbroker.drop_partition(%(name)s::text);
 -- locks:   the deleted rows
 -- index:   retention_pass_pkey
 with outdated as (
-    delete from pgbroker.retention_pass where name <> all (%(names)s::text[]) or policy <> %(policy)s::text returning name
+    delete from pgbroker.retention_pass
+    where progress is null and (name <> all (%(names)s::text[]) or policy <> %(policy)s::text)
+    returning name
 )
 select name, started_at, after_id, has_skipped
 from pgbroker.retention_pass
-where name not in (select name from outdated);
+where progress is null and name not in (select name from outdated);
 
 
 -- name: save_retention_pass
@@ -364,6 +425,39 @@ on conflict (name) do update
 set started_at = excluded.started_at, after_id = excluded.after_id, has_skipped = excluded.has_skipped;
 
 
+-- name: resume_task_pass
+-- purpose: continue a task's pass, or start one if the work has changed or the last pass is complete and old enough
+-- params:  name text, work text, start text (JSON), seconds float8 (between passes)
+-- returns: progress; no row if no pass is due
+-- moves:
+-- locks:   the task's row
+-- index:   retention_pass_pkey
+with started as (
+    insert into pgbroker.retention_pass as pass (name, policy, started_at, has_skipped, progress)
+    values (%(name)s::text, %(work)s::text, pgbroker.clock(), false, %(start)s::text::jsonb)
+    on conflict (name) do update
+    set policy = excluded.policy, started_at = excluded.started_at, progress = excluded.progress
+    where pass.policy <> excluded.policy
+       or pass.progress = '[]' and pass.started_at <= excluded.started_at - %(seconds)s::float8 * interval '1 second'
+    returning progress
+)
+select progress from started
+union all
+select progress
+from pgbroker.retention_pass
+where name = %(name)s::text and progress <> '[]' and not exists (select from started);
+
+
+-- name: save_task_pass
+-- purpose: record the progress of a task's pass
+-- params:  name text, progress text (JSON)
+-- returns: nothing
+-- moves:
+-- locks:   the task's row
+-- index:   retention_pass_pkey
+update pgbroker.retention_pass set progress = %(progress)s::text::jsonb where name = %(name)s::text;
+
+
 -- name: lock_jobs_to_purge
 -- purpose: read the next jobs of one partition, and lock those that a retention period applies to
 -- params:  policy text, is_dead boolean, lower timestamptz, upper timestamptz, after bigint, batch bigint
@@ -373,7 +467,7 @@ set started_at = excluded.started_at, after_id = excluded.after_id, has_skipped 
 -- locks:   archived rows, skipping locked rows. A job that was redriven since the snapshot is skipped too.
 -- index:   archived_job_pkey
 with seen as materialized (
-    select {{ retention_columns }}
+    select {{ retention_columns }}, false as is_over_quota
     from pgbroker.archived_job
     where id > %(after)s::bigint and {{ in_archive_partition }}
     order by id

@@ -1,6 +1,7 @@
 """Sample queue depths, and summarize, read and delete execution statistics."""
 
 from django_pgbroker.domain.activity import RANGES, Resolution
+from django_pgbroker.domain.retention import DEFAULT_SHORT_DAYS
 from django_pgbroker.store.gateway import CallerGateway, Gateway, Row
 
 #: A sampled count that equals this bound means "this many or more".
@@ -11,6 +12,11 @@ AGE_ROWS = 1_000
 
 #: The maximum number of rows that a chart reads from the minutes that aren't summarized yet.
 RECENT_ROWS = 20_000
+
+_STEPS = [each.step_seconds for each in RANGES.values()]
+
+#: The parameters of the fragment ``summary_cutoff``.
+SUMMARY_PARAMS = {"steps": _STEPS, "points": max(each.points for each in RANGES.values())}
 
 
 def sample_queues(gateway: Gateway, batch: int, max_age_seconds: float) -> int:
@@ -29,17 +35,20 @@ def measure_queues(gateway: CallerGateway, bound: int) -> list[Row]:
     return gateway.fetch("measure_queues", {"bound": bound, "head": bound})
 
 
-def prune_stats(gateway: Gateway, batch: int) -> int:
-    """Delete up to ``batch`` per-minute statistics that are older than seven days, and return their number."""
-    return gateway.execute("prune_stats", {"batch": batch})
+def prune_stats(gateway: Gateway, batch: int, days: int = DEFAULT_SHORT_DAYS) -> int:
+    """Delete up to ``batch`` per-minute statistics that are older than ``days``, and return their number."""
+    return gateway.execute("prune_stats", {"batch": batch, "days": days})
 
 
-def summarize_stats(gateway: Gateway, batch: int) -> int:
+def prune_stat_summary(gateway: Gateway, days: int) -> None:
+    gateway.execute("prune_stat_summary", {**SUMMARY_PARAMS, "days": days})
+
+
+def summarize_stats(gateway: Gateway, batch: int, days: int = DEFAULT_SHORT_DAYS) -> int:
     """Summarize about ``batch`` rows of ``stat_minute``, and return how many. Only one caller may run at a time."""
-    steps = [each.step_seconds for each in RANGES.values()]
-    [(count,)] = gateway.fetch("summarize_stats", {"batch": batch, "steps": steps})
+    [(count,)] = gateway.fetch("summarize_stats", {"batch": batch, "steps": _STEPS})
     if count:
-        gateway.execute("prune_stat_summary", {"steps": steps, "kept": max(each.points for each in RANGES.values())})
+        prune_stat_summary(gateway, days)
     return int(count)
 
 

@@ -66,18 +66,34 @@ with stale as (select unnest(array(select id from pgbroker.queue)) as id),
 select id, oldest, pending, running, scheduled, blocked, parked from sample;
 
 
+-- fragment: minute_stat_cutoff
+-- The time before which stat_minute is deleted. A minute that the totals don't include yet is kept for at least a week.
+-- $1: the period in days
+(select least({{ days_ago($1) }}, greatest({{ last_summarized_minute }} + interval '1 minute', {{ days_ago(7) }})))
+
+
+-- fragment: summary_cutoff
+-- The time before which a step of stat_summary is deleted. Only the longest step is kept beyond the charts' ranges.
+-- Age is measured from the last summarized minute, so that minute is never deleted and summarized again.
+-- $1: the step in seconds, $2: the period in days
+{{ last_summarized_minute }} - greatest(
+    %(points)s::integer * $1 * interval '1 second',
+    case when $1 >= all (%(steps)s::integer[]) then ($2)::int * interval '24 hours' end
+)
+
+
 -- name: prune_stats
--- purpose: delete per-minute statistics that are older than seven days
--- params:  batch bigint
+-- purpose: delete old per-minute statistics
+-- params:  days int, batch bigint
 -- returns: nothing; the row count is the number deleted
 -- moves:
 -- locks:   stat_minute rows, oldest minute first, skipping locked rows
--- index:   stat_minute_pkey
+-- index:   stat_minute_pkey, stat_summary_pkey
 delete from pgbroker.stat_minute
 where ctid = any (array(
     select ctid
     from pgbroker.stat_minute
-    where minute < (select pgbroker.clock() - interval '7 days')
+    where minute < {{ minute_stat_cutoff(%(days)s) }}
     order by minute
     limit %(batch)s::bigint
     for update skip locked
@@ -127,18 +143,17 @@ select count from due;
 
 
 -- name: prune_stat_summary
--- purpose: delete the steps that are too old for any chart
--- params:  kept int (steps), steps int[] (seconds)
+-- purpose: delete the steps that are past their period
+-- params:  points int (steps of the longest chart), steps int[] (seconds), days int
 -- returns: nothing
 -- moves:
 -- locks:   stat_summary rows
 -- index:   stat_summary_pkey
--- Age is measured from the last summarized minute, so that minute is never deleted and summarized again.
 delete from pgbroker.stat_summary
 where ctid = any (array(
     select old.ctid
     from (
-        select step, {{ last_summarized_minute }} - %(kept)s::integer * step * interval '1 second' as oldest
+        select step, {{ summary_cutoff(step, %(days)s) }} as oldest
         from unnest(%(steps)s::integer[]) as step
         offset 0
     ) as kept

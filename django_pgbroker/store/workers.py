@@ -195,6 +195,6 @@ def mark_lost_workers(gateway: Gateway, batch: int) -> list[LostWorker]:
     return [LostWorker(*row) for row in gateway.fetch("mark_lost_workers", {"batch": batch})]
 
 
-def prune_workers(gateway: Gateway, batch: int) -> int:
-    """Delete up to ``batch`` workers that stopped at least seven days ago, and return their number."""
-    return gateway.execute("prune_workers", {"batch": batch})
+def prune_workers(gateway: Gateway, batch: int, days: int) -> int:
+    """Delete up to ``batch`` workers that stopped at least ``days`` days ago, and return their number."""
+    return gateway.execute("prune_workers", {"batch": batch, "days": days})

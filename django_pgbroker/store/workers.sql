@@ -230,8 +230,8 @@ returning id, name, extract(epoch from pgbroker.clock() - heartbeat_at)::float8;
 
 
 -- name: prune_workers
--- purpose: delete the workers that stopped at least seven days ago
--- params:  batch bigint
+-- purpose: delete the workers that stopped long enough ago
+-- params:  days int, batch bigint
 -- returns: id
 -- moves:
 -- locks:   worker rows, by id, skipping locked rows
@@ -239,7 +239,7 @@ returning id, name, extract(epoch from pgbroker.clock() - heartbeat_at)::float8;
 with old as materialized (
     select id
     from pgbroker.worker
-    where stopped_at < (select pgbroker.clock()) - interval '7 days'
+    where stopped_at < {{ days_ago(%(days)s) }}
     order by id
     limit %(batch)s::bigint
     for update skip locked

@@ -186,7 +186,7 @@ def run_cycle(  # noqa: PLR0917
     with gateway.pipelined_transaction(meanwhile):
         if reports:
             progressed = send_record_progress(gateway, reports)
-        if type_ids := session.directory.keeping_only_failures:
+        if type_ids := session.directory.omitting_successes:
             send_omit_history(gateway, results, type_ids)
         if successes:
             acknowledged.append(send_acknowledge_successes(gateway, successes))

@@ -77,7 +77,7 @@ def _find_deleted_successes(
     session: Session, claims: Sequence[ClaimedJob], results: Sequence[AttemptResult]
 ) -> set[int]:
     """Return the jobs that completed without history. A job whose lease was lost would have been kept."""
-    type_ids = session.directory.keeping_only_failures
+    type_ids = session.directory.omitting_successes
     ids = {claim.id for claim in claims if claim.job_type_id in type_ids}
     ids &= {result.job_id for result in results if result.next_state is JobState.COMPLETED}
     return ids.difference(find_existing(session.gateway, ids)) if ids else ids

@@ -28,8 +28,8 @@ STATEMENTS: dict[str, tuple[dict[str, Any], int]] = {
     "find_released_keys": ({}, 4 * BATCH),
     "park_suspended_jobs": ({"batch": BATCH, "head": 200}, 3 * 200 + 4 * BATCH),
     "wake_suspended_jobs": ({"keys": "{-2000}", "batch": BATCH}, 4 * BATCH),
-    "prune_stats": ({"batch": BATCH}, 0),
-    "prune_workers": ({"batch": BATCH}, 0),
+    "prune_stats": ({"batch": BATCH, "days": 7}, 0),
+    "prune_workers": ({"batch": BATCH, "days": 7}, 0),
     "sample_queues": ({"batch": BATCH, "bound": 300, "head": 50, "max_age_seconds": 0.0}, 3 * (300 + 300 + 50) + 900),
     "wake_known_jobs": ({"batch": BATCH}, 4 * BATCH),
 }

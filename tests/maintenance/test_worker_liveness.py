@@ -69,7 +69,7 @@ def test_workers_stopped_over_a_week_ago_are_deleted(gateway, rows):
     recent = rows.worker(stopped_for=6 * 86400)
     live = rows.worker(silent_for=30 * 86400)
 
-    assert prune_workers(gateway, batch=10) == 1
+    assert prune_workers(gateway, batch=10, days=7) == 1
 
     left = rows.one("select array_agg(id order by id) from pgbroker.worker")
     assert old not in left

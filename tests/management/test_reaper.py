@@ -20,7 +20,7 @@ def test_once_runs_each_task_and_prints_its_count(rows, capsys):
     assert [numbers_in(line) for line in lines if line.startswith("expirer:")] == [[1]]
     assert [line.partition(":")[0] for line in lines] == [
         "reclaimer", "expirer", "gatekeeper", "overdue", "partitioner", "presence", "retention",
-        "retention_rules", "log_pruner", "audit_pruner", "sampler",
+        "retention_rules", "held_partition_pruner", "history_quotas", "log_pruner", "audit_pruner", "sampler",
         "stat_pruner", "stat_summarizer",
         "unknown_types", "error_grouper", "error_pruner", "blocked_sweeper", "workflow_pruner",
         "group_sealer", "limit_sweeper", "limit_key_pruner", "job_key_pruner",

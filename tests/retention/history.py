@@ -11,6 +11,7 @@ from django_pgbroker.models import ArchivedJob
 from django_pgbroker.operations.setup.installation import prepare_database
 from django_pgbroker.store.retention import find_detached_partitions
 from django_pgbroker.testing import freeze_clock, run_jobs
+from tests.management.commands import run
 
 EVERY_OUTCOME = ["completed", "cancelled", "expired", "dead"]
 #: Everything that can be deleted is deleted after a day.
@@ -26,12 +27,22 @@ def kept():
         return set(ArchivedJob.objects.values_list("id", flat=True))
 
 
+def apply_as_previewed():
+    """Run ``pgbroker_retention``, check that its dry run was right, and return the counts before and after."""
+    preview = run("pgbroker_retention", "--dry-run", "--json").json["records"]
+    assert run("pgbroker_retention", "--json").json["records"] == preview
+    return {kind: (each["before"]["rows"], each["after"]["rows"]) for kind, each in preview.items()}
+
+
 class History:
     def __init__(self, clock, settings):
         self.clock, self._settings = clock, settings
 
     def configure(self, days=90, **options):
         self._settings.PGBROKER = {**self._settings.PGBROKER, "RETENTION_DAYS": days, "RETENTION": options}
+
+    def set_quotas(self, tenants):
+        self._settings.PGBROKER = {**self._settings.PGBROKER, "TENANTS": tenants}
 
     def age(self, days):
         """Run the jobs that are due, then let a little more than ``days`` pass."""

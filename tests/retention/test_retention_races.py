@@ -8,13 +8,20 @@ from django.db import connection, transaction
 import django_pgbroker as broker
 from django_pgbroker import models
 from django_pgbroker.conf import get_settings
-from django_pgbroker.maintenance.retention import AuditPruner, HistoryPruner, apply_rules_now
+from django_pgbroker.maintenance.error_groups import ErrorGroupPruner
+from django_pgbroker.maintenance.retention import (
+    AuditPruner,
+    HistoryPruner,
+    PartitionPruner,
+    WorkflowPruner,
+    apply_rules_now,
+)
+from django_pgbroker.maintenance.tenant_retention import HeldPartitionPruner, HistoryQuotaPruner
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.personal_data.holds import place_hold
 from django_pgbroker.store.retention import Pass, list_job_partitions, purge_batch
 from tests.maintenance.connections import stopped_in_mid_statement
 from tests.maintenance.waiting import wait_until
-from tests.management.commands import run
 from tests.personal_data.sample_data import ADA, hold
 from tests.retention.history import MIN_RETENTION, kept, maintain
 
@@ -41,22 +48,6 @@ def is_intact(job_id):
     return models.Job.objects.filter(id=job_id).exists() and all(each.exists() for each in rows)
 
 
-def test_legal_hold_pauses_all_retention_rules(history, shop):
-    history.configure(**MIN_RETENTION, detach=True)
-    shop.plant("acme", ADA)
-    hold("acme")
-    history.age(200)
-    before = shop.dump()
-    maintain()
-    for flags in (["--dry-run"], []):
-        records = run("pgbroker_retention", "--json", *flags).json["records"]
-        assert all(each["before"] == each["after"] for each in records.values())
-    assert shop.dump() == before
-    hold("acme", "release")
-    maintain()
-    assert kept() == set()
-
-
 @pytest.mark.parametrize(
     "purge", [lambda: maintain(HistoryPruner), lambda: maintain(AuditPruner), lambda: apply_rules_now("default")]
 )
@@ -71,6 +62,29 @@ def test_a_purge_waits_for_a_hold_that_is_being_placed(dead, history, rows, purg
             wait_until(lambda: purging.done() or rows.has_lock_waiter(), "the purge waits")
         purging.result(60)
     assert (kept(), models.AuditEntry.objects.count()) == ({dead}, 1)
+
+
+@pytest.mark.parametrize(
+    "task", [PartitionPruner, HeldPartitionPruner, HistoryQuotaPruner, WorkflowPruner, ErrorGroupPruner]
+)
+def test_nothing_is_deleted_for_a_tenant_whose_hold_commits_during_a_task(history, shop, rows, task, monkeypatch):
+    monkeypatch.setattr("django_pgbroker.maintenance.runner._LOCK_TIMEOUT", "30s")
+    monkeypatch.setattr("django_pgbroker.store.retention._LOCK_TIMEOUT", "set local lock_timeout = '30s'")
+    history.set_quotas({"*": {"max_history_jobs": 1}})
+    shop.retry.enqueue(email=ADA)
+    ids = {shop.echo.using(tenant=name).enqueue().id for name in ("default", "default", "acme")}
+    broker.send_signal("old")
+    history.age(200)
+    if task is HeldPartitionPruner:
+        hold("acme")
+    with ThreadPoolExecutor(1) as pool:
+        with transaction.atomic():
+            place_hold(CallerGateway(), 1, "ops", "case 7")
+            purging = pool.submit(maintain, task)
+            wait_until(lambda: purging.done() or rows.has_lock_waiter(), "the task waits")
+        purging.result(60)
+    counts = [model.objects.count() for model in (models.Execution, models.Signal, models.ErrorGroup)]
+    assert (kept(), counts) == (ids, [4, 1, 1])
 
 
 def test_a_hold_is_only_confirmed_after_the_batch_in_progress(dead, gateway, rows):

@@ -9,7 +9,7 @@ from django_pgbroker.operations.doctor.partitions import check_retention
 from django_pgbroker.store.retention import find_detached_partitions
 from tests.management.commands import run
 from tests.personal_data.sample_data import ADA, hold
-from tests.retention.history import kept, maintain
+from tests.retention.history import apply_as_previewed, kept, maintain
 from tests.row_level_security.roles import applied_roles, roles, run_sql
 
 __all__ = ["applied_roles", "roles"]
@@ -91,3 +91,32 @@ def test_only_the_owner_reads_a_detached_partition(history, roles, gateway):
     with roles.connect("reader") as client, pytest.raises(psycopg.errors.InsufficientPrivilege):
         client.execute(query)
     assert run("pgbroker_dbroles", "check").status == 0
+
+
+@pytest.mark.parametrize("is_pooled", [False, True])
+def test_a_worker_applies_quotas_and_holds(history, roles, jobs, shop, settings, *, is_pooled):
+    settings.PGBROKER = {**settings.PGBROKER, "TRANSACTION_POOLER": is_pooled}
+    with broker.all_tenants():
+        broker.resume_queue("default", actor="ops")
+    with broker.tenant("globex"):
+        newest = [shop.echo.enqueue().id for _ in range(2)][-1]
+    history.age(2)
+    hold("acme")
+    history.set_quotas({"*": {"max_history_jobs": 1}})
+    with roles.login("worker"):
+        maintain()
+    assert kept() == {*jobs, newest}
+    history.age(200)
+    with roles.login("worker"):
+        assert apply_as_previewed()["executions"] == (3, 2)
+    assert kept() == set(jobs)
+
+
+@pytest.mark.parametrize("is_pooled", [False, True])
+def test_the_hook_reads_every_tenant_with_the_workers_login(history, roles, jobs, copied, settings, *, is_pooled):
+    settings.PGBROKER = {**settings.PGBROKER, "TRANSACTION_POOLER": is_pooled}
+    history.age(200)
+    with roles.login("worker"):
+        maintain()
+    assert copied == {"pgbroker.archived_job_finished": jobs[:1], "pgbroker.execution": jobs}
+    assert kept() == {jobs[1]}

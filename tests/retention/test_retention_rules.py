@@ -8,6 +8,7 @@ import django_pgbroker as broker
 from django_pgbroker import models
 from django_pgbroker.maintenance.error_groups import ErrorAggregator
 from django_pgbroker.maintenance.retention import AuditPruner, HistoryPruner, PayloadFilePruner
+from django_pgbroker.maintenance.statistics import StatPruner
 from django_pgbroker.operations.doctor.finding import CheckContext, Level
 from django_pgbroker.operations.doctor.partitions import check_retention
 from django_pgbroker.testing import run_jobs
@@ -78,6 +79,7 @@ def test_dead_letters_are_only_deleted_by_a_rule_that_names_them(history, shop):
 def test_without_the_setting_no_row_is_changed(history, shop):
     shop.plant("acme", ADA)
     history.age(89)
+    maintain(StatPruner)
     before = shop.dump()
     assert run("pgbroker_retention").status == 0
     history.clock.advance(days=5000)
@@ -248,6 +250,10 @@ def test_the_dry_run_predicts_the_report(history, shop, flaky):
         "executions": (5, 3),
         "errors": (2, 0),
         "audit_entries": (4, 2),
+        "schedule_runs": (0, 0),
+        "workers": (0, 0),
+        "minute_stats": (models.StatMinute.objects.count(),) * 2,
+        "dashboard_stats": (0, 0),
     }
     assert [each["oldest"] for each in preview["results"].values()] == [str(first), str(history.clock.now())]
 

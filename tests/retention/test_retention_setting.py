@@ -37,6 +37,13 @@ def rule(**fields):
         ({"error_days": 91}, "91"),
         ({"audit_days": -1}, "-1"),
         ({"detach": "yes"}, "yes"),
+        ({"worker_days": 0}, "worker_days"),
+        ({"minute_stat_days": None}, "None"),
+        ({"dashboard_stat_days": 6}, "between 7"),
+        ({"schedule_run_days": "7"}, "'7'"),
+        ({"before_drop": print}, "dotted path"),
+        ({"before_drop": "shop.save", "detach": True}, "detach"),
+        ({"before_drop": "shop.save", **rule(queue="mail", days=365)}, "365"),
         ({"detach": True, **rule(queue="mail", days=365)}, "365"),
     ],
 )
@@ -45,9 +52,17 @@ def test_invalid_setting_error_names_the_problem(retention, named):
         read(retention, QUEUES=["default", "mail"])
 
 
-def test_detaching_needs_a_period():
+@pytest.mark.parametrize("retention", [{"detach": True}, {"before_drop": "shop.save"}])
+def test_saving_partitions_needs_a_period(retention):
     with pytest.raises(ConfigurationError, match="RETENTION_DAYS"):
-        read({"detach": True}, RETENTION_DAYS=None)
+        read(retention, RETENTION_DAYS=None)
+
+
+@pytest.mark.parametrize("option", ["max_history_jobs", "max_history_bytes"])
+@pytest.mark.parametrize("value", [0, "1 GB"])
+def test_a_history_quota_is_a_positive_integer(option, value):
+    with pytest.raises(ConfigurationError, match=option):
+        read(None, TENANTS={"*": {option: value}})
 
 
 @pytest.mark.parametrize(

@@ -134,7 +134,7 @@ kinds = st.builds(
     has_rate=mostly(False, True),
     has_sequence=mostly(False, True),
     max_attempts=st.integers(1, 2),
-    storage=mostly("all", "failures", "atomic"),
+    storage=mostly("all", "failures", "none", "atomic"),
     at_most_once=mostly(False, True),
     retry_on_timeout=mostly(True, False),
 )

@@ -174,7 +174,9 @@ def make_params(tables: Tables, held: list[ClaimedJob], done: list[ClaimedJob]) 
             "results": array_of_texts(None for _ in each), "errors": array_of_texts(None for _ in each),
             "reasons": array_of_texts(None for _ in each), "lapsed": False, "spared": "{}",
         },
-        "lock_successes": {"ids": ids, "tokens": tokens, "job_type_ids": array_of_integers([tables.job_rows.job_type])},
+        "lock_successes": {
+            "ids": ids, "tokens": tokens, "job_type_ids": array_of_integers([tables.job_rows.job_type]), "hold_lock": 1,
+        },
         "omit_history": {},
         "release_dependents": {"ids": array_of_integers(sorted(claim.id for claim in done)), "most": 2_000},
         "renew_leases": {

@@ -3,10 +3,13 @@
 from dataclasses import replace
 
 import pytest
+from django.db import transaction
 
 from django_pgbroker import cancel_job
 from django_pgbroker.domain.states import JobState
+from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.leases import reclaim_jobs
+from django_pgbroker.store.personal_data.holds import place_hold
 from django_pgbroker.worker.cycle import run_cycle
 from django_pgbroker.worker.recovery import recover_commit
 from tests.store.jobs import completed
@@ -41,6 +44,21 @@ def test_a_legal_hold_keeps_the_job(session, job_rows, claim):
         "insert into pgbroker.legal_hold (tenant_id, placed_by, reason) values (%s, '', '')", claim.tenant_id
     )
     complete(session, claim)
+    assert job_rows.rows.state_of(claim.id) is JobState.COMPLETED
+
+
+def test_another_tenants_hold_does_not_keep_the_job(session, job_rows, claim):
+    job_rows.rows.run(
+        "insert into pgbroker.legal_hold (tenant_id, placed_by, reason) values (%s, '', '')", claim.tenant_id + 1
+    )
+    complete(session, claim)
+    assert job_rows.rows.one("select count(*) from pgbroker.archived_job") == 0
+
+
+def test_a_hold_that_is_being_placed_keeps_the_job_without_blocking(session, job_rows, claim):
+    with transaction.atomic():
+        place_hold(CallerGateway(), claim.tenant_id, "ops", "case 7")
+        complete(session, claim)
     assert job_rows.rows.state_of(claim.id) is JobState.COMPLETED
 
 

@@ -105,7 +105,10 @@ def test_limits_and_sequences_move_on(declare, quick_settings, run_until_empty):
     assert (calls, archived()) == ([0, 1, 2, 3, 4], set())
 
 
-@pytest.mark.parametrize("options", [{"keep": "errors"}, {"keep": False}, {"keep": "failures", "atomic": True}])
+@pytest.mark.parametrize(
+    "options",
+    [{"keep": "errors"}, {"keep": False}, {"keep": "failures", "atomic": True}, {"keep": "none", "atomic": True}],
+)
 def test_invalid_options_are_rejected(declare, options):
     with pytest.raises(ConfigurationError, match="keep"):
         declare("tests.invalid", **options)(lambda: None)

@@ -15,8 +15,8 @@ from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.maintenance.retention import PartitionPruner
 from django_pgbroker.maintenance.tables import Partitioner
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.partitions import Partition, list_partitions
-from django_pgbroker.store.retention import OldPartition, find_old_partitions
+from django_pgbroker.store.partitions import OldPartition, Partition, list_partitions
+from django_pgbroker.store.retention import find_old_partitions
 from tools.soak.plan import Plan
 
 _MINIMUM_AGE = " - interval '24 hours'"

@@ -32,6 +32,8 @@ class TenantSettings:
     max_pending: int | None = None
     max_bytes: int | None = None
     enqueue_rate: RateLimit | None = None
+    max_history_jobs: int | None = None
+    max_history_bytes: int | None = None
 
     def over(self, defaults: "TenantSettings") -> "TenantSettings":
         """Return these options, with ``defaults`` for those that are not set."""
@@ -70,4 +72,6 @@ def _read_tenant(name: str, options: object) -> TenantSettings:
             max_pending=read_count("max_pending", options.get("max_pending"), MAX_ID),
             max_bytes=read_count("max_bytes", options.get("max_bytes"), MAX_ID),
             enqueue_rate=enqueue_rate,
+            max_history_jobs=read_count("max_history_jobs", options.get("max_history_jobs"), MAX_ID),
+            max_history_bytes=read_count("max_history_bytes", options.get("max_history_bytes"), MAX_ID),
         )

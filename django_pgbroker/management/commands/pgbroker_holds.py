@@ -24,7 +24,7 @@ class Command(BrokerCommand):
             self.add_subcommand(parser, "list", self._list, "List the legal holds.", "manage.py pgbroker_holds list")
         )
         for name, purpose in (
-            ("place", "Place a legal hold on a tenant. This also pauses history retention for all tenants."),
+            ("place", "Place a legal hold on a tenant. This also pauses retention for its history."),
             ("release", "Release a tenant's legal hold."),
         ):
             example = f"manage.py pgbroker_holds {name} acme --reason 'case 2291'"
@@ -51,7 +51,7 @@ class Command(BrokerCommand):
         if options.json:
             write_json(self.stdout, {"tenant": tenant, "is_held": is_held, "changed": int(is_changed)})
         elif is_changed and is_held:
-            self.stdout.write(f"Placed a legal hold on tenant {tenant!r}. History retention is paused for all tenants.")
+            self.stdout.write(f"Placed a legal hold on tenant {tenant!r}. Retention now keeps its history.")
         elif is_changed:
             self.stdout.write(f"Released the legal hold on tenant {tenant!r}.")
         if not is_changed:

@@ -39,11 +39,13 @@ JSON_HELP = """
   default_rows    The number of rows that were (or would be) deleted from the
                   default partitions, counted up to 100001 per partition.
   left            The partitions past the retention period that still exist.
-  held_tenants    The tenants under a legal hold, which pauses retention.
+  held_tenants    The tenants under a legal hold, whose history is kept.
+  held_partitions The old partitions that are kept because of those tenants.
   partition_days  The age at which partitions are dropped: the longest period.
   is_detaching    Whether the partitions are detached and kept instead.
-  records         For jobs, dead_letters, results, executions, errors and
-                  audit_entries: before and after, each with rows and oldest.
+  records         For jobs, dead_letters, results, executions, errors,
+                  audit_entries, schedule_runs, workers, minute_stats and
+                  dashboard_stats: before and after, each with rows and oldest.
                   In a dry run, after is a forecast.
 
 Counting reads the whole history. Workers run the same cleanup without counting.
@@ -84,6 +86,11 @@ class Command(DatabaseCommand):
             raise CommandError(describe_database_error(database, error)) from error
         outcome = _as_json(before, after, is_dry_run=dry_run) | {"records": _compare(*records)}
         self.stdout.write(json.dumps(outcome, indent=2, default=str) if options["json"] else _as_text(outcome))
+        if not dry_run and before.policy.before_drop and after.partitions:
+            raise CommandError(
+                f"Could not drop {', '.join(outcome['left'])}, because the before_drop hook failed or is running in "
+                "another process. See the log event retention.hook_failed, then run the command again."
+            )
 
 
 def _apply(alias: str, plan: RetentionPlan) -> tuple[Records, Records]:
@@ -128,6 +135,7 @@ def _as_json(before: RetentionPlan, after: RetentionPlan, *, is_dry_run: bool) -
         "default_rows": before.default_rows if is_dry_run else before.default_rows - after.default_rows,
         "left": sorted(left),
         "held_tenants": list(before.held_tenants or after.held_tenants),
+        "held_partitions": list(after.held_partitions),
         "partition_days": before.policy.partition_days,
         "is_detaching": before.policy.detach,
     }
@@ -144,18 +152,25 @@ def _as_text(outcome: dict[str, Any]) -> str:
     ]
     table = align_columns(("records", "before", "after", "oldest before (UTC)", "oldest after (UTC)"), rows)
     note = ["", "This was a dry run. Nothing was changed."] if outcome["is_dry_run"] else []
-    return "\n".join([*_describe_partitions(outcome), "", *table, *note])
+    return "\n".join([*_describe_partitions(outcome), *_describe_holds(outcome), "", *table, *note])
+
+
+def _describe_holds(outcome: dict[str, Any]) -> list[str]:
+    if not outcome["held_tenants"]:
+        return []
+    return [
+        f"Legal holds keep the history of {counted(len(outcome['held_tenants']), 'tenant')}, and "
+        f"{counted(len(outcome['held_partitions']), 'old partition')}. See `manage.py pgbroker_holds list`."
+    ]
 
 
 def _describe_partitions(outcome: dict[str, Any]) -> list[str]:
-    if outcome["held_tenants"]:
-        return ["Retention is paused by a legal hold. See `manage.py pgbroker_holds list`."]
     if outcome["partition_days"] is None:
         return ["PGBROKER['RETENTION_DAYS'] is None, so partitions are kept forever."]
     age = counted(outcome["partition_days"], "day")
     partitions = [DuePartition(**each) for each in outcome["partitions"]]
     if not partitions and not outcome["default_rows"]:
-        return [f"No partition is entirely older than {age}."]
+        return [] if outcome["held_partitions"] else [f"No partition is entirely older than {age}."]
     planned, done = ("Would detach", "Detached") if outcome["is_detaching"] else ("Would delete", "Deleted")
     lines = []
     if partitions:

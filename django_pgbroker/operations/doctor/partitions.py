@@ -10,6 +10,7 @@ from django_pgbroker.models import AuditEntry, JobType, Queue, Tenant
 from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level
 from django_pgbroker.operations.queries.lookups import read_clock
 from django_pgbroker.store.doctor import inspect_server
+from django_pgbroker.store.held_partitions import split_by_hold
 from django_pgbroker.store.partitions import Partition, list_partitions
 from django_pgbroker.store.personal_data.holds import find_holds
 from django_pgbroker.store.retention import (
@@ -78,23 +79,26 @@ def check_retention(context: CheckContext) -> Finding:
     """Check that old history is being deleted, and that the names in retention rules exist."""
     policy = get_settings().retention_policy
     days = policy.partition_days
-    overdue = find_old_partitions(context.gateway, days + _OVERDUE_DAYS) if days else []
+    old = find_old_partitions(context.gateway, days + _OVERDUE_DAYS) if days else []
+    overdue, held = split_by_hold(context.gateway, old)
     detached = find_detached_partitions(context.gateway)
     figures = {"retention_days": policy.days, "overdue": [each.name for each in overdue], "detached": list(detached)}
-    if policy != RetentionPolicy() and (holds := find_holds(context.gateway)):
-        return Finding(
-            Level.WARNING,
-            f"Retention is paused for all tenants by {counted(len(holds), 'legal hold')}.",
-            "History grows until the last hold is released. See `manage.py pgbroker_holds list`.",
-            figures,
-        )
     if overdue:
         return Finding(
             Level.WARNING,
             f"{counted(len(overdue), 'partition')} ({describe_bytes(sum(each.bytes for each in overdue))}) should "
             f"have been {'detached' if policy.detach else 'dropped'}. The oldest is {overdue[0].name}.",
-            "Run `manage.py pgbroker_retention` to see the cause, such as a long query, a dependent view or a missing "
-            "privilege. See also the `maintenance` check.",
+            "Run `manage.py pgbroker_retention` to see the cause, such as a long query, a dependent view, a missing "
+            "privilege or a failing before_drop hook. See also the `maintenance` check.",
+            figures,
+        )
+    if policy != RetentionPolicy() and (holds := find_holds(context.gateway)):
+        shared = f" With {policy.archive_option!r}, they keep all tenants' rows." if policy.archive_option else ""
+        return Finding(
+            Level.WARNING,
+            f"Retention is paused for {counted(len(holds), 'tenant')} under a legal hold, which keeps "
+            f"{counted(len(held), 'overdue partition')}.{shared if held else ''}",
+            "The history of these tenants grows until their holds are released. See `manage.py pgbroker_holds list`.",
             figures,
         )
     if policy.audit_days and _has_older_audit_entry(context, policy.audit_days + _OVERDUE_DAYS):

@@ -226,7 +226,7 @@ def _check_parent(edge: Edge, parents: dict[Target, FoundParent], tenant: str) -
     if found is None:
         raise MissingDependency(
             f"depends_on refers to {edge.target}, which does not exist. It was never committed or has been deleted by "
-            "retention or keep='failures'. If it has already completed, remove the dependency."
+            "retention or the keep option. If it has already completed, remove the dependency."
         )
     if found.tenant != tenant:
         raise ForeignDependency(

@@ -7,8 +7,15 @@ from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.domain.retention import RetentionPolicy
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.store.database_roles import require_worker_access
+from django_pgbroker.store.held_partitions import split_by_hold
 from django_pgbroker.store.personal_data.holds import find_holds
-from django_pgbroker.store.retention import RecordCount, count_default_rows, count_history, find_old_partitions
+from django_pgbroker.store.retention import (
+    RecordCount,
+    complete_policy,
+    count_default_rows,
+    count_history,
+    find_old_partitions,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +39,8 @@ class RetentionPlan:
     default_rows: int = 0
     held_tenants: tuple[str, ...] = ()
     policy: RetentionPolicy = field(default_factory=RetentionPolicy)
+    #: The old partitions that are kept because they have rows of held tenants.
+    held_partitions: tuple[str, ...] = ()
 
     @property
     def is_empty(self) -> bool:
@@ -44,15 +53,15 @@ def plan_retention(using: str | None = None, days: int | None = None) -> Retenti
     settings = get_settings()
     policy = settings.retention_policy if days is None else settings.retention_policy.with_days(days)
     gateway = open_caller_gateway(using or current_database())
-    if holds := find_holds(gateway):
-        return RetentionPlan(policy.days, held_tenants=tuple(hold.tenant for hold in holds), policy=policy)
-    if policy.partition_days is None:
-        return RetentionPlan(policy.days, policy=policy)
+    old = find_old_partitions(gateway, policy.partition_days) if policy.partition_days else []
+    free, held = split_by_hold(gateway, old)
     return RetentionPlan(
         policy.days,
-        tuple(DuePartition(*partition) for partition in find_old_partitions(gateway, policy.partition_days)),
+        tuple(DuePartition(*partition) for partition in free),
         sum(each.old for each in count_default_rows(gateway, policy.default_partition_days)),
-        policy=policy,
+        tuple(hold.tenant for hold in find_holds(gateway)),
+        policy,
+        tuple(partition.name for partition in held),
     )
 
 
@@ -61,12 +70,14 @@ type Records = dict[str, RecordCount]
 
 def preview_records(using: str, plan: RetentionPlan) -> tuple[Records, Records]:
     """Count each kind of record now, and as the plan would leave it."""
-    policy = RetentionPolicy() if plan.held_tenants else plan.policy
-    return count_history(open_caller_gateway(using), policy, [each.name for each in plan.partitions])
+    dropped = [each.name for each in plan.partitions]
+    trimmed = list(plan.held_partitions) if plan.policy.default_partition_days else []
+    quotas = get_settings().history_quotas_json
+    return count_history(open_caller_gateway(using), complete_policy(plan.policy), dropped, trimmed, quotas)
 
 
 def count_records(using: str) -> Records:
-    return preview_records(using, RetentionPlan(None))[0]
+    return count_history(open_caller_gateway(using), RetentionPolicy(), [], [], None)[0]
 
 
 def require_retention_access(using: str) -> None:

@@ -160,7 +160,7 @@ where fingerprint = any (%(fingerprints)s::bigint[]) and fingerprint not in (sel
 
 
 -- name: prune_error_groups
--- purpose: delete old error groups that have no dead letters, mute, quarantine or note
+-- purpose: delete old error groups that have no dead letters, mute, quarantine, note or tenant under a legal hold
 -- params:  days int, batch bigint
 -- returns: the number of groups deleted
 -- moves:
@@ -178,6 +178,12 @@ with pruned as (
           and muted_at is null
           and quarantined_at is null
           and note is null
+          and not ({{ has_legal_holds }} and exists (
+              select
+              from pgbroker.error_group_member as member
+              where member.fingerprint = error_group.fingerprint and {{ is_held(member.tenant_id) }}
+              offset 0
+          ))
           and (
               select parked_on
               from pgbroker.job

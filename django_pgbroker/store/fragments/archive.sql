@@ -78,11 +78,6 @@ case when progress.job_id is not null then jsonb_build_object(
 ) end
 
 
--- fragment: has_no_legal_hold
--- Tenants share partitions, so any legal hold pauses retention for all of them.
-not exists (select from pgbroker.legal_hold)
-
-
 -- fragment: kept_job_columns
 -- The columns of pgbroker.job that the archive keeps unchanged.
 id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at, priority, max_attempts, timeout_seconds

@@ -7,7 +7,7 @@ from django_pgbroker.domain.schema_locks import PARTITION_LOCK
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 from django_pgbroker.store.maintenance import advisory_lock_key
 
-_HOLD_LOCK = advisory_lock_key("legal holds")
+HOLD_LOCK = advisory_lock_key("legal holds")
 
 
 class Hold(NamedTuple):
@@ -24,13 +24,13 @@ def find_holds(gateway: Gateway | CallerGateway) -> list[Hold]:
 
 def lock_holds(gateway: Gateway | CallerGateway) -> list[Hold]:
     """Return the holds. No hold can be placed until the transaction ends."""
-    gateway.execute("wait_for_lock", {"key": _HOLD_LOCK, "is_shared": True})
+    gateway.execute("wait_for_lock", {"key": HOLD_LOCK, "is_shared": True})
     return find_holds(gateway)
 
 
 def place_hold(gateway: CallerGateway, tenant_id: int, actor: str, reason: str) -> bool:
     """Wait for the deletions in progress, then place a hold. Return False if the tenant has one."""
-    for key in (PARTITION_LOCK, _HOLD_LOCK):
+    for key in (PARTITION_LOCK, HOLD_LOCK):
         gateway.execute("wait_for_lock", {"key": key, "is_shared": False})
     return bool(gateway.execute("place_legal_hold", {"tenant_id": tenant_id, "actor": actor, "reason": reason}))
 

@@ -1,6 +1,7 @@
 """Delete old edges, job names, tags, signals, run groups and occurrences.
 
-Each function scans ``batch`` rows after the ID ``after`` and only deletes rows that are older than ``days``.
+Each function scans ``batch`` rows after the ID ``after`` and only deletes rows that are older than ``days``. Call
+``lock_holds()`` first.
 """
 
 from typing import NamedTuple

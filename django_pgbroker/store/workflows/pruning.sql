@@ -1,6 +1,47 @@
 -- The SQL for pruning.py: delete old edges, job names, tags, signals, run groups and occurrences.
 
 
+-- fragment: old_schedule_runs
+-- CTEs that read the CTE "seen", which has schedule_run_columns. The last one, "old_run", has the IDs to delete.
+-- A deleted schedule doesn't keep its latest occurrences. Its tenant is unknown, so every legal hold covers them.
+kept as materialized (
+    select
+        schedule.id as schedule_id, schedule.tenant_id,
+        (
+            select min(scheduled_for)
+            from (
+                select run.scheduled_for
+                from pgbroker.schedule_run as run
+                where run.schedule_id = schedule.id
+                order by run.scheduled_for desc
+                limit %(kept)s::int
+            ) as last
+        ) as since
+    from pgbroker.schedule
+    where schedule.id = any (array(select distinct schedule_id from seen where is_old))
+),
+old_run as (
+    select seen.id
+    from seen
+    left join kept on kept.schedule_id = seen.schedule_id
+    where seen.is_old
+      and case
+          when kept.schedule_id is null then not {{ has_legal_holds }}
+          else seen.scheduled_for < kept.since and not {{ is_held(kept.tenant_id) }}
+      end
+      and not exists (select from pgbroker.job where job.id = seen.job_id offset 0)
+      and not exists (
+          select from pgbroker.run_group where run_group.id = seen.run_group_id and run_group.ended_at is null offset 0
+      )
+)
+
+
+-- fragment: schedule_run_columns
+-- The columns of schedule_run that old_schedule_runs reads.
+-- $1: the period in days
+id, schedule_id, scheduled_for, job_id, run_group_id, created_at, created_at < {{ days_ago($1) }} as is_old
+
+
 -- name: prune_edges
 -- purpose: delete the edges of deleted jobs
 -- params:  after bigint (the ID to start after), days int, batch bigint (edges that are read)
@@ -9,7 +50,7 @@
 -- locks:   the edges
 -- index:   job_dependency_pkey
 with seen as materialized (
-    select id, job_id, created_at
+    select id, job_id, tenant_id, created_at
     from pgbroker.job_dependency
     where id > %(after)s::bigint
     order by id
@@ -21,6 +62,7 @@ pruned as (
         select id
         from seen
         where created_at < (select pgbroker.clock()) - make_interval(days => %(days)s::int)
+          and not {{ is_held(seen.tenant_id) }}
           and not exists (select from pgbroker.job where job.id = seen.job_id
             offset 0
         )
@@ -43,7 +85,7 @@ select
 -- locks:   the names
 -- index:   job_name_pkey
 with seen as materialized (
-    select id, job_id, created_at < (select pgbroker.clock()) - make_interval(days => %(days)s::int) as is_old
+    select id, job_id, tenant_id, created_at < (select pgbroker.clock()) - make_interval(days => %(days)s::int) as is_old
     from pgbroker.job_name
     where id > %(after)s::bigint
     order by id
@@ -55,6 +97,7 @@ pruned as (
         select id
         from seen
         where is_old
+          and not {{ is_held(seen.tenant_id) }}
           and not exists (select from pgbroker.job where job.id = seen.job_id
             offset 0
         )
@@ -84,6 +127,7 @@ with aged as materialized (
 pruned as (
     delete from pgbroker.job_tag
     where job_id = any (array(select job_id from aged where not {{ job_exists(aged.job_id) }}))
+      and not {{ is_held(tenant_id) }}
     returning 1
 )
 select (select max(job_id) from aged), (select count(*) from pruned);
@@ -105,7 +149,7 @@ with seen as materialized (
 ),
 pruned as (
     delete from pgbroker.signal
-    where id = any (array(select id from seen where is_old))
+    where id = any (array(select id from seen where is_old)) and not {{ is_held(tenant_id) }}
     returning 1
 )
 select (select max(id) from seen where is_old), (select count(*) from pruned);
@@ -119,7 +163,7 @@ select (select max(id) from seen where is_old), (select count(*) from pruned);
 -- locks:   the deleted groups, skipping locked rows
 -- index:   run_group_pkey
 with seen as materialized (
-    select id, created_at, coalesce(ended_at, 'infinity') as ended_at
+    select id, tenant_id, created_at, coalesce(ended_at, 'infinity') as ended_at
     from pgbroker.run_group
     where id > %(after)s::bigint
     order by id
@@ -132,6 +176,7 @@ free as materialized (
         select id
         from seen
         where ended_at < (select pgbroker.clock()) - make_interval(days => %(days)s::int)
+          and not {{ is_held(seen.tenant_id) }}
           and not exists (select from pgbroker.job where run_group_id = seen.id and run_group_id is not null
             offset 0
         )
@@ -171,50 +216,17 @@ select
 -- moves:
 -- locks:   the occurrences
 -- index:   schedule_run_pkey, schedule_run_occurrence_key
--- A deleted schedule doesn't keep its latest occurrences.
 with seen as materialized (
-    select
-        id, schedule_id, scheduled_for, job_id, run_group_id,
-        created_at < (select pgbroker.clock()) - make_interval(days => %(days)s::int) as is_old
+    select {{ schedule_run_columns(%(days)s) }}
     from pgbroker.schedule_run
     where id > %(after)s::bigint
     order by id
     limit %(batch)s::bigint
 ),
-kept as materialized (
-    select
-        schedule.id as schedule_id,
-        (
-            select min(scheduled_for)
-            from (
-                select run.scheduled_for
-                from pgbroker.schedule_run as run
-                where run.schedule_id = schedule.id
-                order by run.scheduled_for desc
-                limit %(kept)s::int
-            ) as last
-        ) as since
-    from pgbroker.schedule
-    where schedule.id = any (array(select distinct schedule_id from seen where is_old))
-),
+{{ old_schedule_runs }},
 pruned as (
     delete from pgbroker.schedule_run
-    where id = any (array(
-        select seen.id
-        from seen
-        left join kept on kept.schedule_id = seen.schedule_id
-        where seen.is_old
-          and (kept.schedule_id is null or seen.scheduled_for < kept.since)
-          and not exists (select from pgbroker.job where job.id = seen.job_id
-            offset 0
-        )
-          and not exists (
-              select
-              from pgbroker.run_group
-              where run_group.id = seen.run_group_id and run_group.ended_at is null
-              offset 0
-          )
-    ))
+    where id = any (array(select id from old_run))
     returning 1
 )
 select (select max(id) from seen where is_old), (select count(*) from pruned);

@@ -132,9 +132,9 @@ class Directory:
         )
 
     @property
-    def keeping_only_failures(self) -> list[int]:
-        """The IDs of the job types with ``keep="failures"``."""
-        return [type_id for type_id, job_type in self.job_types.items() if job_type.keep == "failures"]
+    def omitting_successes(self) -> list[int]:
+        """The IDs of the job types with ``keep="failures"`` or ``keep="none"``."""
+        return [type_id for type_id, job_type in self.job_types.items() if job_type.keep != "all"]
 
     @cached_property
     def chunks(self) -> dict[int, int]:
