@@ -147,7 +147,9 @@ def test_import_recipe(recipes, rf):
 def test_http_example(run_page, monkeypatch, settings, client):
     names = run_page("advanced/producers.md")
     job("shop.send_receipt")(lambda order_id: None)
-    monkeypatch.setitem(sys.modules, "shop.api", SimpleNamespace(__spec__=mock.Mock(_initializing=False), authorize=names["authorize"]))
+    monkeypatch.setitem(
+        sys.modules, "shop.api", SimpleNamespace(__spec__=mock.Mock(_initializing=False), authorize=names["authorize"])
+    )
     exec(read_blocks("advanced/producers.md", "python")[0], names)
     settings.PGBROKER, settings.BILLING_TOKEN = names["PGBROKER"], "secret"
     [command] = read_blocks("advanced/producers.md", "console")

@@ -51,7 +51,7 @@ class Token(NamedTuple):
         tenant: ``None`` if it is unknown and ``TENANCY`` is off.
         was_found: Whether the job or run group existed when the token was issued.
         transaction_id: The transaction that was open then, and may have created it.
-        is_deleted_on_success: Whether the job type has ``keep="failures"``.
+        is_deleted_on_success: Whether the job type's ``keep`` option omits successes.
     """
 
     is_group: bool
@@ -103,7 +103,7 @@ def _inspect(token: Token, handle: JobHandle | RunGroupHandle) -> Token:
             if scope and not scope.includes(owner):
                 raise JobNotFound
             declared = registry.find(handle.job_type())
-            token = token._replace(tenant=owner, is_deleted_on_success=bool(declared and declared.keep == "failures"))
+            token = token._replace(tenant=owner, is_deleted_on_success=bool(declared and declared.keep != "all"))
         else:
             handle.status()
         return token._replace(was_found=True, transaction_id=read_open_transaction(handle.using))
