@@ -8,7 +8,9 @@ from django_pgbroker.operations.doctor.finding import CheckContext, Level
 from django_pgbroker.operations.doctor.partitions import check_retention
 from django_pgbroker.store.retention import find_detached_partitions
 from tests.management.commands import run
+from tests.operations_guides.deployment import read_block
 from tests.personal_data.sample_data import ADA, hold
+from tests.retention import hooks
 from tests.retention.history import apply_as_previewed, kept, maintain
 from tests.row_level_security.roles import applied_roles, roles, run_sql
 
@@ -120,3 +122,17 @@ def test_the_hook_reads_every_tenant_with_the_workers_login(history, roles, jobs
         maintain()
     assert copied == {"pgbroker.archived_job_finished": jobs[:1], "pgbroker.execution": jobs}
     assert kept() == {jobs[1]}
+
+
+@pytest.mark.parametrize(("role", "is_debug"), [("worker", True), ("maintenance", False)])
+def test_the_documented_hook_saves_every_row(history, roles, jobs, settings, *, tmp_path, monkeypatch, role, is_debug):
+    names = {}
+    exec(read_block("run/postgresql", "Archive old partitions", "python").replace("/archive", str(tmp_path)), names)
+    monkeypatch.setattr(hooks, "copy", names["save"])
+    settings.DEBUG = is_debug
+    history.configure(before_drop=hooks.COPY)
+    history.age(200)
+    with roles.login(role):
+        maintain()
+    saved = [int(line.split("\t")[0]) for file in tmp_path.iterdir() for line in file.read_text().splitlines()]
+    assert (sorted(saved), kept()) == ([jobs[0], *jobs], {jobs[1]})
