@@ -6,11 +6,13 @@ from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from typing import LiteralString, NamedTuple
 
+from django_pgbroker.domain.dbroles.declaration import MAINTENANCE
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.retention import DETACHED_NAME, RetentionPolicy
 from django_pgbroker.domain.schema_locks import PARTITION_LOCK
 from django_pgbroker.registry import registry
 from django_pgbroker.store.arrays import array_of_integers, array_of_texts
+from django_pgbroker.store.database_roles import require_worker_access
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 from django_pgbroker.store.held_partitions import split_by_hold
 from django_pgbroker.store.maintenance import try_task_lock
@@ -133,6 +135,8 @@ def reserve_partition(gateway: Gateway, partition: OldPartition, days: int) -> I
     The transaction has an advisory lock, which works through a pooler, but no table lock or snapshot. Its application
     name exempts it from ``FrozenSessionTerminator``.
     """
+    # A hook from which row-level security hides the rows would save an empty copy.
+    require_worker_access(gateway, MAINTENANCE)
     with gateway.transaction():
         is_reserved = try_task_lock(gateway, "before_drop") and is_still_old(gateway, partition, days)
         gateway.connection.execute("set local application_name = 'pgbroker before_drop'")
@@ -159,6 +163,8 @@ def drop_partition(gateway: Gateway, partition: OldPartition, days: int, *, deta
         # No hold can be placed while this transaction has the lock.
         if not is_still_old(gateway, partition, days) or not split_by_hold(gateway, [partition])[0]:
             return False
+        # The policies can change after a process has started. They could hide the holds, but wouldn't stop the drop.
+        require_worker_access(gateway, MAINTENANCE)
         gateway.execute("detach_partition" if detach else "drop_partition", {"name": partition.name})
     return True
 
@@ -194,7 +200,7 @@ def list_job_partitions(gateway: Gateway) -> list[JobPartition]:
 
 
 def refresh_passes(gateway: Gateway, work: str, partitions: list[JobPartition]) -> dict[str, Pass]:
-    """Return the latest pass over each partition, and delete the passes for any other ``work``."""
+    """Return the latest pass for ``work`` over each partition, and delete outdated passes."""
     params = {"names": array_of_texts(each.name for each in partitions), "policy": work}
     return {name: Pass(*row) for name, *row in gateway.fetch("refresh_retention_passes", params)}
 

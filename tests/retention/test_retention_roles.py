@@ -4,6 +4,7 @@ import psycopg
 import pytest
 
 import django_pgbroker as broker
+from django_pgbroker.maintenance.retention import PartitionPruner
 from django_pgbroker.operations.doctor.finding import CheckContext, Level
 from django_pgbroker.operations.doctor.partitions import check_retention
 from django_pgbroker.store.retention import find_detached_partitions
@@ -136,3 +137,25 @@ def test_the_documented_hook_saves_every_row(history, roles, jobs, settings, *, 
         maintain()
     saved = [int(line.split("\t")[0]) for file in tmp_path.iterdir() for line in file.read_text().splitlines()]
     assert (sorted(saved), kept()) == ([jobs[0], *jobs], {jobs[1]})
+
+
+def test_a_process_whose_hook_would_read_no_rows_keeps_the_partition(history, roles, jobs, copied, settings):
+    history.age(200)
+    settings.PGBROKER = {**settings.PGBROKER, "TENANCY": False}
+    with roles.login("worker"), pytest.raises(broker.ConfigurationError, match="TENANCY"):
+        maintain(PartitionPruner)
+    assert kept() == set(jobs)
+
+
+def test_a_running_process_that_no_longer_sees_the_holds_drops_nothing(history, roles, jobs):
+    hold("acme")
+    history.age(200)
+    [(current,)] = run_sql("select pg_get_functiondef('pgbroker.sees_all_tenants'::regproc)")
+    # The policies of 0.2.0 don't know the maintenance role.
+    run_sql(current.replace(f"{roles.prefix}_maintenance", f"{roles.prefix}_worker"))
+    try:
+        with roles.login("maintenance"), pytest.raises(broker.ConfigurationError, match="cannot see"):
+            maintain(PartitionPruner)
+    finally:
+        run_sql(current)
+    assert kept() == set(jobs)
