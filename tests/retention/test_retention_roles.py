@@ -159,3 +159,24 @@ def test_a_running_process_that_no_longer_sees_the_holds_drops_nothing(history, 
     finally:
         run_sql(current)
     assert kept() == set(jobs)
+
+
+def test_the_maintenance_role_applies_quotas_holds_and_keep(history, roles, jobs, shop, declare):
+    with broker.all_tenants():
+        broker.resume_queue("default", actor="ops")
+    unkept = declare("tests.unkept", keep="none", max_attempts=1)(lambda: 1 / 0)
+    with broker.tenant("acme"):
+        held = {*jobs, unkept.enqueue().id}
+    with broker.tenant("globex"):
+        unkept.enqueue()
+        newest = [shop.echo.enqueue().id for _ in range(2)][-1]
+    history.age(2)
+    hold("acme")
+    history.set_quotas({"*": {"max_history_jobs": 1}})
+    with roles.login("maintenance"):
+        assert run("pgbroker_reaper", "--once").status == 0
+    assert kept() == {*held, newest}
+    history.age(200)
+    with roles.login("maintenance"):
+        apply_as_previewed()
+    assert kept() == held

@@ -133,7 +133,7 @@ TABLES = {
     "audit_entry": Access(
         policy(is_active(), check=any_of(is_active(), "(tenant_id IS NULL)")),
         producer="insert",
-        maintenance="select(id, occurred_at) insert",
+        maintenance="select(id, occurred_at, tenant_id) insert",
     ),
     "legal_hold": Access(by_tenant(), operator="insert delete"),
     "retention_pass": Access(ALL_TENANTS_ONLY, worker=_WRITE),
