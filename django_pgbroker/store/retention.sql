@@ -43,6 +43,13 @@ and finished_at < (select coalesce(%(upper)s::timestamptz, 'infinity'))
 )
 
 
+-- fragment: pass_name
+-- The name of a pass for the parameter "policy". Processes that know different job types have different policies, and
+-- must not restart each other's passes.
+-- $1: the partition's name
+($1 || ' ' || hashtextextended(%(policy)s::text, 0)::text)
+
+
 -- fragment: retention_actions
 -- CTEs that apply the parameter "policy" (RetentionPolicy.as_json) to the CTE "seen", which has retention_columns and
 -- is_over_quota.
@@ -396,7 +403,7 @@ select pgbroker.drop_partition(%(name)s::text);
 
 
 -- name: refresh_retention_passes
--- purpose: delete the passes over dropped partitions or for another policy, and return the others
+-- purpose: delete the passes over dropped partitions and the old ones of other policies, and return this policy's
 -- params:  names text[], policy text
 -- returns: name, started_at, after_id, has_skipped
 -- moves:
@@ -404,12 +411,13 @@ select pgbroker.drop_partition(%(name)s::text);
 -- index:   retention_pass_pkey
 with outdated as (
     delete from pgbroker.retention_pass
-    where progress is null and (name <> all (%(names)s::text[]) or policy <> %(policy)s::text)
-    returning name
+    where progress is null and (
+        split_part(name, ' ', 1) <> all (%(names)s::text[]) or policy <> %(policy)s::text and started_at < {{ days_ago(7) }}
+    )
 )
-select name, started_at, after_id, has_skipped
-from pgbroker.retention_pass
-where progress is null and name not in (select name from outdated);
+select partition, started_at, after_id, has_skipped
+from unnest(%(names)s::text[]) as partition
+join pgbroker.retention_pass on name = {{ pass_name(partition) }};
 
 
 -- name: save_retention_pass
@@ -420,7 +428,10 @@ where progress is null and name not in (select name from outdated);
 -- locks:   the partition's row
 -- index:   retention_pass_pkey
 insert into pgbroker.retention_pass (name, policy, started_at, after_id, has_skipped)
-values (%(name)s::text, %(policy)s::text, %(started_at)s::timestamptz, %(after_id)s::bigint, %(has_skipped)s::boolean)
+values (
+    {{ pass_name(%(name)s::text) }}, %(policy)s::text, %(started_at)s::timestamptz, %(after_id)s::bigint,
+    %(has_skipped)s::boolean
+)
 on conflict (name) do update
 set started_at = excluded.started_at, after_id = excluded.after_id, has_skipped = excluded.has_skipped;
 

@@ -7,11 +7,12 @@ import pytest
 import django_pgbroker as broker
 from django_pgbroker import models
 from django_pgbroker.maintenance.error_groups import ErrorGroupPruner
-from django_pgbroker.maintenance.retention import RETENTION_TASKS, PayloadFilePruner, WorkflowPruner
+from django_pgbroker.maintenance.retention import RETENTION_TASKS, HistoryPruner, PayloadFilePruner, WorkflowPruner
 from django_pgbroker.maintenance.tenant_retention import HeldPartitionPruner
+from django_pgbroker.registry import registry
 from django_pgbroker.store.retention import find_old_partitions
 from tests.personal_data.sample_data import ADA, BOB, hold
-from tests.retention.history import MIN_RETENTION, apply_as_previewed, maintain
+from tests.retention.history import MIN_RETENTION, apply_as_previewed, kept, maintain
 
 pytestmark = pytest.mark.oldest
 
@@ -106,3 +107,18 @@ def test_keep_none_leaves_only_held_jobs_and_jobs_that_a_workflow_needs(history,
     assert history.kept_after(1) == exempt
     assert not models.Execution.objects.filter(job_id__in=[first, retried, dead]).exists()
     assert sum(each.seen_count for each in models.ErrorGroup.objects.all()) == 3
+
+
+def test_processes_with_different_job_types_do_not_restart_each_others_pass(history, declare, gateway, monkeypatch):
+    names = ("tests.billing", "tests.mail")
+    for name in names:
+        declare(name, aliases=[f"{name}_old"], keep="none", max_attempts=1)(lambda: 1 / 0).enqueue()
+    history.age(2)
+
+    def tick(name):
+        with monkeypatch.context() as patch, gateway.transaction():
+            patch.setattr(type(registry), "all", lambda self: [self.get(name)])
+            return HistoryPruner().tick(gateway, 1).has_more
+
+    busy = [[tick(name) for name in names] for _ in range(12)]
+    assert (kept(), busy[-1]) == (set(), [False, False])
