@@ -51,7 +51,7 @@ class Token(NamedTuple):
         tenant: ``None`` if it is unknown and ``TENANCY`` is off.
         was_found: Whether the job or run group existed when the token was issued.
         transaction_id: The transaction that was open then, and may have created it.
-        is_deleted_on_success: Whether the job type's ``keep`` option omits successes.
+        completed_seconds: For how long after ``issued_at`` a missing job is a success that ``keep`` omitted.
     """
 
     is_group: bool
@@ -62,7 +62,7 @@ class Token(NamedTuple):
     max_age: float
     was_found: bool = False
     transaction_id: str | None = None
-    is_deleted_on_success: bool = False
+    completed_seconds: float = 0
 
 
 def issue_token(target: object, max_age: Duration, tenant_name: str | None = None) -> str:
@@ -103,7 +103,10 @@ def _inspect(token: Token, handle: JobHandle | RunGroupHandle) -> Token:
             if scope and not scope.includes(owner):
                 raise JobNotFound
             declared = registry.find(handle.job_type())
-            token = token._replace(tenant=owner, is_deleted_on_success=bool(declared and declared.keep != "all"))
+            keep = declared.keep if declared and not handle.status().is_finished else "all"
+            # With keep="none", retention also deletes a failure, a day after it finishes.
+            seconds = {"all": 0, "failures": token.max_age, "none": 86_400}[keep]
+            token = token._replace(tenant=owner, completed_seconds=seconds)
         else:
             handle.status()
         return token._replace(was_found=True, transaction_id=read_open_transaction(handle.using))
@@ -130,7 +133,8 @@ def _read_state(token: Token) -> tuple[str, Progress | None]:
         return _read_group(token) if token.is_group else _read_job(token)
     if transaction == "in progress" or (not token.was_found and time.time() < token.issued_at + GRACE_SECONDS):
         return "waiting", None
-    return "completed" if token.is_deleted_on_success and transaction == "committed" else "unknown", None
+    is_omitted = token.completed_seconds and time.time() < token.issued_at + token.completed_seconds
+    return "completed" if is_omitted and transaction == "committed" else "unknown", None
 
 
 def _read_job(token: Token) -> tuple[str, Progress | None]:

@@ -116,6 +116,21 @@ def test_an_uncommitted_job_waits_and_a_deleted_job_does_not(declare, advance, c
     assert state_of(poll) == state
 
 
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.parametrize(("keep", "is_dead_already", "seconds"), [("failures", True, 60), ("none", False, 86_400)])
+def test_a_deleted_dead_letter_is_not_shown_as_completed(declare, advance, keep, is_dead_already, seconds):
+    handle = declare("tests.fail", keep=keep, max_attempts=1)(lambda: 1 / 0).enqueue()
+    if is_dead_already:
+        run_jobs(raise_errors=False)
+    poll = bar(handle, "max_age=1000000")
+    run_jobs(raise_errors=False)
+    with connections["default"].cursor() as cursor:
+        cursor.execute("delete from pgbroker.archived_job")
+    advance(seconds)
+
+    assert state_of(poll) == "unknown"
+
+
 def test_a_job_that_never_appears_is_given_up(advance):
     poll = bar(10**9)
     assert state_of(poll) == "waiting"
