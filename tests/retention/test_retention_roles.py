@@ -4,11 +4,14 @@ import psycopg
 import pytest
 
 import django_pgbroker as broker
+from django_pgbroker.maintenance.retention import PartitionPruner
 from django_pgbroker.operations.doctor.finding import CheckContext, Level
 from django_pgbroker.operations.doctor.partitions import check_retention
 from django_pgbroker.store.retention import find_detached_partitions
 from tests.management.commands import run
+from tests.operations_guides.deployment import read_block
 from tests.personal_data.sample_data import ADA, hold
+from tests.retention import hooks
 from tests.retention.history import apply_as_previewed, kept, maintain
 from tests.row_level_security.roles import applied_roles, roles, run_sql
 
@@ -120,3 +123,60 @@ def test_the_hook_reads_every_tenant_with_the_workers_login(history, roles, jobs
         maintain()
     assert copied == {"pgbroker.archived_job_finished": jobs[:1], "pgbroker.execution": jobs}
     assert kept() == {jobs[1]}
+
+
+@pytest.mark.parametrize(("role", "is_debug"), [("worker", True), ("maintenance", False)])
+def test_the_documented_hook_saves_every_row(history, roles, jobs, settings, *, tmp_path, monkeypatch, role, is_debug):
+    names = {}
+    exec(read_block("run/postgresql", "Archive old partitions", "python").replace("/archive", str(tmp_path)), names)
+    monkeypatch.setattr(hooks, "copy", names["save"])
+    settings.DEBUG = is_debug
+    history.configure(before_drop=hooks.COPY)
+    history.age(200)
+    with roles.login(role):
+        maintain()
+    saved = [int(line.split("\t")[0]) for file in tmp_path.iterdir() for line in file.read_text().splitlines()]
+    assert (sorted(saved), kept()) == ([jobs[0], *jobs], {jobs[1]})
+
+
+def test_a_process_whose_hook_would_read_no_rows_keeps_the_partition(history, roles, jobs, copied, settings):
+    history.age(200)
+    settings.PGBROKER = {**settings.PGBROKER, "TENANCY": False}
+    with roles.login("worker"), pytest.raises(broker.ConfigurationError, match="TENANCY"):
+        maintain(PartitionPruner)
+    assert kept() == set(jobs)
+
+
+def test_a_running_process_that_no_longer_sees_the_holds_drops_nothing(history, roles, jobs):
+    hold("acme")
+    history.age(200)
+    [(current,)] = run_sql("select pg_get_functiondef('pgbroker.sees_all_tenants'::regproc)")
+    # The policies of 0.2.0 don't know the maintenance role.
+    run_sql(current.replace(f"{roles.prefix}_maintenance", f"{roles.prefix}_worker"))
+    try:
+        with roles.login("maintenance"), pytest.raises(broker.ConfigurationError, match="cannot see"):
+            maintain(PartitionPruner)
+    finally:
+        run_sql(current)
+    assert kept() == set(jobs)
+
+
+def test_the_maintenance_role_applies_quotas_holds_and_keep(history, roles, jobs, shop, declare):
+    with broker.all_tenants():
+        broker.resume_queue("default", actor="ops")
+    unkept = declare("tests.unkept", keep="none", max_attempts=1)(lambda: 1 / 0)
+    with broker.tenant("acme"):
+        held = {*jobs, unkept.enqueue().id}
+    with broker.tenant("globex"):
+        unkept.enqueue()
+        newest = [shop.echo.enqueue().id for _ in range(2)][-1]
+    history.age(2)
+    hold("acme")
+    history.set_quotas({"*": {"max_history_jobs": 1}})
+    with roles.login("maintenance"):
+        assert run("pgbroker_reaper", "--once").status == 0
+    assert kept() == {*held, newest}
+    history.age(200)
+    with roles.login("maintenance"):
+        apply_as_previewed()
+    assert kept() == held
