@@ -20,7 +20,7 @@ from tests.operations_guides.deployment import read_block
 
 pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 
-DUMP, RESTORE = read_block("backup", "Back up with row-level security", "console").splitlines()
+DUMP, RESTORE = read_block("run/postgresql", "Back up with row-level security", "console").splitlines()
 REMOVE = re.search(r"REASSIGN[^`]*", (ROOT / "docs/advanced/tenants.md").read_text())[0]
 
 

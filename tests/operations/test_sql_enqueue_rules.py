@@ -12,6 +12,7 @@ from django.db import connection, transaction
 import django_pgbroker as broker
 from django_pgbroker.migrations._schema_change import _FOLDER
 from django_pgbroker.models import EnqueueQuota, Job
+from django_pgbroker.operations.enqueue import backpressure
 from django_pgbroker.operations.setup.installation import prepare_database
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.declarations import sync_limits
@@ -169,7 +170,8 @@ def test_a_skipped_option_is_named_until_it_is_removed(client, declare, deploy, 
         ),
     ],
 )
-def test_both_producers_share_a_quota(client, deploy, values, sqlstate, error):
+def test_both_producers_share_a_quota(client, deploy, values, sqlstate, error, monkeypatch):
+    monkeypatch.setattr(backpressure, "_SLOW_SECONDS", 3600)  # Python would reuse a slow measurement.
     deploy(**values)
     broker.enqueue("tests.add", {"left": 1})
     client.enqueue(arguments={"left": 2})
