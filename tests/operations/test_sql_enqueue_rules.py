@@ -3,6 +3,7 @@
 import json
 from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
+from unittest import mock
 from uuid import UUID, uuid4
 
 import psycopg
@@ -170,8 +171,8 @@ def test_a_skipped_option_is_named_until_it_is_removed(client, declare, deploy, 
         ),
     ],
 )
-def test_both_producers_share_a_quota(client, deploy, values, sqlstate, error, monkeypatch):
-    monkeypatch.setattr(backpressure, "_SLOW_SECONDS", 3600)  # Python would reuse a slow measurement.
+@mock.patch.object(backpressure, "_SLOW_SECONDS", 3600)  # Python would reuse a slow measurement.
+def test_both_producers_share_a_quota(client, deploy, values, sqlstate, error):
     deploy(**values)
     broker.enqueue("tests.add", {"left": 1})
     client.enqueue(arguments={"left": 2})

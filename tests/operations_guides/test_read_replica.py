@@ -39,7 +39,7 @@ def test_a_current_standby_is_read_and_a_paused_one_is_not(deploy):
     site = deploy()
     standby = site.add_server()
     standby.prepare_empty()
-    standby.shell(read_block("failover", "Create the standby", "console").replace("db1", site.db.host))
+    standby.shell(read_block("run/postgresql", "Create the standby", "console").replace("db1", site.db.host))
     site.configure(SETTINGS.format(host=standby.host))
 
     assert enqueue_and_read(60) == (1, 1, 0)
