@@ -416,8 +416,10 @@ with outdated as (
     )
 )
 select partition, started_at, after_id, has_skipped
-from unnest(%(names)s::text[]) as partition
-join pgbroker.retention_pass on name = {{ pass_name(partition) }};
+from (
+    select partition, {{ pass_name(partition) }} as name from unnest(%(names)s::text[]) as partition offset 0
+) as wanted
+join pgbroker.retention_pass using (name);
 
 
 -- name: save_retention_pass
