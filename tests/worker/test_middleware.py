@@ -14,6 +14,7 @@ from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.middleware import ContextLogFilter
 from django_pgbroker.models import DeadLetter, Execution, JobPayload, Worker
+from django_pgbroker.operations.queries.job_logs import read_records
 from django_pgbroker.registry import JobType
 from django_pgbroker.worker.handlers.middleware import load_chain
 from tests.messages import mentioning
@@ -272,6 +273,21 @@ def test_logging_middleware_logs_start_and_finish_with_job_id(declare, run_until
     assert begun.fields["job"] == ended.fields["job"] == handle.id
     assert "ValueError" in ended.getMessage()
     assert ended.fields["seconds"] >= 0
+
+
+def test_logging_middleware_creates_no_records_unless_info_is_enabled(declare, run_until_empty, use, caplog):
+    use(BUILT_IN + "LoggingMiddleware")
+
+    @declare(max_attempts=1)
+    def fail(ctx):
+        ctx.logger.info("from the handler")
+        raise ValueError("wrong")
+
+    handle = fail.enqueue()
+    with caplog.at_level(logging.WARNING):
+        run_until_empty(types=("tests.*",))
+
+    assert [each.message for each in read_records(handle.id, "default")] == ["from the handler"]
 
 
 def test_context_logger_and_log_filter_add_job_fields(declare, run_until_empty, caplog):
