@@ -24,6 +24,7 @@ OLDEST_IN_CI := $(addprefix tests/, \
 	outbox/test_outbox_publish.py query_plans/test_hot_path.py worker_processes/test_cut_connections.py store \
 	django_tasks_backend/test_backend.py django_tasks_backend/test_running.py \
 	row_level_security/test_role_privileges.py row_level_security/test_row_policies.py test_checks.py \
+	row_level_security/test_policy_index_conditions.py \
 	tracing/test_sentry.py celery_broker \
 	typed_arguments/test_jobs.py typed_arguments/test_values.py)
 

@@ -105,4 +105,7 @@ with channels as (
 )
 delete from pgbroker.alert
 where greatest(occurred_at, raised_at, '-infinity') < pgbroker.clock() - %(days)s::int * interval '1 day'
-  and (select true from pgbroker.error_group where fingerprint = (details ->> 'fingerprint')::bigint) is null;
+  and (
+      select (select true from pgbroker.error_group where error_group.fingerprint = wanted.fingerprint)
+      from (select (details ->> 'fingerprint')::bigint as fingerprint offset 0) as wanted
+  ) is null;

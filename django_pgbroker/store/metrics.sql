@@ -77,8 +77,8 @@ probes as materialized (
     union all
     select first.queue_id, probes_at
     from pgbroker.breaker
-    cross join unnest(job_type_ids) as guarded (id)
-    cross join lateral ({{ parked_jobs(-guarded.id, '-infinity') }} limit 1) as first
+    cross join lateral (select -id as key_id from unnest(job_type_ids) as id offset 0) as guarded
+    cross join lateral ({{ parked_jobs(guarded.key_id, '-infinity') }} limit 1) as first
     where breaker.state = {{ breaker.open }} and probes_at <= pgbroker.clock()
     union all
     select queue_id, changed_at

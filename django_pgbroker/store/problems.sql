@@ -117,10 +117,11 @@ with seen as materialized (
         failing.fingerprint, failing.last_seen_at, stored.details, stored.raised_at, stored.occurred_at,
         stored.raised_at > pgbroker.clock() - %(repeat_seconds)s::float8 * interval '1 second' as is_recent
     from pgbroker.error_group as failing
+    cross join lateral (select failing.fingerprint::text as subject offset 0) as wanted
     left join lateral (
         select details, occurred_at, raised_at
         from pgbroker.alert
-        where kind = %(kind)s::text and subject = failing.fingerprint::text
+        where kind = %(kind)s::text and alert.subject = wanted.subject
         offset 0
     ) as stored on true
     where failing.dead_count > 0

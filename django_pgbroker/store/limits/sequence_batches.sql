@@ -21,7 +21,7 @@ admitted as materialized (
     where state = {{ job.running }}
 ),
 head as materialized (
-    select *
+    select *, id + 1 as next_id
     from admitted
     where keys = 1 and sequence_id is not null and attempt = 1 and lapses = 0
       and job_type_id = any ((select open_types from gate)::bigint[])
@@ -33,7 +33,7 @@ listed as materialized (
     from head
     cross join lateral (
         select member.id
-        {{ sequence_members(head.sequence_id, head.id + 1) }}
+        {{ sequence_members(head.sequence_id, head.next_id) }}
         order by member.sequence_id, member.id
         limit least(
             %(most)s::bigint - 1,
