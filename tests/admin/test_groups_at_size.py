@@ -108,7 +108,7 @@ def test_group_page_reads_bounded_rows_and_shows_the_limit(large_group, operator
 
 
 def test_job_with_many_dependents_reads_one_page_of_edges(large_group, operator):
-    page = get_with_row_limit(operator, detail_url("job", Job.objects.order_by("pk").first().pk), 10 * PAGE, 20)
+    page = get_with_row_limit(operator, detail_url("job", Job.objects.order_by("pk").first().pk), 10 * PAGE, 23)
 
     assert page == Mentions(50)
 

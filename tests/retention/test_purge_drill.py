@@ -88,5 +88,6 @@ def test_purging_millions_of_rows(gateway, other_gateway, rows, make_past_partit
     assert finished == rows.one("select count(*) from pgbroker.archived_job where id <= %s", finished) > 0
     rows.run("delete from pgbroker.archived_job where id <= %s", finished)
     rows.run("delete from pgbroker.execution where job_id <= %s", finished)
+    rows.run("delete from pgbroker.stat_minute")
     for kind, counts in run("pgbroker_retention", "--json").json["records"].items():
         assert counts["before"] == counts["after"] == forecast[kind]["after"], kind
