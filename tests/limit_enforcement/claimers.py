@@ -9,9 +9,21 @@ from django_pgbroker.maintenance.limits import LimitSweeper
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits.definitions import override_limit
 from django_pgbroker.worker.cycle import run_cycle
+from django_pgbroker.worker.fetching.bounds import ClaimBounds
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from django_pgbroker.worker.session import open_session
 from tests.store.jobs import result
+
+
+class UntimedBounds(ClaimBounds):
+    """Ignore how long claims take, so that the machine's speed doesn't decide which jobs a poll finds.
+
+    After slow claims, a poller skips older jobs and overdue timers, and leaves them to later polls or to maintenance.
+    While ``pgbroker.clock()`` is frozen, a claim's duration also includes all the real time since then.
+    """
+
+    def learn(self, start, reach):
+        super().learn(start, reach._replace(seconds=0.0))
 
 
 class Claimer:
@@ -20,6 +32,7 @@ class Claimer:
     def __init__(self, queue):
         self.session = open_session(WorkerOptions(parse_queues(queue), 1))
         *_, self.poller = self.session.pollers  # The outbox has a poller for its destination after the usual one.
+        self.poller.bounds = UntimedBounds()
         self.status = None
         self.woken = []
         self.busy = frozenset()

@@ -228,3 +228,18 @@ def test_a_fast_rate_limit_keeps_its_timer_but_its_jobs_still_run(declare, conne
         assert 0 < worker.poller.next_poll_at <= 0.01
 
     assert len(timers) == 1
+
+
+def test_maintenance_wakes_the_jobs_of_a_timer_that_is_too_old_for_a_bounded_poll(declare, connect, move_clock):
+    job = declare("tests.work", rate_limit=RateLimit(10, per=60, burst=3))(lambda: None)
+    worker = connect()
+    move_clock("0 s", stands_still=True)
+    handles = job.enqueue_many([{}] * 10)
+    assert worker.claim() == ids(handles[:3])
+
+    move_clock("1 hour", stands_still=True)
+    assert worker.claim() == []
+
+    worker.sweep()
+    worker.poller.limits.expect_limited_jobs(2.0)
+    assert ids(cycle(worker, now=2.0)) == ids(handles[3:6])
