@@ -38,6 +38,7 @@ _SESSION_OPTIONS = {
 }
 
 
+@registry.without_loading()
 def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
     """Check the settings, and the job types against them, without connecting to a database."""
     try:
@@ -90,6 +91,7 @@ def check_job_modules(app_configs: Sequence[AppConfig] | None, **_: Any) -> list
     ]
 
 
+@registry.without_loading()
 def check_credentials(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
     """Warn about arguments that look like credentials and are stored in plain text."""
     return _find_credentials(CheckWarning, "django_pgbroker.W020")

@@ -3,9 +3,11 @@
 import inspect
 import json
 import threading
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from asgiref.sync import iscoroutinefunction
 from django.apps import apps
@@ -68,6 +70,8 @@ HOOKS = ("on_failure", "on_dead", "on_lost")
 #: The maximum number of jobs in one call of a chunked handler.
 MAX_CHUNK = 1_000
 
+_may_load: ContextVar[bool] = ContextVar("pgbroker_may_load", default=True)
+
 
 class _RetryPolicyField:
     """A dataclass field that returns the job type's own policy, or else the current ``DEFAULT_RETRY``."""
@@ -98,6 +102,9 @@ class JobType:
         no_retry_reason: If set, the handler's exceptions are not retried unless they ask for it, and this says why.
         payload_limit_bytes: Replaces a lower ``PAYLOAD_LIMIT_BYTES`` if there is no ``PAYLOAD_STORAGE``.
     """
+
+    #: Whether crashes count towards ``QUARANTINE_TYPE_AFTER_DEATHS``.
+    can_be_quarantined: ClassVar[bool] = True
 
     name: str
     handler: Callable[..., Any]
@@ -383,9 +390,22 @@ class Registry:
         """
         self._loader = loader
 
-    def _load(self) -> dict[str, JobType]:
+    @contextmanager
+    def without_loading(self) -> Iterator[None]:
+        """List and find only the job types that are already registered. Also works as a decorator.
+
+        Use this in code that runs before the project's tables exist, because the loader imports modules that may query
+        them. ``get()`` still calls the loader instead of failing.
+        """
+        token = _may_load.set(False)
+        try:
+            yield
+        finally:
+            _may_load.reset(token)
+
+    def _load(self, *, is_required: bool = False) -> dict[str, JobType]:
         """Return the job types by name, after calling the loader. If it raises, the next call tries again."""
-        if self._loader is not None and apps.ready:
+        if self._loader is not None and apps.ready and (is_required or _may_load.get()):
             with self._loading:
                 if self._loader is not None and not self._is_loading:
                     self._is_loading = True
@@ -446,7 +466,7 @@ class Registry:
     def get(self, name: str) -> JobType:
         """Return the job type with this name or alias, or raise ``UnknownJobType``."""
         try:
-            return self._by_name.get(name) or self._load()[name]
+            return self._by_name.get(name) or self._load(is_required=True)[name]
         except KeyError:
             hint = f"{suggest(name, self._by_name)} ".lstrip()
             raise UnknownJobType(

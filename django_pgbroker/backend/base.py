@@ -134,6 +134,7 @@ class PgBrokerBackend(BaseTaskBackend):
         object.__setattr__(result, "id", str(job_id))
         return result
 
+    @registry.without_loading()
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
         """Return the system check messages for this entry of `TASKS`."""
         if not apps.is_installed("django_pgbroker"):

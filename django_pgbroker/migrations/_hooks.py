@@ -4,6 +4,7 @@ They create a missing schema, repair roles, create partitions, and sync queues, 
 """
 
 import sys
+from contextlib import nullcontext
 from typing import Any, TextIO
 
 from django.apps import AppConfig
@@ -19,6 +20,7 @@ from django_pgbroker.migrations._schema_version import read_version
 from django_pgbroker.operations.databases import ignoring_inline
 from django_pgbroker.operations.setup.database_roles import read_access
 from django_pgbroker.operations.setup.installation import has_stored_work, is_installed, prepare_database
+from django_pgbroker.registry import registry
 
 _forget_inline_jobs = lazy_function("django_pgbroker.inline.memory.forget_all")
 
@@ -68,7 +70,9 @@ def prepare_migrated_schema(
     if problem := read_access(using).explain_hidden_rows(tenancy=get_settings().tenancy):
         sys.stderr.write(f"Queues, limits and schedules were not synced. {' '.join(problem)}\n")
         return
-    report = prepare_database(using)
+    # Workers declare the names and limits of Celery tasks. Only periodic tasks need the task modules here.
+    with nullcontext() if get_settings().celery_beat else registry.without_loading():
+        report = prepare_database(using)
     for outcome, names in vars(report).items():
         if verbosity and names and outcome != "unchanged":
             (stdout or sys.stdout).write(f"  Schedules {outcome}: {', '.join(names)}\n")

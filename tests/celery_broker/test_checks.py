@@ -1,8 +1,9 @@
 """System checks, and how a project's app and tasks are found."""
 
 import pytest
-from celery import bootsteps, signals
+from celery import Celery, bootsteps, signals
 from django.core.checks import run_checks
+from kombu.common import Broadcast
 
 from django_pgbroker import ConfigurationError
 from django_pgbroker.apps import default_worker_queues
@@ -18,19 +19,97 @@ def messages(*ids):
     return [f"{each.obj} {each.msg}" for each in run_checks() if each.id.partition(".")[2] in ids]
 
 
-def test_default_settings_pass(app):
-    assert messages("E024", "W025", "I002") == []
+@pytest.fixture
+def start_warnings(app, start, caplog):
+    """Return a function that starts ``pgbroker_worker``'s worker, and returns its warnings about Celery."""
+
+    def start_warnings():
+        caplog.clear()
+        start(until_empty=True).join()
+        return [each.getMessage() for each in caplog.records if getattr(each, "event", "") == "celery.unsupported"]
+
+    return start_warnings
 
 
-def test_ignored_settings_are_listed(app):
+@pytest.fixture
+def install(tmp_path, monkeypatch):
+    """Return a function that makes a package look installed. It can't be imported."""
+
+    def install(name):
+        (tmp_path / f"{name}.py").write_text("raise AssertionError")
+        monkeypatch.syspath_prepend(tmp_path)
+
+    return install
+
+
+def test_default_settings_pass(app, echo, start_warnings):
+    assert messages("E024", "W025", "W026", "I002") == []
+    assert start_warnings() == []
+
+
+def test_only_pgbroker_worker_warns_about_features_of_celerys_worker(app, start_warnings, settings):
     class Probe(bootsteps.Step): ...
 
-    app.conf.update(worker_concurrency=4, worker_max_tasks_per_child=5, worker_prefetch_multiplier=4)
+    app.conf.update(worker_concurrency=4, worker_send_task_events=True, task_send_sent_event=True)
     app.steps["worker"].add(Probe)
+    declare(app, name="shop.batch", Strategy=lambda *args: None)(lambda requests: None)
+    other = Celery("other", broker="pgbroker://", set_as_current=False)
+    declare(other, name="other.task", shared=False, lazy=False)(lambda: None)
 
-    found = messages("W025")
-    assert len(found) == 3
-    assert all(any(name in each for each in found) for name in ("worker_concurrency", "per_child", "Probe"))
+    try:
+        assert messages("E024", "W025", "I002") == []
+        found = start_warnings()
+        settings.SILENCED_SYSTEM_CHECKS = ["django_pgbroker.W025"]
+        assert start_warnings() == []
+    finally:
+        other.close()
+
+    subjects = ["shop.batch", "'other'", "worker_concurrency", "worker_send_task_events", "Probe"]
+    assert all(name in each and "`celery worker`" in each for name, each in zip(subjects, found, strict=True))
+
+
+@pytest.mark.parametrize(
+    ("setting", "subject"),
+    [
+        ({"broker_transport_options": {"priority_steps": [0, 5]}}, "priority_steps"),
+        ({"broker_transport_options": {"queue_order_strategy": "priority"}}, "queue_order_strategy"),
+        ({"task_queue_max_priority": 10}, "task_queue_max_priority"),
+        ({"task_queues": [Broadcast("everyone")]}, "everyone"),
+    ],
+)
+def test_settings_that_no_worker_supports_are_warnings(app, setting, subject):
+    app.conf.update(setting)
+    [message] = messages("W025")
+    assert subject in message
+
+
+def test_harmless_transport_options_pass(app):
+    options = {"visibility_timeout": 60, "global_keyprefix": "shop", "queue_order_strategy": "round_robin"}
+    app.conf.broker_transport_options = options
+    assert messages("W025") == []
+
+
+def test_singleton_locks_need_an_expiry_and_their_own_url(app, install):
+    install("celery_singleton")
+    assert len(messages("W026")) == 2
+
+    app.conf.singleton_backend_url = "redis://"
+    [message] = messages("W026")
+    assert "rollback" in message
+
+    app.conf.update(singleton_lock_expiry=60, singleton_backend_url=None, result_backend="redis://")
+    assert messages("W026") == []
+
+
+def test_once_locks_need_a_chosen_timeout(app, install):
+    install("celery_once")
+    assert messages("W026") == []
+
+    app.conf.ONCE = {"backend": "celery_once.backends.Redis", "settings": {"url": "redis://"}}
+    assert len(messages("W026")) == 1
+
+    app.conf.ONCE["settings"]["default_timeout"] = 60
+    assert messages("W026") == []
 
 
 @pytest.mark.parametrize(
@@ -41,22 +120,28 @@ def test_unsupported_settings_are_errors(app, setting):
     assert len(messages("E024")) == 1
 
 
-def test_a_missing_app_is_an_error(app, settings):
+def test_a_missing_app_is_an_error(app, settings, start):
     app.conf.broker_url, settings.CELERY_BROKER_URL = "redis://", "pgbroker://"
     [message] = messages("E024")
-    assert "JOB_MODULES" in message
+    assert "no Celery app" in message
+
+    worker = start(until_empty=True)
+    with pytest.raises(ConfigurationError, match="JOB_MODULES"):
+        worker.join()
+    worker.error = None
 
 
-def test_state_that_children_would_not_inherit_is_mentioned(app):
+def test_state_that_children_would_not_inherit_is_mentioned(app, start_warnings):
     def load_model(**kwargs): ...
 
     app.conf.worker_pool = "prefork"
     signals.worker_init.connect(load_model)
-    [message] = messages("I002")
+    assert messages("I002") == []
+    [message] = start_warnings()
     assert "load_model" in message
 
     signals.worker_process_init.connect(load_model)
-    assert messages("I002") == []
+    assert start_warnings() == []
 
 
 def test_an_app_on_another_broker_is_left_alone(app):

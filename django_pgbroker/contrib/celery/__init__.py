@@ -13,7 +13,7 @@ from django.core.checks import CheckMessage, register
 from kombu.transport import TRANSPORT_ALIASES
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.contrib.celery.app import SCHEME, find_app, is_in_settings
+from django_pgbroker.contrib.celery.app import SCHEME, find_app, is_in_settings, list_apps
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.lifecycle import worker_event
@@ -38,11 +38,12 @@ def install() -> None:
 def _load() -> None:
     if app := find_app():
         _register_tasks(app)
+    if app or is_in_settings():  # Without an app, pgbroker_worker then refuses to start.
         worker_event.connect(_on_worker_event)
 
 
 def _check(**_: Any) -> list[CheckMessage]:
-    return _check_celery() if find_app() or is_in_settings() else []
+    return _check_celery() if list_apps() or is_in_settings() else []
 
 
 def _on_beat_init(**_: Any) -> None:

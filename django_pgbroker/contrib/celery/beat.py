@@ -10,6 +10,7 @@ from typing import Any
 from celery.beat import Scheduler
 from celery.schedules import crontab, schedule
 
+from django_pgbroker import telemetry
 from django_pgbroker.contrib.celery.app import get_app
 from django_pgbroker.contrib.celery.names import make_key
 from django_pgbroker.domain.errors import InvalidSchedule, PgbrokerError
@@ -30,6 +31,9 @@ _UTC_NAMES = ("Etc/UTC", "Etc/GMT", "GMT")
 
 def register_schedules(app: Any) -> None:
     """Register the job type that sends periodic tasks, with a schedule for each entry."""
+    schedules, problems = _convert_entries(app)
+    for message, hint in problems:  # The system checks don't see the entries that task modules add.
+        telemetry.warning("schedule.refused", f"{message} {hint}")
     registry.register(
         JobType(
             JOB_TYPE,
@@ -40,7 +44,7 @@ def register_schedules(app: Any) -> None:
             timeout_seconds=300,
             executor=ExecutorKind.THREAD,
             is_atomic=True,
-            schedules=tuple(_convert_entries(app)[0]),
+            schedules=tuple(schedules),
         )
     )
 

@@ -1,31 +1,37 @@
-"""System checks for a Celery app that uses ``pgbroker://``."""
+"""Checks for a Celery app that uses ``pgbroker://``.
 
+The system checks run before ``migrate`` and while Celery's worker loads, so they must not import task modules or read
+``app.tasks``, which finalizes the app. ``pgbroker_worker`` reports its own limitations when it starts.
+"""
+
+import sys
+from collections.abc import Iterator
+from importlib import import_module
+from importlib.util import find_spec
 from typing import Any
 
-from celery import signals
+from celery import Task, _state, signals
+from celery.app.amqp import Queues
 from celery.app.defaults import DEFAULTS
-from django.core.checks import CheckMessage, Error, Info
+from celery.app.utils import detect_settings
+from celery.utils.collections import force_mapping
+from django.conf import settings
+from django.core.checks import CheckMessage, Error
 from django.core.checks import Warning as CheckWarning
+from django.utils.module_loading import module_has_submodule
 from kombu.common import Broadcast
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery import beat
-from django_pgbroker.contrib.celery.app import SCHEME, get_app, is_pgbroker_url, list_apps
+from django_pgbroker.contrib.celery.app import _FALLBACK_APP, SCHEME, is_pgbroker_url, list_apps
 from django_pgbroker.contrib.celery.job_types import uses_child_processes
-from django_pgbroker.domain.errors import ConfigurationError
-from django_pgbroker.registry import registry
 
-_NO_EVENTS = "There are no events. Use the admin and the metrics."
-
-#: Celery's settings that have no effect, with their replacements. Those of a broker's connection aren't listed.
-_IGNORED = {
-    "broker_transport_options": "Leases replace visibility_timeout, and a higher priority always runs first.",
+#: Celery's settings that ``pgbroker_worker`` ignores, with their replacements.
+_WORKER_SETTINGS = {
     "task_acks_on_failure": "A failed task becomes a dead letter.",
     "task_acks_on_failure_or_timeout": "A failed task becomes a dead letter.",
     "task_acks_on_timeout": "A task that times out becomes a dead letter.",
-    "task_queue_max_priority": "Every queue has priorities, up to 100.",
     "task_reject_on_worker_lost": "A task with acks_late always runs again after a crash.",
-    "task_send_sent_event": _NO_EVENTS,
     "worker_autoscaler": "Use --processes, or scale on the metrics.",
     "worker_cancel_long_running_tasks_on_connection_loss": "A task is stopped when its lease expires.",
     "worker_concurrency": "Use --child-processes, or --concurrency for threads.",
@@ -35,80 +41,140 @@ _IGNORED = {
     "worker_max_tasks_per_child": "Use PGBROKER['CHILD_MAX_JOBS'].",
     "worker_prefetch_multiplier": "Only short tasks are prefetched. See PGBROKER['PREFETCH_LIMIT'].",
     "worker_redirect_stdouts_level": "Output from print() isn't logged.",
-    "worker_send_task_events": _NO_EVENTS,
+    "worker_send_task_events": "Use the admin and the metrics.",
     "worker_soft_shutdown_timeout": "Use PGBROKER['DRAIN_SECONDS'].",
     "worker_state_db": "Revocations are stored in the database.",
 }
 
+_HIGHER_FIRST = "Remove it. A higher priority always runs first, so reverse your priorities if they were for Redis."
+
+_USE_CELERY_WORKER = "For Celery's behavior, run `celery worker` instead."
+
 
 def check_celery() -> list[CheckMessage]:
-    """Report what won't work as errors, and what is ignored as warnings."""
-    try:
-        app = get_app()
-    except ConfigurationError as error:
-        return [Error(str(error), id="django_pgbroker.E024")]
-    registry.all()  # Task modules can connect signals and add bootsteps.
-    errors = [Error(message, hint=hint, id="django_pgbroker.E024") for message, hint in _find_unsupported(app)]
+    """Report what won't work with either kind of worker as errors, and what works differently as warnings."""
+    package = (settings.SETTINGS_MODULE or "").partition(".")[0]
+    if not list_apps() and module_has_submodule(sys.modules.get(package), "celery"):
+        import_module(f"{package}.celery")
+    if app := next(iter(list_apps()), None):
+        conf = app.conf
+    elif all(each.main == _FALLBACK_APP for each in _state._get_active_apps()):
+        conf = detect_settings(force_mapping(settings), prefix="CELERY")  # A task module may create the app.
+    else:
+        message = "CELERY_BROKER_URL is 'pgbroker://', but no Celery app has that broker URL."
+        hint = (
+            "Configure your app from Django's settings with namespace='CELERY'. Import its module in your project's "
+            "__init__.py, or add it to PGBROKER['JOB_MODULES']."
+        )
+        return [Error(message, hint=hint, id="django_pgbroker.E024")]
+    problems = _find_unsupported(conf) + (beat.find_problems(app) if app and get_settings().celery_beat else [])
+    errors = [Error(message, hint=hint, id="django_pgbroker.E024") for message, hint in problems]
     ignored = [
         CheckWarning(f"{subject} has no effect with pgbroker://.", hint=hint, id="django_pgbroker.W025")
-        for subject, hint in _find_ignored(app)
+        for subject, hint in _find_ignored(conf)
     ]
-    return [*errors, *ignored, *_check_worker_init(app)]
+    locks = [CheckWarning(message, hint=hint, id="django_pgbroker.W026") for message, hint in _find_locks(conf)]
+    return [*errors, *ignored, *locks]
 
 
-def _find_unsupported(app: Any) -> list[tuple[str, str]]:
+def _find_unsupported(conf: Any) -> list[tuple[str, str]]:
     found = []
-    if (backend := str(app.conf.result_backend).partition(":")[0]) in ("rpc", SCHEME):
+    if (backend := str(conf.result_backend).partition(":")[0]) in ("rpc", SCHEME):
         hint = "Set result_backend to Redis, or to 'django-db' with django-celery-results."
         found.append((f"The result backend {backend}:// doesn't work with the broker pgbroker://.", hint))
-    if app.conf.task_protocol != 2:
+    if conf.task_protocol != 2:
         found.append(("pgbroker:// doesn't support Celery's task protocol 1.", "Remove the setting task_protocol."))
-    if get_settings().celery_beat:
-        found += beat.find_problems(app)
     return found
 
 
-def _find_ignored(app: Any) -> list[tuple[str, str]]:
-    found = [
-        (f"Celery's setting {name}", hint)
-        for name, hint in _IGNORED.items()
-        if name in DEFAULTS and app.conf[name] not in (DEFAULTS[name], None, {})
+def _uses_other_brokers(conf: Any) -> bool:
+    """If so, Celery's settings may be meant for those brokers and their workers."""
+    return bool(get_settings().celery_brokers) or not is_pgbroker_url(conf.broker_read_url)
+
+
+def _find_ignored(conf: Any) -> Iterator[tuple[str, str]]:
+    """Of the transport options, report only those that change the order of tasks. The others are harmless."""
+    for queue in Queues(conf.task_queues).values():
+        if isinstance(queue, Broadcast):
+            hint = "Sending a task to it raises an error. Use an ordinary queue."
+            yield f"Celery's broadcast queue {queue.alias!r}", hint
+    if _uses_other_brokers(conf):
+        return
+    options = conf.broker_transport_options or {}
+    if conf.task_queue_max_priority:
+        yield "Celery's setting task_queue_max_priority", _HIGHER_FIRST
+    if "priority_steps" in options:
+        yield "'priority_steps' in Celery's broker_transport_options", _HIGHER_FIRST
+    if options.get("queue_order_strategy", "round_robin") != "round_robin":
+        hint = "Give urgent queues their own worker, and remove the option."
+        yield "'queue_order_strategy' in Celery's broker_transport_options", hint
+
+
+def _find_locks(conf: Any) -> Iterator[tuple[str, str]]:
+    """Find the packages that take a lock outside the database when a task is sent, and release it when it has run."""
+    cause = "takes its lock when a task is sent. A rollback discards the task, but the lock stays"
+    fix = (
+        "Send these tasks with transaction.on_commit(), and add this check's ID to SILENCED_SYSTEM_CHECKS. Or limit "
+        "how long a lock lasts:"
+    )
+    if find_spec("celery_singleton"):
+        if not conf.get("singleton_lock_expiry"):
+            yield (
+                f"celery-singleton {cause} forever, so later calls do nothing.",
+                f"{fix} set Celery's setting singleton_lock_expiry, or lock_expiry on each task.",
+            )
+        has_backend = conf.get("singleton_backend_url") or conf.get("singleton_backend_class")
+        if not (has_backend or str(conf.result_backend).startswith("redis://")) and is_pgbroker_url(conf.broker_url):
+            yield (
+                "celery-singleton stores its locks at the broker URL, which is no longer Redis.",
+                "Set Celery's setting singleton_backend_url to a Redis URL.",
+            )
+    if find_spec("celery_once") and (once := conf.get("ONCE")) and not once.get("settings", {}).get("default_timeout"):
+        yield (
+            f"celery-once {cause}, so later calls are refused until it expires, by default after an hour.",
+            f"{fix} set 'default_timeout' in the 'settings' of Celery's setting ONCE.",
+        )
+
+
+def check_pgbroker_worker(app: Any) -> list[CheckMessage]:
+    """Report what only Celery's own worker supports. The tasks must be imported first."""
+    ignored = [
+        CheckWarning(f"pgbroker_worker ignores {subject}.", hint=hint, id="django_pgbroker.W025")
+        for subject, hint in _find_ignored_by_worker(app)
     ]
-    found += [
-        (f"Celery's bootstep {getattr(step, '__name__', step)}", "Move its code to a worker_process_init receiver.")
-        for part in ("worker", "consumer")
-        for step in sorted(app.steps[part], key=str)
-    ]
-    if get_settings().celery_brokers or not is_pgbroker_url(app.conf.broker_read_url):
-        found = []  # They apply to the other brokers and their workers.
-    found += [
-        (f"Celery's broadcast queue {queue.alias!r}", "Sending a task to it raises an error. Use an ordinary queue.")
-        for queue in app.amqp.queues.values()
-        if isinstance(queue, Broadcast)
-    ]
-    found += [
-        (f"The Celery app {other.main!r}", f"Workers only run the tasks of {app.main!r}. Use @shared_task.")
-        for other in list_apps()
-        if other is not app and other._tasks.keys() - app.tasks.keys()
-    ]
-    return found
+    return [*ignored, *_check_worker_init(app)]
+
+
+def _find_ignored_by_worker(app: Any) -> Iterator[tuple[str, str]]:
+    for name, task in sorted(app.tasks.items()):
+        if task.Strategy != Task.Strategy:
+            yield f"the custom Strategy of task {name!r}", f"It calls the task directly. {_USE_CELERY_WORKER}"
+    for other in list_apps():
+        if other is not app and other._tasks.keys() - app.tasks.keys():
+            hint = f"It only runs the tasks of {app.main!r}. Use @shared_task, or run `celery worker` for each app."
+            yield f"the Celery app {other.main!r}", hint
+    if _uses_other_brokers(app.conf):
+        return
+    for name, hint in _WORKER_SETTINGS.items():
+        if name in DEFAULTS and app.conf[name] not in (DEFAULTS[name], None):
+            yield f"Celery's setting {name}", f"{hint} {_USE_CELERY_WORKER}"
+    for step in sorted(filter(_is_from_project, {*app.steps["worker"], *app.steps["consumer"]}), key=str):
+        yield f"the bootstep {getattr(step, '__name__', step)}", _USE_CELERY_WORKER
 
 
 def _check_worker_init(app: Any) -> list[CheckMessage]:
-    receivers = [
-        receiver
-        for signal in (signals.celeryd_init, signals.worker_init)
-        for receiver in signal._live_receivers(None)
-        if not getattr(receiver, "__module__", "").startswith("celery.")
-    ]
     return [
-        Info(
-            "Tasks can't see the state that this receiver of worker_init or celeryd_init sets up, because child "
-            "processes are spawned instead of forked.",
-            hint="If tasks need that state, connect the receiver to worker_process_init too.",
-            obj=f"{receiver.__module__}.{getattr(receiver, '__qualname__', receiver)}",
+        CheckWarning(
+            f"Tasks can't see the state that {receiver.__module__}.{getattr(receiver, '__qualname__', receiver)} sets "
+            "up, because pgbroker_worker spawns its child processes instead of forking them.",
+            hint=f"If tasks need that state, connect the receiver to worker_process_init too. {_USE_CELERY_WORKER}",
             id="django_pgbroker.I002",
         )
-        for receiver in receivers
+        for signal in (signals.celeryd_init, signals.worker_init)
+        for receiver in filter(_is_from_project, signal._live_receivers(None))
         if uses_child_processes(app) and receiver not in signals.worker_process_init._live_receivers(None)
     ]
+
+
+def _is_from_project(code: object) -> bool:
+    return not getattr(code, "__module__", "").startswith(("celery.", "django_pgbroker."))

@@ -11,8 +11,10 @@ from celery.app.log import TaskFormatter
 from celery.utils.dispatch import Signal
 from celery.utils.log import task_logger
 
+from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.app import get_app, without_django_fixups
+from django_pgbroker.contrib.celery.checks import check_pgbroker_worker
 from django_pgbroker.contrib.celery.names import node_name
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.runtime.lifecycle import WorkerEvent
@@ -42,6 +44,9 @@ def send_worker_signals(*, event: WorkerEvent, options: "WorkerOptions | None" =
                 signals.worker_init.send(sender=sender)
             _set_up_logging(app)
             signals.celeryd_after_setup.send(sender=hostname, instance=sender, conf=app.conf)
+            for each in check_pgbroker_worker(app):
+                if not each.is_silenced():
+                    telemetry.warning("celery.unsupported", f"{each.msg} {each.hint}", check=each.id)
         case WorkerEvent.READY:
             signals.worker_ready.send(sender=sender)
         case WorkerEvent.HEARTBEAT:
