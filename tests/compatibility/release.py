@@ -16,6 +16,7 @@ ROOT = Path(__file__).parents[2]
 RELEASES = {
     "0.1.0": "66ddd3ad66adad04ef8cb53902bd8b7d65f2e966",
     "0.2.0": "f7e1eff0c1eddc53d9fc06c20f0270b10c30a2a8",
+    "0.3.0": "e4cb8b827e36ba8b2ea7adf04e6a9f695609d8e0",
 }
 
 

@@ -53,8 +53,7 @@ def breaking_changes(released, current):
 def test_the_released_surfaces_are_intact(shop, billing, owner_crew, releases):
     if os.environ.get("UPDATE_SURFACE"):
         *_, (latest, release) = releases.items()
-        # 0.2.0 has the events on another page.
-        [page] = [path.read_text() for path in (release / "docs").rglob("*.md") if path.stem in ("events", "logging")]
+        page = (release / "docs/reference/events.md").read_text()
         events = {f"events {name}" for name in re.findall(r"^\| `(\w+\.\w+)` \|", page, re.MULTILINE)}
         current = read_surface(shop(release), billing(release), owner_crew)
         lines = events | {line for line in current if not line.startswith("events ")}

@@ -114,7 +114,7 @@ def finish():
 
 def describe():
     """Write the public surface to a file. Run ``populate`` first."""
-    from . import json_keys, surface  # They need at least 0.2.0.
+    from . import json_keys, surface  # They need at least 0.3.0.
 
     Path("surface.txt").write_text("\n".join({*surface.describe(), *json_keys.describe()}))
 

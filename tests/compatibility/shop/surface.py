@@ -40,6 +40,7 @@ OTHER_NAMES = """
 admin.jobs_link admin.register_all middleware.tracing.TracingMiddleware worker.handlers.steps.Step
 operations.declared_job.DeclaredJob operations.declared_job.Producer
 domain.workflows.group_counts.GroupCounts domain.workflows.group_counts.GroupProgress
+http.Caller templatetags.pgbroker.job_progress contrib.sentry.PgBrokerIntegration
 """
 
 
@@ -185,7 +186,7 @@ def events():
 
 
 def checks():
-    return search_source(rf'"({PACKAGE}\.[EW]\d+)"')
+    return search_source(rf'"({PACKAGE}\.[EWI]\d+)"')
 
 
 def search_source(pattern):
