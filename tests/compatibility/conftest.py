@@ -98,3 +98,9 @@ def billing(second_crew, webhook, shop):
         "BILLING_WEBHOOK": json.dumps(webhook.options),
     }
     return partial(shop, environment=environment)
+
+
+@pytest.fixture
+def mailroom(shop):
+    """Like ``shop``, with the settings, Celery tasks and jobs in ``mailroom/``."""
+    return partial(shop, environment=shop.keywords["environment"] | {"DJANGO_SETTINGS_MODULE": "mailroom.settings"})

@@ -26,6 +26,25 @@ join pgbroker.job_type on job_type.id = job.job_type_id
 where job_type.name = 'billing.export' and job.state = %s
 """
 
+#: The releases with these features, and the version that their workers report.
+REPORTED_VERSIONS = {"0.2.0": "0.1.0", "0.3.0": "0.3.0.dev0"}
+
+
+@pytest.fixture(params=REPORTED_VERSIONS)
+def version(request, tmp_path):
+    (tmp_path / f"runs-{request.param}").touch()
+    return request.param
+
+
+@pytest.fixture
+def old(billing, releases, version):
+    return billing(releases[version])
+
+
+@pytest.fixture
+def new(billing):
+    return billing(ROOT)
+
 
 def start_workers(project, *options):
     """Start a worker for each database."""
@@ -47,9 +66,9 @@ def assert_delivered(webhook, batches):
     assert sorted(webhook.payloads, key=lambda each: each[0]) == [[n, m] for n in range(batches) for m in range(3)]
 
 
-@pytest.mark.parametrize("direction", ["upgrade", pytest.param("rollback", marks=pytest.mark.extended)])
-def test_the_other_version_finishes_the_stored_jobs(billing, releases, owner_crew, second_crew, webhook, direction):  # noqa: PLR0917
-    old, new = billing(releases["0.2.0"]), billing(ROOT)
+@pytest.mark.extended(except_ids=["0.2.0-upgrade"])
+@pytest.mark.parametrize("direction", ["upgrade", "rollback"])
+def test_the_other_version_finishes_the_stored_jobs(old, new, owner_crew, second_crew, webhook, direction):  # noqa: PLR0917
     writer, reader = (old, new) if direction == "upgrade" else (new, old)
     writer.run("shop billing.migrate")
     workers = start_workers(writer)
@@ -80,9 +99,9 @@ def test_the_other_version_finishes_the_stored_jobs(billing, releases, owner_cre
     assert [harness.one("select count(*) from pgbroker.job") for harness in (owner_crew, second_crew)] == [0, 0]
 
 
-def test_workers_of_both_versions_share_jobs_limits_and_keys(billing, releases, owner_crew, webhook, tmp_path):
+@pytest.mark.extended
+def test_workers_of_both_versions_share_jobs_limits_and_keys(old, new, version, owner_crew, webhook, tmp_path):  # noqa: PLR0917
     """Each worker has one slot. While a job holds it, the other version has to run everything else."""
-    old, new = billing(releases["0.2.0"]), billing(ROOT)
     old.run("shop billing.migrate")
     old_workers = start_workers(old, "--concurrency 1")
     old.run("shop billing.take_slot")
@@ -92,7 +111,7 @@ def test_workers_of_both_versions_share_jobs_limits_and_keys(billing, releases, 
 
     # The new worker runs the old producer's jobs, and respects the old worker's slot.
     old.run("shop billing.park billing.enqueue_batch billing.check_batches billing.check_parked billing.take_slot")
-    assert owner_crew.one(HOLDER_VERSIONS, JobState.RUNNING) == ["0.1.0", __version__]  # 0.2.0 calls itself 0.1.0
+    assert owner_crew.one(HOLDER_VERSIONS, JobState.RUNNING) == [REPORTED_VERSIONS[version], __version__]
 
     # The old worker runs the new producer's jobs, and respects the new worker's slot.
     (tmp_path / "release-0").touch()

@@ -1,1 +1,1 @@
-"""The shop project with the features that 0.2.0 added. It runs on that release and on the working tree."""
+"""The shop project with the features that 0.2.0 added. It runs on that release and on later versions."""

@@ -95,7 +95,7 @@ def enqueue_keyed():
         yield jobs.settle.using(tenant=tenant, delay=3600, idempotency_key="typed").enqueue(*typed[:3], []), None
         for number, value in enumerate(VALUES):
             # Without an annotation, newer code adds the value's type to a unique key, so 0.2.0 cannot find it.
-            if recall()["is_from_0_2"] or not isinstance(value, UUID | Decimal | datetime):
+            if recall()["has_all_keys"] or not isinstance(value, UUID | Decimal | datetime):
                 yield jobs.sync.using(tenant=tenant, delay=3600).enqueue(value), value
             yield jobs.pay.using(tenant=tenant, idempotency_key=f"request-{number}").enqueue(value), value
         for value in SCALARS:
@@ -106,7 +106,7 @@ def enqueue_keyed():
 
 
 def take_keys():
-    remember(is_from_0_2=not hasattr(broker, "__version__"))
+    remember(has_all_keys=not hasattr(broker, "__version__") or not Path("runs-0.2.0").exists())
     handles = [handle for handle, _ in enqueue_keyed()]
     assert not any(handle.is_duplicate for handle in handles)
     remember(keyed=[handle.id for handle in handles])
