@@ -58,7 +58,7 @@ DOMAIN_MAY_USE = {"croniter", "annotationlib"}  # annotationlib is in the standa
 #: The entry points that may use statements and cursors, with the reason.
 ENTRY_POINTS_WITH_SQL = {
     "bench": "it runs the statements directly, as a baseline",
-    "contrib": "only the Celery adapter reads and writes revocations",
+    "contrib": "the Celery adapter has its own tables, and a pool that records starts",
     "testing": "it runs the worker's statements on the test's connection",
 }
 

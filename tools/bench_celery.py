@@ -1,6 +1,6 @@
 """Compare pgbroker:// with Redis as the broker of one Celery project. Usage: python -m tools.bench_celery
 
-Each run sends empty tasks with .delay(), and then drains them with one worker. The brokers alternate. Use the
+Each run sends empty tasks with .delay(), and then drains them with one worker. The cases alternate. Use the
 environment of `make bench`, which has hiredis. Set DATABASE_URL to use your own PostgreSQL server.
 """
 
@@ -9,6 +9,7 @@ import os
 import subprocess
 import sys
 import time
+from collections import defaultdict
 from contextlib import closing
 from pathlib import Path
 from statistics import median
@@ -21,6 +22,8 @@ from tools.bench_peers.systems import HOME
 
 #: The size of each pool. Both are the defaults of pgbroker_worker on two cores.
 POOLS = {"prefork": 2, "threads": 10}
+
+REDIS, CELERY, OURS = CASES = ("Celery on Redis", "Celery on pgbroker://", "pgbroker_worker")
 
 SETTINGS = """
 import os
@@ -56,8 +59,16 @@ def send(tasks):
 """
 
 
-def run(folder: Path, broker: str, pool: str, tasks: int) -> tuple[float, float]:
-    """Return the rates of sending and of draining, from the start of the first task to that of the last."""
+def measure_memory(process_id: int) -> float:
+    """Return the MiB that a process and its descendants use. A shared page counts once in all."""
+    process = Path(f"/proc/{process_id}")
+    [own] = [line.split()[1] for line in (process / "smaps_rollup").read_text().splitlines() if line.startswith("Pss:")]
+    children = [int(each) for path in process.glob("task/*/children") for each in path.read_text().split()]
+    return int(own) / 1024 + sum(map(measure_memory, children))
+
+
+def run(folder: Path, broker: str, case: str, pool: str, tasks: int) -> tuple[float, float, float]:
+    """Return the rate of sending, that of draining from the first task's start to the last's, and the memory."""
     environment = {
         **os.environ, "BROKER": broker, "POOL": pool, "DJANGO_SETTINGS_MODULE": "settings",
         "PYTHONPATH": os.pathsep.join([str(folder), str(Path(__file__).parent.parent)]), "C_FORCE_ROOT": "1",
@@ -66,7 +77,7 @@ def run(folder: Path, broker: str, pool: str, tasks: int) -> tuple[float, float]
     subprocess.run([sys.executable, "-m", "django", "migrate"], check=True, **options)
     script = f"import django, shop; django.setup(); shop.send({tasks})"
     sent = float(subprocess.run([sys.executable, "-c", script], check=True, **options).stdout)
-    if broker == "pgbroker://":
+    if case == OURS:
         command = f"django pgbroker_worker {'--child-processes' if pool == 'prefork' else '--concurrency'}"
     else:
         command = "celery -A shop worker --without-gossip --without-mingle --without-heartbeat --concurrency"
@@ -78,12 +89,13 @@ def run(folder: Path, broker: str, pool: str, tasks: int) -> tuple[float, float]
                 if worker.poll() is not None or time.monotonic() > deadline:
                     raise SystemExit(f"The worker did not finish: {command}")
                 time.sleep(0.2)
+            memory = measure_memory(worker.pid)
         finally:
             worker.terminate()
     first, last = (float(each.read_text()) for each in markers)
     for each in markers:
         each.unlink()
-    return sent, tasks / (last - first)
+    return sent, tasks / (last - first), memory
 
 
 def main() -> None:
@@ -92,26 +104,27 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5, help="Runs per case (default: 5).")
     options = parser.parse_args()
     HOME.mkdir(parents=True, exist_ok=True)
-    rates: dict[str, dict[str, list[float]]] = {name: {"pgbroker://": [], "Redis": []} for name in (".delay()", *POOLS)}
+    figures: dict[str, dict[str, list[float]]] = defaultdict(lambda: {case: [] for case in CASES})
     with postgres() as url, closing(Database(url)) as server, TemporaryDirectory() as directory:
         folder = Path(directory)
         (folder / "shop.py").write_text(APP)
         for index in range(options.rounds):
             for pool in POOLS:
-                for name in sorted(rates[pool], reverse=bool(index % 2)):
+                for case in CASES[:: -1 if index % 2 else 1]:
                     with server.temporary() as database, redis() as socket:
                         params = conninfo_to_dict(database.url)
                         (folder / "settings.py").write_text(SETTINGS.format(name=params.pop("dbname"), options=params))
-                        broker = f"redis+socket://{socket}" if name == "Redis" else name
-                        sent, drained = run(folder, broker, pool, options.tasks)
-                    rates[".delay()"][name].append(sent)
-                    rates[pool][name].append(drained)
-                    print(f"round {index + 1}, {pool}, {name}: {sent:,.0f}/s, {drained:,.0f}/s", file=sys.stderr)
-    print("| Tasks per second | pgbroker:// | Redis | Ratio |\n| --- | --- | --- | --- |")
-    for case, by_broker in rates.items():
-        cells = [f"{median(each):,.0f} ({min(each):,.0f} to {max(each):,.0f})" for each in by_broker.values()]
-        ours, theirs = map(median, by_broker.values())
-        print(f"| {case} | {' | '.join(cells)} | {ours / theirs:.2f} |")
+                        broker = f"redis+socket://{socket}" if case == REDIS else "pgbroker://"
+                        sent, drained, memory = run(folder, broker, case, pool, options.tasks)
+                    figures[".delay() per second"][case].append(sent)
+                    figures[f"{pool}, tasks per second"][case].append(drained)
+                    figures[f"{pool}, MiB"][case].append(memory)
+                    print(f"round {index + 1}, {pool}, {case}: {sent:,.0f}/s, {drained:,.0f}/s", file=sys.stderr)
+    print(f"| | {' | '.join(CASES)} | Ratios to Redis |\n| --- | --- | --- | --- | --- |")
+    for name, by_case in figures.items():
+        cells = [f"{median(each):,.0f} ({min(each):,.0f} to {max(each):,.0f})" for each in by_case.values()]
+        ratios = [f"{median(by_case[case]) / median(by_case[REDIS]):.2f}" for case in (CELERY, OURS)]
+        print(f"| {name} | {' | '.join(cells)} | {', '.join(ratios)} |")
 
 
 if __name__ == "__main__":

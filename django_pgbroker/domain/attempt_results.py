@@ -31,6 +31,9 @@ _NO_TRACEBACK = "<the traceback of this error raised"
 #: The reason for a lost job that was only prefetched. It doesn't count as an attempt.
 LOST_BEFORE_START = "worker lost before the job started"
 
+#: The reason for a job that completed although its worker died before acknowledging it.
+LOST_AFTER_SUCCESS = "result not stored: worker lost after the job succeeded"
+
 #: The reasons for a lost job that doesn't count as an attempt, because something else may have caused the loss.
 LOST_WITH_OTHERS = "worker lost while it held several jobs"
 LOST_IN_OUTAGE = "worker lost during a database outage"

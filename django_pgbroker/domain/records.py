@@ -141,13 +141,17 @@ class ExpiredLease(NamedTuple):
     expired_seconds_ago: float = 0.0
     tenant: str = DEFAULT_TENANT
     correlation_id: str | None = None
+    #: Whether its worker commits each start first, so that a job without ``has_begun`` certainly hasn't run.
+    is_start_certain: bool = False
+    #: Whether its handler succeeded, and only the acknowledgement is missing.
+    has_succeeded: bool = False
     #: Whether the lease expired during an outage, which makes a worker with a blocked handler exit.
     is_lost_in_outage: bool = False
 
     @property
     def is_charged(self) -> bool:
         """Whether the loss counts as an attempt and as a crash."""
-        return self.has_begun and not (self.is_shared or self.is_lost_in_outage)
+        return self.has_begun and not (self.is_shared or self.is_lost_in_outage or self.has_succeeded)
 
 
 class OverdueJob(NamedTuple):

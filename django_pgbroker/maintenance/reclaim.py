@@ -162,7 +162,8 @@ class Reclaimer(OnDemandTask):
         A job type whose row is locked isn't counted, so that an operator's open transaction can't block reclaiming.
         """
         settings = get_settings()
-        crashed = {job.job_type for job in reclaimed if job.is_charged}
+        charged = {job.job_type: registry.find(job.job_type) for job in reclaimed if job.is_charged}
+        crashed = {name for name, job_type in charged.items() if job_type is None or job_type.can_be_quarantined}
         if not crashed or settings.quarantine_type_after_deaths is None:
             return ()
         max_crashes, window = settings.quarantine_type_after_deaths, settings.quarantine_window_seconds

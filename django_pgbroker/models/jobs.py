@@ -91,6 +91,7 @@ class Job(models.Model):
     snoozes = models.SmallIntegerField(default=0)
     suspicion = models.SmallIntegerField(default=0)
     transaction_id = models.BigIntegerField(null=True, blank=True)
+    succeeded_token = models.BigIntegerField(null=True, blank=True)
 
     objects = BrokerManager.from_queryset(JobQuerySet)()
 

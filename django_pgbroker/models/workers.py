@@ -41,6 +41,7 @@ class Worker(models.Model):
     claim_p99_seconds = models.FloatField(null=True, blank=True)
     stack_tokens = IdentifierList(null=True, blank=True)
     full_executors = models.JSONField(null=True, blank=True)
+    is_celery = models.BooleanField(db_default=False)
 
     objects = BrokerManager.from_queryset(WorkerQuerySet)()
 

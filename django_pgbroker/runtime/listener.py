@@ -54,11 +54,12 @@ class Listener(threading.Thread):
             is also called in the threads that borrow the connection.
     """
 
-    def __init__(self, alias: str, name: str, wake: Callable[[str | None], None]) -> None:
+    def __init__(self, alias: str, name: str, wake: Callable[[str | None], None], channel: str = CHANNEL) -> None:
         super().__init__(name="pgbroker-listener", daemon=True)
         self.alias = alias
         self._label = f"listener {name}"
         self._wake = wake
+        self._channel = channel
         self._stopped = threading.Event()
         self._stop_reader, self._stop_writer = os.pipe()
         self._backoff = BackoffTimer()
@@ -125,7 +126,7 @@ class Listener(threading.Thread):
         # Notifications can also arrive during a statement. psycopg's own handling of those differs between versions.
         connection.pgconn.notify_handler = self._receive
         require_primary(connection)
-        connection.execute(f"listen {CHANNEL}", prepare=False)
+        connection.execute(f"listen {self._channel}", prepare=False)
         self._backoff.reset()
         if self._is_lost:
             telemetry.info("listener.back", "LISTEN connection restored.")

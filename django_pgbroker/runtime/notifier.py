@@ -152,7 +152,7 @@ class Notifier:
     def _take_due(self) -> list[Notification]:
         """Wait for notifications that are due and return them. Return an empty list after the idle time."""
         with self._changed:
-            idle_at = time.monotonic() + _idle_seconds()
+            idle_at = time.monotonic() + find_idle_seconds()
             while self._unconfirmed is None:
                 now = time.monotonic()
                 idle_at = now if self._is_closing else idle_at
@@ -266,7 +266,8 @@ def close_notifier(timeout: float) -> bool:
     return _notifier.close(timeout)
 
 
-def _idle_seconds() -> float:
+def find_idle_seconds() -> float:
+    """Return how long a background thread keeps a connection that it isn't using."""
     # Django's test runner creates mail.outbox. It has no hook that runs before it drops the databases.
     return IDLE_SECONDS_IN_TESTS if hasattr(mail, "outbox") else IDLE_SECONDS
 

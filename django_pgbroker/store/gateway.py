@@ -130,6 +130,10 @@ class Gateway:
         """Run a statement and return its rows."""
         return self.send(name, params).fetchall()
 
+    def fetch_guarded(self, name: str, params: Params | None = None) -> list[Row]:
+        """As in ``CallerGateway``. There is no caller's transaction to protect."""
+        return self.fetch(name, params)
+
     def fetch_one(self, name: str, params: Params | None = None) -> Row:
         """Run a statement that always returns one row, and return that row."""
         row = self.send(name, params).fetchone()

@@ -3,7 +3,7 @@
 import random
 from collections.abc import Callable, Collection, Sequence
 
-from django_pgbroker.domain.attempt_results import decide_after_loss, decide_overdue
+from django_pgbroker.domain.attempt_results import LOST_AFTER_SUCCESS, decide_after_loss, decide_overdue
 from django_pgbroker.domain.failures.no_retry import decide_lost_for_good, forbid_retry
 from django_pgbroker.domain.failures.retry_by_error import wait_after
 from django_pgbroker.domain.records import (
@@ -14,7 +14,7 @@ from django_pgbroker.domain.records import (
     ReclaimedJob,
     RenewalReport,
 )
-from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.registry import choose_retry_policy, registry
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.arrays import array_of_booleans, array_of_integers
@@ -51,6 +51,22 @@ def renew_leases(
     return RenewalReport(
         *(frozenset(job_id for job_id, status in rows if status == field) for field in _RENEWAL_STATUSES)
     )
+
+
+def record_starts(
+    gateway: Gateway, starting: Collection[ClaimedJob], succeeded: Collection[ClaimedJob], lease_seconds: float
+) -> set[int]:
+    """Record starts and successes ahead of the poll cycle. Only the jobs whose IDs are returned may start."""
+    states = {claim.id: (claim.id, claim.lease_token, True) for claim in succeeded}
+    states |= {claim.id: (claim.id, claim.lease_token, False) for claim in starting}
+    ids, tokens, has_succeeded = zip(*sorted(states.values()), strict=True)
+    params = {
+        "ids": array_of_integers(ids),
+        "tokens": array_of_integers(tokens),
+        "succeeded": array_of_booleans(has_succeeded),
+        "lease_seconds": lease_seconds,
+    }
+    return {job_id for (job_id,) in gateway.fetch("record_starts", params)}
 
 
 def extend_lease(gateway: CallerGateway, claim: ClaimedJob, lease_seconds: float) -> None:
@@ -118,6 +134,10 @@ def reclaim_jobs(
 
 def _decide_loss(job: ExpiredLease, spread_seconds: float, quarantine_after: int | None) -> AttemptResult:
     """Use the retry policy that the job was enqueued with, or else that of its type if this process knows it."""
+    if job.has_succeeded:
+        return AttemptResult(job.id, job.lease_token, Outcome.COMPLETED, JobState.COMPLETED, reason=LOST_AFTER_SUCCESS)
+    if job.is_start_certain and not job.has_begun:
+        return AttemptResult(job.id, job.lease_token, Outcome.RELEASED, JobState.PENDING)
     job_type = registry.find(job.job_type)
     if job_type is not None and job_type.at_most_once:
         return decide_lost_for_good(job.id, job.lease_token, job.job_type)

@@ -49,6 +49,28 @@ union all
 select id, 'cancelled' from held where cancel_requested_at is not null;
 
 
+-- name: record_starts
+-- purpose: record that prefetched jobs are about to start, and that the jobs whose slots they take have succeeded
+-- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[], succeeded boolean[];
+--          lease_seconds float8
+-- returns: the id of each job that was changed; the others are locked, stale or being cancelled, and must not start
+-- moves:
+-- locks:   job rows by id, skipping locked rows
+-- index:   job_pkey
+-- The lease is renewed too, so that a reclaim that has just seen the job as unstarted fails its second check.
+update pgbroker.job
+set started_at = coalesce(started_at, pgbroker.clock()),
+    lease_expires_at = pgbroker.clock() + %(lease_seconds)s::float8 * interval '1 second',
+    succeeded_token = case when (%(succeeded)s::boolean[])[width_bucket(id, %(ids)s::bigint[])] then lease_token end
+where id = any (array(
+    select id from pgbroker.job
+    where {{ is_claim_held }} and cancel_requested_at is null
+    order by id
+    for no key update skip locked
+))
+returning id;
+
+
 -- name: extend_lease
 -- purpose: extend an atomic job's lease before its handler takes a snapshot, because a later update of the row would
 --          cause a serialization failure
@@ -108,7 +130,7 @@ with grace as materialized (
 ),
 lapsed as materialized (
     select id, lease_token, attempt, max_attempts, started_at, worker_id, queue_id, job_type_id, deaths, leased_at,
-        lease_expires_at, tenant_id
+        lease_expires_at, tenant_id, succeeded_token
     from pgbroker.job
     where state = {{ job.running }} and lease_expires_at < pgbroker.clock()
     order by id
@@ -140,7 +162,9 @@ select lapsed.id, lease_token, attempt, max_attempts, lapsed.started_at is not n
     ) is true,
     extract(epoch from pgbroker.clock() - lease_expires_at)::float8,
     (select name from pgbroker.tenant where tenant.id = lapsed.tenant_id),
-    (select correlation_id from pgbroker.job_payload where job_payload.job_id = lapsed.id)
+    (select correlation_id from pgbroker.job_payload where job_payload.job_id = lapsed.id),
+    coalesce(worker.is_celery, false),
+    coalesce(succeeded_token = lease_token, false)
 from lapsed
 left join lateral (select * from pgbroker.worker where id = lapsed.worker_id offset 0) as worker on true;
 

@@ -35,12 +35,12 @@ def send_record_progress(gateway: Gateway, reports: Sequence[ProgressReport]) ->
     )
 
 
-def find_steps(gateway: CallerGateway, job_id: int) -> dict[str, str]:
+def find_steps(gateway: Gateway | CallerGateway, job_id: int) -> dict[str, str]:
     """Map the names of a job's completed steps, and ``CURSOR`` if it has one, to their results as JSON text."""
     return dict(gateway.fetch_guarded("find_steps", {"id": job_id}))
 
 
-def record_step(gateway: CallerGateway, job_id: int, lease_token: int, name: str, result: str) -> bool:
+def record_step(gateway: Gateway | CallerGateway, job_id: int, lease_token: int, name: str, result: str) -> bool:
     """Store a step's result or the cursor as JSON text, inside the handler's transaction if it has one.
 
     Return ``False`` and write nothing if the claim has ended. An error leaves the handler's transaction usable.

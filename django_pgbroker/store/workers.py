@@ -22,6 +22,7 @@ def register_worker(
     concurrency: int,
     heartbeat_seconds: float,
     registration: str | None = None,
+    is_celery: bool = False,
 ) -> tuple[int, float]:
     """Insert a row for this process. Return its ID and the database's time in epoch seconds.
 
@@ -39,15 +40,18 @@ def register_worker(
             "concurrency": concurrency,
             "heartbeat_seconds": heartbeat_seconds,
             "registration": registration,
+            "is_celery": is_celery,
         },
     )
     return worker_id, epoch_seconds
 
 
-def set_worker_queues(gateway: Gateway, worker_id: int, registration: str | None, queues: Mapping[str, int]) -> bool:
-    """Store a worker's queues and their weights. Return ``False`` if its row is missing or locked."""
+def set_worker_queues(
+    gateway: Gateway, worker_id: int, registration: str | None, queues: Mapping[str, int], job_type_ids: Iterable[int]
+) -> bool:
+    """Store a worker's queues, their weights and its job types. Return ``False`` if its row is missing or locked."""
     params = {"worker_id": worker_id, "registration": registration, "queues": json.dumps(queues)}
-    return bool(gateway.execute("set_worker_queues", params))
+    return bool(gateway.execute("set_worker_queues", {**params, "job_type_ids": array_of_integers(job_type_ids)}))
 
 
 def record_heartbeat(

@@ -4,30 +4,31 @@
 -- name: register_worker
 -- purpose: register a worker process; every start gets a new row, even if the name is the same
 -- params:  name, hostname, version text, process_id int, queues text (JSON: name to weight), job_type_ids bigint[],
---          concurrency int, heartbeat_seconds float8, registration text
+--          concurrency int, heartbeat_seconds float8, registration text, is_celery boolean
 -- returns: id, the time as epoch float8
 -- moves:
 -- locks:   none
 -- index:   worker_pkey
 insert into pgbroker.worker (
-    name, hostname, version, process_id, queues, job_type_ids, concurrency, heartbeat_seconds, registration
+    name, hostname, version, process_id, queues, job_type_ids, concurrency, heartbeat_seconds, registration, is_celery
 )
 values (
     %(name)s::text, %(hostname)s::text, %(version)s::text, %(process_id)s::int, %(queues)s::jsonb,
-    %(job_type_ids)s::bigint[], %(concurrency)s::int, %(heartbeat_seconds)s::float8, %(registration)s::text::uuid
+    %(job_type_ids)s::bigint[], %(concurrency)s::int, %(heartbeat_seconds)s::float8, %(registration)s::text::uuid,
+    %(is_celery)s::boolean
 )
 returning id, extract(epoch from pgbroker.clock())::float8;
 
 
 -- name: set_worker_queues
--- purpose: record the queues that a worker with --queues '*' now serves
--- params:  worker_id bigint, registration text, queues text (JSON: name to weight)
+-- purpose: record the queues and job types that a worker now serves
+-- params:  worker_id bigint, registration text, queues text (JSON: name to weight), job_type_ids bigint[]
 -- returns: nothing; no row is changed if the worker's row is missing or locked
 -- moves:
 -- locks:   the worker's row, skipped if it is locked
 -- index:   worker_pkey
 update pgbroker.worker
-set queues = %(queues)s::jsonb
+set queues = %(queues)s::jsonb, job_type_ids = %(job_type_ids)s::bigint[]
 where id = (select id from pgbroker.worker where id = %(worker_id)s::bigint for no key update skip locked)
   and {{ is_registered }};
 

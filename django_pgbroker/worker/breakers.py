@@ -190,7 +190,9 @@ class BreakerReporter:
             self._crashes += [
                 types[claim.job_type_id].name
                 for each, claim in accepted
-                if each.outcome is Outcome.LOST and not is_refused_repeat(each)
+                if each.outcome is Outcome.LOST
+                and types[claim.job_type_id].can_be_quarantined
+                and not is_refused_repeat(each)
             ]
 
     def flush(self) -> None:

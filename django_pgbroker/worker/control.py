@@ -4,6 +4,7 @@ import time
 from datetime import datetime
 
 from django_pgbroker import telemetry
+from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.job_logs import StackCause
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import ClaimedJob, ControlCommands
@@ -59,7 +60,8 @@ class Controller:
 
     @property
     def capacity(self) -> int:
-        return self._pools.capacity
+        is_celery = self._session.options.is_celery
+        return self._pools[ExecutorKind.PROCESS].capacity if is_celery else self._pools.capacity
 
     def running_ids(self) -> set[int]:
         return self._pools.running_ids()
@@ -114,6 +116,11 @@ class Controller:
                 self._resize(size)
         if paused != self._paused:
             self._pause(paused)
+
+    def pause_new_pollers(self) -> None:
+        """Apply the current queue pauses after the session has replaced its pollers."""
+        for poller in self._session.pollers:
+            poller.is_paused = poller.name in self._paused
 
     def _resize(self, size: int) -> None:
         capacity = self._dispatcher.resize(size)

@@ -2,16 +2,17 @@
 
 import os
 import socket
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from functools import cached_property
+from typing import ClassVar
 
 from django_pgbroker.conf import Settings, get_settings
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.executor_kinds import ExecutorKind, choose_executor
 from django_pgbroker.domain.formatting import counted
-from django_pgbroker.domain.names import check_queue_name, suggest
+from django_pgbroker.domain.names import OUTBOX_QUEUE, check_queue_name, is_delivery, suggest
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.cpus import count_usable_cpus
 
@@ -71,6 +72,9 @@ class WorkerOptions:
         spare_connections: How many of ``max_connections`` the pools leave unused.
         name: A label. A worker is identified by its row, which is new at every start.
     """
+
+    #: Whether the process pool is Celery's own worker. It commits each start first, and its queues can change.
+    is_celery: ClassVar[bool] = False
 
     queues: tuple[QueueShare, ...]
     concurrency: int = 10
@@ -155,6 +159,14 @@ class WorkerOptions:
     def describe_capacity(self) -> str:
         """Return text such as ``10 slots, 100 tasks, 2 child processes``."""
         return ", ".join(counted(self.capacity_of(kind), *_CAPACITY_UNITS[kind]) for kind in self.kinds)
+
+    def serves(self, job_type: JobType, queue: str) -> bool:
+        """Otherwise each outbox or forwarding job type would add a claim to every poll of every queue."""
+        return queue == OUTBOX_QUEUE or not is_delivery(job_type.name)
+
+    def list_weights(self, queues: Iterable[str]) -> dict[str, int]:
+        """Return the queues to show in the worker's row, with their weights."""
+        return {name: self.weight_of(name) for name in queues}
 
     def kind_of(self, job_type: JobType, queue: str) -> ExecutorKind:
         declared = (self.settings.queues or {}).get(queue)

@@ -12,9 +12,9 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.failures.breakers import StoredBreaker
-from django_pgbroker.domain.names import OUTBOX_PREFIX, OUTBOX_QUEUE, is_delivery
+from django_pgbroker.domain.names import OUTBOX_PREFIX
 from django_pgbroker.domain.version import __version__
-from django_pgbroker.registry import registry
+from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.clocks import DatabaseClock
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.runtime.declarations import list_declared_breakers, sync_limits
@@ -74,7 +74,7 @@ class Session:
     @property
     def kinds(self) -> list[ExecutorKind]:
         """The kinds of pool to start. A queue that is created later can need any that the job types use."""
-        if self.options.serves_all_queues:
+        if self.options.serves_all_queues or self.options.is_celery:
             return self.options.kinds
         return list(dict.fromkeys(poller.kind for poller in self.pollers))
 
@@ -110,6 +110,7 @@ class Session:
         self.worker_id, _ = self.register(gateway)
         self.directory.worker_id = self.worker_id
         message = "The worker's row was missing, for example after a restore or a failover. Registered again."
+        self._has_unrecorded_queues = True
         telemetry.warning("worker.registered_again", message, worker=self.worker_id)
         return True
 
@@ -125,12 +126,23 @@ class Session:
             telemetry.info("worker.queues_added", "Serving new queues.", queues=", ".join(queue_ids))
         return pollers
 
+    def change_options(self, options: WorkerOptions) -> None:
+        """Serve other queues and more job types, with new pollers. The names of earlier queues stay known."""
+        _declare(options)
+        queue_ids = find_queue_ids(self.gateway, options.named_queues)
+        job_types = _find_job_types(self.gateway, options)
+        self.options = options
+        self.directory.queues = {**self.directory.queues, **{each: name for name, each in queue_ids.items()}}
+        self.directory.job_types = {**self.directory.job_types, **job_types}
+        self.pollers = _make_pollers(options, self.directory, queue_ids)
+        self._has_unrecorded_queues = True
+
     def record_queues(self) -> None:
         """Show new queues in the worker's row. If it is locked, the next call tries again."""
         if self._has_unrecorded_queues:
-            weights = _list_weights(self.options, self.directory)
+            weights = self.options.list_weights(self.directory.queues.values())
             self._has_unrecorded_queues = not set_worker_queues(
-                self.gateway, self.worker_id, self.registration, weights
+                self.gateway, self.worker_id, self.registration, weights, self.directory.job_types
             )
 
     def ping(self) -> None:
@@ -190,18 +202,13 @@ def open_session(options: WorkerOptions) -> Session:
     _check_queues(options)
     _check_limits(options)
     require_worker_access(CallerGateway(options.database))
-    with all_tenants():
-        declare_names(options.database, queues=options.named_queues)
-        sync_limits(options.database)
-    if not connections[options.database].in_atomic_block:
-        connections[options.database].close()
+    _declare(options)
     gateway = _open(options)
     queue_ids = (
         find_other_queues(gateway, ()) if options.serves_all_queues else find_queue_ids(gateway, options.named_queues)
     )
-    type_ids = find_job_type_ids(gateway, options.job_type_names())
     directory = Directory(
-        job_types={type_id: registry.get(name) for name, type_id in type_ids.items()},
+        job_types=_find_job_types(gateway, options),
         queues={queue_id: name for name, queue_id in queue_ids.items()},
         database=options.database,
     )
@@ -218,21 +225,31 @@ def open_session(options: WorkerOptions) -> Session:
             hostname=socket.gethostname(),
             process_id=os.getpid(),
             version=__version__,
-            queues=_list_weights(options, directory),
-            job_type_ids=type_ids.values(),
+            queues=options.list_weights(directory.queues.values()),
+            job_type_ids=directory.job_types,
             concurrency=sum(options.capacity_of(kind) for kind in {poller.kind for poller in pollers}),
             heartbeat_seconds=options.settings.heartbeat_seconds,
+            is_celery=options.is_celery,
         )
 
     worker_id, epoch_seconds = register(gateway)
     clock.learn(epoch_seconds)
     wake_known_jobs(gateway, _WAKE_BATCH)
-    telemetry.info("worker.started", "Worker started.", worker=worker_id, name=options.name, job_types=len(type_ids))
+    count = len(directory.job_types)
+    telemetry.info("worker.started", "Worker started.", worker=worker_id, name=options.name, job_types=count)
     return Session(options, gateway, worker_id, directory, pollers, clock, breakers, registration, register)
 
 
-def _list_weights(options: WorkerOptions, directory: Directory) -> dict[str, int]:
-    return {name: options.weight_of(name) for name in directory.queues.values()}
+def _declare(options: WorkerOptions) -> None:
+    with all_tenants():
+        declare_names(options.database, queues=options.named_queues)
+        sync_limits(options.database)
+    if not connections[options.database].in_atomic_block:
+        connections[options.database].close()
+
+
+def _find_job_types(gateway: Gateway, options: WorkerOptions) -> dict[int, JobType]:
+    return {each: registry.get(name) for name, each in find_job_type_ids(gateway, options.job_type_names()).items()}
 
 
 def _declare_breakers(gateway: Gateway) -> list[StoredBreaker]:
@@ -245,11 +262,9 @@ def _make_pollers(options: WorkerOptions, directory: Directory, queue_ids: Mappi
     types_of: dict[tuple[str, ExecutorKind, int], list[int]] = {}
     for name in queue_ids:
         for type_id, job_type in directory.job_types.items():
-            # Otherwise each outbox or forwarding job type would add a claim to every poll of every queue.
-            if is_delivery(job_type.name) and name != OUTBOX_QUEUE:
-                continue
-            kind = options.kind_of(job_type, name)
-            types_of.setdefault((name, kind, type_id if job_type.chunk else 0), []).append(type_id)
+            if options.serves(job_type, name):
+                kind = options.kind_of(job_type, name)
+                types_of.setdefault((name, kind, type_id if job_type.chunk else 0), []).append(type_id)
     if not types_of:
         types_of = {(name, options.kinds[0], 0): [] for name in queue_ids}
     settings = options.settings

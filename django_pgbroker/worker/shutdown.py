@@ -52,7 +52,7 @@ class Drain:
         self._keeper = keeper
         self._seconds = session.options.settings.drain_seconds
         self._identify = session.directory.identify
-        self._job_types = session.directory.job_types
+        self._directory = session.directory
         self._until: float | None = None
         #: Whether jobs were left for their leases to expire.
         self.has_unreleased_jobs = False
@@ -114,7 +114,7 @@ class Drain:
         self._in_flight.interrupt(results)
 
     def _interrupt(self, claim: ClaimedJob, reason: str) -> AttemptResult:
-        job_type = self._job_types[claim.job_type_id]
+        job_type = self._directory.job_types[claim.job_type_id]
         return forbid_retry(interrupt(claim, reason, job_type.max_interruptions), job_type)
 
     def _leave_out_unstarted(self, claims: list[ClaimedJob]) -> list[ClaimedJob]:
@@ -123,13 +123,13 @@ class Drain:
         It has just finished, or it is waiting inside a child process. A child that is stuck in C code can't return such
         a job, so the children are killed, which shows that it never started.
         """
-        running = self._pools.running_ids()
-        kept = [each for each in claims if each.id in running or not self._job_types[each.job_type_id].at_most_once]
+        running, job_types = self._pools.running_ids(), self._directory.job_types
+        kept = [each for each in claims if each.id in running or not job_types[each.job_type_id].at_most_once]
         if len(kept) == len(claims) or self.is_long_over:
             return claims
         for pool in self._pools:
             if pool.kind is ExecutorKind.PROCESS and pool.backlog_size:
-                for claim, _ in pool.running():
+                for claim, *_ in pool.running():
                     if claim.id in running:
                         pool.abandon(claim.lease_token)
         return kept

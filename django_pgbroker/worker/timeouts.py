@@ -127,7 +127,7 @@ class TimeoutMonitor(threading.Thread):
         return stop if stop is not None and stop.kind in (StopKind.CANCELLED, StopKind.TIMED_OUT) else None
 
     def _find_timeout(self, running: Running, now: float) -> Stop | None:
-        claim, begun_at = running
+        claim, begun_at, _ = running
         limit = math.inf if claim.timeout_seconds is None else claim.timeout_seconds
         if now - begun_at - self._paused_seconds.get(claim.lease_token, 0.0) >= limit:
             return Stop(StopKind.TIMED_OUT, f"timeout of {limit:,}s exceeded")

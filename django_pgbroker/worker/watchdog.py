@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from django_pgbroker import telemetry
+from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.stops import LEASE_NOT_RENEWED
 from django_pgbroker.worker.health import HealthState
 from django_pgbroker.worker.leases import LeaseKeeper
@@ -62,7 +63,7 @@ class Watchdog(threading.Thread):
             if time.monotonic() >= self._keeper.stop_deadline:
                 self._interrupt_handlers()
             is_expiring = time.monotonic() >= self._keeper.expires_at - self._keeper.check_seconds
-            if is_expiring and self._pools.running_ids() and not self._state.has_unsaved_results():
+            if is_expiring and self._list_running() and not self._state.has_unsaved_results():
                 message = "Leases are expiring while handlers are still running. Exiting immediately."
                 return self._exit("worker.cut_off", message)
         return None
@@ -74,8 +75,11 @@ class Watchdog(threading.Thread):
             return False
         return now - self._iteration[1] > self._health.loop_limit_seconds
 
+    def _list_running(self) -> list[ClaimedJob]:
+        return [each.claim for each in self._pools.running() if not each.outlasts_lease]
+
     def _interrupt_handlers(self) -> None:
-        for claim, _ in self._pools.running():
+        for claim in self._list_running():
             if self._state.stops.add(claim.lease_token, LEASE_NOT_RENEWED):
                 self._pools.interrupt(claim.lease_token, LEASE_NOT_RENEWED, is_last_call=True)
 

@@ -33,7 +33,7 @@ from django_pgbroker.worker.handlers.middleware import require_middleware
 from django_pgbroker.worker.health import HealthState
 from django_pgbroker.worker.leases import LEASES_NOT_KEPT, LeaseKeeper
 from django_pgbroker.worker.options import WorkerOptions
-from django_pgbroker.worker.pools.factory import make_pools
+from django_pgbroker.worker.pools.factory import PoolFactory, make_pools
 from django_pgbroker.worker.recovery import LateCommitRecovery, Outage, recover_commit
 from django_pgbroker.worker.run_groups import RunGroupUpdater
 from django_pgbroker.worker.session import Session, open_session
@@ -96,7 +96,7 @@ class Worker:
 
     After each heartbeat, ``on_heartbeat`` receives the number of running handlers and whether the worker is draining.
     ``on_expiry`` must end the process: it is stuck, or leases are expiring while handlers run. Both run in other
-    threads.
+    threads. ``make_process_pool`` replaces the worker's own child processes.
     """
 
     def __init__(
@@ -104,8 +104,10 @@ class Worker:
         options: WorkerOptions,
         on_heartbeat: Callable[[int, bool], None] = lambda _running, _is_draining: None,
         on_expiry: Callable[[], object] = lambda: None,
+        make_process_pool: PoolFactory | None = None,
     ) -> None:
-        self.options = options
+        self.options = self._requested_options = options
+        self._make_process_pool = make_process_pool
         self._on_heartbeat = on_heartbeat
         self._on_expiry = on_expiry
         self.stopping = Stopping(on_change=self._check_stopping)
@@ -165,6 +167,11 @@ class Worker:
             return 1
         return RECYCLED if self._recycler.reason else 0
 
+    def change_options(self, options: WorkerOptions) -> None:
+        """Serve the queues and job types of ``options`` from the next poll cycle on. Any thread can call this."""
+        self._requested_options = options
+        self._state.inbox.wake()
+
     # -------------------------------------------------------------------------------------------- start and end
 
     def _open_session(self) -> Session | None:
@@ -192,7 +199,9 @@ class Worker:
             is_muted=state.breakers.is_muted,
             add_log_line=state.logs.add,
         )
-        self._pools = pools = make_pools(session, state, link, executor, self._may_begin)
+        self._pools = pools = make_pools(
+            session, state, link, executor, self._may_begin, make_process_pool=self._make_process_pool
+        )
         self._dispatcher = Dispatcher(session, pools, state.in_flight)
         self._suspects = Suspects(session, state, pools)
         stacks = StackRecorder(pools, state)
@@ -311,8 +320,10 @@ class Worker:
                 self.stopping.request_drain()
             self._state.logs.save(session.gateway)
             self._sync_breakers(self._found)
+            self._apply_options(session)
             if self._is_queue_check_due(session, wakes):
                 self._add_new_queues(session)
+            session.record_queues()
             self._run_cycle(session)
             self._advance_suspects(session)
             self._update_groups(session)
@@ -321,8 +332,16 @@ class Worker:
             if self._late_commits.is_due and not self._drain.has_unreleased_jobs:
                 self._dispatch_claims()
                 self._late_commits.check(session, self._state.in_flight.claims)
-        except psycopg.Error as error:
+        except (psycopg.Error, *_CONNECTION_ERRORS) as error:
             self._recover(session, error)
+
+    def _apply_options(self, session: Session) -> None:
+        if (options := self._requested_options) is not session.options:
+            self._dispatch_claims()
+            session.change_options(options)
+            self._dispatcher.update_pollers()
+            self._controller.pause_new_pollers()
+            release_waiting(self._pools, self._state.in_flight)
 
     def _is_queue_check_due(self, session: Session, wakes: Sequence[Wake]) -> bool:
         if not self.options.serves_all_queues:
@@ -337,8 +356,7 @@ class Worker:
             return False
         self._queues_checked_at = time.monotonic()
         if pollers := session.add_new_queues():
-            self._dispatcher.add_pollers(pollers)
-        session.record_queues()
+            self._dispatcher.update_pollers()
         return bool(pollers)
 
     def _read_inbox(self, wait_seconds: float) -> tuple[list[AttemptResult], list[Wake]]:

@@ -52,6 +52,8 @@ BOUNDED_BY = {
     "limit_job_type": "limits times job types",
     "alert": "error groups, queues, job types, breakers and schedules",
     "revocation": "the revocations of a tenant in one week, because adding one deletes expired ones",
+    "celery_subscription": "Celery's workers and monitors, because renewing one deletes expired ones",
+    "celery_message": "the events of one minute, because renewing a subscription deletes expired ones",
     "alert_channel": "webhooks",
     "stat_total": "queues times job types",
     "stat_summary": "queues times the points of a chart",

@@ -1,11 +1,13 @@
 """Run Celery tasks as jobs when Celery's broker URL is ``pgbroker://``. See docs/start/celery.md.
 
 Celery stays the API. ``transport`` receives its messages, and ``publishing`` stores each as a job of a type from
-``job_types``. In a worker, ``handler`` passes the message to Celery's tracer. ``control`` answers ``app.control``.
+``job_types``. ``consumer`` hands the jobs to Celery's own worker, and ``relay`` carries its commands and events.
+In ``pgbroker_worker``, ``handler`` passes the message to Celery's tracer, and ``control`` answers from the database.
 
 Every process that uses Celery imports this module, so it loads the others only when they are needed.
 """
 
+import os
 from typing import Any
 
 from celery import signals
@@ -13,13 +15,15 @@ from django.core.checks import CheckMessage, register
 from kombu.transport import TRANSPORT_ALIASES
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.contrib.celery.app import SCHEME, find_app, is_in_settings, list_apps
+from django_pgbroker.contrib.celery.app import SCHEME, find_app, is_in_settings, is_pgbroker_url, list_apps
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.lifecycle import worker_event
 
 TRANSPORT = f"{__name__}.transport:Transport"
 
+_add_step = lazy_function(f"{__name__}.consumer.step.add_step")
+_connect_receivers = lazy_function(f"{__name__}.consumer.receivers.connect_receivers")
 _check_celery = lazy_function(f"{__name__}.checks.check_celery")
 _prepare_celery_worker = lazy_function(f"{__name__}.brokers.prepare_celery_worker")
 _register_tasks = lazy_function(f"{__name__}.job_types.register_tasks")
@@ -32,7 +36,10 @@ def install() -> None:
     registry.load_later(_load)
     register(_check)
     signals.beat_init.connect(_on_beat_init)
+    signals.worker_init.connect(_on_worker_init)
     signals.celeryd_after_setup.connect(_on_worker_setup)
+    if os.environ.get("FORKED_BY_MULTIPROCESSING"):  # A child process that Celery has spawned instead of forking it.
+        _connect_receivers()
 
 
 def _load() -> None:
@@ -52,6 +59,11 @@ def _on_beat_init(**_: Any) -> None:
             "PGBROKER['CELERY_BEAT'] is set, so `celery beat` would send each periodic task a second time. Stop "
             "running beat, or remove the setting."
         )
+
+
+def _on_worker_init(sender: Any, **_: Any) -> None:
+    if hasattr(sender, "use_eventloop") and is_pgbroker_url(sender.app.conf.broker_read_url):  # Celery's own worker.
+        _add_step(sender)
 
 
 def _on_worker_setup(instance: Any, **_: Any) -> None:

@@ -16,11 +16,6 @@ from django_pgbroker.domain.errors import ConfigurationError
 
 SCHEME = "pgbroker"
 
-NO_CONSUMERS = (
-    "Celery's workers and event monitors can't read from pgbroker://. Run `manage.py pgbroker_worker` instead, and "
-    "monitor it in the admin."
-)
-
 #: The name of the app that Celery creates if code uses it before the project's app exists.
 _FALLBACK_APP = "default"
 
@@ -59,6 +54,12 @@ def find_app() -> Any:
             _import_app()
         _found = next(iter(list_apps()), None)
     return _found
+
+
+def use_app(app: Any) -> None:
+    """Prefer the app that Celery's worker was started with to any other."""
+    global _found  # noqa: PLW0603
+    _found = app
 
 
 def _import_app() -> None:

@@ -9,7 +9,7 @@ from kombu.transport.base import to_rabbitmq_queue_arguments
 from kombu.utils import json
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.contrib.celery.app import NO_CONSUMERS, get_app, is_pgbroker_url
+from django_pgbroker.contrib.celery.app import get_app, is_pgbroker_url
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.uncommitted import remember_until_commit
 from django_pgbroker.domain.destinations import DIRECT, Destination
@@ -125,8 +125,6 @@ def _list_controlled_brokers() -> list[Destination]:
 def prepare_celery_worker(consumer: Any) -> None:
     """Keep a Celery worker's events, mingle and control replies on the broker that it reads from."""
     conf = consumer.app.conf
-    if is_pgbroker_url(conf.broker_read_url):
-        raise SystemExit(NO_CONSUMERS)  # Celery would log any other exception and continue.
-    if is_pgbroker_url(conf.broker_write_url):
+    if is_pgbroker_url(conf.broker_write_url) and not is_pgbroker_url(conf.broker_read_url):
         consumer.connection_for_write = lambda url=None, heartbeat=None: consumer.connection_for_read(heartbeat)
         consumer.app.control.mailbox.producer_pool = None  # The mailbox then uses the connection that it is given.

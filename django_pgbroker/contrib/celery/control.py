@@ -1,4 +1,4 @@
-"""Answer ``app.control`` and ``inspect()`` from the database, in the calling process."""
+"""Answer ``app.control`` and ``inspect()`` for ``pgbroker_worker`` from the database, in the calling process."""
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
@@ -6,7 +6,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, NamedTuple
 
 from celery.utils.functional import maybe_list
 from celery.worker.control import Panel
@@ -22,7 +22,7 @@ from django_pgbroker.contrib.celery import revocations
 from django_pgbroker.contrib.celery.app import get_app, import_tasks
 from django_pgbroker.contrib.celery.connections import use_database
 from django_pgbroker.contrib.celery.names import node_name, task_tag
-from django_pgbroker.contrib.celery.publishing import CELERY_HEADER, find_queue
+from django_pgbroker.contrib.celery.publishing import CELERY_HEADER, find_job_queue
 from django_pgbroker.contrib.celery.reporting import make_request, read_message
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.worker_status import LOST_AFTER_HEARTBEATS
@@ -31,7 +31,9 @@ from django_pgbroker.models import Queue as JobQueue
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.jobs import PREFETCHED
 from django_pgbroker.operations.actions.jobs import cancel_jobs
+from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.queries.tags import jobs_for
+from django_pgbroker.store.celery_messages import may_send_messages
 
 #: The most tasks that a command lists from each database.
 MAX_LISTED = 10_000
@@ -50,21 +52,52 @@ _REPLACEMENTS = {
 }
 
 
-def run_command(command: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Run a control command, and return a reply for each host that has a live worker."""
-    method = command["method"]
+#: These are stored in the database, so they need no worker, and a producer can use them.
+_REVOCATIONS = ("revoke", "revoke_by_stamped_headers")
+
+#: Celery's workers don't hold the tasks that are waiting, so the database lists them.
+_ABOUT_WAITING_TASKS = ("scheduled", "query_task")
+
+#: Monitors send these to whoever is listening.
+_FOR_EVENTS = ("heartbeat", "enable_events", "disable_events")
+
+
+class Answer(NamedTuple):
+    """A reply for each host with a live ``pgbroker_worker``, and whether to send the command to Celery's workers."""
+
+    replies: list[dict[str, Any]]
+    has_celery_workers: bool
+    waiting_tasks: Any = None
+
+
+def run_command(command: Mapping[str, Any]) -> Answer:
     if get_settings().inline:
         raise NotImplementedError("Celery's control commands don't work with PGBROKER['INLINE'], which has no workers.")
+    return use_database(partial(_run, command))
+
+
+def _run(command: Mapping[str, Any]) -> Answer:
+    method, arguments = command["method"], command["arguments"]
+    may_send = may_send_messages(open_caller_gateway(get_settings().database))
+    workers = _find_workers() if may_send or "ticket" in command or method not in _REVOCATIONS else []
+    celery_names = {each.name for each in workers if each.is_celery}
+    is_broadcast = may_send and bool(celery_names)
+    if celery_names and not may_send and method not in _REVOCATIONS:
+        raise PermissionError("Only the database roles operator and worker can send commands to Celery's workers.")
+    nodes = _group_by_node(workers, celery_names)
     if method not in _COMMANDS:
-        hint = f"Run `manage.py {_REPLACEMENTS[method]}`." if method in _REPLACEMENTS else "Use the admin instead."
-        raise NotImplementedError(f"pgbroker:// doesn't support Celery's control command {method!r}. {hint}")
-    return use_database(partial(_run, _COMMANDS[method], command))
-
-
-def _run(function: Callable[..., Mapping[str, Any]], command: Mapping[str, Any]) -> list[dict[str, Any]]:
-    nodes = _find_nodes() if "ticket" in command else {}  # The producer role can revoke, but can't list workers.
-    replies = function(nodes, **command["arguments"])
-    return [{name: replies[name]} for name in nodes if _is_addressed(name, command)]
+        if nodes and method not in _FOR_EVENTS and not _has_had_celery_workers():
+            hint = f"Run `manage.py {_REPLACEMENTS[method]}`" if method in _REPLACEMENTS else "Use the admin"
+            raise NotImplementedError(
+                f"pgbroker_worker doesn't support Celery's control command {method!r}. {hint}, or run `celery worker`."
+            )
+        return Answer([], is_broadcast)
+    if method == "revoke":
+        arguments = {**arguments, "is_broadcast": is_broadcast}
+    if is_broadcast and not nodes and method in _ABOUT_WAITING_TASKS:
+        return Answer([], is_broadcast, _COMMANDS[method]({"": []}, **arguments)[""])
+    replies = _COMMANDS[method](nodes, **arguments) if nodes or method in _REVOCATIONS else {}
+    return Answer([{name: replies[name]} for name in nodes if _is_addressed(name, command)], is_broadcast)
 
 
 def _is_addressed(name: str, command: Mapping[str, Any]) -> bool:
@@ -75,15 +108,27 @@ def _is_addressed(name: str, command: Mapping[str, Any]) -> bool:
     )
 
 
-def _find_nodes() -> Nodes:
-    nodes = defaultdict(list)
+def _find_workers() -> list[Worker]:
     with revocations.all_visible_tenants():
-        for alias in get_settings().databases:
-            for worker in Worker.objects.using(alias).running().annotate(now=Clock()).order_by("id"):
-                if (
-                    worker.now - worker.heartbeat_at
-                ).total_seconds() <= LOST_AFTER_HEARTBEATS * worker.heartbeat_seconds:
-                    nodes[node_name(worker.hostname)].append(worker)
+        return [
+            worker
+            for alias in get_settings().databases
+            for worker in Worker.objects.using(alias).running().annotate(now=Clock()).order_by("id")
+            if (worker.now - worker.heartbeat_at).total_seconds() <= LOST_AFTER_HEARTBEATS * worker.heartbeat_seconds
+        ]
+
+
+def _has_had_celery_workers() -> bool:
+    """If so, they may only be restarting, and no other broker reports a command that nobody receives."""
+    return Worker.objects.using(get_settings().database).filter(is_celery=True).exists()
+
+
+def _group_by_node(workers: list[Worker], celery_names: set[str]) -> Nodes:
+    nodes = defaultdict(list)
+    for worker in workers:
+        if not worker.is_celery:
+            name = node_name(worker.hostname)
+            nodes[f"pgbroker@{worker.hostname}" if name in celery_names else name].append(worker)
     return dict(nodes)
 
 
@@ -91,7 +136,9 @@ def _find_tasks(condition: Q) -> Iterator[tuple[Job, Any]]:
     """Yield the matching jobs of Celery tasks, each with its request."""
     for alias in get_settings().databases:
         jobs = Job.objects.using(alias).filter(condition, payload__headers__has_key=CELERY_HEADER)
-        jobs = jobs.annotate(hostname=F("worker__hostname"), stored=Cast("payload__arguments", TextField()))
+        jobs = jobs.exclude(worker__is_celery=True).annotate(
+            hostname=F("worker__hostname"), stored=Cast("payload__arguments", TextField())
+        )
         with revocations.all_visible_tenants():
             found = list(jobs.order_by()[:MAX_LISTED])
         for job in found:
@@ -105,8 +152,11 @@ def _find_tasks(condition: Q) -> Iterator[tuple[Job, Any]]:
 def _by_node(nodes: Nodes, tasks: Iterator[tuple[Job, Any]], describe: Callable[[Job, Any], object]) -> dict[str, Any]:
     """Group tasks by their host. Waiting jobs belong to no worker, so the first host lists them."""
     grouped = defaultdict(list)
-    for job, request in tasks if nodes else ():
-        grouped[request.hostname if job.worker_id else next(iter(nodes))].append(describe(job, request))
+    names = {worker.id: name for name, workers in nodes.items() for worker in workers}
+    for job, request in tasks:
+        name = names.get(job.worker_id) if job.worker_id else next(iter(nodes))
+        if name is not None:
+            grouped[name].append(describe(job, request))
     return grouped
 
 
@@ -154,7 +204,7 @@ def _stats(nodes: Nodes, **_: Any) -> Mapping[str, Any]:
 
 def _active_queues(nodes: Nodes, **_: Any) -> Mapping[str, Any]:
     app = get_app()
-    celery_names = {_find_job_queue(name): name for name in (*app.amqp.queues, app.conf.task_default_queue)}
+    celery_names = {find_job_queue(name): name for name in (*app.amqp.queues, app.conf.task_default_queue)}
     return {
         node: [
             (app.amqp.queues.get(celery_names.get(name)) or Queue(name, routing_key=name)).as_dict(recurse=True)
@@ -164,13 +214,9 @@ def _active_queues(nodes: Nodes, **_: Any) -> Mapping[str, Any]:
     }
 
 
-def _find_job_queue(celery_queue: str) -> str:
-    return find_queue(celery_queue) or get_settings().default_queue
-
-
 def _find_waiting(celery_queue: str) -> QuerySet[Job]:
     """Return the tasks in a queue that are due but have not started. Other jobs in the same queue are left out."""
-    queue = _find_job_queue(celery_queue)
+    queue = find_job_queue(celery_queue)
     is_task = Exists(JobPayload.objects.filter(job_id=OuterRef("pk"), headers__has_key=CELERY_HEADER))
     queue_id = Subquery(JobQueue.objects.filter(name=queue).values("pk")[:1])
     jobs: QuerySet[Job] = Job.objects.using(get_settings().database_of(queue))
@@ -196,9 +242,9 @@ def purge(celery_queue: str) -> int:
         return sum(iter(partial(use_database, cancel_batch), 0))
 
 
-def _revoke(nodes: Nodes, task_id: Any, terminate: bool = False, **_: Any) -> Mapping[str, Any]:
+def _revoke(nodes: Nodes, task_id: Any, is_broadcast: bool, terminate: bool = False, **_: Any) -> Mapping[str, Any]:
     task_ids = maybe_list(task_id) or []
-    revocations.revoke(task_ids, terminate=terminate)
+    revocations.revoke(task_ids, terminate=terminate, is_broadcast=is_broadcast)
     return dict.fromkeys(nodes, {"ok": f"tasks {set(task_ids)} flagged as revoked"})  # noqa: RUF024
 
 
@@ -210,7 +256,7 @@ def _revoke_by_stamps(nodes: Nodes, headers: Any, terminate: bool = False, **_: 
     if terminate:
         running = [request for _, request in _find_tasks(Q(state=JobState.RUNNING))]
         task_ids = [each.id for each in running if not keys.isdisjoint(revocations.stamp_keys(each.stamps))]
-        revocations.revoke(task_ids, terminate=True)
+        revocations.revoke(task_ids, terminate=True, is_broadcast=False)
     reply = f"headers {headers} revoked" if terminate else f"headers {headers} flagged as revoked, but not terminated"
     return dict.fromkeys(nodes, {"ok": reply})  # noqa: RUF024
 

@@ -13,14 +13,14 @@ from celery.app import trace
 from django_pgbroker.contrib.celery.connections import use_database
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import node_name
-from django_pgbroker.contrib.celery.publishing import held_messages, publish
+from django_pgbroker.contrib.celery.publishing import hold_message, publish
 from django_pgbroker.contrib.celery.reporting import NOT_STARTED, report_lost
+from django_pgbroker.contrib.celery.retries import list_job_options, make_cursor, make_directive, read_attempt
 from django_pgbroker.contrib.celery.revocations import is_revoked
 from django_pgbroker.contrib.celery.time_limits import enforce_time_limits
 from django_pgbroker.contrib.celery.worker_signals import Sender
 from django_pgbroker.domain.directives import Cancel, Retry, Snooze
 from django_pgbroker.domain.errors import PayloadTooLarge
-from django_pgbroker.domain.failures.tracebacks import quote_error
 from django_pgbroker.domain.stops import JobStopped
 from django_pgbroker.store.errors import BrokerUnavailable
 from django_pgbroker.worker.handlers.context import JobContext
@@ -33,20 +33,19 @@ _RECONNECT_SECONDS = 0.5
 def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | None:
     """Run a task. The job's result is only a text for the admin. The real result is in Celery's result backend."""
     _prepare_process(task.app)
-    # A redrive starts over with the original message, so the cursor is only current once an attempt has retried.
-    retried = ctx.cursor if ctx.attempt - ctx._claim.deaths > 1 else None
-    if retried is None or retried["attempt"] >= ctx.attempt:
-        retried = {"attempt": 0}
-    message = TaskMessage.from_arguments({**arguments, **retried})
+    message = read_attempt(ctx._claim, arguments, lambda: ctx.cursor)
     request = _receive(ctx, task, message)
-    request.delivery_info["redelivered"] = ctx.attempt > retried["attempt"] + 1 or _was_requeued(ctx)
-
     successors: list[TaskMessage] = []
-    held_messages.set(successors)
+
+    def hold(successor: TaskMessage) -> bool:
+        successors.append(successor)
+        return True
+
+    hold_message.set(hold)
     try:
         info, failure, text = _trace(ctx, request)
     finally:
-        held_messages.set(None)
+        hold_message.set(None)
 
     try:
         if failure and failure.state == states.RETRY and len(successors) == 1:
@@ -72,10 +71,6 @@ def _prepare_process(app: Any) -> None:
     trace.setup_worker_optimizations(app, node_name())
 
 
-def _was_requeued(ctx: JobContext) -> bool:
-    return bool(ctx._claim.suspicion or ctx._claim.interruptions or ctx._claim.snoozes)
-
-
 def _receive(ctx: JobContext, task: Any, message: TaskMessage) -> Any:
     """Return the request for a message, or raise if the task must not start."""
     try:
@@ -84,7 +79,7 @@ def _receive(ctx: JobContext, task: Any, message: TaskMessage) -> Any:
         task.backend.mark_as_failure(message.task_id, error)
         raise
     try:
-        is_cancelled = is_revoked(request, ctx._claim)
+        is_cancelled = is_revoked(message, ctx._claim)
     except BrokerUnavailable as error:
         raise Snooze(5, "could not check whether the task was revoked") from error
     # The job option ``expires`` runs no code, so the result would stay PENDING and a chord would wait forever.
@@ -121,16 +116,13 @@ def _try_as_next_attempt(
     ctx: JobContext, arguments: Mapping[str, str], current: TaskMessage, retry: TaskMessage, reason: Any
 ) -> None:
     """Raise ``Retry``, so that all attempts are in one job. Return if the retry needs a job of its own."""
-    options = [(each.task_id, each.queue, each.priority, each.time_limits[0]) for each in (current, retry)]
-    if options[0] != options[1] or ctx.attempt >= ctx.max_attempts:
+    if list_job_options(current) != list_job_options(retry) or ctx.attempt >= ctx.max_attempts:
         return
-    changed = {name: value for name, value in retry.to_arguments().items() if value != arguments[name]}
     try:
-        _save_cursor(ctx, {"attempt": ctx.attempt, **changed})
+        _save_cursor(ctx, make_cursor(ctx._claim, arguments, retry))
     except PayloadTooLarge:
         return
-    now, note = datetime.now(UTC), "" if reason.exc is None else quote_error(reason.exc)
-    raise Retry(max(((retry.eta or now) - now).total_seconds(), 0), note) from reason.exc
+    raise make_directive(retry, reason.exc) from reason.exc
 
 
 def _save_cursor(ctx: JobContext, value: object) -> None:

@@ -3,9 +3,11 @@
 import math
 import threading
 from collections.abc import Callable
+from dataclasses import replace
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
+from celery.app.task import Task
 from celery.utils.time import rate
 
 from django_pgbroker.conf import MAX_ATTEMPTS, MAX_SNOOZES, MAX_TIMEOUT_SECONDS, get_settings
@@ -20,6 +22,8 @@ from django_pgbroker.signals import job_cancelled
 
 if TYPE_CHECKING:
     from django_pgbroker.domain.records import JobFailure
+
+NO_RETRY_REASON = "Celery scheduled no retry"
 
 #: RabbitMQ's default limit.
 MAX_MESSAGE_BYTES = 16 * 1024 * 1024
@@ -41,10 +45,17 @@ _lock = threading.Lock()
 class TaskJobType(JobType):
     """The job type of a Celery task."""
 
+    #: Celery's callers wait for a result, and a quarantine would give them none.
+    can_be_quarantined = False
+
 
 def register_tasks(app: Any) -> None:
     """Import the app's tasks and register their job types."""
     import_tasks(app)
+    register_imported_tasks(app)
+
+
+def register_imported_tasks(app: Any) -> None:
     for name in list(app.tasks):
         find_job_type(name)
     job_cancelled.connect(_on_cancelled)
@@ -65,6 +76,18 @@ def find_job_type(task_name: str) -> JobType:
             f"{task_name!r} is the name of a Celery task and of the job type {found.place}. Rename one of them."
         )
     return found
+
+
+def register_remote_task(task_name: str, repeats: bool) -> JobType:
+    """Return the job type of a task in Celery's worker, which may have got it after it forked this process."""
+    return registry.find_loaded(job_type_name(task_name)) or registry.register(
+        replace(_describe_foreign_task(task_name), at_most_once=not repeats)
+    )
+
+
+def may_repeat(task: Any) -> bool:
+    """Return whether a task runs again after a crash. A strategy such as celery-batches acknowledges late itself."""
+    return task is not None and bool(task.acks_late or task.Strategy != Task.Strategy)
 
 
 def uses_child_processes(app: Any) -> bool:
@@ -88,8 +111,8 @@ def _describe_task(task_name: str, task: Any) -> JobType:
         _make_handler(task),
         max_attempts=MAX_ATTEMPTS,  # Celery counts the retries.
         max_snoozes=MAX_SNOOZES,
-        no_retry_reason="Celery scheduled no retry",
-        at_most_once=not getattr(task, "acks_late", False),
+        no_retry_reason=NO_RETRY_REASON,
+        at_most_once=not may_repeat(task),
         timeout_seconds=to_timeout(getattr(task, "time_limit", None) or app.conf.task_time_limit),
         retry_on_timeout=False,
         rate_limit=None if task is None or app.conf.worker_disable_rate_limits else _read_rate_limit(task),

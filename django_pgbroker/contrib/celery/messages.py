@@ -60,6 +60,11 @@ class TaskMessage(NamedTuple):
         hard, soft = self.headers.get("timelimit") or (None, None)
         return hard, soft
 
+    @property
+    def stamps(self) -> dict[str, Any]:
+        stamps = self.headers.get("stamps") or {}
+        return {name: stamps.get(name) for name in self.headers.get("stamped_headers") or ()}
+
     def to_arguments(self) -> dict[str, str]:
         """Both parts are text, because ``jsonb`` would reorder keys and refuse NUL. JSON stays readable."""
         is_text = isinstance(self.body, str) and self.content_type == "application/json"

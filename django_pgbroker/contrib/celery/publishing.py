@@ -1,5 +1,6 @@
 """Store a task message as a job, in the caller's transaction."""
 
+from collections.abc import Callable
 from contextvars import ContextVar
 from functools import partial
 from typing import Any
@@ -8,6 +9,7 @@ from celery._state import get_current_worker_task
 from kombu.exceptions import ContentDisallowed
 from kombu.serialization import prepare_accept_content
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery import brokers
 from django_pgbroker.contrib.celery.app import get_app, read_setting
 from django_pgbroker.contrib.celery.connections import run_in_background, use_database
@@ -25,8 +27,8 @@ CELERY_HEADER = "pgbroker.celery"
 
 _PICKLE = "application/x-python-serialize"
 
-#: While a job runs a task, the messages to publish after it has returned.
-held_messages: ContextVar[list[TaskMessage] | None] = ContextVar("pgbroker_held_messages", default=None)
+#: While a job runs a task, it gets each message of ``retry()`` or ``replace()``, and returns whether it holds it.
+hold_message: ContextVar[Callable[[TaskMessage], bool] | None] = ContextVar("pgbroker_hold_message", default=None)
 
 
 def publish(message: TaskMessage) -> None:
@@ -38,13 +40,13 @@ def publish(message: TaskMessage) -> None:
         )
     # retry() and replace() publish and then raise, which would roll their messages back inside atomic().
     must_outlast_task = _continues_current_task(message)
-    if must_outlast_task and (held := held_messages.get()) is not None:
-        held.append(message)
-    elif (broker := brokers.find_broker(message.queue)) and broker.kind == DIRECT:
+    if must_outlast_task and (hold := hold_message.get()) and hold(message):
+        return
+    if (broker := brokers.find_broker(message.queue)) and broker.kind == DIRECT:
         brokers.send_directly(broker, message)
     else:
         store = partial(brokers.store_in_outbox, broker, message) if broker else partial(_enqueue, message)
-        (run_in_background if must_outlast_task else use_database)(store)  # A Celery worker holds no messages.
+        (run_in_background if must_outlast_task else use_database)(store)
 
 
 def _continues_current_task(message: TaskMessage) -> bool:
@@ -61,6 +63,10 @@ def _continues_current_task(message: TaskMessage) -> bool:
 def find_queue(celery_queue: str) -> str | None:
     """Return the queue for one of Celery's. Its default queue is left to our own settings."""
     return None if celery_queue == read_setting(get_app(), "task_default_queue") else queue_name(celery_queue)
+
+
+def find_job_queue(celery_queue: str) -> str:
+    return find_queue(celery_queue) or get_settings().default_queue
 
 
 def _enqueue(message: TaskMessage) -> None:

@@ -4,6 +4,7 @@ Celery's ``Request`` then stores the state, calls errbacks, updates a chord and 
 """
 
 import json
+from collections import deque
 from typing import Any
 
 from billiard.einfo import ExceptionInfo
@@ -19,9 +20,13 @@ from django_pgbroker.domain.states import Outcome
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.enqueue.forwarded_jobs import find_real_history
 from django_pgbroker.runtime.payloads import read_payload
+from django_pgbroker.runtime.signal_sender import MAX_WAITING
 
 #: How the reason starts if the handler cancels its own job. It has already told Celery.
 NOT_STARTED = "the task was not started: "
+
+#: In a sidecar, the IDs of the latest jobs whose end Celery's worker has reported itself.
+already_reported: deque[int] = deque(maxlen=MAX_WAITING)
 
 
 def read_message(stored_arguments: str) -> TaskMessage:
@@ -65,6 +70,9 @@ def report_cancelled(*, job_id: int, reason: str | None, **_: Any) -> None:
 
 def _find_unfinished(job_id: int) -> Any:
     """Return a job's request, unless the task succeeded just before its job was lost or stopped."""
+    if job_id in already_reported:
+        already_reported.remove(job_id)
+        return None
     if (message := find_message(job_id)) is None:
         return None
     request = make_request(message)

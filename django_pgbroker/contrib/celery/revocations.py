@@ -26,7 +26,7 @@ from django_pgbroker.operations.actions.jobs import cancel_jobs
 from django_pgbroker.operations.databases import list_open_transactions, open_caller_gateway
 from django_pgbroker.operations.queries.tags import jobs_for
 from django_pgbroker.runtime.names import create_missing_tenant
-from django_pgbroker.store.gateway import CallerGateway, autocommit
+from django_pgbroker.store.gateway import CallerGateway, Gateway, autocommit
 from django_pgbroker.store.revocations import add_revocations, find_revocations, has_revocation
 from django_pgbroker.tenancy import ALL_TENANTS, NO_TENANT, Scope, Scoped, current_tenant, unless_active
 
@@ -57,20 +57,23 @@ _cache = _NO_CACHE = _Cache("", 0.0, -math.inf, None)
 _refreshing = threading.Lock()
 
 
-def is_revoked(request: Any, claim: ClaimedJob) -> bool:
-    """Return whether a task's ID or one of its stamps is revoked."""
+def is_revoked(message: TaskMessage, claim: ClaimedJob, connect: Callable[[], Gateway] | None = None) -> bool:
+    """Return whether a task's ID or one of its stamps is revoked. ``connect`` can save one of Django's connections."""
     settings = get_settings()
     if settings.inline:
         return False
     tenant = claim.tenant_name if settings.tenancy else DEFAULT_TENANT
-    revoked = _read_revocations(tenant, *(claim.first_run or (math.inf, 0.0)))
+    query = partial(_query, connect if settings.database_of_id(claim.id) == settings.database else None)
+    revoked = _read_revocations(query, tenant, *(claim.first_run or (math.inf, 0.0)))
     if revoked is not None and not revoked:
         return False
-    keys = [_id_key(request.id), *stamp_keys(request.stamps)]
-    return _query(has_revocation, tenant, keys) if revoked is None else not revoked.isdisjoint(keys)
+    keys = [_id_key(message.task_id), *stamp_keys(message.stamps)]
+    return query(has_revocation, tenant, keys) if revoked is None else not revoked.isdisjoint(keys)
 
 
-def _read_revocations(tenant: str, created_at: float, claimed_at: float) -> frozenset[str] | None:
+def _read_revocations(
+    query: Callable[..., Any], tenant: str, created_at: float, claimed_at: float
+) -> frozenset[str] | None:
     """One query serves many jobs, because it sees the revocations from before any of them were created."""
     global _cache  # noqa: PLW0603
     # While one thread renews an old copy, the others keep using it instead of waiting.
@@ -79,13 +82,16 @@ def _read_revocations(tenant: str, created_at: float, claimed_at: float) -> froz
     with _refreshing:
         if not (cache := _cache).covers(tenant, created_at, _CACHE_SECONDS):
             now = time.monotonic()
-            found = _query(find_revocations, tenant, _MAX_CACHED + 1)
+            found = query(find_revocations, tenant, _MAX_CACHED + 1)
             keys = frozenset(found) if len(found) <= _MAX_CACHED else None
             cache = _cache = _Cache(tenant, claimed_at, now, keys)
     return cache.keys
 
 
-def _query[T](statement: Callable[..., T], *args: object) -> T:
+def _query[T](connect: Callable[[], Gateway] | None, statement: Callable[..., T], *args: object) -> T:
+    if connect:
+        return statement(connect(), *args)
+
     def run() -> T:
         gateway = CallerGateway(get_settings().database)
         with autocommit(gateway.connection):
@@ -133,21 +139,25 @@ def list_revoked_ids(limit: int) -> list[str]:
     return [key.removeprefix(_ID_PREFIX) for key in keys if key.startswith(_ID_PREFIX)]
 
 
-def revoke(task_ids: Iterable[object], *, terminate: bool) -> None:
-    """Keep tasks from starting. With ``terminate``, also stop those that are running."""
+def revoke(task_ids: Iterable[object], *, terminate: bool, is_broadcast: bool) -> None:
+    """Keep tasks from starting. With ``terminate``, also stop those that are running.
+
+    With ``is_broadcast``, Celery's workers get the command too, and stop their tasks with the signal that it names.
+    """
+    cancel = partial(_cancel_jobs_of, terminate=terminate, is_broadcast=is_broadcast)
     task_ids = list(dict.fromkeys(task_ids))
     store_revocations([_id_key(each) for each in task_ids])
     for task_id in task_ids:
         with all_visible_tenants():
-            cancelled, is_running = _cancel_jobs_of(task_id, terminate=terminate)
+            cancelled, is_running = cancel(task_id)
         if get_settings().tenancy and not (cancelled or is_running):
             with unless_active(Scope((DEFAULT_TENANT,))):  # The producer role sees no rows in all tenants.
-                cancelled, is_running = _cancel_jobs_of(task_id, terminate=terminate)
+                cancelled, is_running = cancel(task_id)
         if terminate or not is_running:
             _after_commit(partial(_announce, task_id, cancelled, is_terminated=terminate and is_running))
 
 
-def _cancel_jobs_of(task_id: object, *, terminate: bool) -> tuple[list[TaskMessage], bool]:
+def _cancel_jobs_of(task_id: object, *, terminate: bool, is_broadcast: bool) -> tuple[list[TaskMessage], bool]:
     """Return the messages of the waiting jobs that were cancelled, and whether a worker has claimed a job."""
     cancelled, is_running = [], False
     for handle in jobs_for(task_tag(task_id)):
@@ -159,6 +169,8 @@ def _cancel_jobs_of(task_id: object, *, terminate: bool) -> tuple[list[TaskMessa
                     store_revocations([_id_key(task_id)], job.tenant.name)
                 if job.state == JobState.RUNNING:
                     is_running = True
+                    if is_broadcast and job.worker and job.worker.is_celery:
+                        continue
                 elif message := find_message(handle.id, handle.using):
                     cancelled.append(message)
                 if terminate or job.state != JobState.RUNNING:

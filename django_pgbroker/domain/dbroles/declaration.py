@@ -80,6 +80,9 @@ TABLES = {
     "job_type": Access(SHARED, producer="select insert(name)", both="update", maintenance="select update"),
     "installation": Access(SHARED, producer="select"),
     "worker": Access(SHARED, both="update", worker="insert delete", maintenance="select update delete"),
+    # A control command can run code in a worker, and events contain the arguments of every tenant's tasks.
+    "celery_subscription": Access(SHARED, both=_WRITE, maintenance=""),
+    "celery_message": Access(SHARED, both=_WRITE, maintenance=""),
     # Jobs
     "job": Access(
         by_tenant(run_group_id="group"),

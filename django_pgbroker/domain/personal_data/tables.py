@@ -79,6 +79,8 @@ KEPT_TABLES = {
     "breaker_change": "Its reasons contain counts and job IDs, never error text.",
     "alert": "Only numbers, IDs and the names of queues, job types and breakers. Error text is read when it is sent.",
     "revocation": "The IDs and stamps of revoked Celery tasks. They expire after a week.",
+    "celery_message": "Celery's events and control commands, until they are read. They expire after a minute.",
+    "celery_subscription": "Describes processes.",
     "alert_channel": "Only times.",
     "installation": "Configuration.",
     "retention_pass": "Configuration, and the progress of a maintenance task.",

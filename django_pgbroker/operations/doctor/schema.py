@@ -13,6 +13,8 @@ EXPECTED_INDEXES = {
     "archived_job_dead": {"archived_job_dead_pkey", "archived_job_dead_fingerprint", "archived_job_dead_group"},
     "breaker": {"breaker_pkey", "breaker_name_key", "breaker_tripped"},
     "breaker_change": {"breaker_change_pkey", "breaker_change_breaker"},
+    "celery_message": {"celery_message_pkey"},
+    "celery_subscription": {"celery_subscription_pkey"},
     "enqueue_count": {"enqueue_count_pkey", "enqueue_count_tenant"},
     "enqueue_quota": {"enqueue_quota_pkey"},
     "error_delta": {"error_delta_pkey"},

@@ -252,6 +252,7 @@ class PoolFeeder:
 
     def measure_calls(self, calls: float, run_microseconds: float, in_flight: InFlightJobs) -> None:
         now = time.monotonic()
+        self.fetcher.resize(self.pool.capacity)  # Celery's worker resizes itself.
         if calls:
             self.fetcher.measure(calls, run_microseconds / 1_000_000)
         waiting = self.pool.backlog_size
@@ -270,7 +271,7 @@ class Dispatcher:
 
     def __init__(self, session: Session, pools: Pools, in_flight: InFlightJobs) -> None:
         options, directory = session.options, session.directory
-        self._options = options
+        self._session = session
         self._in_flight = in_flight
         #: By fencing token, the latest start of each job that an early poll left waiting for a slot.
         self._start_by: dict[int, float] = {}
@@ -281,29 +282,31 @@ class Dispatcher:
             prefetch_limit = options.settings.prefetch_limit
             fetcher = Fetcher([], options.capacity_of(kind), prefetch_limit, is_strict=options.is_strict)
             self._feeders[kind] = PoolFeeder(pools[kind], fetcher)
-        self._job_types = directory.job_types
-        self._at_most_once_ids = {type_id for type_id, each in self._job_types.items() if each.at_most_once}
+        self._at_most_once_ids = {
+            type_id for type_id, each in directory.job_types.items() if each.at_most_once and not options.is_celery
+        }
         self._kinds: dict[tuple[int, int], ExecutorKind] = {}
-        self.add_pollers(session.pollers)
+        self.update_pollers()
         self._chunks = directory.chunks
         #: Fast path: with one pool and no chunked job types, every claim fills one slot of this feeder.
         self._only = next(iter(self._feeders.values())) if len(self._feeders) == 1 and not self._chunks else None
 
-    def add_pollers(self, pollers: Sequence[QueuePoller]) -> None:
-        options = self._options
+    def update_pollers(self) -> None:
+        """Use the session's current pollers."""
+        options, pollers = self._session.options, self._session.pollers
         for kind, feeder in self._feeders.items():
-            own = [*feeder.fetcher.pollers, *(poller for poller in pollers if poller.kind is kind)]
+            own = [poller for poller in pollers if poller.kind is kind]
             feeder.fetcher.pollers = sorted(own, key=lambda poller: options.position_of(poller.name))
         self._kinds |= {
             (queue_id, type_id): options.kind_of(job_type, name)
             for queue_id, name in {poller.queue_id: poller.name for poller in pollers}.items()
-            for type_id, job_type in self._job_types.items()
+            for type_id, job_type in self._session.directory.job_types.items()
         }
 
     def resize(self, concurrency: int) -> int:
         """Resize the first pool (threads, otherwise asyncio, otherwise processes). Return its capped capacity."""
         kind, feeder = next(iter(self._feeders.items()))
-        capacity = min(concurrency, self._options.max_capacity_of(kind))
+        capacity = min(concurrency, self._session.options.max_capacity_of(kind))
         feeder.pool.resize(capacity)
         feeder.fetcher.resize(capacity)
         return capacity

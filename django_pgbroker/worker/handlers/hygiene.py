@@ -190,10 +190,10 @@ def replace_asyncio_thread(thread: ThreadPoolExecutor) -> Iterator[None]:
 @cache
 def protect_forks() -> None:
     """Make forked processes open their own connections. Using or closing an inherited one corrupts the parent's."""
-    os.register_at_fork(after_in_child=_detach_inherited_connections)
+    os.register_at_fork(after_in_child=detach_inherited_connections)
 
 
-def _detach_inherited_connections() -> None:
+def detach_inherited_connections() -> None:
     for wrapper in connections.all(initialized_only=True):
         _inherited.append(wrapper)
         if pools := getattr(type(wrapper), "_connection_pools", None):

@@ -16,6 +16,8 @@ class Running(NamedTuple):
 
     claim: ClaimedJob
     begun_at: float
+    #: Whether the worker lets it run on when its lease can't be renewed.
+    outlasts_lease: bool = False
 
 
 class Pool(Protocol):

@@ -16,6 +16,8 @@ from django_pgbroker.worker.pools.thread import ThreadPool
 from django_pgbroker.worker.session import Session
 from django_pgbroker.worker.state import WorkerState
 
+type PoolFactory = Callable[[Session, WorkerState, JobLink, Callable[[ClaimedJob], bool]], Pool]
+
 
 def make_pools(
     session: Session,
@@ -23,6 +25,8 @@ def make_pools(
     link: JobLink,
     executor: AsyncExecutor,
     may_begin: Callable[[ClaimedJob], bool],
+    *,
+    make_process_pool: PoolFactory | None = None,
 ) -> Pools:
     """Return the pools, not yet started. A claim is released if ``may_begin`` rejects it just before it starts."""
     options, deliver = session.options, state.inbox.put
@@ -45,6 +49,8 @@ def make_pools(
                 return AsyncioPool(
                     capacity, settings.async_database_threads, execute_async, deliver, session.directory.identify
                 )
+            case ExecutorKind.PROCESS if make_process_pool:
+                return make_process_pool(session, state, link, may_begin)
             case ExecutorKind.PROCESS:
                 return ProcessPool(
                     capacity,

@@ -1,0 +1,123 @@
+"""A socket between Celery's main process and its sidecar, and the messages that they exchange."""
+
+import pickle
+import socket
+import struct
+import threading
+from contextlib import suppress
+from typing import Any, NamedTuple, Self
+
+from django_pgbroker.contrib.celery.messages import TaskMessage
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
+
+_HEADER = struct.Struct("<I")
+_READ_BYTES = 65_536
+
+
+class Link:
+    """One end of the socket. Any thread can send, and so can a signal handler."""
+
+    def __init__(self, end: socket.socket) -> None:
+        end.settimeout(None)  # A project can set a default.
+        self._socket = end
+        self._sending = threading.RLock()
+        self._buffer = bytearray()
+        self.fileno = end.fileno
+        self.close = end.close
+
+    @classmethod
+    def pair(cls) -> tuple[Self, Self]:
+        first, second = socket.socketpair()
+        return cls(first), cls(second)
+
+    def send(self, *messages: object) -> None:
+        """Does nothing if the other process has exited, which ``receive()`` reports."""
+        data = pickle.dumps(messages)
+        with self._sending, suppress(OSError):
+            self._socket.sendall(_HEADER.pack(len(data)) + data)
+
+    def receive(self) -> list[Any]:
+        """Wait for data, and return the messages that it completes. Raises ``EOFError`` if the other end has closed."""
+        try:
+            data = self._socket.recv(_READ_BYTES)
+        except OSError:
+            data = b""
+        if not data:
+            raise EOFError
+        buffer, messages = self._buffer, []
+        buffer += data
+        while len(buffer) >= _HEADER.size and len(buffer) >= (end := _HEADER.size + _HEADER.unpack_from(buffer)[0]):
+            messages += pickle.loads(buffer[_HEADER.size : end])  # noqa: S301 - both ends are our own processes
+            del buffer[:end]
+        return messages
+
+    def finish_sending(self) -> None:
+        with suppress(OSError):
+            self._socket.shutdown(socket.SHUT_WR)
+
+
+# ------------------------------------------------------------------------------------------------ from the main process
+
+
+class Consuming(NamedTuple):
+    """The job queues that the worker consumes, and for each of its tasks, whether it may run again after a crash."""
+
+    queues: frozenset[str]
+    tasks: dict[str, bool]
+
+
+class Capacity(NamedTuple):
+    """How many tasks the worker can hold."""
+
+    tasks: int
+
+
+class Finished(NamedTuple):
+    """A task's outcome. ``is_reported`` says whether Celery has stored the task's state and sent its signals."""
+
+    result: AttemptResult
+    is_reported: bool = True
+    retry: TaskMessage | None = None
+
+
+class Draining(NamedTuple):
+    """The worker takes no more tasks."""
+
+
+# ------------------------------------------------------------------------------------------------ from the sidecar
+
+
+class Ready(NamedTuple):
+    """The database is available."""
+
+
+class Deliver(NamedTuple):
+    """A task to run now. ``claim`` has no arguments."""
+
+    claim: ClaimedJob
+    message: TaskMessage
+    is_revoked: bool
+
+
+class Terminate(NamedTuple):
+    """Stop a task. With ``is_revoked`` its job was cancelled, and otherwise it may run again elsewhere."""
+
+    lease_token: int
+    signal: int
+    is_revoked: bool
+
+
+class Resize(NamedTuple):
+    """An operator has requested this concurrency."""
+
+    concurrency: int
+
+
+class Command(NamedTuple):
+    """A control command, as the transport serialized it."""
+
+    body: str
+
+
+class Stopped(NamedTuple):
+    """The sidecar holds no more jobs, and has lost none."""

@@ -1,0 +1,312 @@
+"""The sidecar's pool, which hands each job to Celery's worker when that has a free slot."""
+
+import json
+import signal
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Collection, Mapping, Sequence
+from queue import Empty, SimpleQueue
+from typing import Any
+
+import psycopg
+
+from django_pgbroker import telemetry
+from django_pgbroker.contrib.celery.consumer.link import Capacity, Deliver, Finished, Link, Ready, Resize, Terminate
+from django_pgbroker.contrib.celery.messages import TaskMessage
+from django_pgbroker.contrib.celery.reporting import already_reported
+from django_pgbroker.contrib.celery.retries import make_cursor, read_attempt
+from django_pgbroker.contrib.celery.revocations import is_revoked
+from django_pgbroker.domain.attempt_results import decide_after_child_death, decide_after_error, release
+from django_pgbroker.domain.executor_kinds import ExecutorKind
+from django_pgbroker.domain.failures.no_retry import forbid_retry, refuse_repeat
+from django_pgbroker.domain.records import AttemptResult, ClaimedJob
+from django_pgbroker.domain.states import Outcome
+from django_pgbroker.domain.stops import Stop, StopKind
+from django_pgbroker.runtime.connections import IDLE_SECONDS, describe_error, open_gateway
+from django_pgbroker.runtime.payloads import load_arguments
+from django_pgbroker.store.errors import BrokerUnavailable
+from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.leases import record_starts
+from django_pgbroker.store.progress import CURSOR, find_steps, record_step
+from django_pgbroker.tenancy import Scoped, scope_of_job
+from django_pgbroker.worker.handlers.events import log_outcome
+from django_pgbroker.worker.handlers.link import JobLink
+from django_pgbroker.worker.pools.base import Running, pop_all
+from django_pgbroker.worker.session import Session
+from django_pgbroker.worker.state import WorkerState
+
+#: How often the running tasks are checked for lost leases. It is also the pause after a database error.
+_CHECK_SECONDS = 0.25
+
+#: The pause before a locked job is tried again. A heartbeat locks all jobs for about this long.
+_BUSY_SECONDS = 0.005
+
+
+class CeleryPool:
+    """A ``Pool`` whose handlers run in Celery's worker. One thread of the sidecar does its work.
+
+    ``inbox`` has the messages from the worker, and an ``EOFError`` once it has exited. ``None`` only wakes the thread.
+
+    A job's start is committed before Celery gets it, together with the success of the job whose slot it takes. So after
+    a crash, no task that has started looks as if it hadn't, and at most one task per slot is in doubt.
+    """
+
+    kind = ExecutorKind.PROCESS
+    hung_count = 0
+    has_paused_child = False
+
+    def __init__(  # noqa: PLR0917
+        self,
+        link: Link,
+        inbox: SimpleQueue[Any],
+        session: Session,
+        state: WorkerState,
+        job_link: JobLink,
+        may_begin: Callable[[ClaimedJob], bool],
+    ) -> None:
+        self.capacity = 1
+        self._link = link
+        self._inbox = inbox
+        self._options = session.options
+        self._directory = session.directory
+        self._state = state
+        self._job_link = job_link
+        self._may_begin = may_begin
+        self._backlog: deque[ClaimedJob] = deque()
+        #: By fencing token. The code that removes a job is responsible for its outcome.
+        self._running: dict[int, Running] = {}
+        #: The jobs that occupy a slot, including abandoned ones, with their arguments.
+        self._delivered: dict[int, tuple[ClaimedJob, Mapping[str, str]]] = {}
+        self._retries: deque[tuple[ClaimedJob, str, AttemptResult]] = deque()
+        self._results: list[AttemptResult] = []
+        #: The latest successes whose slots no recorded start has taken yet.
+        self._succeeded: list[ClaimedJob] = []
+        self._gateway: Gateway | None = None
+        self._used_at = 0.0
+        self._is_failing = self._is_closed = self._has_worker_exited = False
+
+    # -------------------------------------------------------------------------------------------- the Pool interface
+
+    def start(self) -> None:
+        threading.Thread(target=self._run, name="pgbroker-celery-pool", daemon=True).start()
+        self._link.send(Ready())
+
+    def resize(self, capacity: int) -> None:
+        self._link.send(Resize(capacity))
+
+    def give(self, claims: Sequence[ClaimedJob]) -> None:
+        self._backlog.extend(claims)
+        self._inbox.put(None)
+
+    def take_backlog(self) -> list[ClaimedJob]:
+        return pop_all(self._backlog)
+
+    @property
+    def backlog_size(self) -> int:
+        return len(self._backlog)
+
+    def running(self) -> list[Running]:
+        return list(self._running.copy().values())
+
+    def running_ids(self) -> set[int]:
+        return {running.claim.id for running in self.running()}
+
+    def read_stacks(self, lease_tokens: Collection[int]) -> dict[int, str]:
+        return dict.fromkeys(lease_tokens, "The stack of a task in Celery's worker isn't available.")
+
+    def interrupt(self, lease_token: int, stop: Stop, *, is_last_call: bool) -> None:
+        if lease_token in self._running:
+            number = signal.SIGKILL if is_last_call else signal.SIGTERM
+            self._inbox.put(Terminate(lease_token, number, is_revoked=stop.kind is not StopKind.LOST))
+
+    def abandon(self, lease_token: int) -> bool:
+        return self._running.pop(lease_token, None) is not None
+
+    def close(self, timeout_seconds: float) -> None:
+        self._is_closed = True
+        self._inbox.put(None)
+
+    # -------------------------------------------------------------------------------------------- the thread
+
+    def _run(self) -> None:
+        wait_seconds, check_at = _CHECK_SECONDS, 0.0
+        while not self._is_closed:
+            try:
+                self._read_inbox(wait_seconds)
+                if (now := time.monotonic()) >= check_at:
+                    self._check(now)
+                    check_at = now + _CHECK_SECONDS
+                self._save_retries()
+                wait_seconds = _CHECK_SECONDS if self._fill_slots() else _BUSY_SECONDS
+            except Exception as error:
+                self._fail(error)
+            # Last, or the poll cycle could lock these jobs before their success is recorded.
+            results, self._results = self._results, []
+            for result in results:
+                self._state.inbox.put(result)
+        self._disconnect()
+
+    def _read_inbox(self, wait_seconds: float) -> None:
+        try:
+            self._handle(self._inbox.get(timeout=wait_seconds))
+            while not self._inbox.empty():
+                self._handle(self._inbox.get_nowait())
+        except Empty:
+            pass
+
+    def _handle(self, message: object) -> None:
+        match message:
+            case Finished():
+                self._finish(message)
+            case Capacity():
+                self.capacity = message.tasks
+                self._state.inbox.wake()
+            case Terminate():
+                self._terminate(message)
+            case EOFError():
+                self._has_worker_exited = True
+                for running in self.running():
+                    self._finish(Finished(self._decide_loss(running.claim), is_reported=False))
+
+    def _check(self, now: float) -> None:
+        for token in list(self._running):
+            if self._state.in_flight.is_lost(token):
+                self._terminate(Terminate(token, signal.SIGKILL, is_revoked=False))
+        if now - self._used_at > IDLE_SECONDS:
+            self._disconnect()
+
+    def _terminate(self, message: Terminate) -> None:
+        self._link.send(message)
+        # If Celery's pool can't stop the task, the fencing token rejects its outcome.
+        if not message.is_revoked and (running := self._running.pop(message.lease_token, None)):
+            self._running[message.lease_token] = running._replace(outlasts_lease=True)
+
+    def _fail(self, error: Exception) -> None:
+        if not self._is_failing:
+            is_outage = isinstance(error, psycopg.Error | BrokerUnavailable)
+            message = f"Could not pass tasks to Celery's worker. Retrying. Error: {describe_error(error)}"
+            telemetry.warning("celery.delivery_failed", message, exc_info=None if is_outage else error)
+        self._is_failing = True
+        self._disconnect()
+        time.sleep(_CHECK_SECONDS)
+
+    def _connect(self) -> Gateway:
+        self._used_at = time.monotonic()
+        if self._gateway is None:
+            # A start survives a crash of this process at once, and reaches the disk with the database's next commit.
+            # Waiting for the disk would leave each slot idle for longer than a short task runs.
+            self._gateway = open_gateway(
+                self._options.database, f"tasks {self._options.name}", statement_timeout="5s", synchronous_commit="off"
+            )
+            self._is_failing = False
+        return self._gateway
+
+    def _disconnect(self) -> None:
+        if self._gateway is not None:
+            self._gateway.connection.close()
+            self._gateway = None
+
+    # -------------------------------------------------------------------------------------------- starting tasks
+
+    def _fill_slots(self) -> bool:
+        """Deliver a job for each free slot. Return ``False`` if some were locked, and have to wait."""
+        claims = self._take_claims()
+        if not claims:
+            return True
+        try:
+            loaded = [each for claim in claims.copy() if (each := self._load(claim, claims))]
+            unrecorded = [claim for claim in claims if not claim.has_begun]
+            if unrecorded:
+                lease_seconds = self._options.settings.lease_seconds
+                recorded = record_starts(self._connect(), unrecorded, self._succeeded, lease_seconds)
+                self._succeeded = []
+                loaded = [each for each in loaded if each[0].claim.has_begun or each[0].claim.id in recorded]
+            for delivery, arguments in loaded:
+                self._track(delivery.claim, arguments)
+            self._link.send(*(delivery for delivery, _ in loaded))
+        finally:
+            refused = [claim for claim in claims if claim.lease_token not in self._delivered]
+            self._backlog.extendleft(reversed(refused))
+        return not refused
+
+    def _take_claims(self) -> list[ClaimedJob]:
+        claims: list[ClaimedJob] = []
+        while self._backlog and len(claims) + len(self._delivered) < self.capacity:
+            try:
+                claim = self._backlog.popleft()
+            except IndexError:
+                break
+            if self._has_worker_exited or not self._may_begin(claim) or self._job_link.find_stop(claim.lease_token):
+                self._results.append(release(claim))
+            else:
+                claims.append(claim)
+        return claims
+
+    def _load(self, claim: ClaimedJob, claims: list[ClaimedJob]) -> tuple[Deliver, Mapping[str, str]] | None:
+        """Return a job's task and its arguments. If it must not start, finish it and remove it from ``claims``."""
+        job_type = self._directory.job_types[claim.job_type_id]
+        if not (result := refuse_repeat(claim, job_type)):
+            try:
+                arguments = load_arguments(job_type, claim.arguments or "", claim.version, claim.tenant_name)
+                message = read_attempt(claim, arguments, lambda: self._read_cursor(claim))
+                with Scoped(scope_of_job(claim.tenant_name)):
+                    revoked = is_revoked(message, claim, self._connect)
+                return Deliver(claim._replace(arguments=None, headers=None), message, revoked), arguments
+            except (psycopg.Error, BrokerUnavailable):
+                raise
+            except Exception as error:
+                result = decide_after_error(claim, error, 0, job_type.retry_policy)
+        claims.remove(claim)
+        log_outcome(self._directory.identify(claim), claim, result)
+        self._results.append(result)
+        return None
+
+    def _read_cursor(self, claim: ClaimedJob) -> Any:
+        return json.loads(find_steps(self._connect(), claim.id).get(CURSOR, "null"))
+
+    def _track(self, claim: ClaimedJob, arguments: Mapping[str, str]) -> None:
+        self._delivered[claim.lease_token] = (claim, arguments)
+        # Celery enforces the time limit. No other worker repeats an at-most-once task, so an outage needn't stop it.
+        at_most_once = self._directory.job_types[claim.job_type_id].at_most_once
+        self._running[claim.lease_token] = Running(claim._replace(timeout_seconds=None), time.monotonic(), at_most_once)
+
+    # -------------------------------------------------------------------------------------------- outcomes
+
+    def _finish(self, finished: Finished) -> None:
+        result = finished.result
+        claim, arguments = self._delivered.pop(result.lease_token)
+        if (running := self._running.pop(result.lease_token, None)) is None:
+            return
+        result = result._replace(run_microseconds=int((time.monotonic() - running.begun_at) * 1_000_000))
+        if result.outcome is Outcome.COMPLETED:
+            self._succeeded = [*self._succeeded, claim][-self.capacity :]
+        elif result.outcome is not Outcome.RELEASED:
+            if not finished.is_reported:
+                result = forbid_retry(result, self._directory.job_types[claim.job_type_id])
+            elif result.next_state.is_finished and result.outcome is not Outcome.FAILED:
+                already_reported.append(claim.id)
+            # Celery has logged the error, and a second one would reach the project's error tracker too.
+            log_outcome(self._directory.identify(claim), claim, result, is_muted=finished.is_reported)
+        if finished.retry:
+            self._queue_retry(claim, arguments, finished.retry, result)
+        else:
+            self._results.append(result)
+
+    def _decide_loss(self, claim: ClaimedJob) -> AttemptResult:
+        job_type = self._directory.job_types[claim.job_type_id]
+        return decide_after_child_death(claim, "with Celery's worker", 0, job_type.retry_policy, job_type=job_type.name)
+
+    def _queue_retry(
+        self, claim: ClaimedJob, arguments: Mapping[str, str], retry: TaskMessage, result: AttemptResult
+    ) -> None:
+        self._job_link.mark_has_steps(claim.id, claim.lease_token)
+        self._retries.append((claim, json.dumps(make_cursor(claim, arguments, retry)), result))
+
+    def _save_retries(self) -> None:
+        """Save each retry's message before its outcome. In an outage, both wait."""
+        while self._retries:
+            claim, cursor, result = self._retries[0]
+            record_step(self._connect(), claim.id, claim.lease_token, CURSOR, cursor)
+            self._retries.popleft()
+            self._results.append(result)

@@ -1,0 +1,236 @@
+"""The process that claims jobs and runs the maintenance tasks for a Celery worker.
+
+It is a fork of that worker, so it has the project's settings, logging and job types however they were loaded.
+"""
+
+import gc
+import signal
+import sys
+import threading
+import time
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from queue import SimpleQueue
+from typing import Any, ClassVar
+
+from django.db import Error, connections
+
+from django_pgbroker import telemetry
+from django_pgbroker.conf import MAX_TIMEOUT_SECONDS, get_settings
+from django_pgbroker.contrib import celery as adapter
+from django_pgbroker.contrib.celery import beat
+from django_pgbroker.contrib.celery.connections import BrokerConnectionError
+from django_pgbroker.contrib.celery.consumer.link import Command, Consuming, Draining, Link, Ready, Stopped
+from django_pgbroker.contrib.celery.consumer.pool import CeleryPool
+from django_pgbroker.contrib.celery.job_types import TaskJobType, register_imported_tasks, register_remote_task
+from django_pgbroker.contrib.celery.relay import get_relay
+from django_pgbroker.domain.executor_kinds import ExecutorKind
+from django_pgbroker.domain.names import OUTBOX_QUEUE, find_route, is_built_in, is_delivery
+from django_pgbroker.management.startup.checks import check_database
+from django_pgbroker.management.startup.maintenance import MaintainedWorker
+from django_pgbroker.management.startup.processes import set_title
+from django_pgbroker.models import Worker as WorkerRow
+from django_pgbroker.registry import JobType, registry
+from django_pgbroker.runtime.lifecycle import worker_event
+from django_pgbroker.runtime.notifier import flush_notifications
+from django_pgbroker.runtime.stopping import exit_after
+from django_pgbroker.store.celery_messages import Subscription
+from django_pgbroker.worker.handlers.hygiene import detach_inherited_connections
+from django_pgbroker.worker.options import MAX_SLOTS, QueueShare, WorkerOptions
+from django_pgbroker.worker.worker import Worker
+
+#: The threads for built-in jobs, such as bulk actions and outbox deliveries.
+_THREADS = 4
+
+#: A busy thread passes the GIL on this soon. Celery's slots are idle while the pool's thread waits for it.
+_SWITCH_SECONDS = 0.0005
+
+#: How long the process may take to exit once it has given up its jobs.
+_EXIT_SECONDS = 10.0
+
+
+@dataclass(frozen=True)
+class SidecarOptions(WorkerOptions):
+    """Serve the tasks of Celery's queues. Also serve the built-in jobs, without which the admin wouldn't work."""
+
+    is_celery: ClassVar[bool] = True
+
+    task_queues: frozenset[str] = frozenset()
+    task_types: frozenset[str] = frozenset()
+
+    @property
+    def kinds(self) -> list[ExecutorKind]:
+        return [ExecutorKind.PROCESS, ExecutorKind.THREAD]
+
+    def job_type_names(self) -> list[str]:
+        return [name for name in registry.names() if name in self.task_types or _is_own(name)]
+
+    def kind_of(self, job_type: JobType, queue: str) -> ExecutorKind:
+        return ExecutorKind.PROCESS if isinstance(job_type, TaskJobType) else ExecutorKind.THREAD
+
+    def max_capacity_of(self, kind: ExecutorKind) -> int:
+        return MAX_SLOTS
+
+    def serves(self, job_type: JobType, queue: str) -> bool:
+        return queue in self.task_queues if isinstance(job_type, TaskJobType) else queue == _find_queue(job_type.name)
+
+    def list_weights(self, queues: Iterable[str]) -> dict[str, int]:
+        """Leave out a queue that is only served for the built-in jobs, because its tasks still need a worker."""
+        return {name: 1 for name in self.named_queues if name in self.task_queues or name == OUTBOX_QUEUE}
+
+
+def _is_own(job_type: str) -> bool:
+    return is_built_in(job_type) or job_type == beat.JOB_TYPE
+
+
+def _find_queue(job_type: str) -> str:
+    settings = get_settings()
+    return OUTBOX_QUEUE if is_delivery(job_type) else find_route(job_type, settings.routes) or settings.default_queue
+
+
+def _make_options(node: str, alias: str, consuming: Consuming) -> SidecarOptions:
+    settings = get_settings()
+    task_queues = frozenset(name for name in consuming.queues if settings.database_of(name, alias) == alias)
+    queues = task_queues | {_find_queue(name) for name in registry.names() if _is_own(name)}
+    return SidecarOptions(
+        tuple(map(QueueShare, sorted(queues))),
+        concurrency=_THREADS,
+        child_processes=1,
+        database=alias,
+        name=node,
+        # Celery decides how long a shutdown waits for tasks.
+        settings=replace(settings, drain_seconds=MAX_TIMEOUT_SECONDS),
+        task_queues=task_queues,
+        task_types=frozenset(register_remote_task(*each).name for each in consuming.tasks.items()),
+    )
+
+
+class Sidecar:
+    """Run a worker for each database, each with its link. ``control`` carries everything that isn't about one job."""
+
+    def __init__(self, app: Any, node: str, links: Mapping[str, Link], control: Link) -> None:
+        self._app = app
+        self._node = node
+        self._links = links
+        self._control = control
+        self._workers: dict[str, Worker] = {}
+        self._statuses: SimpleQueue[int] = SimpleQueue()
+        self._has_worker_exited = threading.Event()
+
+    def run(self) -> None:
+        """The main function of the process. Its exit status is 0 if it stopped on request and lost no job."""
+        self._prepare_process()
+        for alias, link in self._links.items():
+            inbox: SimpleQueue[Any] = SimpleQueue()
+            options = _make_options(self._node, alias, Consuming(frozenset(), {}))
+            self._workers[alias] = Worker(options, make_process_pool=partial(CeleryPool, link, inbox))
+            _start_thread(_forward, link, inbox)
+            _start_thread(self._run_worker, self._workers[alias])
+        _start_thread(self._read_control)
+        _start_thread(self._subscribe)
+        statuses = [self._statuses.get() for _ in self._workers]
+        if not any(statuses):
+            self._control.send(Stopped())
+            self._has_worker_exited.wait()  # Its last events are still to come.
+        exit_after(_EXIT_SECONDS, max(statuses))
+        get_relay().flush()
+        flush_notifications()
+        sys.exit(max(statuses))
+
+    def _prepare_process(self) -> None:
+        # These often reach the whole process group. The leases must be renewed until Celery's worker has stopped.
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT, signal.SIGHUP):
+            signal.signal(number, lambda _number, _frame: None)
+        gc.freeze()  # Collecting the inherited objects would copy the memory that they share with the worker.
+        sys.setswitchinterval(_SWITCH_SECONDS)
+        set_title(f"pgbroker sidecar: {self._node}")
+        detach_inherited_connections()
+        registry.load_later(None)
+        worker_event.disconnect(adapter._on_worker_event)
+        register_imported_tasks(self._app)
+
+    def _run_worker(self, worker: Worker) -> None:
+        status = 1
+        try:
+            check_database(worker.options.database)
+            status = MaintainedWorker(worker).run()
+        except Exception as error:
+            telemetry.error("worker.start_failed", f"Can't consume from pgbroker://. {error}", exc_info=error)
+        finally:
+            for other in self._workers.values():
+                (other.stopping.request_abort if status else other.stopping.request_drain)()
+            self._statuses.put(status)
+
+    def _subscribe(self) -> None:
+        """Receive control commands, as soon as the database is available."""
+        queue = self._app.control.mailbox.get_queue(self._node)
+        subscription = Subscription(queue.name, queue.exchange.name, "")
+        while self._app.conf.worker_enable_remote_control and not self._has_worker_exited.is_set():
+            try:
+                get_relay().subscribe(subscription, lambda _, body: self._control.send(Command(body)))
+                break
+            except BrokerConnectionError as error:
+                telemetry.warning("celery.relay_failed", f"{error} Retrying.")
+                time.sleep(2)
+        self._control.send(Ready())
+        with suppress(Error):
+            _warn_of_unserved_jobs()
+        connections.close_all()
+
+    def _read_control(self) -> None:
+        try:
+            while True:
+                for message in self._control.receive():
+                    self._handle(message)
+        except EOFError:
+            pass
+        finally:
+            self._has_worker_exited.set()
+            self._handle(Draining())
+            # Finished results and built-in jobs get this long, for example if the database is down.
+            time.sleep(max(get_settings().drain_seconds, 1.0))
+            for worker in self._workers.values():
+                worker.stopping.request_abort()
+            exit_after(_EXIT_SECONDS, 1)
+
+    def _handle(self, message: Any) -> None:
+        match message:
+            case Consuming():
+                for alias, worker in self._workers.items():
+                    worker.change_options(_make_options(self._node, alias, message))
+            case Draining():
+                for worker in self._workers.values():
+                    worker.stopping.request_drain()
+            case _:
+                get_relay().post(message)
+
+
+def _forward(link: Link, inbox: SimpleQueue[Any]) -> None:
+    """Read in a thread that never waits for anything else, so that Celery's worker can always send."""
+    try:
+        while True:
+            for message in link.receive():
+                inbox.put(message)
+    except EOFError as end:
+        inbox.put(end)
+
+
+def _start_thread(function: Any, *args: object) -> None:
+    threading.Thread(target=function, args=args, name="pgbroker-sidecar", daemon=True).start()
+
+
+def _warn_of_unserved_jobs() -> None:
+    names = [each.name for each in registry.all() if not (isinstance(each, TaskJobType) or _is_own(each.name))]
+    if names and not WorkerRow.objects.using(get_settings().database).running().filter(is_celery=False).exists():
+        telemetry.warning(
+            "celery.jobs_not_served",
+            f"Celery's worker runs only Celery tasks, so jobs such as {names[0]!r} wait. Also run `manage.py "
+            "pgbroker_worker`.",
+        )
+    if get_settings().middleware:
+        telemetry.warning(
+            "celery.middleware_not_used",
+            "PGBROKER['MIDDLEWARE'] doesn't wrap the tasks of Celery's worker. Use Celery's signals for them.",
+        )

@@ -1,0 +1,311 @@
+"""The bootstep that connects a Celery worker to its sidecar.
+
+The worker's main process forks for as long as it runs, so it gets no thread and no database connection from here.
+"""
+
+import os
+import select
+import signal
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from types import SimpleNamespace
+from typing import Any
+
+import billiard
+from celery import bootsteps, signals
+from celery.exceptions import Reject, WorkerShutdown, WorkerTerminate
+from celery.worker import control as commands
+from celery.worker import state as worker_state
+from kombu.utils.compat import detect_environment
+
+from django_pgbroker import telemetry
+from django_pgbroker.conf import get_settings
+from django_pgbroker.contrib.celery.app import is_pgbroker_url, use_app
+from django_pgbroker.contrib.celery.consumer import link as messages
+from django_pgbroker.contrib.celery.consumer.delivery import Delivery
+from django_pgbroker.contrib.celery.consumer.link import Link
+from django_pgbroker.contrib.celery.consumer.receivers import connect_receivers, decide_failure
+from django_pgbroker.contrib.celery.consumer.sidecar import Sidecar
+from django_pgbroker.contrib.celery.job_types import may_repeat
+from django_pgbroker.contrib.celery.publishing import find_job_queue
+from django_pgbroker.contrib.celery.transport import Transport
+from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.management.startup.checks import check_database
+from django_pgbroker.runtime.stopping import exit_after
+from django_pgbroker.worker.platforms import refuse_windows
+
+#: The most tasks that a worker with ``worker_prefetch_multiplier = 0`` holds.
+_MAX_HELD = 10_000
+
+_POLL_SECONDS = 0.5
+
+type Callback = Callable[[Any], object]
+
+
+def add_step(worker: Any) -> None:
+    worker.app.steps["worker"].add(JobConsumer)
+
+
+class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
+    """Receives the tasks and control commands of a worker. If the sidecar dies, the worker stops."""
+
+    label = "pgbroker"
+
+    def __init__(self, worker: Any, **_: Any) -> None:
+        self._worker = worker
+        #: The channel and the callback of each queue that the worker consumes.
+        self._queues: dict[str, tuple[Any, Callback]] = {}
+        self._command_receiver: Callable[[str], object] | None = None
+        self._deliveries: dict[str, Delivery] = {}
+        #: The tags of the tasks that wait inside Celery without taking a slot, as for a batch.
+        self._waiting: set[str] = set()
+        #: The rate limits that the database applies.
+        self._rate_limits: dict[str, Any] = {}
+        self._links: list[Link] = []
+        self._consuming: messages.Consuming | None = None
+        self._capacity = 0
+        self._unready = 0
+        self._is_closing = self._has_sidecar_stopped = False
+
+    # -------------------------------------------------------------------------------------------- the bootstep
+
+    def include(self, worker: Any) -> bool:
+        """Start before every other step and stop after them, so that leases are renewed until the pool has stopped."""
+        if not is_pgbroker_url(worker.app.conf.broker_read_url):
+            return False
+        refuse_windows()
+        if detect_environment() == "eventlet":
+            raise ConfigurationError("pgbroker:// doesn't support the pool eventlet. Use --pool gevent.")
+        if get_settings().inline:
+            raise ConfigurationError("PGBROKER['INLINE'] runs tasks without a worker. Remove it to start one.")
+        for alias in get_settings().databases:
+            check_database(alias)
+        worker.steps.insert(0, self)
+        return True
+
+    def start(self, worker: Any) -> None:
+        """Fork the sidecar, and wait until it has reached the database."""
+        use_app(worker.app)
+        connect_receivers()
+        signals.task_received.connect(self._follow)
+        signals.task_revoked.connect(self._on_revoked)
+        signals.task_postrun.connect(self._on_postrun)
+        self.control_queue = worker.app.control.mailbox.get_queue(worker.hostname).name
+        self._rate_limits = {name: task.rate_limit for name, task in worker.app.tasks.items() if task.rate_limit}
+
+        aliases = get_settings().databases
+        ours, (control, *theirs) = zip(*(Link.pair() for _ in range(1 + len(aliases))), strict=True)
+        self._links, self._control, self._unready = list(ours), ours[0], len(ours)
+        os.register_at_fork(after_in_child=self._forget_links)
+        sidecar = Sidecar(worker.app, worker.hostname, dict(zip(aliases, theirs, strict=True)), control)
+        self._process = billiard.get_context("fork").Process(target=sidecar.run, name="pgbroker")
+        self._process.start()
+        for link in (control, *theirs):
+            link.close()
+        Transport.worker = self
+        while self._unready:
+            worker_state.maybe_shutdown()
+            self.poll(_POLL_SECONDS)
+
+    def register_with_event_loop(self, worker: Any, hub: Any) -> None:
+        for link in self._links:
+            hub.add_reader(link.fileno(), self._read, link)
+
+    def close(self, worker: Any) -> None:
+        """Celery's event loop has ended, but its tasks can run for much longer, and can still be cancelled."""
+        self._is_closing = True
+        self._control.send(messages.Draining())
+        self._reader = threading.Thread(target=self._read_until_exit, name="pgbroker-shutdown", daemon=True)
+        self._reader.start()
+
+    def stop(self, worker: Any) -> None:
+        """The pool has stopped. After a cold shutdown, a task may have started without reporting that."""
+        for delivery in list(self._deliveries.values()):
+            if not delivery.has_started and (delivery.tag in self._waiting or not worker_state.should_terminate):
+                delivery.release()
+        self._deliveries.clear()
+        Transport.worker = None
+        for link in self._links:
+            link.finish_sending()
+        self._process.join()
+        self._reader.join()
+        self._forget_links()
+
+    terminate = stop
+
+    def _forget_links(self) -> None:
+        """Also called in every fork, because the sidecar only sees the worker exit once all copies are closed."""
+        links, self._links, self._deliveries = self._links, [], {}
+        for link in links:
+            link.close()
+        if links:
+            Transport.worker = None
+
+    # -------------------------------------------------------------------------------------------- for the transport
+
+    def owns(self, transport: Any) -> bool:
+        """Return whether a transport is the one that the worker receives its tasks on."""
+        connection = self._worker.consumer.connection
+        return connection is not None and connection.transport is transport
+
+    def consume(self, queue: str, channel: Any, callback: Callback) -> None:
+        declared = get_settings().queues
+        if declared is not None and (name := find_job_queue(queue)) not in declared:
+            raise ConfigurationError(f"Unknown queue {name!r}. Add it to PGBROKER['QUEUES'], or don't consume it.")
+        self._queues[queue] = (channel, callback)
+        self._worker.consumer.call_soon(self._update)
+
+    def consume_commands(self, receiver: Callable[[str], object] | None) -> None:
+        self._command_receiver = receiver
+
+    def cancel(self, queue: str) -> None:
+        if self._queues.pop(queue, None):
+            self._worker.consumer.call_soon(self._update)
+
+    def settle(self, tag: str, *, is_rejected: bool, requeue: bool = False) -> None:
+        if delivery := self._deliveries.get(tag):
+            delivery.settle(is_rejected=is_rejected, requeue=requeue)
+
+    def post(self, message: object) -> None:
+        """Send an event or a reply through the sidecar."""
+        self._control.send(message)
+
+    def poll(self, timeout: float | None) -> bool:
+        """Wait for messages and handle them, if there is no event loop. Return ``False`` on timeout."""
+        readable, _, _ = select.select(self._links, [], [], timeout)
+        for link in readable:
+            self._read(link)
+        return bool(readable)
+
+    # -------------------------------------------------------------------------------------------- from the sidecar
+
+    def _read(self, link: Link) -> None:
+        try:
+            received = link.receive()
+        except EOFError:
+            self._give_up()
+            raise WorkerTerminate from None
+        for message in received:
+            match message:
+                case messages.Deliver():
+                    self._deliver(link, message)
+                case messages.Terminate():
+                    self._terminate(link, message)
+                case messages.Command() if self._command_receiver and not self._is_closing:
+                    self._command_receiver(message.body)
+                    self._update()
+                case messages.Resize() if not self._is_closing:
+                    self._resize(message.concurrency)
+                case messages.Ready():
+                    self._unready -= 1
+                case messages.Stopped():
+                    self._has_sidecar_stopped = True
+                    if not self._is_closing:
+                        raise WorkerShutdown(0)
+
+    def _read_until_exit(self) -> None:
+        with suppress(WorkerTerminate):
+            while True:
+                self.poll(None)
+
+    def _give_up(self) -> None:
+        """Nothing renews the leases any more, so other workers are about to get these jobs."""
+        if self._has_sidecar_stopped or (self._is_closing and not self._deliveries):
+            return
+        self._worker.exitcode = 1
+        telemetry.error("celery.sidecar_exited", "The process that claims jobs has exited. Stopping the worker.")
+        stop = messages.Terminate(0, signal.SIGKILL, is_revoked=False)
+        if not all([each.terminate(self._worker.pool, stop) for each in list(self._deliveries.values())]):  # noqa: C419
+            exit_after(get_settings().lease_seconds / 2, 1)
+
+    def _deliver(self, link: Link, task: messages.Deliver) -> None:
+        delivery = Delivery(link, task, self._finish)
+        self._deliveries[delivery.tag] = delivery
+        if self._is_closing or not self._queues:
+            delivery.release()
+            return
+        if task.is_revoked:
+            worker_state.revoked.add(task.message.task_id)
+        # PGBROKER's routes can put a task in another queue than Celery's.
+        channel, callback = self._queues.get(task.message.queue) or next(iter(self._queues.values()))
+        try:
+            callback(delivery.make_message(channel))
+        except Exception as error:  # Celery would exit, and the next worker would get the same message.
+            if delivery.has_started:
+                raise
+            self._finish(delivery, messages.Finished(decide_failure(delivery.claim, error), is_reported=False))
+        if delivery.tag in self._deliveries and not self._has_slot(delivery):
+            self._waiting.add(delivery.tag)
+            self._update_capacity()
+
+    def _has_slot(self, delivery: Delivery) -> bool:
+        return delivery.request is not None and delivery.request in worker_state.reserved_requests
+
+    def _terminate(self, link: Link, message: messages.Terminate) -> None:
+        for delivery in list(self._deliveries.values()):
+            if delivery.link is link and delivery.claim.lease_token == message.lease_token:
+                delivery.terminate(self._worker.pool, message)
+
+    def _resize(self, concurrency: int) -> None:
+        worker = self._worker
+        state, more = SimpleNamespace(consumer=worker.consumer), concurrency - worker.pool.num_processes
+        try:
+            if worker.autoscaler:
+                commands.autoscale(state, concurrency, min(concurrency, worker.autoscaler.min_concurrency))
+            elif more:
+                (commands.pool_grow if more > 0 else commands.pool_shrink)(state, abs(more))
+        except (AttributeError, ValueError) as error:  # A pool of threads can't, and neither can busy processes.
+            telemetry.warning("worker.command_received", f"Celery's pool could not change its concurrency: {error}")
+        self._update_capacity()
+
+    # -------------------------------------------------------------------------------------------- to the sidecar
+
+    def _finish(self, delivery: Delivery, finished: messages.Finished) -> None:
+        if self._deliveries.pop(delivery.tag, None):
+            self._waiting.discard(delivery.tag)
+            self._update_capacity()
+            delivery.link.send(finished)
+
+    def _update(self) -> None:
+        """Pass on what a control command, or the start of the worker, may have changed."""
+        consumer, tasks = self._worker.consumer, self._worker.app.tasks
+        for name, rate_limit in self._rate_limits.items():
+            if name in tasks and tasks[name].rate_limit == rate_limit:
+                consumer.task_buckets[name] = None  # Otherwise the task would wait twice.
+        self._update_capacity()
+        repeats = {name: may_repeat(tasks[name]) for name in consumer.strategies if name in tasks}
+        consuming = messages.Consuming(frozenset(map(find_job_queue, self._queues)), repeats)
+        if consuming != self._consuming and not self._is_closing:
+            self._consuming = consuming
+            self._control.send(consuming)
+
+    def _update_capacity(self) -> None:
+        worker = self._worker
+        if self._is_closing:
+            return
+        slots = worker.autoscaler.max_concurrency if worker.autoscaler else worker.pool.num_processes
+        capacity = max(min(slots + len(self._waiting), worker.consumer.qos.value or _MAX_HELD), slots, 1)
+        if capacity != self._capacity:
+            self._capacity = capacity
+            for link in self._links[1:]:
+                link.send(messages.Capacity(capacity))
+
+    # -------------------------------------------------------------------------------------------- Celery's signals
+
+    def _follow(self, request: Any, **_: Any) -> None:
+        if self._deliveries and (delivery := self._deliveries.get(request.message.delivery_tag)):
+            delivery.follow(request)
+
+    def _find(self, context: Any) -> Delivery | None:
+        return self._deliveries.get((context.properties or {}).get("delivery_tag", "")) if self._deliveries else None
+
+    def _on_revoked(self, request: Any, terminated: bool, expired: bool, **_: Any) -> None:
+        if delivery := self._find(request):
+            delivery.cancel("expired" if expired else "terminated" if terminated else "revoked")
+
+    def _on_postrun(self, task: Any, **_: Any) -> None:
+        """If an exception escapes from Celery's tracer, a pool in this process calls none of the callbacks."""
+        if (delivery := self._find(task.request)) and isinstance(error := sys.exception(), MemoryError | Reject):
+            self._finish(delivery, messages.Finished(decide_failure(delivery.claim, error)))

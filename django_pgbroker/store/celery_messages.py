@@ -1,0 +1,53 @@
+"""Store and read Celery's control commands, their replies, and events."""
+
+from collections.abc import Collection, Sequence
+from typing import NamedTuple
+
+from django_pgbroker.store.arrays import array_of_texts
+from django_pgbroker.store.gateway import CallerGateway, Gateway
+
+#: How long a subscription lasts unless it is renewed, and how long a message waits for its subscriber.
+EXPIRY_SECONDS = 60.0
+
+
+class Subscription(NamedTuple):
+    """A queue that receives an exchange's messages if their routing key matches the regular expression."""
+
+    queue: str
+    exchange: str
+    pattern: str
+
+
+class Broadcast(NamedTuple):
+    """A message for whoever has subscribed to it."""
+
+    exchange: str
+    routing_key: str
+    body: str
+
+
+def add_subscriptions(gateway: Gateway, subscriber: str, subscriptions: Collection[Subscription]) -> None:
+    """Store or renew at least one subscription."""
+    queues, exchanges, patterns = map(array_of_texts, zip(*subscriptions, strict=True))
+    params = {"subscriber": subscriber, "queues": queues, "exchanges": exchanges, "patterns": patterns}
+    gateway.execute("add_celery_subscriptions", {**params, "seconds": EXPIRY_SECONDS})
+
+
+def remove_subscription(gateway: Gateway, subscriber: str, queue: str) -> None:
+    gateway.execute("remove_celery_subscription", {"subscriber": subscriber, "queue": queue})
+
+
+def send_messages(gateway: Gateway, messages: Sequence[Broadcast]) -> int:
+    """Send at least one message, and return the number of processes that will receive any."""
+    exchanges, routing_keys, bodies = map(array_of_texts, zip(*messages, strict=True))
+    params = {"exchanges": exchanges, "routing_keys": routing_keys, "bodies": bodies, "seconds": EXPIRY_SECONDS}
+    return len(gateway.fetch("send_celery_messages", params))
+
+
+def take_messages(gateway: Gateway, subscriber: str) -> list[tuple[str, str]]:
+    """Return the queue and the body of each waiting message."""
+    return [(queue, body) for queue, body in gateway.fetch("take_celery_messages", {"subscriber": subscriber})]
+
+
+def may_send_messages(gateway: CallerGateway) -> bool:
+    return bool(gateway.fetch("may_send_celery_messages")[0][0])
