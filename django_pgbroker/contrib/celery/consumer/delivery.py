@@ -7,7 +7,7 @@ from typing import Any
 from billiard.einfo import ExceptionWithTraceback
 from billiard.exceptions import Terminated
 from celery import states
-from celery.exceptions import Ignore, Reject, WorkerLostError
+from celery.exceptions import Ignore, Reject, TimeLimitExceeded, WorkerLostError
 from celery.worker import state as worker_state
 
 from django_pgbroker.conf import MAX_SNOOZES, get_settings
@@ -41,9 +41,10 @@ class Delivery:
         self._on_finish = on_finish
         # The task is due, even if an operator has moved it forward or this host's clock is behind.
         self._eta = self._task.headers.get("eta")
-        self._is_requeued = self._is_given_up = False
+        self._settled: tuple[bool, bool] | None = None
+        self._is_arriving = self._is_requeued = self._is_given_up = False
 
-    def make_message(self, channel: Any) -> Any:
+    def hand_over(self, channel: Any, callback: Callable[[Any], object]) -> None:
         task = self._task
         job = [list(self.claim), list_job_options(task)]
         parts = {
@@ -54,7 +55,11 @@ class Delivery:
             "properties": {**task.properties, "delivery_tag": self.tag, JOB_PROPERTY: job},
         }
         self._message = channel.Message(parts, channel=channel)
-        return self._message
+        self._is_arriving = True
+        callback(self._message)
+        self._is_arriving = False
+        if self._settled:
+            self.settle(*self._settled)
 
     def follow(self, request: Any) -> None:
         """Wrap the callbacks of this one request. Celery reads them after it has sent ``task_received``."""
@@ -89,9 +94,12 @@ class Delivery:
             return False
         return True
 
-    def settle(self, *, is_rejected: bool, requeue: bool = False) -> None:
+    def settle(self, is_rejected: bool, requeue: bool) -> None:
         """Finish a message that got no request: it is invalid, or its task has its own strategy."""
         if self.request is not None:
+            return
+        if self._is_arriving:  # Celery acknowledges a revoked message before it sends task_revoked.
+            self._settled = (is_rejected, requeue)
             return
         try:
             self._message.decode()
@@ -131,9 +139,7 @@ class Delivery:
             self._callbacks[2](is_soft, seconds)
         finally:
             if not is_soft:
-                self._finish(
-                    self._decide_loss(Outcome.TIMED_OUT, results.TIMED_OUT, f"timeout of {seconds:g}s exceeded")
-                )
+                self._finish(self._decide_timeout(seconds))
 
     def _on_reject(self, logger: Any, errors: Any, requeue: bool = False) -> None:
         """The channel only learns of this in a later turn of Celery's event loop."""
@@ -157,6 +163,8 @@ class Delivery:
         error = info.exception.exc if isinstance(info.exception, ExceptionWithTraceback) else info.exception
         if isinstance(error, Ignore):
             return Finished(self._complete(str(error) or None))
+        if isinstance(error, TimeLimitExceeded):
+            return Finished(self._decide_timeout(*error.args))
         if isinstance(error, Terminated | WorkerLostError | SystemExit | KeyboardInterrupt):
             with suppress(Exception):
                 if find_state(self.request.task.backend, self.request.id) == states.SUCCESS:
@@ -176,6 +184,9 @@ class Delivery:
         if self._is_requeued:
             return self._follow_directive(Snooze(1, "rejected by the task"))
         return decide_failure(self.claim, error)
+
+    def _decide_timeout(self, seconds: float) -> AttemptResult:
+        return self._decide_loss(Outcome.TIMED_OUT, results.TIMED_OUT, f"timeout of {seconds:g}s exceeded")
 
     def _decide_loss(self, outcome: Outcome, error_class: str, reason: str) -> AttemptResult:
         """Run the task again only if Celery has put its message back."""

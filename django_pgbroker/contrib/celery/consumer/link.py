@@ -84,6 +84,12 @@ class Draining(NamedTuple):
     """The worker takes no more tasks."""
 
 
+class Closed(NamedTuple):
+    """The worker's pool has stopped. Of the unfinished tasks, only those with these fencing tokens may have started."""
+
+    started: set[int]
+
+
 # ------------------------------------------------------------------------------------------------ from the sidecar
 
 

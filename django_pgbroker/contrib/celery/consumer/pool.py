@@ -12,7 +12,16 @@ from typing import Any
 import psycopg
 
 from django_pgbroker import telemetry
-from django_pgbroker.contrib.celery.consumer.link import Capacity, Deliver, Finished, Link, Ready, Resize, Terminate
+from django_pgbroker.contrib.celery.consumer.link import (
+    Capacity,
+    Closed,
+    Deliver,
+    Finished,
+    Link,
+    Ready,
+    Resize,
+    Terminate,
+)
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.reporting import already_reported
 from django_pgbroker.contrib.celery.retries import make_cursor, read_attempt
@@ -164,10 +173,16 @@ class CeleryPool:
                 self._state.inbox.wake()
             case Terminate():
                 self._terminate(message)
+            case Closed():
+                self._close(message.started)
             case EOFError():
-                self._has_worker_exited = True
-                for running in self.running():
-                    self._finish(Finished(self._decide_loss(running.claim), is_reported=False))
+                self._close(set(self._running))
+
+    def _close(self, started: set[int]) -> None:
+        self._has_worker_exited = True
+        for claim, *_ in self.running():
+            result = self._decide_loss(claim) if claim.lease_token in started else release(claim)
+            self._finish(Finished(result, is_reported=False))
 
     def _check(self, now: float) -> None:
         for token in list(self._running):
@@ -275,9 +290,10 @@ class CeleryPool:
 
     def _finish(self, finished: Finished) -> None:
         result = finished.result
-        claim, arguments = self._delivered.pop(result.lease_token)
-        if (running := self._running.pop(result.lease_token, None)) is None:
+        delivered = self._delivered.pop(result.lease_token, None)
+        if (running := self._running.pop(result.lease_token, None)) is None or delivered is None:
             return
+        claim, arguments = delivered
         result = result._replace(run_microseconds=int((time.monotonic() - running.begun_at) * 1_000_000))
         if result.outcome is Outcome.COMPLETED:
             self._succeeded = [*self._succeeded, claim][-self.capacity :]

@@ -8,6 +8,7 @@ import select
 import signal
 import sys
 import threading
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from types import SimpleNamespace
@@ -58,6 +59,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         #: The channel and the callback of each queue that the worker consumes.
         self._queues: dict[str, tuple[Any, Callback]] = {}
         self._command_receiver: Callable[[str], object] | None = None
+        self._commands: deque[str] = deque()
         self._deliveries: dict[str, Delivery] = {}
         #: The tags of the tasks that wait inside Celery without taking a slot, as for a batch.
         self._waiting: set[str] = set()
@@ -122,13 +124,13 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
 
     def stop(self, worker: Any) -> None:
         """The pool has stopped. After a cold shutdown, a task may have started without reporting that."""
-        for delivery in list(self._deliveries.values()):
-            if not delivery.has_started and (delivery.tag in self._waiting or not worker_state.should_terminate):
-                delivery.release()
+        is_cold, unfinished = worker_state.should_terminate, list(self._deliveries.values())
+        started = [each for each in unfinished if each.has_started or (is_cold and each.tag not in self._waiting)]
         self._deliveries.clear()
         Transport.worker = None
-        for link in self._links:
-            link.finish_sending()
+        for link in self._links[1:]:
+            link.send(messages.Closed({each.claim.lease_token for each in started if each.link is link}))
+        self._control.finish_sending()
         self._process.join()
         self._reader.join()
         self._forget_links()
@@ -157,8 +159,9 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         self._queues[queue] = (channel, callback)
         self._worker.consumer.call_soon(self._update)
 
-    def consume_commands(self, receiver: Callable[[str], object] | None) -> None:
+    def consume_commands(self, receiver: Callable[[str], object]) -> None:
         self._command_receiver = receiver
+        self._worker.consumer.call_soon(self._run_commands)
 
     def cancel(self, queue: str) -> None:
         if self._queues.pop(queue, None):
@@ -166,7 +169,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
 
     def settle(self, tag: str, *, is_rejected: bool, requeue: bool = False) -> None:
         if delivery := self._deliveries.get(tag):
-            delivery.settle(is_rejected=is_rejected, requeue=requeue)
+            delivery.settle(is_rejected, requeue)
 
     def post(self, message: object) -> None:
         """Send an event or a reply through the sidecar."""
@@ -193,9 +196,9 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
                     self._deliver(link, message)
                 case messages.Terminate():
                     self._terminate(link, message)
-                case messages.Command() if self._command_receiver and not self._is_closing:
-                    self._command_receiver(message.body)
-                    self._update()
+                case messages.Command():
+                    self._commands.append(message.body)
+                    self._run_commands()
                 case messages.Resize() if not self._is_closing:
                     self._resize(message.concurrency)
                 case messages.Ready():
@@ -204,6 +207,12 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
                     self._has_sidecar_stopped = True
                     if not self._is_closing:
                         raise WorkerShutdown(0)
+
+    def _run_commands(self) -> None:
+        """Commands can arrive before Celery listens for them."""
+        while self._commands and self._command_receiver and not self._is_closing:
+            self._command_receiver(self._commands.popleft())
+            self._update()
 
     def _read_until_exit(self) -> None:
         with suppress(WorkerTerminate):
@@ -231,7 +240,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         # PGBROKER's routes can put a task in another queue than Celery's.
         channel, callback = self._queues.get(task.message.queue) or next(iter(self._queues.values()))
         try:
-            callback(delivery.make_message(channel))
+            delivery.hand_over(channel, callback)
         except Exception as error:  # Celery would exit, and the next worker would get the same message.
             if delivery.has_started:
                 raise

@@ -1,0 +1,183 @@
+"""Tasks and signal receivers that append what they see to the file ``records`` in ``CELERY_FOLDER``."""
+
+import logging
+import os
+import signal
+import time
+from pathlib import Path
+
+import billiard
+from celery import Task, signals
+from celery.exceptions import Ignore, Reject, SoftTimeLimitExceeded
+from celery.worker.control import control_command
+from django.conf import settings
+from django.db import connection, transaction
+
+from django_pgbroker import current_tenant
+from tests.celery_worker.site.app import app
+
+FOLDER = Path(settings.CELERY_FOLDER)
+set_up_by = []
+
+
+def record(text):
+    with (FOLDER / "records").open("a") as file:
+        file.write(f"{text}\n")
+
+
+def is_first(name):
+    has_run = name in (FOLDER / "records").read_text().splitlines()
+    record(name)
+    return not has_run
+
+
+@app.task(name="add")
+def add(x, y):
+    return x + y
+
+
+@app.task(name="note", ignore_result=True)
+def note(name):
+    record(name)
+
+
+@app.task(name="fail")
+def fail(order_id):
+    try:
+        {}[order_id]
+    except KeyError as error:
+        raise ValueError(f"No order {order_id}.") from error
+
+
+@app.task(name="retry", bind=True, max_retries=2)
+def retry(self, seen, queue=None):
+    if self.request.retries == 2:
+        return seen
+    with transaction.atomic():
+        raise self.retry(args=[[*seen, self.request.retries]], exc=OSError("down"), countdown=0.1, queue=queue)
+
+
+@app.task(name="quiet_retry", bind=True)
+def quiet_retry(self):
+    record(f"quiet {self.request.retries}")
+    if not self.request.retries:
+        self.retry(countdown=0, throw=False)
+
+
+@app.task(name="reject", acks_late=True)
+def reject(name, requeue):
+    if is_first(name):
+        raise Reject("not now", requeue=requeue)
+    return reject.request.delivery_info["redelivered"]
+
+
+@app.task(name="ignore")
+def ignore():
+    raise Ignore
+
+
+@app.task(name="wait")
+def wait(name):
+    """Run until a file of this name exists."""
+    record(name)
+    try:
+        while not (FOLDER / name).exists():
+            time.sleep(0.01)
+    except SoftTimeLimitExceeded:
+        record(f"{name} cleaned up")
+    return name
+
+
+@app.task(name="wait_late", acks_late=True)
+def wait_late(name):
+    return wait(name)
+
+
+def die(name):
+    if is_first(name):
+        os.kill(os.getpid(), signal.SIGKILL)
+    return "survived"
+
+
+app.task(name="die")(die)
+app.task(name="die_requeued", acks_late=True, reject_on_worker_lost=True)(die)
+
+
+@app.task(name="alarm", soft_time_limit=0.3)
+def alarm():
+    signal.alarm(100)
+    signal.alarm(0)
+    return wait("alarm")
+
+
+@app.task(name="session")
+def session():
+    """Return what an earlier call has left in the database session."""
+    with connection.cursor() as cursor:
+        cursor.execute("select current_setting('statement_timeout'), to_regclass('leftover')::text")
+        found = cursor.fetchone()
+        cursor.execute("set statement_timeout = '7s'; create temporary table if not exists leftover ()")
+    return found
+
+
+@app.task(name="describe", bind=True)
+def describe(self):
+    print("printed by a task")  # noqa: T201
+    logging.getLogger("site").info("logged by a task")
+    index = getattr(billiard.current_process(), "index", None)
+    return {"set_up_by": set_up_by, "index": index, "eta": self.request.eta, "tenant": current_tenant()}
+
+
+@app.task(name="spawn")
+def spawn():
+    return add.delay(1, 1).id
+
+
+@app.task(name="limited", rate_limit="1/h")
+def limited():
+    return "ran"
+
+
+class Batches(Task):
+    """Like celery-batches, collect messages with a strategy of its own, and acknowledge them together."""
+
+    def Strategy(self, task, app, consumer):  # noqa: N802
+        held = []
+
+        def receive(message, body, ack, reject, callbacks, **options):
+            held.append(message)
+            if len(held) == 3:
+                record(f"batch {sorted(each.payload[0][0] for each in held)}")
+                while held:
+                    held.pop().ack()
+
+        return receive
+
+
+@app.task(name="batch", base=Batches)
+def batch(requests): ...
+
+
+@control_command()
+def repeat(state, text, times):
+    return text * times
+
+
+@control_command()
+def define_task(state):
+    app.task(name="late_task")(add.run)
+    state.consumer.update_strategies()
+
+
+@signals.celeryd_init.connect
+@signals.celeryd_after_setup.connect
+def set_up(signal, **kwargs):
+    set_up_by.append(signal.name)
+
+
+@signals.worker_init.connect
+@signals.worker_ready.connect
+@signals.worker_shutdown.connect
+@signals.task_revoked.connect
+def record_signal(signal, **kwargs):
+    record(signal.name)

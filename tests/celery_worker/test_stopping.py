@@ -1,0 +1,92 @@
+"""What happens to the tasks of a Celery worker that stops, or loses a process or a lease."""
+
+import os
+import signal
+from collections import Counter
+
+import pytest
+from celery.exceptions import TaskRevokedError, WorkerLostError
+from django.db import connection, transaction
+
+import django_pgbroker as broker
+from django_pgbroker import JobState
+from django_pgbroker.models import ArchivedJob, Job, Worker
+from tests.celery_broker.helpers import job_of
+from tests.celery_worker.workers import WAIT, final_state, sidecar_of
+from tests.maintenance.waiting import wait_until
+from tests.worker_processes.processes import SHORT_LEASE
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.extended(except_ids=["prefork"])
+@pytest.mark.parametrize("pool", ["prefork", "threads"])
+def test_a_warm_shutdown_waits_for_running_tasks(site, pool):
+    worker = site.start(f"-c 2 -P {pool}", DRAIN_SECONDS=0)
+    running, cancelled, waiting = site.begin("running"), site.begin("cancelled"), site.send("add", 1, 1)
+    os.killpg(worker.pid, signal.SIGINT)  # Like Ctrl-C.
+    wait_until(lambda: Worker.objects.get().draining_at, "it drains")
+    expiry = Job.objects.get(id=job_of(running).id).lease_expires_at
+    wait_until(lambda: Job.objects.get(id=job_of(running).id).lease_expires_at > expiry, "the lease is renewed")
+    if pool == "prefork":
+        broker.cancel_jobs(job_of(cancelled).id, actor="test")
+        with pytest.raises(TaskRevokedError):
+            cancelled.get(**WAIT)
+
+    site.finish("running")
+    site.finish("cancelled")
+    worker.wait()
+    assert (job_of(running).status(), job_of(waiting).status()) == (JobState.COMPLETED, JobState.PENDING)
+    assert worker.has_closed_output
+
+
+@pytest.mark.extended(except_ids=["worker"])
+@pytest.mark.parametrize("victim", ["worker", "sidecar", "all", "cold"])
+def test_only_a_task_with_acks_late_runs_again(site, victim):
+    worker = site.start("-c 2", **SHORT_LEASE)
+    early, late, waiting = site.begin("early"), site.begin("late", "wait_late"), site.send("add", 1, 1)
+    if victim == "cold":
+        worker.send(signal.SIGQUIT)
+    else:
+        os.kill({"worker": worker.pid, "sidecar": sidecar_of(worker), "all": -worker.pid}[victim], signal.SIGKILL)
+    assert worker.wait() != 0 or victim == "cold"
+    wait_until(lambda: worker.has_closed_output, "no process is left")
+
+    site.finish("late")
+    site.start("-c 1", **SHORT_LEASE)
+    assert (late.get(**WAIT), waiting.get(**WAIT)) == ("late", 2)
+    with pytest.raises(WorkerLostError):
+        early.get(**WAIT)
+    assert (final_state(early), site.records.count("early"), site.records.count("late")) == (JobState.DEAD, 1, 2)
+
+
+@pytest.mark.extended
+def test_a_crash_leaves_at_most_one_task_per_slot_in_doubt(site):
+    tasks, kills, slots = 3000, 3, 4
+    with transaction.atomic():
+        for number in range(tasks):
+            site.send("note", f"task {number}", ignore_result=True)
+    for _ in range(kills):
+        worker = site.start(f"-c {slots}", **SHORT_LEASE)
+        goal = len(site.records) + 300
+        wait_until(lambda goal=goal: len(site.records) > goal, "it is busy")
+        os.killpg(worker.pid, signal.SIGKILL)
+    site.start(f"-c {slots}", **SHORT_LEASE)
+    wait_until(lambda: not Job.objects.exists(), "every job has finished")
+
+    runs = Counter(each for each in site.records if each.startswith("task "))
+    dead = ArchivedJob.objects.filter(state=JobState.DEAD).count()
+    assert max(runs.values()) == 1
+    assert tasks - len(runs) <= dead <= kills * slots
+
+
+@pytest.mark.extended
+def test_a_task_is_terminated_when_its_lease_is_lost(site):
+    site.start()
+    result = site.begin("lost", "wait_late")
+    with connection.cursor() as cursor:
+        cursor.execute("update pgbroker.job set lease_token = lease_token + 1, lease_expires_at = now()")
+    site.wait_for("lost", 2)  # On the only slot.
+    assert result.state == "PENDING"
+    site.finish("lost")
+    assert (result.get(**WAIT), final_state(result)) == ("lost", JobState.COMPLETED)

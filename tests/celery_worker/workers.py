@@ -1,0 +1,70 @@
+"""Start and observe Celery's workers."""
+
+import json
+
+from django_pgbroker.models import Worker
+from tests.celery_broker.helpers import job_of
+from tests.maintenance.waiting import wait_until
+from tests.worker_processes.processes import ManageProcess, database_of_this_run
+
+WAIT = {"timeout": 60, "interval": 0.02}
+
+
+def final_state(result):
+    wait_until(lambda: job_of(result).status().is_finished, "the job finishes")
+    return job_of(result).status()
+
+
+def sidecar_of(worker):
+    return Worker.objects.running().filter(name=worker.node).latest("id").process_id
+
+
+class Site:
+    def __init__(self, app, folder):
+        self.app, self.folder, self.workers = app, folder, []
+        (folder / "records").touch()
+        (folder / "results").mkdir()
+        app.conf.result_backend = f"file://{folder}/results"
+
+    def run(
+        self, *arguments, program=("-m", "celery", "-A", "tests.celery_worker.site.app"), database=None, **settings
+    ):
+        """Start a process. Settings that don't start with ``CELERY_`` go into ``PGBROKER``."""
+        celery = {name: settings.pop(name) for name in list(settings) if name.startswith("CELERY_")}
+        celery |= {"CELERY_RESULT_BACKEND": self.app.conf.result_backend, "CELERY_FOLDER": str(self.folder)}
+        environment = {"DJANGO_SETTINGS_MODULE": "tests.celery_worker.settings", "SCENARIO_CELERY": json.dumps(celery)}
+        environment["C_FORCE_ROOT"] = "1"
+        process = ManageProcess(arguments, settings, database or database_of_this_run(), environment, program=program)
+        self.workers.append(process)
+        return process
+
+    def start(self, flags="-c 1", **options):
+        """Start ``celery worker``, and wait until it is ready."""
+        node = f"w{len(self.workers)}@test"
+        worker = self.run("worker", "-l", "INFO", "-n", node, *flags.split(), **options)
+        worker.node = node
+        wait_until(lambda: worker.has_logged(f"{node} ready.") or not worker.is_alive, "the worker starts")
+        assert worker.is_alive, worker.output
+        return worker
+
+    def send(self, name, *args, **options):
+        return self.app.send_task(name, args, **options)
+
+    def call(self, name, *args, **options):
+        return self.send(name, *args, **options).get(**WAIT)
+
+    def begin(self, name, task="wait", **options):
+        """Send a task that runs until ``finish()``, and wait until it has started."""
+        result = self.send(task, name, **options)
+        self.wait_for(name)
+        return result
+
+    def finish(self, name):
+        (self.folder / name).touch()
+
+    @property
+    def records(self):
+        return (self.folder / "records").read_text().splitlines()
+
+    def wait_for(self, record, times=1):
+        wait_until(lambda: self.records.count(record) >= times, f"{record} is recorded")
