@@ -51,6 +51,7 @@ class Drain:
         self._pools = pools
         self._keeper = keeper
         self._seconds = session.options.settings.drain_seconds
+        self._is_celery = session.options.is_celery
         self._identify = session.directory.identify
         self._directory = session.directory
         self._until: float | None = None
@@ -92,11 +93,8 @@ class Drain:
         now = time.monotonic()
         self._until = now + self._seconds if until is None else min(now + self._seconds, until)
         seconds = max(self._until - now, 0.0)
-        telemetry.info(
-            "worker.draining",
-            f"Shutting down. Waiting up to {seconds:.3g}s for running jobs.",
-            held=len(self._in_flight),
-        )
+        limit = "" if self._is_celery else f" up to {seconds:.3g}s"
+        telemetry.info("worker.draining", f"Shutting down. Waiting{limit} for running jobs.", held=len(self._in_flight))
         self._keeper.request_heartbeat()
 
     def _interrupt_running(self, reason: str) -> None:

@@ -414,9 +414,9 @@ class Worker:
             check = min(check, until_update)
         if seconds_left := self._drain.seconds_left:
             return min(check, seconds_left)
-        if not self._may_claim() or not self._dispatcher.has_room(self._found):
+        if not self._may_claim():
             return check
-        return min(check, self._dispatcher.seconds_to_next_poll(time.monotonic()))
+        return min(check, self._dispatcher.seconds_to_next_claim(self._found, time.monotonic()))
 
     def _run_cycle(self, session: Session) -> None:
         """Send a poll cycle, and dispatch the previous cycle's claims while the server works."""

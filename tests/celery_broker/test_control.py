@@ -226,6 +226,8 @@ def test_threads_get_their_own_replies(app, start):
         (lambda app: app.amqp.Producer(app.connection()).publish({}, routing_key="a"), "outbox"),
     ],
 )
-def test_unsupported_calls_name_their_replacement(app, call, hint):
+def test_unsupported_calls_name_their_replacement(app, start, call, hint):
+    start()
+    wait_until(app.control.ping, "the worker has registered")
     with pytest.raises(NotImplementedError, match=hint):
         call(app)

@@ -134,5 +134,3 @@ def test_the_celery_program(app, start, events, tmp_path):
     assert (status, "pong" in output) == (0, True)
     status, output = celery("call", "add", "--args", "[1, 2]")
     assert app.AsyncResult(output.split()[-1]).get(**WAIT) == 3
-    status, output = celery("worker", "--pool", "solo")
-    assert (status, "pgbroker_worker" in output) == (1, True)

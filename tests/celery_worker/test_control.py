@@ -90,6 +90,9 @@ def test_events_are_only_stored_for_a_monitor(app, site):
             result = site.send("fail", 1)
         expected = {"task-sent", "task-received", "task-started", "task-failed"}
         wait_until(lambda: {each["type"] for each in events if each.get("uuid") == result.id} == expected, "events")
+        delayed = site.send("add", 1, 1, countdown=3600)
+        delayed.revoke()
+        wait_until(lambda: ("task-revoked", delayed.id) in {(each["type"], each.get("uuid")) for each in events}, "it")
         receiver.should_stop = True
         thread.join(60)
 

@@ -3,6 +3,7 @@
 import asyncio
 import os
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import Future, wait
 from contextlib import suppress
@@ -26,6 +27,10 @@ _BUSY_SECONDS = 1.0
 #: The background thread closes its connections after this idle time.
 _IDLE_SECONDS = 1.0
 
+#: How long a task's retry or next step waits for the database.
+_OUTAGE_SECONDS = 60
+_RECONNECT_SECONDS = 0.5
+
 
 class BrokerConnectionError(BrokerUnavailable, kombu.exceptions.OperationalError):  # type: ignore[misc]
     """The database cannot be reached. Celery code catches kombu's exception for that."""
@@ -40,6 +45,18 @@ def use_database[T](function: Callable[[], T]) -> T:
     with suppress(_NoCaller):
         return _run_in_caller(call)
     return run_in_background(function)
+
+
+def outlast_outage[T](function: Callable[[], T]) -> T:
+    """Like ``use_database()``, but try again for a while if the database is unavailable."""
+    deadline = time.monotonic() + _OUTAGE_SECONDS
+    while True:
+        try:
+            return use_database(function)
+        except BrokerUnavailable:
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(_RECONNECT_SECONDS)
 
 
 def run_in_background[T](function: Callable[[], T]) -> T:

@@ -93,7 +93,7 @@ def _run(command: Mapping[str, Any]) -> Answer:
             )
         return Answer([], is_broadcast)
     if method == "revoke":
-        arguments = {**arguments, "is_broadcast": is_broadcast}
+        arguments = {**arguments, "celery_node": min(celery_names) if is_broadcast else None}
     if is_broadcast and not nodes and method in _ABOUT_WAITING_TASKS:
         return Answer([], is_broadcast, _COMMANDS[method]({"": []}, **arguments)[""])
     replies = _COMMANDS[method](nodes, **arguments) if nodes or method in _REVOCATIONS else {}
@@ -242,9 +242,11 @@ def purge(celery_queue: str) -> int:
         return sum(iter(partial(use_database, cancel_batch), 0))
 
 
-def _revoke(nodes: Nodes, task_id: Any, is_broadcast: bool, terminate: bool = False, **_: Any) -> Mapping[str, Any]:
+def _revoke(
+    nodes: Nodes, task_id: Any, celery_node: str | None, terminate: bool = False, **_: Any
+) -> Mapping[str, Any]:
     task_ids = maybe_list(task_id) or []
-    revocations.revoke(task_ids, terminate=terminate, is_broadcast=is_broadcast)
+    revocations.revoke(task_ids, terminate=terminate, celery_node=celery_node)
     return dict.fromkeys(nodes, {"ok": f"tasks {set(task_ids)} flagged as revoked"})  # noqa: RUF024
 
 
@@ -256,7 +258,7 @@ def _revoke_by_stamps(nodes: Nodes, headers: Any, terminate: bool = False, **_: 
     if terminate:
         running = [request for _, request in _find_tasks(Q(state=JobState.RUNNING))]
         task_ids = [each.id for each in running if not keys.isdisjoint(revocations.stamp_keys(each.stamps))]
-        revocations.revoke(task_ids, terminate=True, is_broadcast=False)
+        revocations.revoke(task_ids, terminate=True)
     reply = f"headers {headers} revoked" if terminate else f"headers {headers} flagged as revoked, but not terminated"
     return dict.fromkeys(nodes, {"ok": reply})  # noqa: RUF024
 

@@ -1,6 +1,5 @@
 """The job handler that runs a task through Celery's tracer, and turns the task's state into the job's outcome."""
 
-import time
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from functools import cache, partial
@@ -10,7 +9,7 @@ from billiard.einfo import ExceptionInfo
 from celery import exceptions, signals, states
 from celery.app import trace
 
-from django_pgbroker.contrib.celery.connections import use_database
+from django_pgbroker.contrib.celery.connections import outlast_outage
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import node_name
 from django_pgbroker.contrib.celery.publishing import hold_message, publish
@@ -24,10 +23,6 @@ from django_pgbroker.domain.errors import PayloadTooLarge
 from django_pgbroker.domain.stops import JobStopped
 from django_pgbroker.store.errors import BrokerUnavailable
 from django_pgbroker.worker.handlers.context import JobContext
-
-#: How long a task's retry waits for the database.
-_OUTAGE_SECONDS = 60
-_RECONNECT_SECONDS = 0.5
 
 
 def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | None:
@@ -127,18 +122,12 @@ def _try_as_next_attempt(
 
 def _save_cursor(ctx: JobContext, value: object) -> None:
     """Reconnect, and wait for the database if necessary. Tasks often retry because it was unavailable."""
-    deadline = time.monotonic() + _OUTAGE_SECONDS
-    while True:
-        try:
-            return use_database(partial(ctx.save_cursor, value))
-        except BrokerUnavailable:
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(_RECONNECT_SECONDS)
-        except JobStopped as stopped:
-            if stopped.stop.is_forced:
-                raise
-            return None  # The worker is shutting down. No task is running, so this is no interruption.
+    try:
+        outlast_outage(partial(ctx.save_cursor, value))
+    except JobStopped as stopped:
+        # If the worker is only shutting down, this is no interruption, because no task is running.
+        if stopped.stop.is_forced:
+            raise
 
 
 def _reject(request: Any, error: Any, info: Any) -> NoReturn:

@@ -139,12 +139,13 @@ def list_revoked_ids(limit: int) -> list[str]:
     return [key.removeprefix(_ID_PREFIX) for key in keys if key.startswith(_ID_PREFIX)]
 
 
-def revoke(task_ids: Iterable[object], *, terminate: bool, is_broadcast: bool) -> None:
+def revoke(task_ids: Iterable[object], *, terminate: bool, celery_node: str | None = None) -> None:
     """Keep tasks from starting. With ``terminate``, also stop those that are running.
 
-    With ``is_broadcast``, Celery's workers get the command too, and stop their tasks with the signal that it names.
+    ``celery_node`` names one of Celery's workers if they get the command too. They then stop their own tasks, with the
+    signal that it names.
     """
-    cancel = partial(_cancel_jobs_of, terminate=terminate, is_broadcast=is_broadcast)
+    cancel = partial(_cancel_jobs_of, terminate=terminate, is_broadcast=celery_node is not None)
     task_ids = list(dict.fromkeys(task_ids))
     store_revocations([_id_key(each) for each in task_ids])
     for task_id in task_ids:
@@ -155,6 +156,8 @@ def revoke(task_ids: Iterable[object], *, terminate: bool, is_broadcast: bool) -
                 cancelled, is_running = cancel(task_id)
         if terminate or not is_running:
             _after_commit(partial(_announce, task_id, cancelled, is_terminated=terminate and is_running))
+        if cancelled and celery_node:
+            _after_commit(partial(_send_event, task_id, celery_node))
 
 
 def _cancel_jobs_of(task_id: object, *, terminate: bool, is_broadcast: bool) -> tuple[list[TaskMessage], bool]:
@@ -185,6 +188,12 @@ def _announce(task_id: object, cancelled: list[TaskMessage], *, is_terminated: b
     backend = get_app().backend
     if not cancelled and not is_terminated and find_state(backend, task_id) in _UNSTARTED_STATES:
         backend.mark_as_revoked(task_id, reason="revoked")
+
+
+def _send_event(task_id: object, node: str) -> None:
+    """No worker will see this task. Use a worker's name, because monitors list the sender of every event as one."""
+    with get_app().events.default_dispatcher(hostname=node) as dispatcher:
+        dispatcher.send("task-revoked", uuid=task_id, terminated=False, signum=None, expired=False)
 
 
 def _after_commit(callback: Callable[[], None]) -> None:

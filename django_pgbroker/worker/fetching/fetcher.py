@@ -311,8 +311,10 @@ class Dispatcher:
         feeder.fetcher.resize(capacity)
         return capacity
 
-    def has_room(self, found: Sequence[PollResult]) -> bool:
-        return any(feeder.fetcher.has_room(held) for feeder, held in self._count_held(found))
+    def seconds_to_next_claim(self, found: Sequence[PollResult], now: float) -> float:
+        """Return the time until the next poll of a pool that has room. The polls of a full pool can be overdue."""
+        fetchers = [feeder.fetcher for feeder, held in self._count_held(found) if feeder.fetcher.has_room(held)]
+        return min((fetcher.seconds_to_next_poll(now) for fetcher in fetchers), default=math.inf)
 
     def is_busy_for(self, seconds: float) -> bool:
         """Return whether some pools have jobs, and each of them can go this long without new ones."""

@@ -4,6 +4,7 @@ import pickle
 import socket
 import struct
 import threading
+from collections import deque
 from contextlib import suppress
 from typing import Any, NamedTuple, Self
 
@@ -21,9 +22,13 @@ class Link:
         end.settimeout(None)  # A project can set a default.
         self._socket = end
         self._sending = threading.RLock()
+        self._is_flushing = False
+        self._unsent: deque[object] = deque()
+        self._outgoing = bytearray()
         self._buffer = bytearray()
         self.fileno = end.fileno
         self.close = end.close
+        self.setblocking = end.setblocking
 
     @classmethod
     def pair(cls) -> tuple[Self, Self]:
@@ -31,15 +36,45 @@ class Link:
         return cls(first), cls(second)
 
     def send(self, *messages: object) -> None:
+        self.put(*messages)
+        self.flush()
+
+    def put(self, *messages: object) -> None:
+        """Keep messages for the next ``flush()``. Each flush wakes the other process, which costs as much as a task."""
+        self._unsent.extend(messages)
+
+    def flush(self) -> None:
         """Does nothing if the other process has exited, which ``receive()`` reports."""
-        data = pickle.dumps(messages)
-        with self._sending, suppress(OSError):
-            self._socket.sendall(_HEADER.pack(len(data)) + data)
+        if not (self._unsent or self._outgoing):
+            return
+        with self._sending:
+            if self._is_flushing:  # In a signal handler.
+                return
+            self._is_flushing = True
+            try:
+                while self._unsent or self._outgoing:
+                    if messages := [self._unsent.popleft() for _ in range(len(self._unsent))]:
+                        data = pickle.dumps(messages)
+                        self._outgoing += _HEADER.pack(len(data)) + data
+                    del self._outgoing[: self._socket.send(self._outgoing)]
+            except BlockingIOError:
+                pass
+            except OSError:
+                self._outgoing.clear()
+            finally:
+                self._is_flushing = False
+
+    @property
+    def is_full(self) -> bool:
+        """Whether a link that doesn't block needs another ``flush()``."""
+        return bool(self._outgoing)
 
     def receive(self) -> list[Any]:
         """Wait for data, and return the messages that it completes. Raises ``EOFError`` if the other end has closed."""
         try:
             data = self._socket.recv(_READ_BYTES)
+        except BlockingIOError:
+            return []
         except OSError:
             data = b""
         if not data:

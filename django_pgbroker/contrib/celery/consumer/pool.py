@@ -1,12 +1,12 @@
 """The sidecar's pool, which hands each job to Celery's worker when that has a free slot."""
 
 import json
+import select
 import signal
 import threading
 import time
 from collections import deque
 from collections.abc import Callable, Collection, Mapping, Sequence
-from queue import Empty, SimpleQueue
 from typing import Any
 
 import psycopg
@@ -48,14 +48,15 @@ from django_pgbroker.worker.state import WorkerState
 #: How often the running tasks are checked for lost leases. It is also the pause after a database error.
 _CHECK_SECONDS = 0.25
 
+#: The longest that an outcome waits for others.
+_COLLECT_SECONDS = 0.05
+
 #: The pause before a locked job is tried again. A heartbeat locks all jobs for about this long.
 _BUSY_SECONDS = 0.005
 
 
 class CeleryPool:
     """A ``Pool`` whose handlers run in Celery's worker. One thread of the sidecar does its work.
-
-    ``inbox`` has the messages from the worker, and an ``EOFError`` once it has exited. ``None`` only wakes the thread.
 
     A job's start is committed before Celery gets it, together with the success of the job whose slot it takes. So after
     a crash, no task that has started looks as if it hadn't, and at most one task per slot is in doubt.
@@ -65,10 +66,9 @@ class CeleryPool:
     hung_count = 0
     has_paused_child = False
 
-    def __init__(  # noqa: PLR0917
+    def __init__(
         self,
         link: Link,
-        inbox: SimpleQueue[Any],
         session: Session,
         state: WorkerState,
         job_link: JobLink,
@@ -76,7 +76,8 @@ class CeleryPool:
     ) -> None:
         self.capacity = 1
         self._link = link
-        self._inbox = inbox
+        self._waker, self._wakeups = Link.pair()
+        link.setblocking(False)
         self._options = session.options
         self._directory = session.directory
         self._state = state
@@ -92,7 +93,7 @@ class CeleryPool:
         #: The latest successes whose slots no recorded start has taken yet.
         self._succeeded: list[ClaimedJob] = []
         self._gateway: Gateway | None = None
-        self._used_at = 0.0
+        self._used_at = self._report_at = 0.0
         self._is_failing = self._is_closed = self._has_worker_exited = False
 
     # -------------------------------------------------------------------------------------------- the Pool interface
@@ -106,7 +107,7 @@ class CeleryPool:
 
     def give(self, claims: Sequence[ClaimedJob]) -> None:
         self._backlog.extend(claims)
-        self._inbox.put(None)
+        self._waker.send(None)
 
     def take_backlog(self) -> list[ClaimedJob]:
         return pop_all(self._backlog)
@@ -127,14 +128,14 @@ class CeleryPool:
     def interrupt(self, lease_token: int, stop: Stop, *, is_last_call: bool) -> None:
         if lease_token in self._running:
             number = signal.SIGKILL if is_last_call else signal.SIGTERM
-            self._inbox.put(Terminate(lease_token, number, is_revoked=stop.kind is not StopKind.LOST))
+            self._waker.send(Terminate(lease_token, number, is_revoked=stop.kind is not StopKind.LOST))
 
     def abandon(self, lease_token: int) -> bool:
         return self._running.pop(lease_token, None) is not None
 
     def close(self, timeout_seconds: float) -> None:
         self._is_closed = True
-        self._inbox.put(None)
+        self._waker.send(None)
 
     # -------------------------------------------------------------------------------------------- the thread
 
@@ -142,7 +143,7 @@ class CeleryPool:
         wait_seconds, check_at = _CHECK_SECONDS, 0.0
         while not self._is_closed:
             try:
-                self._read_inbox(wait_seconds)
+                self._listen(min(wait_seconds, _COLLECT_SECONDS) if self._results else wait_seconds)
                 if (now := time.monotonic()) >= check_at:
                     self._check(now)
                     check_at = now + _CHECK_SECONDS
@@ -151,18 +152,28 @@ class CeleryPool:
             except Exception as error:
                 self._fail(error)
             # Last, or the poll cycle could lock these jobs before their success is recorded.
-            results, self._results = self._results, []
-            for result in results:
-                self._state.inbox.put(result)
+            self._report(time.monotonic())
         self._disconnect()
 
-    def _read_inbox(self, wait_seconds: float) -> None:
-        try:
-            self._handle(self._inbox.get(timeout=wait_seconds))
-            while not self._inbox.empty():
-                self._handle(self._inbox.get_nowait())
-        except Empty:
-            pass
+    def _listen(self, wait_seconds: float) -> None:
+        """Never block on the link. Celery's worker may itself be waiting to send."""
+        links = [self._wakeups] if self._has_worker_exited else [self._wakeups, self._link]
+        readable, _, _ = select.select(links, [self._link] if self._link.is_full else [], [], wait_seconds)
+        self._link.flush()
+        for link in readable:
+            try:
+                for message in link.receive():
+                    self._handle(message)
+            except EOFError:
+                self._close(set(self._running))
+
+    def _report(self, now: float) -> None:
+        """Pass the outcomes on. A poll cycle costs as much as many short tasks, so their successes are collected."""
+        if len(self._results) < len(self._backlog) and now < self._report_at:
+            return
+        results, self._results, self._report_at = self._results, [], now + _COLLECT_SECONDS
+        for result in results:
+            self._state.inbox.put(result)
 
     def _handle(self, message: object) -> None:
         match message:
@@ -175,8 +186,6 @@ class CeleryPool:
                 self._terminate(message)
             case Closed():
                 self._close(message.started)
-            case EOFError():
-                self._close(set(self._running))
 
     def _close(self, started: set[int]) -> None:
         self._has_worker_exited = True
@@ -295,6 +304,8 @@ class CeleryPool:
             return
         claim, arguments = delivered
         result = result._replace(run_microseconds=int((time.monotonic() - running.begun_at) * 1_000_000))
+        if result.outcome is not Outcome.COMPLETED or claim.key_ids:
+            self._report_at = 0.0
         if result.outcome is Outcome.COMPLETED:
             self._succeeded = [*self._succeeded, claim][-self.capacity :]
         elif result.outcome is not Outcome.RELEASED:

@@ -123,10 +123,8 @@ class Sidecar:
         """The main function of the process. Its exit status is 0 if it stopped on request and lost no job."""
         self._prepare_process()
         for alias, link in self._links.items():
-            inbox: SimpleQueue[Any] = SimpleQueue()
             options = _make_options(self._node, alias, Consuming(frozenset(), {}))
-            self._workers[alias] = Worker(options, make_process_pool=partial(CeleryPool, link, inbox))
-            _start_thread(_forward, link, inbox)
+            self._workers[alias] = Worker(options, make_process_pool=partial(CeleryPool, link))
             _start_thread(self._run_worker, self._workers[alias])
         _start_thread(self._read_control)
         _start_thread(self._subscribe)
@@ -205,16 +203,6 @@ class Sidecar:
                     worker.stopping.request_drain()
             case _:
                 get_relay().post(message)
-
-
-def _forward(link: Link, inbox: SimpleQueue[Any]) -> None:
-    """Read in a thread that never waits for anything else, so that Celery's worker can always send."""
-    try:
-        while True:
-            for message in link.receive():
-                inbox.put(message)
-    except EOFError as end:
-        inbox.put(end)
 
 
 def _start_thread(function: Any, *args: object) -> None:

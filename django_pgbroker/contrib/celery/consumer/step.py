@@ -69,7 +69,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         self._consuming: messages.Consuming | None = None
         self._capacity = 0
         self._unready = 0
-        self._is_closing = self._has_sidecar_stopped = False
+        self._is_closing = self._has_sidecar_stopped = self._is_flushed_by_loop = False
 
     # -------------------------------------------------------------------------------------------- the bootstep
 
@@ -114,10 +114,15 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
     def register_with_event_loop(self, worker: Any, hub: Any) -> None:
         for link in self._links:
             hub.add_reader(link.fileno(), self._read, link)
+            if worker.pool.uses_semaphore:  # The pool prefork, which reports its tasks in this loop.
+                hub.on_tick.add(link.flush)
+                self._is_flushed_by_loop = True
 
     def close(self, worker: Any) -> None:
         """Celery's event loop has ended, but its tasks can run for much longer, and can still be cancelled."""
-        self._is_closing = True
+        self._is_closing, self._is_flushed_by_loop = True, False
+        for link in self._links:
+            link.flush()
         self._control.send(messages.Draining())
         self._reader = threading.Thread(target=self._read_until_exit, name="pgbroker-shutdown", daemon=True)
         self._reader.start()
@@ -275,7 +280,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         if self._deliveries.pop(delivery.tag, None):
             self._waiting.discard(delivery.tag)
             self._update_capacity()
-            delivery.link.send(finished)
+            (delivery.link.put if self._is_flushed_by_loop else delivery.link.send)(finished)
 
     def _update(self) -> None:
         """Pass on what a control command, or the start of the worker, may have changed."""
