@@ -109,7 +109,7 @@ def _wait_for_database(headers: dict[str, Any], **_: Any) -> None:
     """Keep a short outage from failing a task that has done its work, and only has to send the next step."""
     if (attempt := _attempt.get()) and headers.get("id") != attempt.request.id:
         with suppress(BrokerUnavailable):  # Publishing raises it too.
-            outlast_outage(lambda: connections[get_settings().database].ensure_connection())
+            outlast_outage(lambda: connections[get_settings().database].ensure_connection())  # noqa: PLW0108
 
 
 def _report_failure(sender: Any, exception: BaseException, einfo: Any, **_: Any) -> None:
