@@ -251,7 +251,7 @@ class Settings:
     quarantine_type_after_deaths: int | None = _setting(
         10,
         "Quarantine a job type after this many process deaths within `QUARANTINE_WINDOW_SECONDS`. Jobs lost "
-        "together count as one death. `None` disables it.",
+        "together count as one death, and Celery tasks are exempt. `None` disables it.",
         1, 1_000_000, is_optional=True,
     )  # fmt: skip
     quarantine_window_seconds: float = _setting(
