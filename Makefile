@@ -36,7 +36,7 @@ DRILL_faults := tests/fault_injection tests/compatibility
 DRILL_guides := tests/operations_guides tests/metrics
 DRILL_stateful := tests/stateful tests/row_level_security
 DRILL_plans := tests/enqueue_options tests/maintenance tests/query_plans tests/store
-DRILL_processes := tests/known_bugs tests/worker_processes
+DRILL_processes := tests/celery_worker tests/known_bugs tests/worker_processes
 DRILL_other := $(foreach part,$(DRILLS),$(addprefix --ignore=,$(DRILL_$(part))))
 
 .PHONY: help demo test test-slow test-oldest lint docs drill bench soak stop clean

@@ -1,7 +1,10 @@
 """Start and observe Celery's workers."""
 
 import json
+from contextlib import suppress
+from pathlib import Path
 
+from django_pgbroker.contrib.celery.relay import get_relay
 from django_pgbroker.models import Worker
 from tests.celery_broker.helpers import job_of
 from tests.maintenance.waiting import wait_until
@@ -19,6 +22,31 @@ def sidecar_of(worker):
     return Worker.objects.running().filter(name=worker.node).latest("id").process_id
 
 
+def disconnect_relay():
+    """Close this process's connection for control commands, so that the next command uses the current settings."""
+    relay = get_relay()
+
+    def is_disconnected():
+        if not (relay._listener or relay._gateway):
+            return True
+        relay._close_at = 0.0
+        relay._calls.put(None)
+        return False
+
+    wait_until(is_disconnected, "the relay disconnects")
+
+
+def processes_of(worker):
+    """Return the IDs of the live processes in a worker's session, which includes orphans."""
+    found = set()
+    for path in Path("/proc").glob("[0-9]*/stat"):
+        with suppress(OSError):
+            state, _, _, session, *_ = path.read_bytes().rpartition(b")")[2].split()
+            if int(session) == worker.pid and state != b"Z":
+                found.add(int(path.parent.name))
+    return found
+
+
 class Site:
     def __init__(self, app, folder):
         self.app, self.folder, self.workers = app, folder, []
@@ -29,8 +57,8 @@ class Site:
     def run(
         self, *arguments, program=("-m", "celery", "-A", "tests.celery_worker.site.app"), database=None, **settings
     ):
-        """Start a process. Settings that don't start with ``CELERY_`` go into ``PGBROKER``."""
-        celery = {name: settings.pop(name) for name in list(settings) if name.startswith("CELERY_")}
+        """Start a process. Settings other than ``CELERY_*`` and ``DATABASES`` go into ``PGBROKER``."""
+        celery = {name: settings.pop(name) for name in list(settings) if name.startswith(("CELERY_", "DATABASES"))}
         celery |= {"CELERY_RESULT_BACKEND": self.app.conf.result_backend, "CELERY_FOLDER": str(self.folder)}
         environment = {"DJANGO_SETTINGS_MODULE": "tests.celery_worker.settings", "SCENARIO_CELERY": json.dumps(celery)}
         environment["C_FORCE_ROOT"] = "1"

@@ -16,7 +16,7 @@ HOT_PATH = [
     "insert_job", "insert_jobs", "claim_jobs", "renew_leases", "acknowledge_jobs", "release_dependents",
     "promote_jobs", "expire_jobs", "find_expired_leases", "find_overdue_jobs", "find_recorded_claims", "find_job",
     "record_progress", "record_step", "find_steps", "lock_successes", "prefetch_jobs", "acknowledge_successes",
-    "save_logs",
+    "save_logs", "record_starts",
 ]  # fmt: skip
 
 JOBS = 50_000
@@ -34,6 +34,8 @@ def environment(django_db_setup, django_db_blocker):
         environment = PlanEnvironment(
             "many rows", size=Size(JOBS, JOBS), before=lambda environment: LargeHistory(environment.rows, JOBS)
         )
+        renewal = dict(environment.work.params["renew_leases"])
+        environment.work.params["record_starts"] = {"succeeded": renewal.pop("begun"), **renewal}
         yield environment
         environment.close()
 

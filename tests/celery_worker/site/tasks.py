@@ -93,6 +93,28 @@ def wait_late(name):
     return wait(name)
 
 
+@app.task(name="wait_and_retry", bind=True)
+def wait_and_retry(self, name):
+    if self.request.retries:
+        return f"retry {self.request.retries}"
+    wait(name)
+    record(f"{name} retries")
+    raise self.retry(countdown=0)
+
+
+def work(self, name, seconds, retries=0):
+    record(f"start {name}/{self.request.retries}")
+    time.sleep(seconds)
+    if self.request.retries < retries:
+        raise self.retry(countdown=0.1)
+    record(f"end {name}")
+
+
+app.task(name="work", bind=True, ignore_result=True)(work)
+app.task(name="work_late", bind=True, ignore_result=True, acks_late=True)(work)
+app.task(name="work_requeued", bind=True, ignore_result=True, acks_late=True, reject_on_worker_lost=True)(work)
+
+
 def die(name):
     if is_first(name):
         os.kill(os.getpid(), signal.SIGKILL)
