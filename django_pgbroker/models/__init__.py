@@ -1,6 +1,7 @@
 """An unmanaged model for each table, for queries, the admin and infrequent writes. The DDL is in ``migrations``."""
 
 from django_pgbroker.models.alerts import AlertChannel, AlertState
+from django_pgbroker.models.celery import CeleryMessage, CelerySubscription
 from django_pgbroker.models.failures import Breaker, BreakerChange, ErrorDelta, ErrorGroup, ErrorGroupMember
 from django_pgbroker.models.history import ArchivedJob, AuditEntry, DeadLetter, Execution, JobLog, RetentionPass
 from django_pgbroker.models.jobs import Job, JobPayload, JobProgress, JobStep, JobTag, Revocation
@@ -27,6 +28,8 @@ __all__ = [
     "AuditEntry",
     "Breaker",
     "BreakerChange",
+    "CeleryMessage",
+    "CelerySubscription",
     "DeadLetter",
     "EnqueueCount",
     "EnqueueQuota",

@@ -49,5 +49,7 @@ def take_messages(gateway: Gateway, subscriber: str) -> list[tuple[str, str]]:
     return [(queue, body) for queue, body in gateway.fetch("take_celery_messages", {"subscriber": subscriber})]
 
 
-def may_send_messages(gateway: CallerGateway) -> bool:
-    return bool(gateway.fetch("may_send_celery_messages")[0][0])
+def find_control_privileges(gateway: CallerGateway) -> tuple[bool, bool]:
+    """Return whether the caller's role may list workers, and whether it may send them messages."""
+    [(may_list, may_send)] = gateway.fetch("find_control_privileges")
+    return may_list, may_send

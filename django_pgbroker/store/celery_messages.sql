@@ -73,11 +73,11 @@ with taken as (
 select queue, body from taken where expires_at > pgbroker.clock() order by id;
 
 
--- name: may_send_celery_messages
--- purpose: check the privilege without an error, which would end the caller's transaction
+-- name: find_control_privileges
+-- purpose: check the privileges without an error, which would end the caller's transaction
 -- params:
--- returns: one boolean
+-- returns: whether the role may list workers, and whether it may send them messages
 -- moves:
 -- locks:   none
--- index:   none
-select has_table_privilege('pgbroker.celery_message', 'insert');
+-- index:   system catalog
+select has_table_privilege('pgbroker.worker', 'select'), has_table_privilege('pgbroker.celery_message', 'insert');

@@ -36,6 +36,17 @@ def test_a_producer_revokes_its_task(echo, roles, name):
     assert (result.state, job_of(result).status()) == ("REVOKED", JobState.CANCELLED)
 
 
+def test_a_producer_can_only_revoke_while_celerys_worker_runs(app, echo, roles, take_commands):
+    with roles.login("producer"):
+        result = echo.delay()
+        result.revoke()
+        for command in (app.control.shutdown, app.control.pool_grow, app.control.ping, app.control.inspect().active):
+            with pytest.raises(PermissionError):
+                command()
+
+    assert (job_of(result).status(), take_commands()) == (JobState.CANCELLED, [])
+
+
 def test_an_operator_sends_commands_to_celerys_worker(app, roles, take_commands):
     with roles.login("operator"):
         app.control.pool_grow()

@@ -339,7 +339,7 @@ def test_a_task_fails_if_its_successor_is_refused(app, echo, settings, action):
 
 @pytest.mark.parametrize("failed_connects", [0, 2])
 def test_a_retry_survives_the_loss_of_the_connection(app, monkeypatch, failed_connects):
-    monkeypatch.setattr("django_pgbroker.contrib.celery.handler._RECONNECT_SECONDS", 0)
+    monkeypatch.setattr("django_pgbroker.contrib.celery.connections._RECONNECT_SECONDS", 0)
     errors, connect = [DatabaseUnavailable("connection refused")] * failed_connects, connection.get_new_connection
 
     def connect_later(params):

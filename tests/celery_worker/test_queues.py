@@ -9,9 +9,11 @@ from django_pgbroker.models import ArchivedJob, Job
 from tests.celery_broker.helpers import job_of
 from tests.celery_worker.workers import final_state
 from tests.maintenance.connections import rows
+from tests.maintenance.waiting import wait_until
 from tests.operations.job_actions.bulk_rows import add_waiting_jobs
+from tests.worker.handlers import declare
 
-__all__ = ["rows"]
+__all__ = ["declare", "rows"]
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
@@ -42,3 +44,12 @@ def test_a_bulk_action_runs_although_the_worker_consumes_another_queue(site, row
     assert bulk.wait(60) == {"changed": 3_000, "refused": 0}
     assert ArchivedJob.objects.filter(state=JobState.CANCELLED).count() == 3_000
     assert (site.call("add", 1, 2, queue="mail"), job_of(unserved).status()) == (3, JobState.PENDING)
+
+
+def test_a_projects_job_waits_and_the_worker_warns(site, declare):
+    handle = declare("site.quick")(lambda: None).enqueue()
+    worker = site.start()
+
+    wait_until(lambda: worker.has_logged("celery.jobs_not_served"), "it warns")
+    assert final_state(site.send("add", 1, 1)) is JobState.COMPLETED
+    assert (handle.status(), Job.objects.get(id=handle.id).attempt) == (JobState.PENDING, 0)

@@ -11,7 +11,7 @@ pytestmark = pytest.mark.oldest
 #: List a table here only if it has no tenant data.
 SHARED = {"queue", "job_type", "installation", "worker", "breaker", "breaker_change", "limit_job_type"}
 COMBINED = {"error_group", "retention_pass", "stat_minute", "stat_summary", "stat_total", "stat_delta"}
-COMBINED |= {"alert", "alert_channel", "enqueue_quota"}
+COMBINED |= {"alert", "alert_channel", "enqueue_quota", "celery_message", "celery_subscription"}
 PER_TENANT = sorted(set(TABLES) - SHARED - COMBINED)
 
 ACME, GLOBEX = 2, 3

@@ -33,7 +33,7 @@ from django_pgbroker.models.jobs import PREFETCHED
 from django_pgbroker.operations.actions.jobs import cancel_jobs
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.queries.tags import jobs_for
-from django_pgbroker.store.celery_messages import may_send_messages
+from django_pgbroker.store.celery_messages import find_control_privileges
 
 #: The most tasks that a command lists from each database.
 MAX_LISTED = 10_000
@@ -78,11 +78,11 @@ def run_command(command: Mapping[str, Any]) -> Answer:
 
 def _run(command: Mapping[str, Any]) -> Answer:
     method, arguments = command["method"], command["arguments"]
-    may_send = may_send_messages(open_caller_gateway(get_settings().database))
-    workers = _find_workers() if may_send or "ticket" in command or method not in _REVOCATIONS else []
+    may_list, may_send = find_control_privileges(open_caller_gateway(get_settings().database))
+    workers = _find_workers() if may_list else []
     celery_names = {each.name for each in workers if each.is_celery}
     is_broadcast = may_send and bool(celery_names)
-    if celery_names and not may_send and method not in _REVOCATIONS:
+    if (celery_names or not may_list) and not may_send and method not in _REVOCATIONS:
         raise PermissionError("Only the database roles operator and worker can send commands to Celery's workers.")
     nodes = _group_by_node(workers, celery_names)
     if method not in _COMMANDS:

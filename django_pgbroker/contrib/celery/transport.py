@@ -5,7 +5,7 @@ import threading
 from collections.abc import Callable
 from functools import cached_property, partial
 from queue import Empty, SimpleQueue
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 from amqp.protocol import queue_declare_ok_t
 from celery import current_app
@@ -22,9 +22,6 @@ from django_pgbroker.contrib.celery.publishing import publish
 from django_pgbroker.domain.version import __version__
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.store import celery_messages
-
-if TYPE_CHECKING:
-    from django_pgbroker.contrib.celery.consumer.step import JobConsumer
 
 _run_command = lazy_function("django_pgbroker.contrib.celery.control.run_command")
 _purge = lazy_function("django_pgbroker.contrib.celery.control.purge")
@@ -228,8 +225,8 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         asynchronous=True, exchange_type=frozenset(["direct", "topic", "fanout"])
     )
 
-    #: Set in the main process of Celery's worker.
-    worker: ClassVar["JobConsumer | None"] = None
+    #: The ``JobConsumer``, in the main process of Celery's worker.
+    worker: ClassVar[Any] = None
 
     def __init__(self, client: Any, **options: Any) -> None:
         super().__init__(client, **options)

@@ -81,8 +81,8 @@ TABLES = {
     "installation": Access(SHARED, producer="select"),
     "worker": Access(SHARED, both="update", worker="insert delete", maintenance="select update delete"),
     # A control command can run code in a worker, and events contain the arguments of every tenant's tasks.
-    "celery_subscription": Access(SHARED, both=_WRITE, maintenance=""),
-    "celery_message": Access(SHARED, both=_WRITE, maintenance=""),
+    "celery_subscription": Access(ALL_TENANTS_ONLY, both=_WRITE, maintenance=""),
+    "celery_message": Access(ALL_TENANTS_ONLY, both=_WRITE, maintenance=""),
     # Jobs
     "job": Access(
         by_tenant(run_group_id="group"),
