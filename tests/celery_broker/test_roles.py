@@ -68,4 +68,5 @@ def test_an_operator_can_write_commands_and_a_producer_cannot(roles, statement):
     with roles.connect("producer") as producer, pytest.raises(psycopg.errors.InsufficientPrivilege):
         producer.execute(statement)
     with roles.connect("operator") as operator:
+        operator.execute("set pgbroker.tenants = '*'")
         operator.execute(statement)

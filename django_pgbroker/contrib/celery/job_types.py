@@ -87,7 +87,11 @@ def register_remote_task(task_name: str, repeats: bool) -> JobType:
 
 def may_repeat(task: Any) -> bool:
     """Return whether a task runs again after a crash. A strategy such as celery-batches acknowledges late itself."""
-    return task is not None and bool(task.acks_late or task.Strategy != Task.Strategy)
+    return task is not None and bool(task.acks_late or has_own_strategy(task))
+
+
+def has_own_strategy(task: Any) -> bool:
+    return bool(task.Strategy != Task.Strategy)
 
 
 def uses_child_processes(app: Any) -> bool:

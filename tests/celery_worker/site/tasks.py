@@ -10,6 +10,7 @@ import billiard
 from celery import Task, signals
 from celery.exceptions import Ignore, Reject, SoftTimeLimitExceeded
 from celery.worker.control import control_command
+from celery.worker.request import Request
 from django.conf import settings
 from django.db import connection, transaction
 
@@ -168,6 +169,8 @@ class Batches(Task):
 
         def receive(message, body, ack, reject, callbacks, **options):
             held.append(message)
+            if message.payload[0][0]:  # Some versions send this signal.
+                signals.task_received.send(consumer, request=Request(message, app=app, task=task))
             if len(held) == 3:
                 record(f"batch {sorted(each.payload[0][0] for each in held)}")
                 while held:

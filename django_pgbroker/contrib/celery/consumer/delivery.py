@@ -13,6 +13,7 @@ from celery.worker import state as worker_state
 from django_pgbroker.conf import MAX_SNOOZES, get_settings
 from django_pgbroker.contrib.celery.consumer.link import Deliver, Finished, Link, Terminate
 from django_pgbroker.contrib.celery.consumer.receivers import JOB_PROPERTY, REPORT, decide_failure
+from django_pgbroker.contrib.celery.job_types import has_own_strategy
 from django_pgbroker.contrib.celery.names import job_type_name
 from django_pgbroker.contrib.celery.reporting import find_state
 from django_pgbroker.contrib.celery.retries import list_job_options
@@ -95,8 +96,8 @@ class Delivery:
         return True
 
     def settle(self, is_rejected: bool, requeue: bool) -> None:
-        """Finish a message that got no request: it is invalid, or its task has its own strategy."""
-        if self.request is not None:
+        """Finish a message that no callback will finish: it is invalid, or its task's own strategy has run it."""
+        if self.request is not None and (self.has_started or not has_own_strategy(self.request.task)):
             return
         if self._is_arriving:  # Celery acknowledges a revoked message before it sends task_revoked.
             self._settled = (is_rejected, requeue)
