@@ -121,6 +121,8 @@ ALLOWED_USES = {
     "models/managers.py": {"compile"},  # Django's SQL compiler, not the built-in function
     "outbox/protocols.py": {"import_string"},  # a class of the package
     "contrib/celery/app.py": {"import_module"},  # the Celery app in CELERY_APP or next to the settings
+    "contrib/celery/checks.py": {"import_module"},  # the Celery app next to the settings
+    "contrib/celery/consumer/link.py": {"pickle"},  # over a socket between a Celery worker and its sidecar
     "bench/worker_process.py": {"import_module"},  # a module of the package
 }
 

@@ -217,7 +217,10 @@ def test_strict_order_does_not_poll_until_a_queue_is_due():
 
 
 def test_stall_is_measured_from_when_backlog_was_last_empty(monkeypatch):
-    clock, pool = ManualClock(), Mock(backlog_size=0, take_backlog=Mock(return_value=[]))
+    clock, pool = (
+        ManualClock(),
+        Mock(capacity=make_fetcher().target, backlog_size=0, take_backlog=Mock(return_value=[])),
+    )
     monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher.time", Mock(monotonic=clock))
     feeder = PoolFeeder(pool, make_fetcher())
     clock.now += 60
@@ -232,7 +235,10 @@ def test_stall_is_measured_from_when_backlog_was_last_empty(monkeypatch):
 
 @pytest.mark.parametrize("already_waiting", [0, 1])
 def test_slow_poll_is_a_stall_only_for_jobs_already_waiting(monkeypatch, already_waiting):
-    clock, pool = ManualClock(), Mock(backlog_size=already_waiting, take_backlog=Mock(return_value=[]))
+    clock, pool = (
+        ManualClock(),
+        Mock(capacity=make_fetcher().target, backlog_size=already_waiting, take_backlog=Mock(return_value=[])),
+    )
     monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher.time", Mock(monotonic=clock))
     feeder = PoolFeeder(pool, make_fetcher())
     clock.now += 2
