@@ -28,7 +28,7 @@ job_retried = Signal()
 #: Sent when a job becomes a dead letter.
 job_dead = Signal()
 
-#: Sent when a running job is cancelled.
+#: Sent when a running job is cancelled. Also passes `by_handler`: whether its handler raised `Cancel`.
 job_cancelled = Signal()
 
 #: Sent when a job is reclaimed after its lease expired. Also passes `next_state` and `worker_id`.

@@ -47,6 +47,7 @@ def drain_by_statements(gateway: Gateway, jobs: int) -> float:
             "run_microseconds": "{" + ",".join(["1"] * count) + "}",
             **dict.fromkeys(("results", "errors", "reasons"), "{" + ",".join(["NULL"] * count) + "}"),
             "lapsed": False,
+            "causes": "{}",
             "spared": "{}",
         }
         if gateway.fetch("acknowledge_jobs", acknowledge):

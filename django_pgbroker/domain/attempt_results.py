@@ -16,7 +16,7 @@ from django_pgbroker.domain.failures.tracebacks import TRACEBACK_LIMIT, format_t
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob, ErrorRecord, ExpiredLease, OverdueJob
-from django_pgbroker.domain.states import FAILURES, JobState, Outcome
+from django_pgbroker.domain.states import FAILURES, JobState, Outcome, OutcomeCause
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.domain.text import bounded_str
 from django_pgbroker.domain.typed.annotations import KnownClasses
@@ -94,7 +94,8 @@ def decide_after_error(
             snoozed = base._replace(outcome=Outcome.SNOOZED, reason=reason or None)
             return _snooze(snoozed, claim.snoozes + 1, _as_seconds(error.seconds), max_snoozes)
         case Cancel():
-            return base._replace(outcome=Outcome.CANCELLED, next_state=JobState.CANCELLED, reason=reason or None)
+            cancelled = base._replace(outcome=Outcome.CANCELLED, next_state=JobState.CANCELLED, reason=reason or None)
+            return cancelled._replace(cause=OutcomeCause.CANCELLED_BY_HANDLER)
     failed = base._replace(error=record_error(error))
     if isinstance(error, Discard):
         return failed._replace(reason=reason or "discarded by the handler")
@@ -194,10 +195,10 @@ def decide_overdue(
     job: OverdueJob, retry_policy: RetryPolicy, draw: Callable[[], float] = random.random
 ) -> AttemptResult:
     """Return the result for a job that is past its timeout while its worker keeps renewing the lease."""
-    reason = "timeout exceeded and the worker did not stop the job"  # acknowledge_jobs reads this text.
+    reason = "timeout exceeded and the worker did not stop the job"
     timed_out = AttemptResult(
         job.id, job.lease_token, Outcome.TIMED_OUT, JobState.DEAD,
-        error=record_without_exception(TIMED_OUT, job.job_type, reason), reason=reason,
+        error=record_without_exception(TIMED_OUT, job.job_type, reason), reason=reason, cause=OutcomeCause.OVERDUE,
     )  # fmt: skip
     if job.attempt >= job.max_attempts:
         return timed_out

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from django_pgbroker.domain.names import DEFAULT_TENANT
-from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.states import JobState, Outcome, OutcomeCause
 
 
 class ClaimedJob(NamedTuple):
@@ -101,6 +101,7 @@ class AttemptResult(NamedTuple):
     error: ErrorRecord | None = None
     reason: str | None = None
     is_recorded: bool = False
+    cause: OutcomeCause = OutcomeCause.OTHER
 
 
 class AckReport(NamedTuple):
@@ -141,7 +142,7 @@ class ExpiredLease(NamedTuple):
     expired_seconds_ago: float = 0.0
     tenant: str = DEFAULT_TENANT
     correlation_id: str | None = None
-    #: Whether its worker commits each start first, so that a job without ``has_begun`` certainly hasn't run.
+    #: Whether its worker commits such starts first, so that a job without ``has_begun`` certainly hasn't run.
     is_start_certain: bool = False
     #: Whether its handler succeeded, and only the acknowledgement is missing.
     has_succeeded: bool = False

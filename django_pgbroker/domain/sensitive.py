@@ -18,7 +18,7 @@ from django_pgbroker.domain.typed.serialization import split_types
 from django_pgbroker.domain.typed.supported_types import dump_record, is_pydantic, is_record
 from django_pgbroker.domain.validation import plain
 
-#: Starts the reason of a job that a worker could not decrypt. ``acknowledge_jobs`` doesn't count it as a snooze.
+#: Starts the reason of a job that a worker could not decrypt.
 WAITING_FOR_KEY = "waiting for an encryption key: "
 
 _TOKEN = re.compile(r"gAAAA[A-Za-z0-9_=-]{95,}")

@@ -67,6 +67,22 @@ class Outcome(IntEnum):
 FAILURES = (Outcome.FAILED, Outcome.TIMED_OUT, Outcome.LOST)
 
 
+class OutcomeCause(IntEnum):
+    """What led to an outcome, where a rule depends on it. Rules never read the reason, which a handler can choose."""
+
+    OTHER = 0
+    #: The worker postponed the job, which doesn't count as a snooze.
+    MISSING_KEY = 1
+    ARGUMENT_MISMATCH = 2
+    NO_CONNECTION = 3
+    #: Maintenance reclaimed the job long after its timeout, so its handler may still be running.
+    OVERDUE = 4
+    #: An earlier claim of an at-most-once job was lost. No handler ran, so this isn't a new failure or crash.
+    REFUSED_REPEAT = 5
+    #: The handler raised ``Cancel``.
+    CANCELLED_BY_HANDLER = 6
+
+
 class ParkedReason(IntEnum):
     """The reason a job is parked. ``job.parked_on`` identifies the cause.
 
@@ -92,7 +108,7 @@ FINISHED_STATES = frozenset(state for state in JobState if state.is_finished)
 #: Outcomes that don't count as an attempt.
 UNCOUNTED_OUTCOMES = frozenset({Outcome.RELEASED, Outcome.SNOOZED, Outcome.INTERRUPTED})
 
-#: Starts the reason for postponing a job whose arguments don't fit the worker. ``acknowledge_jobs`` reads it.
+#: Starts the reason for postponing a job whose arguments don't fit the worker.
 WAITING_FOR_DEPLOY = "waiting for a deploy: "
 
 #: The same, for a job whose handler could not connect because the database had no connection left.

@@ -42,6 +42,7 @@ class Worker(models.Model):
     stack_tokens = IdentifierList(null=True, blank=True)
     full_executors = models.JSONField(null=True, blank=True)
     is_celery = models.BooleanField(db_default=False)
+    at_most_once_type_ids = IdentifierList(null=True, blank=True)
 
     objects = BrokerManager.from_queryset(WorkerQuerySet)()
 

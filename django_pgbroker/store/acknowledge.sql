@@ -11,8 +11,8 @@ id not in (select unnest({{ passed('pgbroker.without_history', bigint[]) }}))
 --          or requeue each job
 -- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[], outcomes smallint[],
 --          next_states smallint[], delays float8[] (seconds), run_microseconds bigint[], results text[] (JSON),
---          errors text[] (JSON: class, message, traceback, fingerprint), reasons text[]; lapsed boolean (only expired leases),
---          spared bigint[] (lost jobs that keep their attempt and their place in the queue)
+--          errors text[] (JSON: class, message, traceback, fingerprint), reasons text[], causes smallint[];
+--          lapsed boolean (only expired leases), spared bigint[] (lost jobs that keep their attempt and their place in the queue)
 -- returns: only the jobs that weren't acknowledged: id and 'busy' (still claimed, but locked) or 'stale' (the claim has
 --          ended)
 -- moves:   running -> pending | scheduled | parked | completed | cancelled | dead
@@ -160,8 +160,7 @@ returned as (
         )::int,
         lapses = lapses + (
             (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.lost }}
-            or (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.timed_out }}
-            and starts_with((%(errors)s::text[])[width_bucket(id, %(ids)s::bigint[])]::jsonb ->> 'message', 'timeout exceeded and the worker did not stop') is true
+            or (%(causes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome_cause.overdue }}
         )::int,
         deaths = deaths
             + (
@@ -177,10 +176,14 @@ returned as (
         interruptions = interruptions + ((%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.interrupted }})::int,
         snoozes = snoozes + (
             (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.snoozed }}
-            and ((%(reasons)s::text[])[width_bucket(id, %(ids)s::bigint[])] ~ '^waiting for (an encryption key|a deploy|a database connection): ') is not true
+            and (%(causes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])]
+                not in ({{ outcome_cause.missing_key }}, {{ outcome_cause.argument_mismatch }}, {{ outcome_cause.no_connection }})
         )::int,
-        is_tracked = is_tracked
-            or starts_with((%(reasons)s::text[])[width_bucket(id, %(ids)s::bigint[])], 'waiting for a database connection: ') is true,
+        is_tracked = is_tracked or (%(causes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome_cause.no_connection }},
+        last_cause = case
+            when (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.released }} then last_cause
+            else (%(causes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])]
+        end,
         parked_reason = case when (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ job.parked }} then {{ parked.quarantine }} end,
         parked_on = case when (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ job.parked }} then
             -((%(errors)s::text[])[width_bucket(id, %(ids)s::bigint[])]::jsonb ->> 'fingerprint')::bigint

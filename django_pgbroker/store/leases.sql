@@ -163,7 +163,7 @@ select lapsed.id, lease_token, attempt, max_attempts, lapsed.started_at is not n
     extract(epoch from pgbroker.clock() - lease_expires_at)::float8,
     (select name from pgbroker.tenant where tenant.id = lapsed.tenant_id),
     (select correlation_id from pgbroker.job_payload where job_payload.job_id = lapsed.id),
-    coalesce(worker.is_celery, false),
+    coalesce(worker.is_celery or lapsed.job_type_id = any (worker.at_most_once_type_ids), false),
     coalesce(succeeded_token = lease_token, false)
 from lapsed
 left join lateral (select * from pgbroker.worker where id = lapsed.worker_id offset 0) as worker on true;

@@ -18,7 +18,7 @@ from pathlib import Path
 from django_pgbroker.domain.failures.breakers import BreakerState
 from django_pgbroker.domain.limits.rules import LimitKind, LimitScope
 from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
-from django_pgbroker.domain.states import JobState, Outcome, ParkedReason
+from django_pgbroker.domain.states import JobState, Outcome, OutcomeCause, ParkedReason
 from django_pgbroker.domain.workflows.dependencies import TargetKind
 from django_pgbroker.domain.workflows.dependency_states import (
     AtDeadline,
@@ -31,6 +31,7 @@ from django_pgbroker.domain.workflows.dependency_states import (
 ENUMS: dict[str, type[IntEnum]] = {
     "job": JobState,
     "outcome": Outcome,
+    "outcome_cause": OutcomeCause,
     "parked": ParkedReason,
     "group": GroupState,
     "policy": CompletionPolicy,

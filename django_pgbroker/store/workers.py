@@ -23,6 +23,7 @@ def register_worker(
     heartbeat_seconds: float,
     registration: str | None = None,
     is_celery: bool = False,
+    at_most_once_type_ids: Iterable[int] = (),
 ) -> tuple[int, float]:
     """Insert a row for this process. Return its ID and the database's time in epoch seconds.
 
@@ -41,6 +42,7 @@ def register_worker(
             "heartbeat_seconds": heartbeat_seconds,
             "registration": registration,
             "is_celery": is_celery,
+            "at_most_once_type_ids": array_of_integers(at_most_once_type_ids),
         },
     )
     return worker_id, epoch_seconds

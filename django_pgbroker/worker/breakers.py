@@ -9,11 +9,10 @@ import psycopg
 from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import park_quarantined
 from django_pgbroker.domain.failures.breakers import StoredBreaker, list_ignored_errors
-from django_pgbroker.domain.failures.no_retry import is_refused_repeat
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob, Suspensions
-from django_pgbroker.domain.states import FAILURES, Outcome
+from django_pgbroker.domain.states import FAILURES, Outcome, OutcomeCause
 from django_pgbroker.runtime.declarations import list_declared_breakers
 from django_pgbroker.runtime.hold_logging import log_quarantined
 from django_pgbroker.runtime.notifier import notify_breakers
@@ -132,7 +131,7 @@ class BreakerCounts:
         if not self._breakers:
             return
         for result, claim in finished:
-            is_failure = result.outcome in FAILURES and not is_refused_repeat(result)
+            is_failure = result.outcome in FAILURES and result.cause is not OutcomeCause.REFUSED_REPEAT
             if not (is_failure or result.outcome is Outcome.COMPLETED):
                 continue
             for breaker_id in (*self._by_type.get(claim.job_type_id, ()), *self._by_queue.get(claim.queue_id, ())):
@@ -192,7 +191,7 @@ class BreakerReporter:
                 for each, claim in accepted
                 if each.outcome is Outcome.LOST
                 and types[claim.job_type_id].can_be_quarantined
-                and not is_refused_repeat(each)
+                and each.cause is not OutcomeCause.REFUSED_REPEAT
             ]
 
     def flush(self) -> None:

@@ -4,8 +4,8 @@ import math
 import random
 import threading
 import time
-from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Protocol
 
 import psycopg
@@ -75,6 +75,7 @@ class LeaseKeeper:
         self.awake_clock = AwakeClock(max_step=2 * self.check_seconds)
         self._stopped = threading.Event()
         self._wakeup = threading.Event()
+        self._lock = threading.Lock()
         self._gateway: Gateway | None = None
         self._listener: Listener | None = None
         self._busy_at = time.monotonic()
@@ -161,6 +162,17 @@ class LeaseKeeper:
         """Send a heartbeat without waiting for the interval."""
         self._wakeup.set()
 
+    @contextmanager
+    def borrow(self) -> Iterator[Gateway]:
+        """Use the heartbeat's connection exclusively, from any thread. It is closed after a database error."""
+        with self._lock:
+            try:
+                with self._choose_connection() as gateway:
+                    yield gateway
+            except psycopg.Error:
+                self._disconnect()
+                raise
+
     def _run(self, owner: LeaseOwner) -> None:
         wait = 0.0
         while True:
@@ -172,15 +184,15 @@ class LeaseKeeper:
             started = time.monotonic()
             self._tried_since = self.awake_clock() if self._tried_since is None else self._tried_since
             try:
-                with self._choose_connection() as gateway:
-                    self._send_heartbeat(gateway, owner)
+                self._send_heartbeat(owner)
             except Exception as error:
                 self._fail(error)
                 wait = self._backoff.next_seconds()
             else:
                 self._succeed(started)
                 wait = max(0.0, self._next_interval() - (time.monotonic() - started))
-        self._disconnect()
+        with self._lock:
+            self._disconnect()
 
     def _next_interval(self) -> float:
         return self._heartbeat_seconds * (1 - _JITTER * random.random())  # noqa: S311 - jitter, not a secret
@@ -204,25 +216,27 @@ class LeaseKeeper:
                 raise
         return nullcontext(self._gateway)
 
-    def _send_heartbeat(self, gateway: Gateway, owner: LeaseOwner) -> None:
-        self._renew(gateway, owner)
-        running, is_draining = len(owner.running_ids()), self._state.stopping.drain.is_set()
-        commands = record_heartbeat(
-            gateway,
-            self._session.worker_id,
-            running_count=running,
-            concurrency=owner.capacity,
-            wall_clock=time.time(),
-            is_draining=is_draining,
-            registration=self._session.registration,
-            claim_p99_seconds=self._state.claim_stats.recent_p99(time.monotonic()),
-            full_executors=owner.full_executors(),
-        )
+    def _send_heartbeat(self, owner: LeaseOwner) -> None:
+        with self.borrow() as gateway:
+            self._renew(gateway, owner)
+            running, is_draining = len(owner.running_ids()), self._state.stopping.drain.is_set()
+            commands = record_heartbeat(
+                gateway,
+                self._session.worker_id,
+                running_count=running,
+                concurrency=owner.capacity,
+                wall_clock=time.time(),
+                is_draining=is_draining,
+                registration=self._session.registration,
+                claim_p99_seconds=self._state.claim_stats.recent_p99(time.monotonic()),
+                full_executors=owner.full_executors(),
+            )
+            is_replaced = commands is None and not (is_draining or self._session.ensure_registered(gateway))
         self._on_heartbeat(running, is_draining)
         if commands is not None:
             self._session.clock.learn(commands.epoch_seconds)
             owner.receive(commands)
-        elif not (is_draining or self._session.ensure_registered(gateway)):
+        elif is_replaced:
             message = "The database was restored or replaced, and the IDs of queues or job types have changed. Exiting."
             telemetry.error("worker.database_replaced", message)
             self.has_given_up = True
@@ -255,8 +269,6 @@ class LeaseKeeper:
         self.lacks_connection = is_out_of_connections(error)
         if self._failures == 1:
             telemetry.warning("lease.renewal_failed", f"Could not renew leases. Retrying. Error: {error}".strip())
-        if isinstance(error, psycopg.Error):
-            self._disconnect()
 
     def _disconnect(self) -> None:
         if self._gateway is not None:

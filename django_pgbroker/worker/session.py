@@ -230,6 +230,7 @@ def open_session(options: WorkerOptions) -> Session:
             concurrency=sum(options.capacity_of(kind) for kind in {poller.kind for poller in pollers}),
             heartbeat_seconds=options.settings.heartbeat_seconds,
             is_celery=options.is_celery,
+            at_most_once_type_ids=[type_id for type_id, each in directory.job_types.items() if each.at_most_once],
         )
 
     worker_id, epoch_seconds = register(gateway)

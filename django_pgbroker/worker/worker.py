@@ -34,6 +34,7 @@ from django_pgbroker.worker.health import HealthState
 from django_pgbroker.worker.leases import LEASES_NOT_KEPT, LeaseKeeper
 from django_pgbroker.worker.options import WorkerOptions
 from django_pgbroker.worker.pools.factory import PoolFactory, make_pools
+from django_pgbroker.worker.pools.starts import StartRecorder
 from django_pgbroker.worker.recovery import LateCommitRecovery, Outage, recover_commit
 from django_pgbroker.worker.run_groups import RunGroupUpdater
 from django_pgbroker.worker.session import Session, open_session
@@ -199,8 +200,11 @@ class Worker:
             is_muted=state.breakers.is_muted,
             add_log_line=state.logs.add,
         )
+        self._starts = starts = StartRecorder(
+            keeper.borrow, settings.lease_seconds, state.in_flight.find, state.stops.find
+        )
         self._pools = pools = make_pools(
-            session, state, link, executor, self._may_begin, make_process_pool=self._make_process_pool
+            session, state, link, executor, self._may_begin, starts=starts, make_process_pool=self._make_process_pool
         )
         self._dispatcher = Dispatcher(session, pools, state.in_flight)
         self._suspects = Suspects(session, state, pools)
@@ -237,6 +241,7 @@ class Worker:
         if shared and options.max_connections:
             self._sharing.enter_context(notifying_through(shared))
         keeper.start(self._controller, shared)
+        starts.start()
         if self._listener:
             self._listener.start()
 
@@ -253,6 +258,7 @@ class Worker:
         self.health.record_iteration()
         self._announce_drain()
         timeout = 1.0 if self._outage.is_active else 5.0
+        self._starts.stop()
         self._keeper.stop()
         self._timeouts.stop()
         self._pools.close(timeout_seconds=1.0)
@@ -309,6 +315,9 @@ class Worker:
         for wake in wakes:
             self._wake(session, wake, is_notified=wake.queue is not None)
         self._dispatcher.measure(results)
+        if self._starts.has_failed:  # A claim into a free slot records the start itself.
+            self._starts.has_failed = False
+            self._dispatcher.stop_prefetching()
         try:
             # The drain comes first, because the next statements keep raising during an outage.
             if self.stopping.drain.is_set():

@@ -1,4 +1,4 @@
-"""Celery's worker records each start before it happens, so a reclaim knows which of its jobs have run."""
+"""A worker records starts before they happen, so a reclaim knows which of its jobs have run."""
 
 import pytest
 
@@ -17,11 +17,12 @@ __all__ = ["declare"]
 def prefetch(gateway, job_rows):
     """Return a function that claims a job without starting it. It is a new job unless ``is_new`` is false."""
 
-    def prefetch(*, is_celery=True, is_new=True):
+    def prefetch(*, is_celery=True, is_new=True, type_ids="null"):
         worker_id = job_rows.rows.worker()
         job_rows.rows.run("update pgbroker.worker set is_celery = %s where id = %s", is_celery, worker_id)
         if is_new:
             job_rows.job(max_attempts=5)
+        job_rows.rows.run(f"update pgbroker.worker set at_most_once_type_ids = {type_ids} where id = %s", worker_id)
         [claim] = job_rows.claim(gateway, 1, begin=0, worker_id=worker_id)
         assert job_rows.live(claim.id)["started_at"] is None
         return claim
@@ -125,9 +126,19 @@ def test_the_success_of_an_earlier_claim_is_ignored(gateway, job_rows, prefetch,
     assert reclaim(gateway, job_rows, second) == {second.id: JobState.PENDING}
 
 
-def test_another_workers_at_most_once_job_is_a_dead_letter_even_if_unstarted(gateway, job_rows, prefetch, at_most_once):
-    """``pgbroker_worker`` records a start only with its next heartbeat."""
-    claim = prefetch(is_celery=False)
+@pytest.mark.parametrize("is_known", [True, False])
+def test_a_worker_that_lists_the_type_loses_no_unstarted_job(gateway, job_rows, prefetch, request, is_known):
+    if is_known:
+        request.getfixturevalue("at_most_once")
+    claim = prefetch(is_celery=False, type_ids="array(select id from pgbroker.job_type)")
+
+    assert reclaim(gateway, job_rows, claim) == {claim.id: JobState.PENDING}
+    assert (job_rows.live(claim.id)["lapses"], job_rows.live(claim.id)["attempt"]) == (0, 0)
+
+
+@pytest.mark.parametrize("type_ids", ["null", "'{}'"], ids=["an older release", "code without the option"])
+def test_another_workers_job_is_a_dead_letter_even_if_unstarted(gateway, job_rows, prefetch, at_most_once, type_ids):
+    claim = prefetch(is_celery=False, type_ids=type_ids)
 
     assert set(reclaim(gateway, job_rows, claim)) == {claim.id}
     assert job_rows.archived(claim.id)["state"] == JobState.DEAD

@@ -22,7 +22,6 @@ from django_pgbroker.worker.handlers import executor, missing_connection
 from django_pgbroker.worker.pools.process.pool import ProcessPool
 from tests.maintenance.waiting import wait_until
 from tests.worker.claims import make_claim
-from tests.worker.test_fetcher import make_fetcher
 from tests.worker.workers import QUICK
 
 ONCE = {"at_most_once": True}
@@ -200,18 +199,6 @@ def test_stop_of_one_job_makes_a_dead_letter_of_the_rest_of_its_chunk(declare, s
     assert "another job in the chunk" in ArchivedJob.objects.get(pk=second.id).reason
 
 
-def test_only_the_pool_that_gets_at_most_once_jobs_prefetches_less(declare, start):
-    async def ordinary():
-        pass
-
-    declare("tests.once", **ONCE)(lambda: None).enqueue()
-    declare("tests.ordinary")(ordinary).enqueue()
-    worker = start(until_empty=True)
-    worker.join()
-    feeders = worker.worker._dispatcher._feeders
-    assert [kind.value for kind, each in feeders.items() if each.fetcher._at_most_once_at] == ["thread"]
-
-
 def test_job_in_a_child_that_was_killed_for_another_job_is_dead():
     claim, pool = make_claim(), Mock()
     pool._directory.job_types = {claim.job_type_id: make_type(**ONCE)}
@@ -292,15 +279,3 @@ def test_worker_refuses_a_job_that_an_unaware_process_requeued(  # noqa: PLR0917
     redrive_jobs(handle.id, actor="test", keep_attempts=True)
     run_until_empty()
     assert (calls, handle.status()) == ([1], JobState.COMPLETED), "no quarantine or breaker holds it back"
-
-
-@pytest.mark.parametrize(("handler_seconds", "short", "usual"), [(1 / 1024, 40, 409), (1 / 16, 0, 6)])
-def test_prefetch_is_short_while_a_pool_gets_at_most_once_jobs(handler_seconds, short, usual):
-    fetcher = make_fetcher(concurrency=4, prefetch_limit=1000)
-    fetcher.measure(1, handler_seconds)
-    prefetched = []
-    for now, has_at_most_once in ((0, False), (1, True), (2, False), (60, False)):
-        fetcher.record_claims(now, has_at_most_once=has_at_most_once)
-        fetcher.plan(0, now)
-        prefetched.append(fetcher.target - 4)
-    assert prefetched == [usual, short, short, usual]

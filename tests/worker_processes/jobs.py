@@ -5,6 +5,7 @@ import ctypes
 import logging
 import os
 import signal
+import threading
 import time
 from pathlib import Path
 
@@ -202,7 +203,20 @@ def once_in_memory(path, then=None):
     """Record the start in a file, which is fast enough for the worker to prefetch."""
     with Path(path).open("a") as file:
         file.write(f"{current_job().id}\n")
-    if then == "die":
-        os.kill(os.getpid(), signal.SIGKILL)
+    if then == "kill the worker":
+        is_child = threading.current_thread() is threading.main_thread()
+        os.kill(os.getppid() if is_child else os.getpid(), signal.SIGKILL)
+    if then in ("block", "kill the worker"):
+        time.sleep(LIMIT_SECONDS)
     if then == "hold the GIL":
         ctypes.PyDLL(None).sleep(LIMIT_SECONDS)
+
+
+@job("scenario.once_async", retry=Constant(0), at_most_once=True)
+async def once_async(path, then=None):
+    with Path(path).open("a") as file:
+        file.write(f"{current_job().id}\n")
+    if then == "kill the worker":
+        os.kill(os.getpid(), signal.SIGKILL)
+    if then == "block":
+        await asyncio.sleep(LIMIT_SECONDS)

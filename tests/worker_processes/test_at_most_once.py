@@ -30,6 +30,10 @@ def count_starts(path):
     return Counter(map(int, path.read_text().split())) if path.exists() else Counter()
 
 
+def count_running():
+    return Job.objects.filter(state=JobState.RUNNING).count()
+
+
 def ids_in(state):
     return set(ArchivedJob.objects.filter(state=state).values_list("id", flat=True))
 
@@ -38,31 +42,44 @@ def outcomes(handle):
     return [Outcome(each.outcome) for each in Execution.objects.filter(job_id=handle.id).order_by("lease_token")]
 
 
-@pytest.mark.extended(except_ids=["unaware reclaimer"])
+SLOTS = 3
+KILLED = {
+    "threads": (jobs.once_in_memory, {}),
+    "children": (jobs.once_in_memory, IN_CHILDREN),
+    "async": (jobs.once_async, {}),
+}
+
+
+@pytest.mark.extended(except_ids=["threads-unaware reclaimer"])
 @pytest.mark.parametrize("reclaimer", ["aware reclaimer", "unaware reclaimer"])
-def test_no_job_of_a_killed_worker_runs_twice(start, tracker, rows, gateway, tmp_path, monkeypatch, reclaimer):  # noqa: PLR0917
-    path = tmp_path / "starts"
-    waiting = tracker.enqueue(jobs.once, gate="never")
-    killer = enqueue_backlog(tracker, path, "die")
-    assert start("--concurrency", "3", wait=False).wait() == -signal.SIGKILL
+@pytest.mark.parametrize("pool", KILLED)
+def test_a_crash_leaves_only_the_jobs_with_a_slot_in_doubt(  # noqa: PLR0917
+    start, tracker, rows, gateway, tmp_path, monkeypatch, pool, reclaimer
+):
+    """The short jobs make the worker prefetch. Then each slot gets a job that blocks, and the last one kills it."""
+    path, (job, settings) = tmp_path / "starts", KILLED[pool]
+    steps = [None] * 200 + ["block"] * (SLOTS - 1) + ["kill the worker"] + [None] * 200
+    handles = [tracker.enqueue(job, path=str(path), then=then) for then in steps]
+    flags = [f"--{name}={SLOTS}" for name in ("concurrency", "async-concurrency", "child-processes")]
+    assert start(*flags, settings=settings, wait=False).wait() == -signal.SIGKILL
     rows.run("update pgbroker.job set lease_expires_at = now() - interval '1 s' where lease_token is not null")
     held = set(Job.objects.filter(state=JobState.RUNNING).values_list("id", flat=True))
-    assert {waiting.id, killer.id} <= held
 
     with monkeypatch.context() as patch:
         if reclaimer == "unaware reclaimer":
             patch.setattr("django_pgbroker.store.leases.registry.find", lambda name: None)
-        wait_until(lambda: reclaim_jobs(gateway, batch=1000), "the jobs are reclaimed")
-    assert ids_in(JobState.DEAD) == (held if reclaimer == "aware reclaimer" else set())
-    start("--concurrency", "3")
+        wait_until(lambda: reclaim_jobs(gateway, batch=1000) is None or not count_running(), "the jobs are reclaimed")
+    start(*flags, settings=settings)
     wait_until(lambda: not Job.objects.exists(), "all jobs have finished")
 
-    starts = count_starts(path)
+    starts, dead = count_starts(path), ids_in(JobState.DEAD)
     assert set(starts.values()) == {1}
-    assert tracker.count("begun") <= 1
-    assert ids_in(JobState.DEAD) >= held
-    assert ids_in(JobState.COMPLETED) == set(tracker.job_ids) - held <= starts.keys()
-    assert all("may or may not have run" in each.reason for each in ArchivedJob.objects.filter(id__in=held))
+    assert handles[200 + SLOTS - 1].id in dead <= held
+    assert len(dead - starts.keys()) < SLOTS
+    # In the worker's own process, a success can be missed while a poll cycle has locked its job.
+    assert len(dead) <= (SLOTS if pool == "children" else 2 * SLOTS)
+    assert ids_in(JobState.COMPLETED) == set(tracker.job_ids) - dead <= starts.keys()
+    assert all("may or may not have run" in each.reason for each in ArchivedJob.objects.filter(id__in=dead))
 
 
 @pytest.mark.extended
@@ -82,7 +99,7 @@ def test_job_whose_child_dies_is_dead_until_it_is_redriven(start, tracker):
 
 
 @pytest.mark.extended
-def test_shutdown_releases_the_jobs_that_wait_inside_a_stuck_child(start, tracker, tmp_path):
+def test_shutdown_releases_the_jobs_that_wait_for_a_stuck_child(start, tracker, tmp_path):
     path = tmp_path / "starts"
     stuck = enqueue_backlog(tracker, path, "hold the GIL")
     worker = start("--child-processes", "1", settings={**IN_CHILDREN, "DRAIN_SECONDS": 1})

@@ -1,6 +1,7 @@
 """The job handler that runs a task through Celery's tracer, and turns the task's state into the job's outcome."""
 
 from collections.abc import Mapping
+from contextlib import nullcontext
 from datetime import UTC, datetime
 from functools import cache, partial
 from typing import Any, NoReturn
@@ -13,9 +14,10 @@ from django_pgbroker.contrib.celery.connections import outlast_outage
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import node_name
 from django_pgbroker.contrib.celery.publishing import hold_message, publish
-from django_pgbroker.contrib.celery.reporting import NOT_STARTED, report_lost
+from django_pgbroker.contrib.celery.reporting import report_lost
 from django_pgbroker.contrib.celery.retries import list_job_options, make_cursor, make_directive, read_attempt
 from django_pgbroker.contrib.celery.revocations import is_revoked
+from django_pgbroker.contrib.celery.sessions import ending_sessions
 from django_pgbroker.contrib.celery.time_limits import enforce_time_limits
 from django_pgbroker.contrib.celery.worker_signals import Sender
 from django_pgbroker.domain.directives import Cancel, Retry, Snooze
@@ -38,7 +40,9 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
 
     hold_message.set(hold)
     try:
-        info, failure, text = _trace(ctx, request)
+        # Without a worker, as in tests, the sessions are the caller's.
+        with ending_sessions() if ctx._worker_id else nullcontext():
+            info, failure, text = _trace(ctx, request)
     finally:
         hold_message.set(None)
 
@@ -82,7 +86,7 @@ def _receive(ctx: JobContext, task: Any, message: TaskMessage) -> Any:
     if is_cancelled or is_expired:
         reason = "expired" if is_expired else "revoked"
         request._announce_revoked(reason, False, None, is_expired)
-        raise Cancel(f"{NOT_STARTED}{reason}")
+        raise Cancel(f"the task was not started: {reason}")
     if signals.task_received.receivers:
         signals.task_received.send(sender=Sender(task.app), request=request)
     return request

@@ -22,9 +22,6 @@ from django_pgbroker.operations.enqueue.forwarded_jobs import find_real_history
 from django_pgbroker.runtime.payloads import read_payload
 from django_pgbroker.runtime.signal_sender import MAX_WAITING
 
-#: How the reason starts if the handler cancels its own job. It has already told Celery.
-NOT_STARTED = "the task was not started: "
-
 #: In a sidecar, the IDs of the latest jobs whose end Celery's worker has reported itself.
 already_reported: deque[int] = deque(maxlen=MAX_WAITING)
 
@@ -62,9 +59,9 @@ def report_lost(request: Any, reason: str) -> None:
         request.on_failure(ExceptionInfo(), return_ok=True)
 
 
-def report_cancelled(*, job_id: int, reason: str | None, **_: Any) -> None:
-    """Receive ``job_cancelled``, which is sent for a job that a worker had claimed."""
-    if not (reason or "").startswith(NOT_STARTED) and (request := _find_unfinished(job_id)):
+def report_cancelled(*, job_id: int, by_handler: bool = False, **_: Any) -> None:
+    """Receive ``job_cancelled``, which is sent for a job that a worker had claimed. A handler tells Celery itself."""
+    if not by_handler and (request := _find_unfinished(job_id)):
         request._announce_revoked("terminated", True, None, False)
 
 

@@ -7,12 +7,12 @@ from django_pgbroker.domain.directives import Retry, Snooze
 from django_pgbroker.domain.failures.classification import ErrorRules, explain_no_retry, list_classes
 from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
-from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.states import JobState, Outcome, OutcomeCause
 
 _AT_MOST_ONCE = "; not retried: at_most_once=True"
 _TIMEOUT_IS_FINAL = "; not retried: retry_on_timeout=False"
 
-#: The database can't tell which of a lost worker's jobs have run.
+#: A crash can come between the commit of a job's start and its handler, so even a recorded start leaves doubt.
 _WORKER_LOST = "worker lost, and the job may or may not have run"
 _EARLIER_CLAIM = "an earlier claim was lost or interrupted, and the job may or may not have run"
 
@@ -68,10 +68,6 @@ def decide_lost_for_good(job_id: int, lease_token: int, job_type: str, cause: st
 def refuse_repeat(claim: ClaimedJob, job_type: RetryOptions) -> AttemptResult | None:
     """Return a dead letter for an at-most-once job that was requeued by a process that didn't know the option."""
     if job_type.at_most_once and (claim.lapses or claim.interruptions):
-        return decide_lost_for_good(claim.id, claim.lease_token, job_type.name, _EARLIER_CLAIM)
+        refusal = decide_lost_for_good(claim.id, claim.lease_token, job_type.name, _EARLIER_CLAIM)
+        return refusal._replace(cause=OutcomeCause.REFUSED_REPEAT)
     return None
-
-
-def is_refused_repeat(result: AttemptResult) -> bool:
-    """Return whether a result is from ``refuse_repeat()``. No handler ran, so it isn't a new failure or crash."""
-    return result.outcome is Outcome.LOST and result.reason == _EARLIER_CLAIM + _AT_MOST_ONCE

@@ -13,7 +13,13 @@ from django_pgbroker.domain.errors import JobNotFound
 from django_pgbroker.domain.failures.breakers import BreakerState
 from django_pgbroker.domain.schedules.occurrence_header import JobOccurrence, read_occurrence
 from django_pgbroker.domain.sensitive import WAITING_FOR_KEY
-from django_pgbroker.domain.states import WAITING_FOR_CONNECTION, WAITING_FOR_DEPLOY, JobState, ParkedReason
+from django_pgbroker.domain.states import (
+    WAITING_FOR_CONNECTION,
+    WAITING_FOR_DEPLOY,
+    JobState,
+    OutcomeCause,
+    ParkedReason,
+)
 from django_pgbroker.domain.validation import write_fingerprint
 from django_pgbroker.models import ArchivedJob, Breaker, Execution, Job, JobStep, JobTag, Schedule
 from django_pgbroker.models.clock import Clock
@@ -90,22 +96,23 @@ class JobDetail:
     @property
     def missing_key(self) -> str | None:
         """Why the last worker could not decrypt a job that is still waiting."""
-        return self._find_wait(WAITING_FOR_KEY)
+        return self._find_wait(OutcomeCause.MISSING_KEY, WAITING_FOR_KEY)
 
     @property
     def argument_mismatch(self) -> str | None:
         """Why the arguments of a job that is still waiting did not fit the last worker's code."""
-        return self._find_wait(WAITING_FOR_DEPLOY)
+        return self._find_wait(OutcomeCause.ARGUMENT_MISMATCH, WAITING_FOR_DEPLOY)
 
     @property
     def connection_error(self) -> str | None:
         """Why the handler of a job that is still waiting could not connect."""
-        return self._find_wait(WAITING_FOR_CONNECTION)
+        return self._find_wait(OutcomeCause.NO_CONNECTION, WAITING_FOR_CONNECTION)
 
-    def _find_wait(self, prefix: str) -> str | None:
+    def _find_wait(self, cause: OutcomeCause, prefix: str) -> str | None:
+        """Workers before 0.4.0 record no cause and reset none, so the reason has to match too."""
         reason = (self.executions[0].reason or "") if self.executions else ""
-        is_waiting = self.is_live and self.state is not JobState.RUNNING and reason.startswith(prefix)
-        return reason.removeprefix(prefix) if is_waiting else None
+        is_waiting = self.is_live and self.state is not JobState.RUNNING and self.job.last_cause in (cause, None)
+        return reason.removeprefix(prefix) if is_waiting and reason.startswith(prefix) else None
 
     @property
     def state_help(self) -> str:

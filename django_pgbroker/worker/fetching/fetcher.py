@@ -30,10 +30,6 @@ _SMALL_BATCH = 200
 _SHORT_FACTOR = 0.1
 _CYCLE_SAMPLES = 3
 
-#: A crash makes a dead letter of every at-most-once job that the worker holds, so a pool that gets one shortens its
-#: prefetch too. That ends when it gets other jobs this long after the last one.
-_AT_MOST_ONCE_SECONDS = 10.0
-
 #: Handlers that are shorter than this usually finish during the next poll cycle.
 _EARLY_SECONDS = 0.003
 
@@ -71,8 +67,6 @@ class Fetcher:
         self._handler_seconds: float | None = None
         self._last_sample = (0.0, 0.0)
         self._time_factor = 1.0
-        #: When the pool last got an at-most-once job, or ``None`` if it isn't running such jobs.
-        self._at_most_once_at: float | None = None
 
     @property
     def open_pollers(self) -> list[QueuePoller]:
@@ -105,8 +99,6 @@ class Fetcher:
         This uses handler time, not the worker's throughput, which would shrink batches when workers share CPUs.
         """
         seconds = _PREFETCH_SECONDS * self._time_factor
-        if self._at_most_once_at is not None and (self._handler_seconds or 0.0) > seconds:
-            return self._concurrency
         return self._concurrency + min(self._prefetch_limit, int(self._jobs_per_second * seconds))
 
     @property
@@ -129,13 +121,6 @@ class Fetcher:
         newest = max(run_seconds / calls, _MIN_SECONDS)
         known = newest if self._handler_seconds is None else self._handler_seconds
         self._handler_seconds = known + max(_SMOOTHING, min(calls / _RELIABLE_CALLS, 1)) * (newest - known)
-
-    def record_claims(self, now: float, *, has_at_most_once: bool) -> None:
-        """Record that the pool got jobs, and whether any of them has ``at_most_once``."""
-        if has_at_most_once:
-            self._at_most_once_at = now
-        elif self._at_most_once_at is not None and now - self._at_most_once_at > _AT_MOST_ONCE_SECONDS:
-            self._at_most_once_at = None
 
     def is_too_long(self, backlog_size: int) -> bool:
         """Return whether the last job of the backlog would start too late."""
@@ -167,9 +152,7 @@ class Fetcher:
 
         ``cycle_seconds`` is the duration of a poll cycle. Two batches must each last that long.
         """
-        is_short = self._at_most_once_at is not None or any(
-            poller.limits.keeps_prefetch_short(now) for poller in self.pollers
-        )
+        is_short = any(poller.limits.keeps_prefetch_short(now) for poller in self.pollers)
         self._time_factor = min(max(_SHORT_FACTOR, 2 * cycle_seconds / _PREFETCH_SECONDS), 1.0) if is_short else 1.0
         if not self.has_room(held):
             self._position = 0
@@ -282,9 +265,6 @@ class Dispatcher:
             prefetch_limit = options.settings.prefetch_limit
             fetcher = Fetcher([], options.capacity_of(kind), prefetch_limit, is_strict=options.is_strict)
             self._feeders[kind] = PoolFeeder(pools[kind], fetcher)
-        self._at_most_once_ids = {
-            type_id for type_id, each in directory.job_types.items() if each.at_most_once and not options.is_celery
-        }
         self._kinds: dict[tuple[int, int], ExecutorKind] = {}
         self.update_pollers()
         self._chunks = directory.chunks
@@ -310,6 +290,11 @@ class Dispatcher:
         feeder.pool.resize(capacity)
         feeder.fetcher.resize(capacity)
         return capacity
+
+    def stop_prefetching(self) -> None:
+        """Claim only into free slots until a handler has finished."""
+        for feeder in self._feeders.values():
+            feeder.fetcher.forget_rate()
 
     def seconds_to_next_claim(self, found: Sequence[PollResult], now: float) -> float:
         """Return the time until the next poll of a pool that has room. The polls of a full pool can be overdue."""
@@ -356,9 +341,6 @@ class Dispatcher:
         if not claims:
             return
         feeder = self._feeders[self._kind_of(claims[0])]
-        if type_ids := self._at_most_once_ids:
-            has_at_most_once = any(claim.job_type_id in type_ids for claim in claims)
-            feeder.fetcher.record_claims(time.monotonic(), has_at_most_once=has_at_most_once)
         if is_early:
             busy = feeder.pool.backlog_size + len(feeder.pool.running_ids())
             free, room = max(feeder.pool.capacity - busy, 0), max(feeder.fetcher.early_capacity - busy, 0)

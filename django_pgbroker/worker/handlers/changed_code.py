@@ -17,7 +17,7 @@ from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.internal_headers import UPCAST_HEADER
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, sanitise_text
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
-from django_pgbroker.domain.states import WAITING_FOR_DEPLOY, JobState, Outcome
+from django_pgbroker.domain.states import WAITING_FOR_DEPLOY, JobState, Outcome, OutcomeCause
 from django_pgbroker.domain.typed.serialization import encode
 from django_pgbroker.registry import JobType
 from django_pgbroker.store.gateway import CallerGateway, autocommit
@@ -88,9 +88,8 @@ class ArgumentLoader:
             message = f"{job_type.name} is {reason} If no deploy is in progress, run `manage.py pgbroker_check`."
             telemetry.warning("job.arguments_mismatch", message, about=self._directory.identify(claim))
         delay = min(max(age, 2), _MAX_DELAY_SECONDS) * random.uniform(0.5, 1)  # noqa: S311
-        raise NotStarted(
-            AttemptResult(claim.id, claim.lease_token, Outcome.SNOOZED, JobState.SCHEDULED, delay, reason=reason)
-        )
+        postponed = AttemptResult(claim.id, claim.lease_token, Outcome.SNOOZED, JobState.SCHEDULED, delay)
+        raise NotStarted(postponed._replace(reason=reason, cause=OutcomeCause.ARGUMENT_MISMATCH))
 
     def _update_limit_keys(self, job_type: JobType, claim: ClaimedJob, arguments: dict[str, Any]) -> None:
         """Release the job to be claimed again if an upcaster changed an argument that its limit keys use.

@@ -15,7 +15,7 @@ from django_pgbroker.domain.failures.tracebacks import quote_error
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob, JobFailure
 from django_pgbroker.domain.sensitive import redact_stored
-from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.states import JobState, Outcome, OutcomeCause
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.registry import Hook, JobType
 from django_pgbroker.runtime.hold_logging import log_quarantined
@@ -203,6 +203,7 @@ def _choose_signals(
     }
     more: dict[Signal, dict[str, Any]] = {
         job_retried: {"delay_seconds": result.delay_seconds},
+        job_cancelled: {"by_handler": result.cause is OutcomeCause.CANCELLED_BY_HANDLER},
         job_lost: {"next_state": result.next_state, "worker_id": None},
     }
     return [SignalCall(signal, job_type, arguments | more.get(signal, {})) for signal in signals]

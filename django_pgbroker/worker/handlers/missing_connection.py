@@ -14,7 +14,7 @@ from django_pgbroker.domain.failures.tracebacks import walk_leaves
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
-from django_pgbroker.domain.states import WAITING_FOR_CONNECTION, JobState, Outcome
+from django_pgbroker.domain.states import WAITING_FOR_CONNECTION, JobState, Outcome, OutcomeCause
 from django_pgbroker.runtime.connections import is_out_of_connections
 
 #: How long the job keeps its slot. Otherwise the slots without a connection would take most jobs, and fail them fast.
@@ -59,12 +59,13 @@ class ConnectionWaits:
             JobState.SCHEDULED,
             delay * random.uniform(0.5, 1),  # noqa: S311 - jitter, not a secret
             reason=sanitise_text(WAITING_FOR_CONNECTION + problem, REASON_LIMIT),
+            cause=OutcomeCause.NO_CONNECTION,
         )
 
 
 def pause_seconds(result: AttemptResult) -> float:
     """Return how long a slot waits before it delivers this outcome."""
-    return _PAUSE_SECONDS if (result.reason or "").startswith(WAITING_FOR_CONNECTION) else 0.0
+    return _PAUSE_SECONDS if result.cause is OutcomeCause.NO_CONNECTION else 0.0
 
 
 def _find_refusal(error: BaseException | None) -> BaseException | None:

@@ -10,7 +10,7 @@ from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.sensitive import WAITING_FOR_KEY
-from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.states import JobState, Outcome, OutcomeCause
 
 _DELAY_SECONDS = (30, 60)
 _LOG_INTERVAL_SECONDS = 60
@@ -36,4 +36,12 @@ class KeyWaits:
                 telemetry.warning("job.key_unavailable", message, about=about)
         delay = random.uniform(*_DELAY_SECONDS)  # noqa: S311
         reason = WAITING_FOR_KEY + sanitise_text(problem, REASON_LIMIT - len(WAITING_FOR_KEY))
-        return AttemptResult(claim.id, claim.lease_token, Outcome.SNOOZED, JobState.SCHEDULED, delay, reason=reason)
+        return AttemptResult(
+            claim.id,
+            claim.lease_token,
+            Outcome.SNOOZED,
+            JobState.SCHEDULED,
+            delay,
+            reason=reason,
+            cause=OutcomeCause.MISSING_KEY,
+        )

@@ -12,6 +12,7 @@ from django_pgbroker.worker.pools.asyncio import AsyncioPool
 from django_pgbroker.worker.pools.base import Pool, Pools
 from django_pgbroker.worker.pools.process.pool import ProcessPool
 from django_pgbroker.worker.pools.process.spawner import make_child_config
+from django_pgbroker.worker.pools.starts import StartRecorder
 from django_pgbroker.worker.pools.thread import ThreadPool
 from django_pgbroker.worker.session import Session
 from django_pgbroker.worker.state import WorkerState
@@ -26,21 +27,38 @@ def make_pools(
     executor: AsyncExecutor,
     may_begin: Callable[[ClaimedJob], bool],
     *,
+    starts: StartRecorder,
     make_process_pool: PoolFactory | None = None,
 ) -> Pools:
     """Return the pools, not yet started. A claim is released if ``may_begin`` rejects it just before it starts."""
-    options, deliver = session.options, state.inbox.put
+    options, directory, deliver = session.options, session.directory, state.inbox.put
 
     def execute(claim: ClaimedJob, region: Region) -> AttemptResult:
-        return executor.execute(claim, region) if may_begin(claim) else release(claim)
+        if not may_begin(claim):
+            return release(claim)
+        if not directory.job_types[claim.job_type_id].at_most_once:
+            return executor.execute(claim, region)
+        result = executor.execute(claim, region) if starts.record([claim]) else release(claim)
+        starts.add_result(result)
+        return result
 
     def execute_chunk(claims: Sequence[ClaimedJob], region: Region) -> list[AttemptResult]:
         begun = [claim for claim in claims if may_begin(claim)]
-        released = [release(claim) for claim in claims if claim not in begun]
-        return released + (executor.execute_chunk(begun, region) if begun else [])
+        if at_most_once := directory.job_types[claims[0].job_type_id].at_most_once:
+            begun = starts.record(begun)
+        results = executor.execute_chunk(begun, region) if begun else []
+        for result in results if at_most_once else ():
+            starts.add_result(result)
+        return [release(claim) for claim in claims if claim not in begun] + results
 
     async def execute_async(claim: ClaimedJob) -> AttemptResult:
-        return await executor.execute_async(claim) if may_begin(claim) else release(claim)
+        if not may_begin(claim):
+            return release(claim)
+        if not directory.job_types[claim.job_type_id].at_most_once:
+            return await executor.execute_async(claim)
+        result = await executor.execute_async(claim) if await starts.arecord([claim]) else release(claim)
+        starts.add_result(result)
+        return result
 
     def make_pool(kind: ExecutorKind) -> Pool:
         capacity, settings = options.capacity_of(kind), options.settings
@@ -58,6 +76,7 @@ def make_pools(
                     session.directory,
                     state.heartbeats,
                     link=link,
+                    starts=starts,
                     may_begin=may_begin,
                     now=session.clock.now,
                     deliver=deliver,

@@ -218,11 +218,7 @@ class CeleryPool:
     def _connect(self) -> Gateway:
         self._used_at = time.monotonic()
         if self._gateway is None:
-            # A start survives a crash of this process at once, and reaches the disk with the database's next commit.
-            # Waiting for the disk would leave each slot idle for longer than a short task runs.
-            self._gateway = open_gateway(
-                self._options.database, f"tasks {self._options.name}", statement_timeout="5s", synchronous_commit="off"
-            )
+            self._gateway = open_gateway(self._options.database, f"tasks {self._options.name}", statement_timeout="5s")
             self._is_failing = False
         return self._gateway
 
