@@ -103,7 +103,7 @@ class JobType:
         payload_limit_bytes: Replaces a lower ``PAYLOAD_LIMIT_BYTES`` if there is no ``PAYLOAD_STORAGE``.
     """
 
-    #: Whether crashes count towards ``QUARANTINE_TYPE_AFTER_DEATHS``.
+    #: Whether crashes can quarantine the type or a job. Otherwise such a job becomes a dead letter.
     can_be_quarantined: ClassVar[bool] = True
 
     name: str

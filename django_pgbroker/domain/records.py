@@ -146,6 +146,7 @@ class ExpiredLease(NamedTuple):
     is_start_certain: bool = False
     #: Whether its handler succeeded, and only the acknowledgement is missing.
     has_succeeded: bool = False
+    is_cancel_requested: bool = False
     #: Whether the lease expired during an outage, which makes a worker with a blocked handler exit.
     is_lost_in_outage: bool = False
 

@@ -19,7 +19,7 @@ from django_pgbroker.runtime.declarations import deaths_before_quarantine
 from django_pgbroker.runtime.hold_logging import log_quarantined
 from django_pgbroker.runtime.signal_sender import HookCall, SignalCall, send_later
 from django_pgbroker.runtime.tracing import report_revoked
-from django_pgbroker.signals import job_dead, job_failed, job_lost, job_retried
+from django_pgbroker.signals import job_cancelled, job_dead, job_failed, job_lost, job_retried
 from django_pgbroker.store.failures.quarantine import QuarantinedType, count_crashes
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.leases import expire_extended_leases, find_overdue_jobs, reclaim_jobs, reclaim_overdue_jobs
@@ -89,6 +89,8 @@ def _choose_signals(job: RevokedClaim, job_type: JobType | None) -> list[SignalC
         signals.append((job_failed, finished))
     if job.next_state is JobState.DEAD:
         signals.append((job_dead, finished))
+    elif job.next_state is JobState.CANCELLED:
+        signals.append((job_cancelled, {**finished, "by_handler": False}))
     elif job.next_state is not JobState.PARKED and job.outcome is not Outcome.LOST:
         signals.append((job_retried, {**finished, "delay_seconds": job.delay_seconds}))
     return [SignalCall(signal, job_type, kwargs) for signal, kwargs in signals if signal.receivers]

@@ -1,4 +1,4 @@
-"""An internal signal for the stages of a worker and of its child processes. Adapters in ``contrib`` receive it."""
+"""Internal signals for the stages of a worker and for cancelled jobs. Adapters in ``contrib`` receive them."""
 
 from enum import Enum, auto
 
@@ -19,3 +19,6 @@ class WorkerEvent(Enum):
 
 #: Passes ``event``, and for ``STARTING`` the worker's ``options``.
 worker_event = Signal()
+
+#: Passes ``jobs`` and ``using``, before the commit. No worker will report these jobs, because none had claimed them.
+waiting_jobs_cancelled = Signal()

@@ -76,11 +76,16 @@ def send_omit_history(gateway: Gateway, results: Sequence[AttemptResult], job_ty
 
 
 def read_ack_report(*cursors: psycopg.Cursor[Any]) -> AckReport:
+    return read_acknowledged(*cursors)[0]
+
+
+def read_acknowledged(*cursors: psycopg.Cursor[Any]) -> tuple[AckReport, frozenset[int]]:
+    """Return the report, and the IDs of the jobs that were cancelled instead of requeued."""
     rows = [row for cursor in cursors for row in cursor.fetchall()]
-    return AckReport(
-        busy=frozenset(job_id for job_id, status in rows if status == "busy"),
-        stale=frozenset(job_id for job_id, status in rows if status == "stale"),
+    busy, stale, cancelled = (
+        frozenset(job_id for job_id, status in rows if status == wanted) for wanted in ("busy", "stale", "cancelled")
     )
+    return AckReport(busy, stale), cancelled
 
 
 def acknowledge_jobs(

@@ -13,8 +13,8 @@ id not in (select unnest({{ passed('pgbroker.without_history', bigint[]) }}))
 --          next_states smallint[], delays float8[] (seconds), run_microseconds bigint[], results text[] (JSON),
 --          errors text[] (JSON: class, message, traceback, fingerprint), reasons text[], causes smallint[];
 --          lapsed boolean (only expired leases), spared bigint[] (lost jobs that keep their attempt and their place in the queue)
--- returns: only the jobs that weren't acknowledged: id and 'busy' (still claimed, but locked) or 'stale' (the claim has
---          ended)
+-- returns: only the jobs that need attention: id and 'busy' (still claimed, but locked), 'stale' (the claim has ended),
+--          or 'cancelled' (instead of requeued)
 -- moves:   running -> pending | scheduled | parked | completed | cancelled | dead
 -- locks:   job rows by id, skipping locked rows; then only this worker's statistics rows
 -- index:   job_pkey
@@ -96,6 +96,9 @@ tallied as (
 ),
 told as (
     insert into pgbroker.parent_ending (job_id)
+    -- A worker releases the dependents of its own successes.
+    select id from locked where %(lapsed)s::boolean and next_state = {{ job.completed }}
+    union all
     select id from unusual where next_state > {{ job.completed }}
 ),
 finished as (
@@ -230,7 +233,11 @@ select
     end
 from unnest(%(ids)s::bigint[], %(tokens)s::bigint[]) as verdict (id, token)
 where (select count(*) from locked) < cardinality(%(ids)s::bigint[])
-  and not exists (select from locked where locked.id = verdict.id);
+  and not exists (select from locked where locked.id = verdict.id)
+union all
+select id, 'cancelled'
+from unusual
+where cancel_reason is not null and (%(next_states)s::smallint[])[position] < {{ job.completed }};
 
 
 -- name: acknowledge_successes

@@ -121,7 +121,7 @@ def reclaim_jobs(
             job.queue,
             job.job_type,
             job.attempt,
-            results[job.id].next_state,
+            _find_next_state(job, results[job.id]),
             job.is_charged,
             job.tenant,
             job.correlation_id,
@@ -130,6 +130,11 @@ def reclaim_jobs(
         for job in expired
         if job.id not in report.busy and job.id not in report.stale
     ]
+
+
+def _find_next_state(job: ExpiredLease, result: AttemptResult) -> JobState:
+    """Return ``CANCELLED`` for a job that ``acknowledge_jobs`` didn't requeue because of a cancellation."""
+    return JobState.CANCELLED if job.is_cancel_requested and not result.next_state.is_finished else result.next_state
 
 
 def _decide_loss(job: ExpiredLease, spread_seconds: float, quarantine_after: int | None) -> AttemptResult:
@@ -143,7 +148,8 @@ def _decide_loss(job: ExpiredLease, spread_seconds: float, quarantine_after: int
         return decide_lost_for_good(job.id, job.lease_token, job.job_type)
     policy = choose_retry_policy(job_type, job.headers)
     seconds = wait_after(policy, job.attempt, random.random).seconds
-    return decide_after_loss(job, seconds + spread_seconds * random.random(), quarantine_after)  # noqa: S311 - no secret
+    seconds += spread_seconds * random.random()  # noqa: S311 - no secret
+    return forbid_retry(decide_after_loss(job, seconds, quarantine_after), job_type)
 
 
 def find_claims_of_worker(gateway: Gateway, worker_id: int, registration: str | None = None) -> set[tuple[int, int]]:

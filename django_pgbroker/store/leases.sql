@@ -130,7 +130,7 @@ with grace as materialized (
 ),
 lapsed as materialized (
     select id, lease_token, attempt, max_attempts, started_at, worker_id, queue_id, job_type_id, deaths, leased_at,
-        lease_expires_at, tenant_id, succeeded_token
+        lease_expires_at, tenant_id, succeeded_token, cancel_requested_at
     from pgbroker.job
     where state = {{ job.running }} and lease_expires_at < pgbroker.clock()
     order by id
@@ -164,7 +164,8 @@ select lapsed.id, lease_token, attempt, max_attempts, lapsed.started_at is not n
     (select name from pgbroker.tenant where tenant.id = lapsed.tenant_id),
     (select correlation_id from pgbroker.job_payload where job_payload.job_id = lapsed.id),
     coalesce(worker.is_celery or lapsed.job_type_id = any (worker.at_most_once_type_ids), false),
-    coalesce(succeeded_token = lease_token, false)
+    coalesce(succeeded_token = lease_token, false),
+    cancel_requested_at is not null
 from lapsed
 left join lateral (select * from pgbroker.worker where id = lapsed.worker_id offset 0) as worker on true;
 

@@ -12,6 +12,7 @@ from django_pgbroker.domain.records import AckReport, AttemptResult, ClaimedJob,
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.acknowledge import (
     read_ack_report,
+    read_acknowledged,
     send_acknowledge_jobs,
     send_acknowledge_successes,
     send_omit_history,
@@ -149,6 +150,8 @@ class CycleReport(NamedTuple):
     progressed: AckReport = _NOTHING
     parents_to_retry: tuple[int, ...] = ()
     unblocked_queues: frozenset[str] | None = None
+    #: The jobs that were cancelled instead of requeued.
+    cancelled: frozenset[int] = frozenset()
 
 
 def run_cycle(  # noqa: PLR0917
@@ -208,8 +211,10 @@ def run_cycle(  # noqa: PLR0917
     released_jobs = read_released(released) if released else Released({}, [])
     claimed_ids = partial(_claimed_ids, found)
     unclaimed = [queue for queue, ids in released_jobs.queues.items() if not claimed_ids().issuperset(ids)]
+    report, cancelled = read_acknowledged(*acknowledged)
     return CycleReport(
-        acknowledged=read_ack_report(*acknowledged),
+        acknowledged=report,
+        cancelled=cancelled,
         found=found,
         woken_queues=[*unclaimed, *(read_woken(woken, claimed_ids) if woken else ())],
         progressed=read_ack_report(progressed) if progressed else _NOTHING,
@@ -287,4 +292,5 @@ def _join(first: CycleReport, second: CycleReport) -> CycleReport:
         [*first.woken_queues, *second.woken_queues],
         first.progressed,
         (*first.parents_to_retry, *second.parents_to_retry),
+        cancelled=first.cancelled | second.cancelled,
     )

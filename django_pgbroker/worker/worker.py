@@ -511,7 +511,13 @@ class Worker:
         unusual = [(each, claim) for each, claim in finished if each.outcome is not completed or claim.run_group_id]
         self._run_groups.record(unusual, report.parents_to_retry)
         self._recycler.record_finished(len(finished) - sum(result.outcome is Outcome.RELEASED for result, _ in unusual))
-        send_outcome_signals(finished, session.directory, refused=report.acknowledged.stale, stops=self._state.stops)
+        send_outcome_signals(
+            finished,
+            session.directory,
+            refused=report.acknowledged.stale,
+            cancelled=report.cancelled,
+            stops=self._state.stops,
+        )
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         self._state.stops.forget_all(claim.lease_token for _, claim in finished)
         for result, claim in unusual:

@@ -89,6 +89,16 @@ def test_only_a_task_with_acks_late_runs_again_after_a_crash(app, start, events,
 
 
 @pytest.mark.extended
+@pytest.mark.parametrize("name", ["out_of_memory", "out_of_memory_late"])
+def test_crashes_quarantine_neither_a_task_nor_its_name(app, start, name):
+    start(QUARANTINE_TYPE_AFTER_DEATHS=2, QUARANTINE_AFTER_DEATHS=2)
+    for result in [app.send_task(name, [True]) for _ in range(3)]:
+        with pytest.raises(WorkerLostError):
+            result.get(**WAIT)
+    assert app.send_task(name, [False]).get(**WAIT) == "healthy"
+
+
+@pytest.mark.extended
 def test_a_task_that_a_shutdown_interrupts_is_not_run_again(app, start, events):
     worker = start(DRAIN_SECONDS=0.2)
     result = app.send_task("sleep", ["sleep"])

@@ -7,7 +7,9 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.registry import registry
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.leases import reclaim_jobs, record_starts
+from django_pgbroker.store.workflows.dependents import process_dependency_updates
 from tests.store.jobs import completed, result
+from tests.store.workflow_rows import WorkflowRows
 from tests.worker.handlers import declare
 
 __all__ = ["declare"]
@@ -114,6 +116,19 @@ def test_a_recorded_success_completes_and_a_started_job_is_a_dead_letter(gateway
 
     assert [job_rows.archived(each.id)["state"] for each in (done, started)] == [JobState.COMPLETED, JobState.DEAD]
     assert [row["outcome"] for row in job_rows.executions(started.id)] == [Outcome.LOST]
+
+
+def test_a_recorded_success_releases_its_dependents(gateway, job_rows, prefetch):
+    flow = WorkflowRows(job_rows.rows)
+    done = prefetch()
+    child = flow.child(done.id)
+    record_starts(gateway, [], [done], 60)
+
+    reclaim(gateway, job_rows, done)
+    with gateway.transaction():
+        process_dependency_updates(gateway, 10)
+
+    assert flow.states(child) == [JobState.PENDING]
 
 
 def test_the_success_of_an_earlier_claim_is_ignored(gateway, job_rows, prefetch, at_most_once):

@@ -18,7 +18,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.app import SCHEME, find_app, is_in_settings, is_pgbroker_url, list_apps
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.lifecycle import worker_event
+from django_pgbroker.runtime.lifecycle import waiting_jobs_cancelled, worker_event
 
 TRANSPORT = f"{__name__}.transport:Transport"
 
@@ -27,6 +27,7 @@ _connect_receivers = lazy_function(f"{__name__}.consumer.receivers.connect_recei
 _check_celery = lazy_function(f"{__name__}.checks.check_celery")
 _prepare_celery_worker = lazy_function(f"{__name__}.brokers.prepare_celery_worker")
 _register_tasks = lazy_function(f"{__name__}.job_types.register_tasks")
+_revoke_cancelled = lazy_function(f"{__name__}.revocations.revoke_cancelled")
 _send_worker_signals = lazy_function(f"{__name__}.worker_signals.send_worker_signals")
 
 
@@ -35,6 +36,7 @@ def install() -> None:
     TRANSPORT_ALIASES[SCHEME] = TRANSPORT
     registry.load_later(_load)
     register(_check)
+    waiting_jobs_cancelled.connect(_on_cancelled)
     signals.beat_init.connect(_on_beat_init)
     signals.worker_init.connect(_on_worker_init)
     signals.celeryd_after_setup.connect(_on_worker_setup)
@@ -51,6 +53,11 @@ def _load() -> None:
 
 def _check(**_: Any) -> list[CheckMessage]:
     return _check_celery() if list_apps() or is_in_settings() else []
+
+
+def _on_cancelled(jobs: list[Any], using: str, **_: Any) -> None:
+    if find_app():
+        _revoke_cancelled(jobs, using)
 
 
 def _on_beat_init(**_: Any) -> None:

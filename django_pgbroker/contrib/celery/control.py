@@ -30,7 +30,6 @@ from django_pgbroker.models import Job, JobPayload, Worker
 from django_pgbroker.models import Queue as JobQueue
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.jobs import PREFETCHED
-from django_pgbroker.operations.actions.jobs import cancel_jobs
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.queries.tags import jobs_for
 from django_pgbroker.store.celery_messages import find_control_privileges
@@ -236,7 +235,7 @@ def purge(celery_queue: str) -> int:
         with transaction.atomic(jobs.db):
             # The lock keeps a worker from starting the jobs, which cancelling would then interrupt.
             ids = list(jobs.select_for_update(skip_locked=True).values_list("pk", flat=True)[:_PURGE_BATCH])
-            return cancel_jobs(ids, actor="celery", reason="purged", using=jobs.db).changed if ids else 0
+            return revocations.cancel_for_celery(ids, "purged", jobs.db) if ids else 0
 
     with revocations.all_visible_tenants():
         return sum(iter(partial(use_database, cancel_batch), 0))

@@ -31,9 +31,10 @@ def read_message(stored_arguments: str) -> TaskMessage:
 
 
 def find_message(job_id: int, alias: str | None = None) -> TaskMessage | None:
-    """Return the message of a job, unless the job has been deleted."""
+    """Return the message of a job, unless the job has been deleted or isn't a task."""
     history = find_real_history(open_caller_gateway(alias or get_settings().database_of_id(job_id)), job_id)
-    return read_message(history.arguments) if history else None
+    arguments = json.loads(read_payload(history.arguments)) if history else {}
+    return TaskMessage.from_arguments(arguments) if arguments.keys() == {"task_id", "body", "envelope"} else None
 
 
 def make_request(message: TaskMessage, **options: Any) -> Any:

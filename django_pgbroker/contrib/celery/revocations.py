@@ -5,6 +5,7 @@ import math
 import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
+from contextvars import ContextVar
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -12,9 +13,11 @@ from celery import states
 from celery.utils.functional import maybe_list
 from django.db import connections, transaction
 
+from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.app import get_app
 from django_pgbroker.contrib.celery.connections import use_database
+from django_pgbroker.contrib.celery.job_types import TaskJobType
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import make_key, task_tag
 from django_pgbroker.contrib.celery.reporting import find_message, find_state, make_request
@@ -25,10 +28,12 @@ from django_pgbroker.models import Job
 from django_pgbroker.operations.actions.jobs import cancel_jobs
 from django_pgbroker.operations.databases import list_open_transactions, open_caller_gateway
 from django_pgbroker.operations.queries.tags import jobs_for
+from django_pgbroker.registry import registry
 from django_pgbroker.runtime.names import create_missing_tenant
 from django_pgbroker.store.gateway import CallerGateway, Gateway, autocommit
+from django_pgbroker.store.job_locks import LockedJob
 from django_pgbroker.store.revocations import add_revocations, find_revocations, has_revocation
-from django_pgbroker.tenancy import ALL_TENANTS, NO_TENANT, Scope, Scoped, current_tenant, unless_active
+from django_pgbroker.tenancy import ALL_TENANTS, NO_TENANT, Scope, Scoped, current_tenant, scope_of_job, unless_active
 
 _ID_PREFIX = "id:"
 
@@ -55,6 +60,7 @@ class _Cache(NamedTuple):
 
 _cache = _NO_CACHE = _Cache("", 0.0, -math.inf, None)
 _refreshing = threading.Lock()
+_is_celerys_command = ContextVar("pgbroker_celery_command", default=False)
 
 
 def is_revoked(message: TaskMessage, claim: ClaimedJob, connect: Callable[[], Gateway] | None = None) -> bool:
@@ -177,8 +183,36 @@ def _cancel_jobs_of(task_id: object, *, terminate: bool, is_broadcast: bool) -> 
                 elif message := find_message(handle.id, handle.using):
                     cancelled.append(message)
                 if terminate or job.state != JobState.RUNNING:
-                    cancel_jobs(handle.id, actor="celery", reason="revoked", using=handle.using)
+                    cancel_for_celery([handle.id], "revoked", handle.using)
     return cancelled, is_running
+
+
+def cancel_for_celery(job_ids: list[int], reason: str, using: str) -> int:
+    """Cancel jobs for one of Celery's commands, which decides on their results itself. Return how many changed."""
+    token = _is_celerys_command.set(True)
+    try:
+        return cancel_jobs(job_ids, actor="celery", reason=reason, using=using).changed
+    finally:
+        _is_celerys_command.reset(token)
+
+
+def revoke_cancelled(jobs: Iterable[LockedJob], using: str) -> None:
+    """Give a result to the tasks among waiting jobs that an operator has cancelled. Their type may be unknown here."""
+    if _is_celerys_command.get():
+        return
+    for job in jobs:
+        if isinstance(registry.find(job.job_type), TaskJobType | None):
+            _after_commit(partial(_announce_cancelled, job, using))
+
+
+def _announce_cancelled(job: LockedJob, using: str) -> None:
+    try:
+        with Scoped(scope_of_job(job.tenant)):
+            if message := find_message(job.id, using):
+                make_request(message)._announce_revoked("revoked", False, None, False)
+    except Exception as error:  # The cancellation has committed, and other jobs need their results too.
+        text = f"The job was cancelled, but its task's result could not be stored. Error: {error!r}"
+        telemetry.error("celery.result_not_stored", text, job=job.id)
 
 
 def _announce(task_id: object, cancelled: list[TaskMessage], *, is_terminated: bool) -> None:

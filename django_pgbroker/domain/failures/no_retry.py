@@ -10,6 +10,7 @@ from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome, OutcomeCause
 
 _AT_MOST_ONCE = "; not retried: at_most_once=True"
+_TOO_MANY_CRASHES = "; not retried: too many crashes"
 _TIMEOUT_IS_FINAL = "; not retried: retry_on_timeout=False"
 
 #: A crash can come between the commit of a job's start and its handler, so even a recorded start leaves doubt.
@@ -32,6 +33,9 @@ class RetryOptions(Protocol):
     @property
     def no_retry_reason(self) -> str | None: ...
 
+    @property
+    def can_be_quarantined(self) -> bool: ...
+
 
 def forbid_retry(result: AttemptResult, job_type: RetryOptions | None) -> AttemptResult:
     """Return a dead letter if ``result`` would run the job again and its type forbids that, and otherwise ``result``.
@@ -42,6 +46,8 @@ def forbid_retry(result: AttemptResult, job_type: RetryOptions | None) -> Attemp
         return result
     if result.outcome is Outcome.TIMED_OUT and not job_type.retry_on_timeout:
         return _make_dead(result, _TIMEOUT_IS_FINAL)
+    if result.next_state is JobState.PARKED and result.error and not job_type.can_be_quarantined:
+        return _make_dead(result._replace(reason=result.error.message), _TOO_MANY_CRASHES)
     if result.outcome is Outcome.FAILED and job_type.no_retry_reason:
         return _make_dead(result, f"; not retried: {job_type.no_retry_reason}")
     return _make_dead(result, _AT_MOST_ONCE) if job_type.at_most_once else result

@@ -12,7 +12,15 @@ from django.db import OperationalError
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.action_report import MAX_NAMED, ActionReport, Refusal, RefusalKind
 from django_pgbroker.domain.action_types import Action
-from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, MOVE_JOB, REDRIVE_JOB, RETRY_JOB, SET_JOB_PRIORITY
+from django_pgbroker.domain.actions import (
+    CANCEL_JOB,
+    CLONE_JOB,
+    EDIT_JOB,
+    MOVE_JOB,
+    REDRIVE_JOB,
+    RETRY_JOB,
+    SET_JOB_PRIORITY,
+)
 from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.names import INTERNAL_JOB_TYPES, OUTBOX_QUEUE, is_delivery
 from django_pgbroker.domain.states import JobState
@@ -20,6 +28,7 @@ from django_pgbroker.operations.actions.job_transitions import BatchResult, find
 from django_pgbroker.operations.actions.permissions import is_allowed
 from django_pgbroker.operations.actions.runner import ActionRun
 from django_pgbroker.operations.actors import Actor
+from django_pgbroker.runtime.lifecycle import waiting_jobs_cancelled
 from django_pgbroker.runtime.listener import cancel_payload
 from django_pgbroker.runtime.notifier import notify_on_commit
 from django_pgbroker.store.errors import is_transient
@@ -106,6 +115,8 @@ class JobChange:
             if job.id not in handled
         ]
         self._notify(result)
+        if self.action == CANCEL_JOB and (ids := {*result.changed} - {*result.requested}):
+            waiting_jobs_cancelled.send(None, jobs=[job for job in eligible if job.id in ids], using=self.gateway.alias)
         return ActionReport(
             self.action.name,
             changed=len(result.changed),

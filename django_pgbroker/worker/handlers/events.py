@@ -90,12 +90,13 @@ def send_outcome_signals(
     directory: Directory,
     *,
     refused: Collection[int] = (),
+    cancelled: Collection[int] = (),
     stops: StopRequests,
 ) -> None:
     """Queue the signals and hooks for committed outcomes.
 
-    ``refused`` are the IDs of jobs whose lease was lost. A job with a cancel request in ``stops`` is reported as
-    cancelled, whatever its outcome.
+    ``refused`` are the IDs of jobs whose lease was lost. A job in ``cancelled``, or with a cancel request in
+    ``stops``, is reported as cancelled, whatever its outcome.
     """
     has_receivers = any(signal.receivers for signal in _OUTCOME_SIGNALS)
     calls: list[SignalCall | HookCall] = []
@@ -105,7 +106,7 @@ def send_outcome_signals(
             continue
         if result.outcome is Outcome.COMPLETED and not (has_receivers or job_log.is_enabled):
             continue
-        is_cancelled = _is_cancelled(stops.find(claim.lease_token))
+        is_cancelled = claim.id in cancelled or _is_cancelled(stops.find(claim.lease_token))
         if job_log.is_enabled and result.outcome is Outcome.COMPLETED:
             job_log.returned(result, claim, directory, is_cancelled=is_cancelled)
         if has_receivers:

@@ -52,6 +52,14 @@ def kill_child_late(name):
     return crash_once(name, os.getpid())
 
 
+@app.task(name="out_of_memory")
+def out_of_memory(is_killed):
+    return os.kill(os.getpid(), signal.SIGKILL) if is_killed else "healthy"
+
+
+app.task(name="out_of_memory_late", acks_late=True)(out_of_memory.run)
+
+
 @app.task(name="sleep")
 def sleep(name):
     record(name)
