@@ -17,7 +17,7 @@ class Migration(migrations.Migration):
             migration="0032_recorded_starts",
             locks=["job", "worker"],
             state_operations=[
-                migrations.AddField("job", "last_cause", models.SmallIntegerField(blank=True, null=True)),
+                migrations.AddField("job", "snooze_cause", models.SmallIntegerField(blank=True, null=True)),
                 migrations.AddField("worker", "at_most_once_type_ids", IdentifierList(blank=True, null=True)),
             ],
         )

@@ -92,7 +92,7 @@ class Job(models.Model):
     suspicion = models.SmallIntegerField(default=0)
     transaction_id = models.BigIntegerField(null=True, blank=True)
     succeeded_token = models.BigIntegerField(null=True, blank=True)
-    last_cause = models.SmallIntegerField(null=True, blank=True)
+    snooze_cause = models.SmallIntegerField(null=True, blank=True)
 
     objects = BrokerManager.from_queryset(JobQuerySet)()
 

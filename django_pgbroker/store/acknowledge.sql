@@ -183,9 +183,10 @@ returned as (
                 not in ({{ outcome_cause.missing_key }}, {{ outcome_cause.argument_mismatch }}, {{ outcome_cause.no_connection }})
         )::int,
         is_tracked = is_tracked or (%(causes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome_cause.no_connection }},
-        last_cause = case
-            when (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.released }} then last_cause
-            else (%(causes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])]
+        snooze_cause = case
+            when (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.snoozed }} then
+                (%(causes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])]
+            else snooze_cause
         end,
         parked_reason = case when (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ job.parked }} then {{ parked.quarantine }} end,
         parked_on = case when (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ job.parked }} then

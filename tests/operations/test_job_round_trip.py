@@ -41,7 +41,7 @@ LIVE = "pgbroker.job join pgbroker.job_payload on job_id = id"
 #: Set by django_pgbroker while the job is live, and not archived.
 LIVE_ONLY = {
     "job_id", "claim_order", "expires_at", "deadline_at", "lease_token", "leased_at", "lease_expires_at", "started_at",
-    "transaction_id", "succeeded_token", "last_cause",
+    "transaction_id", "succeeded_token", "snooze_cause",
     "worker_id", "sequence_id", "parked_on", "parked_reason", "fair_tenant_id", "limit_ids", "unmet", "lapses",
     "suspicion",
     "snoozes", "is_tracked", "cancel_requested_at", "cancel_requested_by", "cancel_reason",

@@ -21,6 +21,7 @@ from django_pgbroker.contrib.celery.job_types import TaskJobType
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import make_key, task_tag
 from django_pgbroker.contrib.celery.reporting import find_message, find_state, make_request
+from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.states import JobState
@@ -212,7 +213,11 @@ def _announce_cancelled(job: LockedJob, using: str) -> None:
                 make_request(message)._announce_revoked("revoked", False, None, False)
     except Exception as error:  # The cancellation has committed, and other jobs need their results too.
         text = f"The job was cancelled, but its task's result could not be stored. Error: {error!r}"
-        telemetry.error("celery.result_not_stored", text, job=job.id)
+        telemetry.error(
+            "celery.result_not_stored",
+            text,
+            about=JobIdentity(job.id, job.job_type, job.queue, job.tenant, None, None, None),
+        )
 
 
 def _announce(task_id: object, cancelled: list[TaskMessage], *, is_terminated: bool) -> None:

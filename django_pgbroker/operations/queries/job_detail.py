@@ -17,6 +17,7 @@ from django_pgbroker.domain.states import (
     WAITING_FOR_CONNECTION,
     WAITING_FOR_DEPLOY,
     JobState,
+    Outcome,
     OutcomeCause,
     ParkedReason,
 )
@@ -110,8 +111,9 @@ class JobDetail:
 
     def _find_wait(self, cause: OutcomeCause, prefix: str) -> str | None:
         """Workers before 0.4.0 record no cause and reset none, so the reason has to match too."""
-        reason = (self.executions[0].reason or "") if self.executions else ""
-        is_waiting = self.is_live and self.state is not JobState.RUNNING and self.job.last_cause in (cause, None)
+        last = self.executions[0] if self.executions else None
+        reason = (last.reason or "") if last and last.outcome == Outcome.SNOOZED else ""
+        is_waiting = self.is_live and self.state is not JobState.RUNNING and self.job.snooze_cause in (cause, None)
         return reason.removeprefix(prefix) if is_waiting and reason.startswith(prefix) else None
 
     @property

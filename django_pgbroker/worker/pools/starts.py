@@ -128,7 +128,7 @@ class StartRecorder:
         if (now := time.monotonic()) - self._logged_at >= _LOG_INTERVAL_SECONDS:
             self._logged_at = now
             message = f"Could not record the start of at-most-once jobs. They return to their queue. {problem}"
-            telemetry.warning("job.start_not_recorded", message)
+            telemetry.warning("worker.starts_not_recorded", message)
 
     def _take_successes(self) -> list[ClaimedJob]:
         """Return the claims of the successes that no poll cycle has acknowledged yet."""
