@@ -210,13 +210,3 @@ def once_in_memory(path, then=None):
         time.sleep(LIMIT_SECONDS)
     if then == "hold the GIL":
         ctypes.PyDLL(None).sleep(LIMIT_SECONDS)
-
-
-@job("scenario.once_async", retry=Constant(0), at_most_once=True)
-async def once_async(path, then=None):
-    with Path(path).open("a") as file:
-        file.write(f"{current_job().id}\n")
-    if then == "kill the worker":
-        os.kill(os.getpid(), signal.SIGKILL)
-    if then == "block":
-        await asyncio.sleep(LIMIT_SECONDS)

@@ -11,6 +11,9 @@ from django_pgbroker.models import ArchivedJob, Execution, Job
 from django_pgbroker.store.leases import reclaim_jobs
 from tests.maintenance.waiting import wait_until
 from tests.worker_processes import jobs
+from tests.worker_processes.executor_jobs import executor_jobs
+
+__all__ = ["executor_jobs"]
 
 pytestmark = pytest.mark.slow
 
@@ -43,24 +46,21 @@ def outcomes(handle):
 
 
 SLOTS = 3
-KILLED = {
-    "threads": (jobs.once_in_memory, {}),
-    "children": (jobs.once_in_memory, IN_CHILDREN),
-    "async": (jobs.once_async, {}),
-}
 
 
 @pytest.mark.extended(except_ids=["threads-unaware reclaimer"])
 @pytest.mark.parametrize("reclaimer", ["aware reclaimer", "unaware reclaimer"])
-@pytest.mark.parametrize("pool", KILLED)
+@pytest.mark.parametrize("pool", ["threads", "children", "async"])
 def test_a_crash_leaves_only_the_jobs_with_a_slot_in_doubt(  # noqa: PLR0917
-    start, tracker, rows, gateway, tmp_path, monkeypatch, pool, reclaimer
+    start, tracker, rows, gateway, tmp_path, monkeypatch, executor_jobs, pool, reclaimer
 ):
     """The short jobs make the worker prefetch. Then each slot gets a job that blocks, and the last one kills it."""
-    path, (job, settings) = tmp_path / "starts", KILLED[pool]
+    path, settings = tmp_path / "starts", IN_CHILDREN if pool == "children" else {}
+    job = executor_jobs.once_async if pool == "async" else jobs.once_in_memory
     steps = [None] * 200 + ["block"] * (SLOTS - 1) + ["kill the worker"] + [None] * 200
     handles = [tracker.enqueue(job, path=str(path), then=then) for then in steps]
     flags = [f"--{name}={SLOTS}" for name in ("concurrency", "async-concurrency", "child-processes")]
+    flags += ["--settings=tests.worker_processes.executor_settings", f"--types={job.name}"]
     assert start(*flags, settings=settings, wait=False).wait() == -signal.SIGKILL
     rows.run("update pgbroker.job set lease_expires_at = now() - interval '1 s' where lease_token is not null")
     held = set(Job.objects.filter(state=JobState.RUNNING).values_list("id", flat=True))

@@ -6,6 +6,7 @@ import os
 import signal
 import time
 from multiprocessing import get_context
+from pathlib import Path
 
 from asgiref.sync import sync_to_async
 from django.db import connection
@@ -145,3 +146,13 @@ def guarded():
     if not execute("select 1 from gate where name = 'healthy'"):
         raise ConnectionError("refused")
     record_effect("done")
+
+
+@job("executors.once_async", retry=Constant(0), at_most_once=True)
+async def once_async(path, then=None):
+    with Path(path).open("a") as file:
+        file.write(f"{current_job().id}\n")
+    if then == "kill the worker":
+        os.kill(os.getpid(), signal.SIGKILL)
+    if then == "block":
+        await asyncio.sleep(LIMIT_SECONDS)
