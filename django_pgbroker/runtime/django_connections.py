@@ -61,15 +61,16 @@ def roll_back_read_transaction(wrapper: BaseDatabaseWrapper) -> None:
             wrapper.rollback()
 
 
-def reset_session(wrapper: BaseDatabaseWrapper) -> None:
+def reset_session(wrapper: BaseDatabaseWrapper, statement: str = "reset all") -> None:
     """Give a PostgreSQL connection the settings of a new one. Does nothing if a transaction is open."""
     roll_back_read_transaction(wrapper)
     if has_open_transaction(wrapper):
         return
     with autocommit(wrapper):
-        wrapper.connection.execute("reset all", prepare=False)
+        wrapper.connection.execute(statement, prepare=False)
         # Not ensure_timezone(), which closes the pool. init_connection_state() skips the zone of a pooled connection.
-        if getattr(wrapper, "pool", None):
+        zone = wrapper.connection.info.parameter_status("TimeZone")
+        if getattr(wrapper, "pool", None) and zone != wrapper.timezone_name:
             wrapper.connection.execute("select set_config('TimeZone', %s, false)", [wrapper.timezone_name])
         wrapper.init_connection_state()
         connection_created.send(sender=wrapper.__class__, connection=wrapper)
