@@ -54,6 +54,7 @@ class Supervisor:
     """Keep ``processes`` workers running. With ``until_empty``, a worker that exits with 0 is not restarted.
 
     ``command`` returns a worker's command line from its number (starting at 1) and its control pipe's descriptor.
+    When all workers have finished, they start again if ``has_new_jobs()``.
     """
 
     def __init__(
@@ -62,11 +63,13 @@ class Supervisor:
         command: Callable[[int, int], Sequence[str]],
         *,
         until_empty: bool = False,
+        has_new_jobs: Callable[[], bool] = lambda: False,
         shares_stdin: bool = False,
     ) -> None:
         self.stopping = Stopping()
         self._command = command
         self._until_empty = until_empty
+        self._has_new_jobs = has_new_jobs
         self._stdin = None if shares_stdin else subprocess_stdin()
         self._slots = [WorkerSlot(number) for number in range(1, processes + 1)]
         self._sent_commands: set[bytes] = set()
@@ -78,7 +81,7 @@ class Supervisor:
         """
         with self.stopping.on_signals(), _woken_by_signals() as woken:
             telemetry.info("supervisor.started", "Starting worker processes.", processes=len(self._slots))
-            while self._is_busy():
+            while self._is_busy() or self._start_over():
                 self._fill_slots()
                 _wait(woken, self._seconds_to_next_start())
                 self._forward_commands()
@@ -90,6 +93,12 @@ class Supervisor:
     def _is_busy(self) -> bool:
         is_draining = self.stopping.drain.is_set()
         return any(slot.process or not (slot.is_finished or is_draining) for slot in self._slots)
+
+    def _start_over(self) -> bool:
+        if not self._until_empty or self.stopping.drain.is_set() or not self._has_new_jobs():
+            return False
+        self._slots = [WorkerSlot(slot.number) for slot in self._slots]
+        return not self.stopping.drain.is_set()
 
     def _vacant_slots(self) -> list[WorkerSlot]:
         if self.stopping.drain.is_set():

@@ -5,7 +5,7 @@ import signal
 import subprocess
 import sys
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -26,12 +26,20 @@ class ReloadingSupervisor:
     checks that the project still loads. If it does, the workers drain and this process re-executes itself.
     """
 
-    def __init__(self, command: Sequence[str], *, until_empty: bool, processes: int = 1) -> None:
+    def __init__(
+        self,
+        command: Sequence[str],
+        *,
+        until_empty: bool,
+        processes: int = 1,
+        has_new_jobs: Callable[[], bool] = lambda: False,
+    ) -> None:
         self._command = list(command)
         self._supervisor = Supervisor(
             processes,
             lambda number, control_pipe: [*self._command, "--process", f"{number}/{processes}:{control_pipe}"],
             until_empty=until_empty,
+            has_new_jobs=has_new_jobs,
             shares_stdin=True,
         )
         self._has_changed = False
