@@ -47,6 +47,8 @@ class NewJob(NamedTuple):
         ignores_quotas: Whether the job is stored even if its queue is full or its tenant is over a quota.
         is_audited: Whether the audit log records the caller, even if the job is a duplicate.
         needs_time: Whether the caller wants the job's creation time, if the insert can return it.
+        parent_id: The job whose handler enqueued it.
+        has_default_creator: Whether the caller passed no ``created_by``.
     """
 
     spec: JobSpec
@@ -61,3 +63,5 @@ class NewJob(NamedTuple):
     tags: tuple[str, ...] = ()
     is_audited: bool = False
     needs_time: bool = False
+    parent_id: int | None = None
+    has_default_creator: bool = False

@@ -19,6 +19,12 @@ def enter_job(claim: ClaimedJob) -> None:
         active_scope.set(scope_of_job(claim.tenant_name))
 
 
+def find_parent_id() -> int | None:
+    """Return the ID of the job whose handler is running."""
+    parent = running_claim.get()
+    return None if parent is None else parent.id
+
+
 def resolve_created_by(given: str | None) -> str | None:
     """Return the ``created_by`` of a new job or run group."""
     parent = running_claim.get()

@@ -273,6 +273,36 @@ def test_a_unique_job_that_enqueues_itself_without_a_delay_does_not_loop(declare
     assert len(run_jobs()) == 1
 
 
+def test_a_replaced_next_job_still_waits_for_the_running_job(make, gateway, send):
+    sync = make(**REPLACE)
+    move_to(gateway, sync.enqueue(v=1), "running")
+
+    second, third = send([sync.s(v=2), sync.s(v=3)])
+
+    assert (second, third.status()) == (third, JobState.BLOCKED)
+
+
+def test_a_creator_that_looks_like_a_job_is_plain_text(make, send):
+    sync = make(**IGNORE)
+    first = sync.enqueue()
+    other = sync.using(created_by=f"job {first.id}")
+
+    with pytest.warns(RuntimeWarning, match="created_by"):
+        assert send([other.s()]) == [first]
+    with pytest.warns(RuntimeWarning):
+        assert send([other.using(delay=60).s()]) == [first]
+
+
+def test_the_default_creator_in_a_handler_causes_no_warning(make, declare):
+    sync = make(**IGNORE).using(delay=3600)
+    first = sync.enqueue()
+    parent = declare("tests.parent")(lambda: sync.enqueue().id).enqueue()
+
+    run_jobs()
+
+    assert parent.result() == first.id
+
+
 def test_raise_also_applies_to_a_jobs_own_handler(declare, broker_database):
     poll = declare("tests.poll", unique=Unique(on_conflict="raise"))(lambda: poll.using(delay=1).enqueue())
     poll.enqueue()

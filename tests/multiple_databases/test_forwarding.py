@@ -407,3 +407,31 @@ def test_http_api_and_progress_bar_follow_a_forwarded_job(report, settings, forw
     assert poll().json()["state"] == "completed"
     assert http.call("GET", f"jobs/{handle.id}/result", token="default").json()["result"] == 42
     assert http.call("GET", f"jobs/{handle.id}/result", token="globex").code == "job_not_found"
+
+
+@pytest.mark.parametrize(("created_by", "is_from_0_3"), [(None, False), ("ada", False), (None, True)])
+def test_a_unique_job_can_forward_its_own_next_run(declare, created_by, is_from_0_3):
+    @declare(queue="reports", unique=True)
+    def poll():
+        in_transaction(poll.using(delay=3600, created_by=created_by))
+        if is_from_0_3:
+            headers = JobPayload.objects.get().headers
+            for name in ("parent_id", "has_default_creator"):
+                del headers["pgbroker.forward"][name]
+            JobPayload.objects.update(headers=headers)
+        raise broker.Snooze(3600)
+
+    first = poll.enqueue()
+    run_jobs()
+
+    assert Job.objects.using("jobs").exclude(id=first.id).get().state == JobState.BLOCKED
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+def test_a_forwarded_creator_that_looks_like_a_job_is_plain_text(declare, forward):
+    poll = declare("tests.poll", queue="reports", unique=True)(lambda: None)
+    first = poll.enqueue()
+    in_transaction(poll.using(delay=3600, created_by=f"job {first.id}"))
+    forward()
+
+    assert (live("default"), live("jobs")) == ([], ["tests.poll"])

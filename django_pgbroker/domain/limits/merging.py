@@ -31,6 +31,7 @@ class KeyHolder(NamedTuple):
         age: The seconds since it was enqueued.
         has_started: Whether its handler has ever been called, or is about to be.
         is_followed: Whether a job of another type comes after it in its sequence.
+        is_overlap_target: Whether it is waiting, and its schedule would cancel it at the next occurrence.
     """
 
     job_type: str
@@ -41,6 +42,7 @@ class KeyHolder(NamedTuple):
     has_started: bool = False
     is_cancelled: bool = False
     is_followed: bool = False
+    is_overlap_target: bool = False
 
     @property
     def can_run(self) -> bool:

@@ -55,13 +55,17 @@ def name_occurrence(schedule_id: int, scheduled_for: datetime) -> str:
     return f"schedule:{schedule_id}:{scheduled_for.astimezone(UTC).isoformat()}"
 
 
-def write_occurrence(schedule: str, scheduled_for: datetime, cause: Cause, missed: Missed | None) -> dict[str, Any]:
-    """Return the value of the header."""
+def write_occurrence(
+    schedule: str, scheduled_for: datetime, cause: Cause, missed: Missed | None, *, may_be_cancelled: bool = False
+) -> dict[str, Any]:
+    """Return the value of the header. The SQL that merges a duplicate into the job sets its ``is_merged`` to true."""
     header: dict[str, Any] = {
         "name": schedule,
         "scheduled_for": scheduled_for.astimezone(UTC).isoformat(),
         "cause": cause.label,
     }
+    if may_be_cancelled:
+        header["is_merged"] = False
     if missed is not None:
         header["missed"] = write_missed(missed)
     return header

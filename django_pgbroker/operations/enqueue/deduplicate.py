@@ -31,7 +31,6 @@ from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Target
 from django_pgbroker.domain.workflows.dependency_states import OnFailure
 from django_pgbroker.runtime.key_holders import has_key, is_same_request, lock_and_find_holders
 from django_pgbroker.runtime.names import create_missing_names
-from django_pgbroker.runtime.running_job import resolve_created_by
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits import deduplication
 from django_pgbroker.store.limits.deduplication import Holder, take_keys
@@ -76,7 +75,7 @@ def report_duplicate(job: NewJob, holder_id: int | None, requested: MergeOptions
 
 def report_other_creator(job: NewJob, requested: MergeOptions, status: KeyHolder) -> None:
     """Warn about a ``created_by`` that has no effect, unless it is the default in a handler or for an operator."""
-    is_default = job.is_audited or str(requested.created_by).startswith("job ")
+    is_default = job.is_audited or job.has_default_creator
     if requested.created_by not in (None, status.terms.created_by) and not is_default:
         warn_caller(
             f"A duplicate of a {job.spec.job_type!r} job has another created_by, but a job's creator never changes. "
@@ -85,8 +84,8 @@ def report_other_creator(job: NewJob, requested: MergeOptions, status: KeyHolder
 
 
 def is_self_enqueue(job: NewJob, holder_id: int | None) -> bool:
-    """Return whether the holder's own handler enqueued the job. For a forwarded job, only ``created_by`` shows that."""
-    return f"job {holder_id}" in (resolve_created_by(None), job.spec.created_by)
+    """Return whether the holder's own handler enqueued the job."""
+    return holder_id is not None and job.parent_id == holder_id
 
 
 def _describe_holder(holder_id: int | None) -> str:
@@ -179,6 +178,7 @@ class Deduplicator:
         self._taken: dict[str, tuple[JobKey, _Target, str]] = {}
         self._targets: list[_Target] = []
         self._duplicates: set[int] = set()
+        self._merged_occurrences: set[int] = set()
         #: For each tenant and sequence key, the position of the last new job of each type.
         self._sequences: dict[object, dict[str, int]] = defaultdict(dict)
         self._has_several_types = len({job.spec.job_type for job in jobs}) > 1
@@ -205,6 +205,7 @@ class Deduplicator:
         if specs := {each.newest.spec for each in self._replaced.values() if each.newest and _has_other_names(each)}:
             create_missing_names(gateway, specs)
         deduplication.replace_jobs(gateway, newest)
+        deduplication.mark_merged_occurrences(gateway, self._merged_occurrences)
         if times := {id_of(target): target.expiry for target in self._targets if target.expiry}:
             deduplication.extend_expiry(gateway, times)
         queues = frozenset(job.spec.queue for job in newest.values())
@@ -281,6 +282,8 @@ class Deduplicator:
         match merge:
             case Merge.DUPLICATE:
                 report_duplicate(job, target.job_id, requested, status)
+                if target.job_id and status and status.is_overlap_target and key.rule.on_conflict != "skip":
+                    self._merged_occurrences.add(target.job_id)
                 if status and key.rule.on_conflict != "skip" and needs_more_time(requested, status):
                     expires_in, deadline_in = target.expiry or (-inf, -inf)
                     target.expiry = max(expires_in, requested.expires_in), max(deadline_in, requested.deadline_in)
@@ -307,7 +310,7 @@ class Deduplicator:
             old = self.new[target.position]
             correlation_id = job.spec.correlation_id or old.spec.correlation_id
             spec = job.spec._replace(created_by=old.spec.created_by, correlation_id=correlation_id)
-            self.new[target.position] = job._replace(spec=spec)
+            self.new[target.position] = job._replace(spec=spec, links=old.links)
 
     def _find_status(self, target: _Target, job: NewJob) -> KeyHolder | None:
         """Return the status of the job that holds a key, after the earlier calls."""
@@ -348,7 +351,7 @@ def accept_duplicate(gateway: CallerGateway, job: NewJob, holder: Holder) -> boo
     if key.rule.on_conflict == "replace":
         return False
     status = deduplication.describe_holders(gateway, [holder.job_id]).get(holder.job_id)
-    if status is None or status.version < job.spec.version:
+    if status is None or status.version < job.spec.version or status.is_overlap_target:
         return False
     requested = _OptionsReader(gateway).read_options(job)
     merge = decide_merge(key.rule, requested, status, is_own=is_self_enqueue(job, holder.job_id))

@@ -35,7 +35,7 @@ from django_pgbroker.plugins import capture_headers
 from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.key_holders import describe_request
 from django_pgbroker.runtime.payloads import dump_arguments
-from django_pgbroker.runtime.running_job import inherit
+from django_pgbroker.runtime.running_job import find_parent_id, inherit
 from django_pgbroker.tenancy import choose_tenant
 
 NO_ARGUMENTS: Mapping[str, object] = MappingProxyType({})
@@ -95,7 +95,10 @@ def prepare_job(
         keys += (key,)
     ignores_quotas = is_occurrence or job_type.name in INTERNAL_JOB_TYPES
     tags = job_type.tags if options.tags is None else job_type.tags + read_tags(options.tags)
-    job = NewJob(spec, text, headers, using or settings.database, links, None, item, keys, ignores_quotas, tags)
+    job = NewJob(
+        spec, text, headers, using or settings.database, links, None, item, keys, ignores_quotas, tags,
+        parent_id=find_parent_id(), has_default_creator=options.created_by is None,
+    )  # fmt: skip
     return job._replace(using=choose_connection(job)) if settings.has_several_databases and not using else job
 
 

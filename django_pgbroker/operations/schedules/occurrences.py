@@ -49,6 +49,7 @@ from django_pgbroker.store.names import add_names
 from django_pgbroker.store.schedules.occurrences import (
     OccurrenceRow,
     link_occurrences,
+    lock_and_find_merged,
     record_occurrences,
     track_live_runs,
 )
@@ -214,16 +215,23 @@ def _describe(planned: PlannedOccurrence) -> str | None:
     return None if planned.missed is None else json.dumps({"missed": write_missed(planned.missed)})
 
 
-def _occurrence_headers(schedule: DueSchedule, planned: PlannedOccurrence) -> dict[str, Any]:
-    return {SCHEDULE_HEADER: write_occurrence(schedule.name, planned.scheduled_for, planned.cause, planned.missed)}
+def _occurrence_headers(schedule: DueSchedule, planned: PlannedOccurrence, overlap: Overlap) -> dict[str, Any]:
+    may_be_cancelled = overlap is Overlap.CANCEL_PREVIOUS
+    header = write_occurrence(
+        schedule.name, planned.scheduled_for, planned.cause, planned.missed, may_be_cancelled=may_be_cancelled
+    )
+    return {SCHEDULE_HEADER: header}
 
 
 def _wait_for_earlier(gateway: CallerGateway, schedule: DueSchedule, overlap: Overlap) -> tuple[Dependency, ...]:
     """Return dependencies on the unfinished earlier runs, after cancelling them if the policy requires that."""
     earlier = _find_earlier(gateway, schedule)
     if earlier and overlap is Overlap.CANCEL_PREVIOUS:
+        # The application's call would be lost with the run that it was merged into.
+        merged = lock_and_find_merged(gateway, [each.id for each in earlier if isinstance(each, JobHandle)])
         for each in earlier:
-            _cancel(each, schedule)
+            if not (isinstance(each, JobHandle) and each.id in merged):
+                _cancel(each, schedule)
         earlier = _find_earlier(gateway, schedule)
     return tuple(Dependency(each, "release") for each in earlier)
 
@@ -270,7 +278,8 @@ def _prepare_single(
         "key": name_occurrence(schedule.id, planned.scheduled_for),
         "depends_on": after or None,
     }
-    job = _trace_run(_prepare(alias, spec.target, schedule, planned, overrides), schedule, spec, planned)
+    headers = _occurrence_headers(schedule, planned, spec.overlap)
+    job = _trace_run(_prepare(alias, spec.target, schedule, headers, overrides), schedule, spec, planned)
     # A schedule never changes an existing job. The scheduler skips a duplicate, and an operator gets an error.
     return job._replace(
         keys=tuple(key.on_conflict("raise" if planned.cause in _MANUAL_CAUSES else "skip") for key in job.keys)
@@ -285,10 +294,9 @@ def _trace_run(job: NewJob, schedule: DueSchedule, spec: ScheduleSpec, planned: 
 
 
 def _prepare(
-    alias: str, plan: JobPlan, schedule: DueSchedule, planned: PlannedOccurrence, overrides: dict[str, Any]
+    alias: str, plan: JobPlan, schedule: DueSchedule, headers: dict[str, Any], overrides: dict[str, Any]
 ) -> NewJob:
     job = _build_signature(plan, schedule.tenant, schedule.name, **overrides)
-    headers = _occurrence_headers(schedule, planned)
     new = prepare_job(
         job.job_type, job.arguments, job.options, alias, _read_dependencies(job.options), own_headers=headers
     )
@@ -325,9 +333,10 @@ def _store_group(
         **{name: _build_signature(plan, schedule.tenant, schedule.name) for name, plan in template.callbacks.items()}
     )
     run_at = _start_of(schedule, spec, planned)
+    headers = _occurrence_headers(schedule, planned, spec.overlap)
     with fill_group(group_spec, {}, gateway.alias, None) as group:
         for outcome, signature in callbacks.items():
-            store_callback(group, outcome, signature, _occurrence_headers(schedule, planned))
+            store_callback(group, outcome, signature, headers)
         jobs = []
         for member in template.jobs:
             member_dependencies = tuple(
@@ -339,7 +348,7 @@ def _store_group(
                 "name": member.name,
                 "depends_on": member_dependencies or after or None,
             }
-            jobs.append(_prepare(gateway.alias, member.job, schedule, planned, overrides))
+            jobs.append(_prepare(gateway.alias, member.job, schedule, headers, overrides))
         first = next(position for position, member in enumerate(template.jobs) if not member.depends_on)
         jobs[first] = _trace_run(jobs[first], schedule, spec, planned)
         enqueue_jobs(jobs)

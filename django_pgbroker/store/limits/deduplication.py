@@ -148,9 +148,9 @@ def describe_holders(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, Ke
     """Return the jobs that have not finished, by ID."""
     holders = {}
     for job_id, job_type, version, *row in gateway.fetch("describe_key_holders", {"ids": array_of_integers(ids)}):
-        options = MergeOptions(*row[5:])
+        options = MergeOptions(*row[6:])
         options = options._replace(retry=json.loads(str(options.retry or "null")))
-        holders[job_id] = KeyHolder(job_type, version, options, *row[:5])
+        holders[job_id] = KeyHolder(job_type, version, options, *row[:6])
     return holders
 
 
@@ -167,6 +167,12 @@ def extend_expiry(gateway: CallerGateway, times: Mapping[int, tuple[float, float
         for column in zip(*map(times.__getitem__, ids), strict=True)
     )
     gateway.execute("extend_expiry", {"ids": array_of_integers(ids), "expiries": expiries, "deadlines": deadlines})
+
+
+def mark_merged_occurrences(gateway: CallerGateway, ids: Collection[int]) -> None:
+    """Keep schedules from cancelling these waiting jobs, which now stand in for a duplicate."""
+    if ids:
+        gateway.execute("mark_merged_occurrences", {"ids": array_of_integers(ids)})
 
 
 def replace_jobs(gateway: CallerGateway, newest: Mapping[int, NewJob]) -> None:

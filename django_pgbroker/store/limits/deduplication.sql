@@ -21,6 +21,12 @@
 )
 
 
+-- fragment: merged_occurrence
+-- The schedule header of a job that also serves a call of the application, so that its schedule must not cancel it.
+-- $1: the job's headers
+jsonb_build_object('pgbroker.schedule', ($1 -> 'pgbroker.schedule') || jsonb_build_object('is_merged', true))
+
+
 -- name: insert_keyed_job
 -- purpose: insert one job unless its key is held, through the function whose body is the fragment insert_one_keyed_job
 -- params:  spec json (a pgbroker.job_spec), arguments jsonb, headers jsonb (or null), key text, period float8,
@@ -237,6 +243,7 @@ select
             limit 1000
         ) as followers
     ),
+    state <> {{ job.running }} and (headers -> 'pgbroker.schedule' -> 'is_merged' = 'false') is true,
     (select name from pgbroker.queue where queue.id = job.queue_id), priority, max_attempts, timeout_seconds,
     headers ->> 'pgbroker.retry', created_by,
     date_part('epoch', available_at - pgbroker.clock()),
@@ -270,6 +277,23 @@ set (expires_at, deadline_at) = (
 where id = any (%(ids)s::bigint[]) and state <> {{ job.running }};
 
 
+-- name: mark_merged_occurrences
+-- purpose: record that the waiting jobs of schedules stand in for a duplicate
+-- params:  ids bigint[]
+-- returns: nothing
+-- moves:
+-- locks:   the jobs' rows in ID order, so that no acknowledge waits for a payload; then their payloads
+-- index:   job_pkey, job_payload_pkey
+update pgbroker.job_payload
+set headers = headers || {{ merged_occurrence(headers) }}
+where job_id = any (array(
+    select id from pgbroker.job
+    where id = any (%(ids)s::bigint[]) and state <> {{ job.running }}
+    order by id
+    for no key update
+));
+
+
 -- name: replace_jobs
 -- purpose: give jobs that have not started the arguments and the options of a newer enqueue
 -- params:  ids bigint[] (sorted, unique), and by the same position: specs text[] (JSON of a pgbroker.job_spec), arguments text[]
@@ -286,7 +310,7 @@ with payload as (
         select
             (%(arguments)s::text[])[position]::jsonb,
             case when old.headers ? 'pgbroker.schedule' then
-                coalesce(given.headers, '{}') || jsonb_build_object('pgbroker.schedule', old.headers -> 'pgbroker.schedule')
+                coalesce(given.headers, '{}') || {{ merged_occurrence(old.headers) }}
             else given.headers end,
             spec.version, coalesce(spec.correlation_id, old.correlation_id)
         from width_bucket(old.job_id, %(ids)s::bigint[]) as position,

@@ -93,6 +93,15 @@ def track_live_runs(gateway: CallerGateway, schedule_id: int) -> list[tuple[int 
     return [(job_id, group_id) for job_id, group_id in gateway.fetch("track_live_runs", {"schedule_id": schedule_id})]
 
 
+def lock_and_find_merged(gateway: CallerGateway, job_ids: Collection[int]) -> set[int]:
+    """Lock the jobs of occurrences, and return those that a duplicate was merged into."""
+    if not job_ids:
+        return set()
+    params = {"ids": array_of_integers(job_ids)}
+    gateway.execute("lock_run_jobs", params)
+    return {job_id for (job_id,) in gateway.fetch("find_merged_runs", params)}
+
+
 def record_occurrences(gateway: CallerGateway, occurrences: Sequence[OccurrenceRow]) -> frozenset[tuple[int, datetime]]:
     """Store occurrences without their jobs. Return the schedule ID and time of those that are new."""
     rows = gateway.fetch(

@@ -185,6 +185,28 @@ where live.from_the_latest <= 20 or live.from_the_oldest <= 20
 order by live.id desc;
 
 
+-- name: lock_run_jobs
+-- purpose: lock the jobs of earlier occurrences, so that no duplicate is merged into them before they are cancelled
+-- params:  ids bigint[]
+-- returns: nothing
+-- moves:
+-- locks:   the jobs' rows in ID order, waiting for a transaction that is merging a duplicate
+-- index:   job_pkey
+select from pgbroker.job where id = any (%(ids)s::bigint[]) order by id for no key update;
+
+
+-- name: find_merged_runs
+-- purpose: find the jobs of occurrences that a duplicate was merged into
+-- params:  ids bigint[]
+-- returns: job_id
+-- moves:
+-- locks:   none; the caller has locked the jobs
+-- index:   job_payload_pkey
+select job_id
+from pgbroker.job_payload
+where job_id = any (%(ids)s::bigint[]) and headers -> 'pgbroker.schedule' -> 'is_merged' = 'true';
+
+
 -- name: record_occurrences
 -- purpose: store occurrences without a job: missed, skipped, or about to be linked to a job or run group. A backfill
 --          also takes over missed and skipped occurrences, keeping their details.
