@@ -84,6 +84,8 @@ class Work:
     promises: list = field(default_factory=list)
     #: The step and the arguments of each start.
     starts: list = field(default_factory=list)
+    #: Whether it has started since it was enqueued or redriven. Until then, a duplicate can replace it.
+    has_started: bool = False
     #: The step at which an operator last cancelled it.
     cancelled: int | None = None
     has_enqueued_itself: bool = False
@@ -139,8 +141,9 @@ class FeatureHistories(RuleBasedStateMachine):
             is_repeat = all(self._is_consistent(call, requests) for call in calls)
             assert not is_repeat or any(map(self._has_only_an_older_hash, calls)), "a true repeat was refused"
         else:
+            before = {job_id: (work.number, work.arguments) for job_id, work in self.work.items()}
             for call, handle, tag in zip(calls, handles, tags, strict=True):
-                self._accept(call, handle, tag, is_warned=bool(warned))
+                self._accept(call, handle, tag, before.get(handle.id), is_warned=bool(warned))
             self._check_options({handle.id for handle in handles})
 
     def repeat(self, pick, options, arguments):
@@ -173,7 +176,7 @@ class FeatureHistories(RuleBasedStateMachine):
         exists = any(model.objects.filter(id=job_id).exists() for model in (Job, ArchivedJob))
         return not exists or self.work[job_id].arguments != call.arguments
 
-    def _accept(self, call, handle, tag, *, is_warned):
+    def _accept(self, call, handle, tag, stored, *, is_warned):
         kind = self.kinds[call.number]
         is_repeat = (call.tenant, call.idempotency_key) in self.requests
         self.calls.append(call)
@@ -183,8 +186,8 @@ class FeatureHistories(RuleBasedStateMachine):
         work = self.work.setdefault(handle.id, new)
         if is_repeat:
             assert handle.is_duplicate
-            # After an edit or a merge, the job's own arguments also count as a repeat.
-            is_served = (work.number, work.arguments) == (call.number, call.arguments)
+            # After an edit or a merge, the arguments that the job had before this batch also count as a repeat.
+            is_served = stored == (call.number, call.arguments)
             assert self._is_consistent(call, self.requests) or is_served, "another request passed for a repeat"
             return
         self._is_consistent(call, self.requests)
@@ -204,7 +207,7 @@ class FeatureHistories(RuleBasedStateMachine):
                 other > handle.id and self.work[other].number != work.number
                 for other in (self._list_sequence(work) if row else ())
             ), "a call overtook an earlier one in its sequence"
-            if kind.duplicates == "ignore" or work.starts:
+            if kind.duplicates == "ignore" or work.has_started:
                 assert row is None or (work.priority, work.queue) == (call.priority, call.queue) or is_warned
             else:
                 self._replace(work, call)
@@ -242,7 +245,7 @@ class FeatureHistories(RuleBasedStateMachine):
             arguments = given[self.kinds[work.number].parameter], given["event"]
             assert (claim.tenant_name, arguments) == (work.tenant, work.arguments)
             self._check_start(claim, work)
-            work.is_final = self.kinds[work.number].runs_once
+            work.is_final, work.has_started = self.kinds[work.number].runs_once, True
             work.starts.append((next(self.steps), arguments))
             self.running[claim.id] = self.worker, claim
 
@@ -365,7 +368,7 @@ class FeatureHistories(RuleBasedStateMachine):
         if failed and broker.retry_jobs(job_id := failed[pick % len(failed)], **ACTOR).changed:
             self.seen["redrive"] += 1
             work = self.work[job_id]
-            work.cancelled, work.not_before, work.is_final = None, 0, False
+            work.cancelled, work.not_before, work.is_final, work.has_started = None, 0, False, False
 
     def edit(self, pick, arguments):
         work = self.work[job_id := self._pick(pick)]
