@@ -134,13 +134,16 @@ class Destination:
 
     def redact(self, text: str) -> str:
         """Remove the URLs and the credentials from a client library's message."""
+        return self.find_secrets().redact(text)
+
+    def find_secrets(self) -> Secrets:
         secrets = Secrets()
         secrets.add([self.url, self.secret, self.secret.removeprefix("whsec_")])
         for server in self.servers:
             address = server.address
             parts = [server.url, address.username or "", address.password or "", address.path, address.query]
             secrets.add([*parts, *map(unquote, parts), *find_secret_options([server.query, self.options, self.ssl])])
-        return secrets.redact(text)
+        return secrets
 
 
 def _split_urls(url: str, kind: str) -> list[str]:

@@ -11,6 +11,7 @@ from django_pgbroker.domain.errors import DeliveryFailed, InvalidPayload, Messag
 from django_pgbroker.outbox.message import Message, has_valid_headers
 from django_pgbroker.outbox.protocols import create_sender
 from django_pgbroker.outbox.senders.base import Sender
+from django_pgbroker.runtime.redaction import redacting
 from django_pgbroker.worker.handlers.chunk import ChunkJob
 
 #: Load balancers drop idle connections silently, often after a minute. Using one would cost a timeout.
@@ -27,6 +28,7 @@ class Relay:
     def __init__(self, destination: Destination) -> None:
         self._destination = destination
         self._servers = destination.servers
+        self._secrets = destination.find_secrets()
         self._preferred = 0
         self._idle: deque[tuple[Sender, float]] = deque()
 
@@ -55,7 +57,8 @@ class Relay:
                 job.fail(self._sanitize(Discard("The message's ID or key is invalid. Publish a new message.")))
         remainder: Exception = Snooze(1, "the destination was too slow for the whole batch")
         try:
-            self._send(pending)
+            with redacting(self._secrets):  # A client library may log its credentials.
+                self._send(pending)
         except Exception as error:
             remainder = self._sanitize(error)
         except BaseException as stop:

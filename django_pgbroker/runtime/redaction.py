@@ -26,6 +26,8 @@ class RedactedError(Exception):
 @contextmanager
 def redacting(secrets: Secrets | None = None) -> Iterator[None]:
     """Redact ``secrets`` inside the block, and the sensitive arguments that are loaded there."""
+    if secrets is not None:
+        _install_record_factory()
     token = active_secrets.set(secrets or Secrets())
     try:
         yield

@@ -8,6 +8,7 @@ import pytest
 from sentry_sdk.envelope import Envelope
 
 from tests.migrations.conftest import SECONDS
+from tests.outbox.endpoint import SECRET
 from tests.tracing.sentry import Received, error_of, write_mute
 
 pytestmark = [pytest.mark.slow, pytest.mark.oldest]
@@ -77,7 +78,7 @@ def sentry(project, monkeypatch):
         def log_message(self, *args):
             """Suppress request logging."""
 
-    monkeypatch.setenv("no_proxy", "127.0.0.1")
+    monkeypatch.setenv("no_proxy", "127.0.0.1,localhost")
     (project.folder / "shop").mkdir()
     (project.folder / "shop/__init__.py").touch()
     (project.folder / "shop/jobs.py").write_text(JOBS)
@@ -124,6 +125,52 @@ def test_a_killed_child_process_is_reported_once(project, sentry):
     project.run("-c", "import django; django.setup(); from shop.jobs import stuck; stuck.enqueue()")
     assert "handler.abandoned" in project.run(*WORKER)
     assert [error_of(event) for event in sentry.events] == ["TimedOut"]
+
+
+SEND_TO_WEBHOOKS = """
+import django, sentry_sdk
+django.setup()
+from django.core.management import call_command
+from django_pgbroker import outbox
+
+outbox.publish("hook", 1)
+call_command("pgbroker_worker", "--until-empty", "--no-maintenance")
+with (getattr(sentry_sdk, "start_transaction", None) or sentry_sdk.start_span)(name="request"):
+    call_command("pgbroker_alerts", "test")
+    sentry_sdk.capture_message("A later event")
+"""
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("has_integration", [True, False])
+def test_the_url_of_a_webhook_is_never_sent(project, sentry, has_integration):
+    def respond(request):
+        request.rfile.read(int(request.headers["Content-Length"]))
+        paths.append(request.path)
+        request.send_response(422 if request.path.startswith("/outbox") else 200)
+        request.end_headers()
+
+    paths = []
+    with ThreadingHTTPServer(("127.0.0.1", 0), type("Hook", (BaseHTTPRequestHandler,), {"do_POST": respond})) as hook:
+        threading.Thread(target=hook.serve_forever, args=[0.05], daemon=True).start()
+        # Sentry ignores requests to the host of its DSN.
+        url = f"http://localhost:{hook.server_port}"
+        options = {
+            "OUTBOX": {"hook": {"url": f"{url}/outbox/hunter2?token=hunter2", "secret": SECRET}},
+            "ALERTS": {"webhooks": [f"{url}/alerts/hunter2"]},
+        }
+        file = project.folder / "project_settings.py"
+        text = file.read_text().replace("report_retries=True", "include_local_variables=True")
+        if not has_integration:
+            text = "from sentry_sdk.integrations.logging import LoggingIntegration\n" + text.replace(
+                "PgBrokerIntegration(include_local_variables=True)", "LoggingIntegration(event_level=40)"
+            )
+        file.write_text(f"{text}PGBROKER = {options!r}\n")
+        output = project.run("-c", SEND_TO_WEBHOOKS)
+        hook.shutdown()
+
+    assert "hunter2" not in sentry.text + output
+    assert len(paths) == len(sentry.events) == 2
 
 
 @pytest.mark.extended

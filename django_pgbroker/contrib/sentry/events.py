@@ -57,6 +57,8 @@ def filter_event(event: Event, hint: Hint) -> Event | None:
     secrets = active_secrets.get()  # It is also set while a hook runs.
     if secrets or (record and record.name == telemetry.logger.name):
         scrub(event, secrets, keeps_variables=False)
+    elif "exception" in event:  # Our frames can have the URLs in the settings, for example if one is invalid.
+        scrub(event, None, keeps_variables=True)
     return event
 
 

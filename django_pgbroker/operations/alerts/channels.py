@@ -26,6 +26,7 @@ from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.text import bounded_str
 from django_pgbroker.operations.alerts.descriptions import Report
 from django_pgbroker.operations.alerts.formats import format_chat, format_email, format_subject
+from django_pgbroker.runtime.private_requests import call_privately
 from django_pgbroker.tenancy import Scoped, scope_of_job
 
 #: The timeout of each network operation, and of a whole delivery, which must end before the channel's pause does.
@@ -91,7 +92,7 @@ class WebhookChannel(Channel):
         headers = {"Content-Type": "application/json", "User-Agent": "django-pgbroker"}
         try:
             request = Request(self._url, body, headers)  # noqa: S310 - the scheme is validated
-            build_opener(_NoRedirects).open(request, timeout=SOCKET_TIMEOUT_SECONDS).close()
+            call_privately(lambda: build_opener(_NoRedirects).open(request, timeout=SOCKET_TIMEOUT_SECONDS).close())
         except HTTPError as error:
             error.close()
             raise DeliveryFailed(f"The webhook returned HTTP {error.code}.") from None

@@ -7,6 +7,7 @@ import time
 from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from threading import Event, Timer
@@ -15,6 +16,7 @@ from django_pgbroker.domain.directives import Discard
 from django_pgbroker.domain.errors import DeliveryFailed, MessageRejected
 from django_pgbroker.outbox.message import Message, encode_body
 from django_pgbroker.outbox.senders.base import SequentialSender
+from django_pgbroker.runtime.private_requests import call_privately
 
 _MAX_RESPONSE_BYTES = 65_536
 
@@ -48,13 +50,13 @@ class WebhookSender(SequentialSender):
         self.cleanup.callback(self._connection.close)
 
     def send_one(self, message: Message) -> None:
-        is_reused = self._connection.sock is not None
+        is_reused, post = self._connection.sock is not None, partial(self._post, message)
         try:
-            response = self._post(message)
+            response = call_privately(post)
         except (ConnectionError, ssl.SSLError):
             if not is_reused:
                 raise
-            response = self._post(message)  # The server has closed the idle connection.
+            response = call_privately(post)  # The server has closed the idle connection.
         problem = f"The endpoint returned HTTP {response.status}."
         if response.status in _PERMANENT:
             raise Discard(problem)
