@@ -77,7 +77,9 @@ class Sqs:
     def __init__(self, address):
         self.address = address
 
-    def options(self, queue, region="eu-west-1", **options):
+    def options(self, queue, region="eu-west-1", *, exists=True, **options):
+        if exists:
+            self.client(region).create_queue(QueueName=queue, Attributes={"FifoQueue": "true"} if "." in queue else {})
         options = {"region": region, "is_secure": False, **options}
         return {"url": f"sqs://dummy:dummy@{self.address}", "queue": queue, "options": options}
 
@@ -107,7 +109,9 @@ def sqs():
 
         server = ThreadedMotoServer("127.0.0.1", 0, verbose=False)
         server.start()
-        yield Sqs(f"127.0.0.1:{server.get_host_and_port()[1]}")
+        address = f"127.0.0.1:{server.get_host_and_port()[1]}"
+        patch.setenv("AWS_ENDPOINT_URL", f"http://{address}")  # For a URL without a host.
+        yield Sqs(address)
         server.stop()
 
 
@@ -139,14 +143,54 @@ def test_sqs_fifo_group_and_deduplication_ids(sqs, configure):
 
 def test_an_oversized_sqs_message_is_a_dead_letter_and_releases_its_key(sqs, configure):
     sqs.client().create_queue(QueueName="small", Attributes={"MaximumMessageSize": "2048"})
-    configure(**sqs.options("small"))
+    configure(**sqs.options("small", exists=False))
     # It fits until kombu has encoded it twice.
     publish("x" * 1200, "a")
     publish(2, "a")
     assert deliver() == [Discard, None]
 
 
-@pytest.mark.parametrize("queue", ["created", "predefined"])
+@pytest.mark.parametrize("source", ["AWS_REGION", "AWS_DEFAULT_REGION", "AWS_CONFIG_FILE", "options"])
+def test_sqs_region_comes_from_the_options_or_the_environment(sqs, configure, monkeypatch, tmp_path, source):
+    for region in ("eu-west-1", "us-east-1"):
+        sqs.options(source, region)
+    (config := tmp_path / "config").write_text("[default]\nregion = eu-west-1")
+    if source == "options":
+        monkeypatch.setenv("AWS_REGION", "us-east-1")
+    else:
+        monkeypatch.setenv(source, str(config) if source == "AWS_CONFIG_FILE" else "eu-west-1")
+    configure(url="sqs://dummy:dummy@", queue=source, options={"region": "eu-west-1"} if source == "options" else {})
+
+    assert deliver(1) == [None]
+    assert (len(sqs.take(source)), len(sqs.take(source, "us-east-1"))) == (1, 0)
+
+
+def test_sqs_without_a_region_sends_nothing(sqs, configure):
+    sqs.options("nowhere", "us-east-1")
+    configure(url="sqs://dummy:dummy@", queue="nowhere")
+
+    assert deliver(1) == [DeliveryFailed]
+    assert not sqs.take("nowhere", "us-east-1")
+
+
+def test_an_sqs_message_waits_until_its_queue_exists(sqs, configure, broker_clock):
+    configure(**sqs.options("late", exists=False))
+    assert deliver(1) == [DeliveryFailed]
+    assert "QueueUrls" not in sqs.client().list_queues(QueueNamePrefix="late")
+
+    sqs.options("late")
+    broker_clock.advance(300)
+
+    assert deliver() == [None]
+    assert list(map(read_payload, sqs.take("late"))) == [1]
+
+
+def test_an_sqs_queue_is_created_if_the_options_describe_it(sqs, configure):
+    configure(**sqs.options("described", exists=False, queue_tags={"team": "shop"}))
+    assert deliver(1) == [None]
+
+
+@pytest.mark.parametrize("queue", ["listed", "predefined"])
 def test_sqs_queues_with_one_name_in_two_regions(sqs, settings, monkeypatch, queue):
     # kombu 5.5 shares these between all connections of a process.
     for cache in ("_queue_cache", "_predefined_queue_clients"):
@@ -154,10 +198,9 @@ def test_sqs_queues_with_one_name_in_two_regions(sqs, settings, monkeypatch, que
     destinations = {region: sqs.options(queue, region) for region in ("eu-west-1", "us-west-2")}
     if queue == "predefined":
         for region in destinations:
-            sqs.client(region).create_queue(QueueName=queue)
             # Only names the queue. Requests go to the destination's URL.
             urls = {queue: {"url": f"https://sqs.{region}.amazonaws.com/123456789012/{queue}"}}
-            destinations[region] = sqs.options(queue, None, predefined_queues=urls)
+            destinations[region] = sqs.options(queue, None, exists=False, predefined_queues=urls)
     settings.PGBROKER = {"OUTBOX": destinations}
 
     for region in destinations:

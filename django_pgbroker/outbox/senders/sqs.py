@@ -1,19 +1,30 @@
 """Send messages to Amazon SQS."""
 
+import os
 import re
+from collections.abc import Collection, Mapping
 from functools import cached_property
 from hashlib import sha256
 from typing import Any
 
+import boto3  # type: ignore[import-untyped]
 from kombu.transport import SQS
 
-from django_pgbroker.outbox.message import TOKEN, Message, find_queue
+from django_pgbroker.domain.errors import DeliveryFailed, MessageRejected
+from django_pgbroker.outbox.message import TOKEN, Message, find_queue, is_complete_task
 from django_pgbroker.outbox.senders.kombu_client import open_connection
 from django_pgbroker.outbox.senders.virtual import VirtualSender
 
 _REGION = re.compile(r"\b([a-z]+(?:-[a-z]+)+-\d+)\.(?:(?:queue\.|vpce\.)?amazonaws\.com|api\.aws)")
 _TOO_LARGE = re.compile(r"must be shorter than \d+ bytes|\(413\)")
 _MAX_MESSAGE_BYTES = 1024 * 1024
+
+#: kombu's options for a new queue. A destination that sets one asks for its queue to be created.
+_CREATION_OPTIONS = frozenset({"sqs-creation-attributes", "queue_tags"})
+
+
+class _MissingQueue(DeliveryFailed):
+    pass
 
 
 class _Channel(SQS.Channel):  # type: ignore[misc]
@@ -27,6 +38,15 @@ class _Channel(SQS.Channel):  # type: ignore[misc]
     def _predefined_queue_clients(self) -> dict[str, Any]:
         return {}
 
+    def _create_queue(self, queue_name: str, attributes: dict[str, str]) -> Any:
+        """With a wrong name, region or account, a new queue would take messages that nobody reads."""
+        if _CREATION_OPTIONS.isdisjoint(self.transport_options):
+            raise _MissingQueue(
+                f"The SQS queue {queue_name!r} does not exist in {self.region}. Create it, or check the destination's "
+                "queue, region and account."
+            )
+        return super()._create_queue(queue_name, attributes)
+
 
 class _Transport(SQS.Transport):  # type: ignore[misc]
     Channel = _Channel
@@ -36,13 +56,35 @@ class SqsSender(VirtualSender):
     def open_client(self) -> Any:
         timeout, given = self.destination.timeout, self.destination.options
         client = {"connect_timeout": timeout, "read_timeout": timeout, "retries": {"total_max_attempts": 2}}
-        options = {"is_secure": True, **_find_region(self.destination.address.hostname), **given}
+        options = {"is_secure": True, **given}
         options["client-config"] = client | dict(given.get("client-config") or {})
         options["predefined_queues"] = {
             name: {**_find_region(queue["url"]), **queue}
             for name, queue in (given.get("predefined_queues") or {}).items()
         }
+        options["region"] = self._choose_region(options["predefined_queues"].values())
         return open_connection(self.destination, options, transport=_Transport)
+
+    def _choose_region(self, queues: Collection[Mapping[str, Any]]) -> str | None:
+        """Return the region, unless none is needed. kombu ignores ``AWS_REGION``, and falls back to us-east-1."""
+        host = self.destination.address.hostname
+        region: str | None = (
+            self.destination.options.get("region")
+            or _find_region(host).get("region")
+            or os.environ.get("AWS_REGION")
+            or boto3.Session().region_name
+        )
+        if not (region or host or (queues and all(queue.get("region") for queue in queues))):
+            raise DeliveryFailed("No AWS region is set. Set AWS_REGION, or 'region' in the destination's 'options'.")
+        return region
+
+    def send_one(self, message: Message) -> None:
+        try:
+            super().send_one(message)
+        except _MissingQueue as error:
+            # Celery's messages name their own queues, and one that is missing must not hold up the others.
+            kind = MessageRejected if is_complete_task(self.destination, message.payload) else DeliveryFailed
+            raise kind(str(error)) from None
 
     def is_too_large(self, error: Exception, envelope: dict[str, Any]) -> bool:
         """Check the size as well as the error, because the upload of a huge message can fail before SQS replies."""
