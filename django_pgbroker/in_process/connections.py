@@ -8,6 +8,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.runtime.connections import is_out_of_connections
+from django_pgbroker.runtime.network_timeouts import add_network_timeouts
 from django_pgbroker.runtime.notifier import share_connections
 
 #: How long a request waits for the server to have a free connection.
@@ -21,6 +22,7 @@ def adapt_connections() -> None:
     PostgreSQL counts a closed connection until its process has exited. So a site that fits its limit exactly would
     still fail a request now and then.
     """
+    add_network_timeouts()  # Requests share the settings and pools with jobs, so all processes get them alike.
     share_connections()
     connect = BaseDatabaseWrapper.connect
 

@@ -13,6 +13,7 @@ from psycopg.types.numeric import Int8Dumper
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.runtime.bounded_connection import BoundedConnection
+from django_pgbroker.runtime.network_timeouts import find_missing_timeouts
 from django_pgbroker.runtime.pooled_gateway import PooledGateway
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.sessions import FROZEN_SECONDS
@@ -22,16 +23,6 @@ IDLE_SECONDS = 30.0
 
 #: PostgreSQL keeps 63 bytes of an application name.
 _NAME_LIMIT = 63
-
-#: libpq options that detect a lost server within about 30 seconds.
-_KEEPALIVES = {
-    "keepalives": 1,
-    "keepalives_idle": 10,
-    "keepalives_interval": 5,
-    "keepalives_count": 3,
-    "tcp_user_timeout": 20_000,
-    "connect_timeout": 10,
-}
 
 #: How long to wait beyond ``statement_timeout`` before assuming that the server will never respond.
 _GRACE_SECONDS = 5.0
@@ -105,7 +96,8 @@ def require_primary(connection: psycopg.Connection[tuple[Any, ...]]) -> None:
 
 def _connect(wrapper: BaseDatabaseWrapper, role: str, *, is_pooled: bool) -> BoundedConnection:
     """Let the alias's backend connect, because it may supply the credentials, and take over the connection."""
-    options = {**_KEEPALIVES, **wrapper.settings_dict["OPTIONS"], "application_name": f"pgbroker {role}"[:_NAME_LIMIT]}
+    options = {**find_missing_timeouts(wrapper.settings_dict), **wrapper.settings_dict["OPTIONS"]}
+    options["application_name"] = f"pgbroker {role}"[:_NAME_LIMIT]
     pool = options.pop("pool", None)
     # The names of statements that the backend prepares would clash with ours.
     options.pop("prepare_threshold", None)

@@ -3,7 +3,7 @@
 import select
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from typing import Any
 
 import psycopg
@@ -74,6 +74,18 @@ def reset_session(wrapper: BaseDatabaseWrapper, statement: str = "reset all") ->
             wrapper.connection.execute("select set_config('TimeZone', %s, false)", [wrapper.timezone_name])
         wrapper.init_connection_state()
         connection_created.send(sender=wrapper.__class__, connection=wrapper)
+
+
+def extend_cursors(wrapper: BaseDatabaseWrapper, mixin: type) -> None:
+    """Add a mixin to the cursor class of an open psycopg connection, unless it already has it."""
+    factory: Any = getattr(wrapper.connection, "cursor_factory", None)
+    if mixin not in getattr(factory, "__mro__", [mixin]):  # Other drivers have no such class.
+        wrapper.connection.cursor_factory = _subclass(mixin, factory)
+
+
+@cache
+def _subclass(mixin: type, base: type) -> type:
+    return type(base.__name__, (mixin, base), {})
 
 
 def leave_tenant_schema(wrapper: Any) -> Callable[[], None] | None:

@@ -6,7 +6,6 @@ Resetting a session takes one round trip, and is only done for the connections t
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from functools import cache
 from typing import Any
 
 from django.db import connections
@@ -17,6 +16,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.runtime.django_connections import (
     discard_connection,
     drain_pool,
+    extend_cursors,
     has_open_transaction,
     reset_session,
     roll_back_read_transaction,
@@ -90,8 +90,7 @@ def _watch(wrapper: Any) -> None:
     if _on_execute not in wrapper.execute_wrappers:
         # Insert it at the start, because execute_wrapper() removes the last entry when its block ends.
         wrapper.execute_wrappers.insert(0, _on_execute)
-    if factory := getattr(wrapper.connection, "cursor_factory", None):
-        wrapper.connection.cursor_factory = _make_watched(factory)
+    extend_cursors(wrapper, _WatchedCursor)
 
 
 def _note(connection: Any) -> None:
@@ -112,11 +111,6 @@ class _WatchedCursor:
     def __init__(self, connection: Any, *args: Any, **options: Any) -> None:
         _note(connection)
         super().__init__(connection, *args, **options)  # type: ignore[call-arg]
-
-
-@cache
-def _make_watched(factory: type) -> type:
-    return factory if issubclass(factory, _WatchedCursor) else type(factory.__name__, (_WatchedCursor, factory), {})
 
 
 connection_created.connect(_on_connect)

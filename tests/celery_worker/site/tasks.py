@@ -206,3 +206,10 @@ def set_up(signal, **kwargs):
 @signals.task_revoked.connect
 def record_signal(signal, **kwargs):
     record(signal.name)
+
+
+@app.task(name="use_session")
+def use_session():
+    with connection.cursor() as cursor:
+        cursor.execute("create temp table mine ()")
+    return connection.connection.info.get_parameters().get("tcp_user_timeout")

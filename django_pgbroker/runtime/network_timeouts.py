@@ -1,0 +1,84 @@
+"""Make connections notice a server that has vanished without closing its sockets, as in a cloud failover.
+
+These are libpq options. A server's kernel answers keepalives, so they don't limit how long a query runs.
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+from django.core.exceptions import ImproperlyConfigured
+from django.db import connections
+from django.db.backends.signals import connection_created
+from psycopg import pq
+from psycopg.conninfo import make_conninfo
+
+from django_pgbroker.runtime.bulk_cursors import BulkCursor
+from django_pgbroker.runtime.django_connections import drain_pool, extend_cursors, has_open_transaction
+
+#: These detect a lost server after 15 seconds. A query on an idle connection starts that time again, so a slot can need
+#: twice as long, and then ``connect_timeout`` to get past the lost host.
+_DEFAULTS = {
+    "keepalives": 1,
+    "keepalives_idle": 5,
+    "keepalives_interval": 2,
+    "keepalives_count": 5,
+    "tcp_user_timeout": 15_000,
+    "connect_timeout": 10,
+}
+
+
+def find_missing_timeouts(settings_dict: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the options to add to an alias's ``OPTIONS``. A service file or the environment can replace a default."""
+    options, configured = settings_dict["OPTIONS"], _resolve(settings_dict)
+    return {name: configured.get(name, value) for name, value in _DEFAULTS.items() if name not in options}
+
+
+def add_network_timeouts() -> None:
+    """Add the timeouts to every PostgreSQL alias, for all threads and forks. Calling this again changes nothing.
+
+    Connections from before, such as those of code that runs on import, are closed in this thread and in the pools.
+    """
+    connection_created.connect(_on_connect)
+    for alias in connections:
+        with suppress(ImproperlyConfigured):  # This alias can't connect, and the process may never use it.
+            if connections[alias].vendor == "postgresql":
+                _add_to(connections[alias])
+
+
+def _on_connect(connection: Any, **_: Any) -> None:
+    if connection.vendor == "postgresql" and "tcp_user_timeout" in connection.settings_dict["OPTIONS"]:
+        extend_cursors(connection, BulkCursor)
+
+
+def _add_to(wrapper: Any) -> None:
+    settings_dict = connections.settings[wrapper.alias]
+    if _uses_only_unix_sockets(settings_dict) or not (missing := find_missing_timeouts(settings_dict)):
+        return
+    # A new dictionary, because aliases can share one, and other threads can be reading it.
+    settings_dict["OPTIONS"] = {**missing, **settings_dict["OPTIONS"]}
+    # Not ``wrapper.pool``, which would create one.
+    if (pool := getattr(wrapper, "_connection_pools", {}).get(wrapper.alias)) and isinstance(pool.kwargs, dict):
+        pool.kwargs = {**missing, **pool.kwargs}
+        drain_pool(pool)
+    if wrapper.connection is not None and not has_open_transaction(wrapper):
+        wrapper.close()
+
+
+def _uses_only_unix_sockets(settings_dict: Mapping[str, Any]) -> bool:
+    configured = _resolve(settings_dict)
+    if hosts := configured.get("hostaddr") or configured.get("host"):
+        return all(host.startswith(("/", "@")) for host in hosts.split(","))
+    return bool(settings_dict["ENGINE"].startswith("django."))  # Another backend may supply a host.
+
+
+def _resolve(settings_dict: Mapping[str, Any]) -> dict[str, str]:
+    """Return an alias's hosts, and the options that libpq takes from its service file and the environment."""
+    given = {name: settings_dict["OPTIONS"].get(name) for name in ("service", "host", "hostaddr")}
+    given["host"] = settings_dict["HOST"] or given["host"]
+    # libpq has no other way to read a service. It rejects this mode before it opens a socket.
+    attempt = pq.PGconn.connect_start(make_conninfo(sslmode="none", **given).encode())
+    try:
+        return {each.keyword.decode(): each.val.decode(errors="replace") for each in attempt.info if each.val}
+    finally:
+        attempt.finish()
