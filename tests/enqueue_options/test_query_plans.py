@@ -39,6 +39,7 @@ PRODUCER_STATEMENTS = [
     ("has_job_keys", {"keys": KEYS}),
     ("lock_waiting_holders", {"ids": IDS, "replaced": IDS}),
     *((name, {"ids": IDS}) for name in ("describe_key_holders", "find_abandoned_jobs", "find_stored_calls")),
+    *((name, {"ids": IDS}) for name in ("mark_merged_occurrences", "lock_run_jobs", "find_merged_runs")),
     ("extend_expiry", {"ids": IDS, "expiries": ONES, "deadlines": ONES}),
     (
         "replace_jobs",
