@@ -9,6 +9,8 @@ class WorkerEvent(Enum):
     """``READY``, ``HEARTBEAT`` and ``DRAINING`` are sent from the signal thread, so they can't delay the worker."""
 
     STARTING = auto()
+    #: The worker is connected, and creates the rows of its queues.
+    DECLARING = auto()
     READY = auto()
     HEARTBEAT = auto()
     DRAINING = auto()
@@ -17,7 +19,7 @@ class WorkerEvent(Enum):
     CHILD_STOPPING = auto()
 
 
-#: Passes ``event``, and for ``STARTING`` the worker's ``options``.
+#: Passes ``event``, and for ``STARTING`` and ``DECLARING`` the worker's ``options``.
 worker_event = Signal()
 
 #: Passes ``jobs`` and ``using``, before the commit. No worker will report these jobs, because none had claimed them.

@@ -70,6 +70,7 @@ class WorkerOptions:
         max_hung: Exit when this many abandoned handlers are still running. Defaults to half of ``concurrency``.
         max_connections: Share internal connections. ``connection_budget.fit_connections()`` also sizes the pools.
         spare_connections: How many of ``max_connections`` the pools leave unused.
+        has_run_checks: Whether this process ran the system checks. Child processes then import the same modules.
         name: A label. A worker is identified by its row, which is new at every start.
     """
 
@@ -92,6 +93,7 @@ class WorkerOptions:
     settings: Settings = field(default_factory=get_settings)
     max_connections: int | None = None
     spare_connections: int = 0
+    has_run_checks: bool = False
 
     def __post_init__(self) -> None:
         if not 1 <= self.concurrency <= MAX_SLOTS:

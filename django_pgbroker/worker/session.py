@@ -2,7 +2,8 @@
 
 import os
 import socket
-from collections.abc import Callable, Container, Mapping
+import sys
+from collections.abc import Callable, Container, Iterable, Mapping
 from dataclasses import dataclass, field
 from uuid import uuid4
 
@@ -18,6 +19,7 @@ from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.clocks import DatabaseClock
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.runtime.declarations import list_declared_breakers, sync_limits
+from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
 from django_pgbroker.runtime.names import declare_names
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.database_roles import require_worker_access
@@ -68,6 +70,10 @@ class Session:
 
     def __post_init__(self) -> None:
         self._has_unrecorded_queues = False
+        #: The IDs of the job types that child processes can't run, each with the cause. Any thread can replace it.
+        self.missing_in_children: Mapping[int, str] = {}
+        #: The missing job types that the pollers leave out.
+        self._skipped: frozenset[int] = frozenset()
         self.directory.worker_id = self.worker_id
         self.process_id = self.gateway.process_id
 
@@ -120,7 +126,7 @@ class Session:
         if queue_ids := find_other_queues(self.gateway, self.directory.queues):
             # Replaced and not changed, because other threads read it.
             self.directory.queues = {**self.directory.queues, **{each: name for name, each in queue_ids.items()}}
-            pollers = _make_pollers(self.options, self.directory, queue_ids)
+            pollers = _make_pollers(self.options, self.directory, queue_ids, self._skipped)
             self.pollers += pollers
             self._has_unrecorded_queues = True
             telemetry.info("worker.queues_added", "Serving new queues.", queues=", ".join(queue_ids))
@@ -134,15 +140,62 @@ class Session:
         self.options = options
         self.directory.queues = {**self.directory.queues, **{each: name for name, each in queue_ids.items()}}
         self.directory.job_types = {**self.directory.job_types, **job_types}
-        self.pollers = _make_pollers(options, self.directory, queue_ids)
+        self.pollers = _make_pollers(options, self.directory, queue_ids, self._skipped)
         self._has_unrecorded_queues = True
+
+    @property
+    def has_new_missing_types(self) -> bool:
+        return self.missing_in_children.keys() != self._skipped
+
+    def skip_missing_types(self) -> None:
+        """Claim no jobs that child processes can't run, and resume those that they can, with new pollers."""
+        if not self.has_new_missing_types:
+            return
+        missing = self.missing_in_children
+        previous, self._skipped = self._skipped, frozenset(missing)
+        queue_ids = {poller.name: poller.queue_id for poller in self.pollers}
+        self.pollers = _make_pollers(self.options, self.directory, queue_ids, self._skipped)
+        self._has_unrecorded_queues = True
+        added = self._skipped - previous
+        for cause in sorted({missing[each] for each in added}):
+            if names := self._name_process_types(each for each in added if missing[each] == cause):
+                hint = " Run Celery tasks with `celery worker`." if "celery" in sys.modules else ""
+                message = (
+                    f"Child processes can't run these job types, so this worker leaves their jobs waiting. "
+                    f"{cause.rstrip('.')}. Make the settings and the handlers importable in a new process, or use "
+                    f"executor='thread'.{hint}"
+                )
+                telemetry.error("worker.job_types_skipped", message, job_types=names)
+        if names := self._name_process_types(previous - self._skipped):
+            telemetry.info("worker.job_types_resumed", "Child processes can run these job types now.", job_types=names)
+
+    def _name_process_types(self, type_ids: Iterable[int]) -> str:
+        """List those that this worker would run in a child process."""
+        queues = [*self.directory.queues.values()]
+        names = {
+            job_type.name
+            for job_type in map(self.directory.job_types.__getitem__, type_ids)
+            if any(self.options.kind_of(job_type, queue) is ExecutorKind.PROCESS for queue in queues)
+        }
+        return ", ".join(sorted(names))
+
+    def _find_runnable(self, queue: str) -> dict[int, JobType]:
+        """Return the job types by ID, without those that are skipped in this queue."""
+        return {
+            type_id: job_type
+            for type_id, job_type in self.directory.job_types.items()
+            if type_id not in self._skipped or self.options.kind_of(job_type, queue) is not ExecutorKind.PROCESS
+        }
 
     def record_queues(self) -> None:
         """Show new queues in the worker's row. If it is locked, the next call tries again."""
         if self._has_unrecorded_queues:
             weights = self.options.list_weights(self.directory.queues.values())
+            type_ids = self.directory.job_types.keys() - self._skipped
+            if self._skipped:
+                type_ids = type_ids.union(*map(self._find_runnable, self.directory.queues.values()))
             self._has_unrecorded_queues = not set_worker_queues(
-                self.gateway, self.worker_id, self.registration, weights, self.directory.job_types
+                self.gateway, self.worker_id, self.registration, weights, sorted(type_ids)
             )
 
     def ping(self) -> None:
@@ -173,8 +226,12 @@ class Session:
 
     def has_unfinished_work(self) -> bool:
         """Return whether a queue has jobs that this worker could run, now or later."""
-        versions = {type_id: job_type.version for type_id, job_type in self.directory.job_types.items()}
-        return any(has_unfinished_work(self.gateway, queue_id, versions) for queue_id in self.directory.queues)
+        return any(
+            has_unfinished_work(
+                self.gateway, queue_id, {type_id: each.version for type_id, each in self._find_runnable(name).items()}
+            )
+            for queue_id, name in self.directory.queues.items()
+        )
 
     def log_remaining_jobs(self) -> None:
         for queue_id, name in self.directory.queues.items():
@@ -244,6 +301,7 @@ def open_session(options: WorkerOptions) -> Session:
 def _declare(options: WorkerOptions) -> None:
     with all_tenants():
         declare_names(options.database, queues=options.named_queues)
+        worker_event.send(None, event=WorkerEvent.DECLARING, options=options)
         sync_limits(options.database)
     if not connections[options.database].in_atomic_block:
         connections[options.database].close()
@@ -258,14 +316,21 @@ def _declare_breakers(gateway: Gateway) -> list[StoredBreaker]:
     return declare_breakers(gateway, declared) if declared else []
 
 
-def _make_pollers(options: WorkerOptions, directory: Directory, queue_ids: Mapping[str, int]) -> list[QueuePoller]:
-    """Return a poller per queue and pool. Chunked job types get their own, because many claims fill one slot."""
+def _make_pollers(
+    options: WorkerOptions, directory: Directory, queue_ids: Mapping[str, int], skipped: Container[int] = ()
+) -> list[QueuePoller]:
+    """Return a poller per queue and pool. Chunked job types get their own, because many claims fill one slot.
+
+    The pollers of child processes leave out the job types in ``skipped``.
+    """
     types_of: dict[tuple[str, ExecutorKind, int], list[int]] = {}
     for name in queue_ids:
         for type_id, job_type in directory.job_types.items():
             if options.serves(job_type, name):
                 kind = options.kind_of(job_type, name)
-                types_of.setdefault((name, kind, type_id if job_type.chunk else 0), []).append(type_id)
+                type_ids = types_of.setdefault((name, kind, type_id if job_type.chunk else 0), [])
+                if type_id not in skipped or kind is not ExecutorKind.PROCESS:
+                    type_ids.append(type_id)
     if not types_of:
         types_of = {(name, options.kinds[0], 0): [] for name in queue_ids}
     settings = options.settings

@@ -15,6 +15,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
 from django_pgbroker.runtime.listener import make_listener
+from django_pgbroker.runtime.network_timeouts import add_network_timeouts
 from django_pgbroker.runtime.notifier import is_notification_waiting, notify_workers, notifying_through
 from django_pgbroker.runtime.signal_sender import SignalCall, flush_signals, send_later
 from django_pgbroker.runtime.stopping import Stopping
@@ -34,6 +35,7 @@ from django_pgbroker.worker.health import HealthState
 from django_pgbroker.worker.leases import LEASES_NOT_KEPT, LeaseKeeper
 from django_pgbroker.worker.options import WorkerOptions
 from django_pgbroker.worker.pools.factory import PoolFactory, make_pools
+from django_pgbroker.worker.pools.process.pool import ProcessPool
 from django_pgbroker.worker.pools.starts import StartRecorder
 from django_pgbroker.worker.recovery import LateCommitRecovery, Outage, recover_commit
 from django_pgbroker.worker.run_groups import RunGroupUpdater
@@ -107,6 +109,7 @@ class Worker:
         on_expiry: Callable[[], object] = lambda: None,
         make_process_pool: PoolFactory | None = None,
     ) -> None:
+        add_network_timeouts()
         self.options = self._requested_options = options
         self._make_process_pool = make_process_pool
         self._on_heartbeat = on_heartbeat
@@ -272,6 +275,9 @@ class Worker:
         except psycopg.Error:
             session.close()
         flush_signals(timeout)
+        for pool in self._pools:
+            if isinstance(pool, ProcessPool):
+                pool.wait_for_exits(self.stopping.abort.is_set)
         worker_event.send_robust(None, event=WorkerEvent.STOPPED)
         self._sharing.close()
         if self._listener:
@@ -345,12 +351,16 @@ class Worker:
             self._recover(session, error)
 
     def _apply_options(self, session: Session) -> None:
-        if (options := self._requested_options) is not session.options:
-            self._dispatch_claims()
+        options = self._requested_options
+        if options is session.options and not session.has_new_missing_types:
+            return
+        self._dispatch_claims()
+        if options is not session.options:
             session.change_options(options)
-            self._dispatcher.update_pollers()
-            self._controller.pause_new_pollers()
-            release_waiting(self._pools, self._state.in_flight)
+        session.skip_missing_types()
+        self._dispatcher.update_pollers()
+        self._controller.pause_new_pollers()
+        release_waiting(self._pools, self._state.in_flight)
 
     def _is_queue_check_due(self, session: Session, wakes: Sequence[Wake]) -> bool:
         if not self.options.serves_all_queues:

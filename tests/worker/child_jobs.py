@@ -4,6 +4,7 @@ import ctypes
 import hashlib
 import logging
 import os
+import select
 import signal
 import threading
 import time
@@ -12,7 +13,7 @@ from typing import Any
 
 from django.db import connection
 
-from django_pgbroker import Constant, current_job, job
+from django_pgbroker import Constant, Snooze, current_job, job
 
 LIMIT_SECONDS = 120
 
@@ -206,3 +207,34 @@ def leave_a_thread_behind() -> int:
     """Start a non-daemon thread, which keeps the interpreter from exiting."""
     threading.Thread(target=time.sleep, args=(LIMIT_SECONDS,)).start()
     return os.getpid()
+
+
+@job("children.system_call", retry=Constant(0))
+def wait_in_system_call(fifo: str, call: str, holds_gil: bool) -> int:
+    """Wait in C until the pipe has a byte. Unlike Python, C doesn't retry after ``EINTR``."""
+    library = (ctypes.PyDLL if holds_gil else ctypes.CDLL)(None)
+    descriptor = os.open(fifo, os.O_RDWR)
+    threading.Thread(target=time.sleep, args=[LIMIT_SECONDS], daemon=True).start()
+    if call == "read":
+        return library.read(descriptor, ctypes.create_string_buffer(1), 1)
+    return library.poll((ctypes.c_int * 2)(descriptor, select.POLLIN), 1, -1)
+
+
+class ArrayTooLarge(MemoryError):
+    pass
+
+
+class NotAMemoryError(Exception):
+    pass
+
+
+@job("children.raise", retry=Constant(0))
+def raise_like_memory_error(how: str) -> None:
+    if how == "cause":
+        raise RuntimeError from MemoryError()
+    raise {
+        "subclass": ArrayTooLarge(),
+        "group": ExceptionGroup("tasks", [MemoryError()]),
+        "name": NotAMemoryError(),
+        "reason": Snooze(1, reason="MemoryError upstream"),
+    }[how]

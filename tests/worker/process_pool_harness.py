@@ -115,6 +115,7 @@ def make_harness(broker_database, tmp_path):
     for harness in harnesses:
         children = list(harness.pool._children)
         harness.pool.close(10.0)
+        harness.pool.wait_for_exits(lambda: True)
         assert all(child.process.poll() is not None for child in children), "no child is left"
         assert harness.delivered.empty(), "the pool delivered an unexpected result"
 

@@ -278,3 +278,33 @@ def test_resize_adds_children_and_lets_surplus_children_finish(make_harness, tmp
     wait_until(lambda: len(harness.pids()) == 1, "two children have gone")
     assert set(harness.count_events().values()) == {1}, "each began once"
     assert [result.outcome for result in [harness.run("nothing")]] == [Outcome.COMPLETED]
+
+
+@pytest.mark.extended(except_ids=["False-poll"])
+@pytest.mark.parametrize("call", ["read", "poll"])
+@pytest.mark.parametrize("holds_gil", [False, True])
+def test_reading_the_stack_does_not_interrupt_a_system_call(harness, tmp_path, call, holds_gil):
+    os.mkfifo(fifo := tmp_path / "fifo")
+    harness.give("system_call", 1, fifo=str(fifo), call=call, holds_gil=holds_gil)
+
+    def is_seen_waiting():
+        return f"library.{call}(" in harness.pool.read_stacks([10]).get(10, "") or not harness.delivered.empty()
+
+    for _ in range(3):
+        wait_until(is_seen_waiting, "the stack shows the call")
+    descriptor = os.open(fifo, os.O_RDWR)
+    os.write(descriptor, b"!")
+
+    assert harness.take()[0].result == "1"
+    os.close(descriptor)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("how", "is_replaced"), [("subclass", True), ("group", True), ("cause", True), ("name", False), ("reason", False)]
+)
+def test_only_a_memory_error_replaces_the_child(harness, how, is_replaced):
+    [first] = harness.pids()
+    harness.run("raise", how=how)
+
+    assert (int(harness.run("pid").result) != first) is is_replaced

@@ -203,11 +203,14 @@ def _stats(nodes: Nodes, **_: Any) -> Mapping[str, Any]:
 
 def _active_queues(nodes: Nodes, **_: Any) -> Mapping[str, Any]:
     app = get_app()
-    celery_names = {find_job_queue(name): name for name in (*app.amqp.queues, app.conf.task_default_queue)}
+    celery_names = defaultdict(list)
+    for name in dict.fromkeys((*app.amqp.queues, app.conf.task_default_queue)):
+        celery_names[find_job_queue(name)].append(name)
     return {
         node: [
-            (app.amqp.queues.get(celery_names.get(name)) or Queue(name, routing_key=name)).as_dict(recurse=True)
-            for name in sorted({name for each in workers for name in each.queues})
+            (app.amqp.queues.get(name) or Queue(name, routing_key=name)).as_dict(recurse=True)
+            for served in sorted({served for each in workers for served in each.queues})
+            for name in celery_names.get(served, [served])
         ]
         for node, workers in nodes.items()
     }

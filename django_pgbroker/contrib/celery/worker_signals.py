@@ -15,9 +15,13 @@ from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.app import get_app, without_django_fixups
 from django_pgbroker.contrib.celery.checks import check_pgbroker_worker
+from django_pgbroker.contrib.celery.job_types import find_job_type
 from django_pgbroker.contrib.celery.names import node_name
+from django_pgbroker.contrib.celery.publishing import find_job_queue
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.runtime.lifecycle import WorkerEvent
+from django_pgbroker.runtime.names import declare_names
+from django_pgbroker.worker.handlers.job_log import job_log
 
 if TYPE_CHECKING:
     from django_pgbroker.worker.options import WorkerOptions
@@ -44,9 +48,13 @@ def send_worker_signals(*, event: WorkerEvent, options: "WorkerOptions | None" =
                 signals.worker_init.send(sender=sender)
             _set_up_logging(app)
             signals.celeryd_after_setup.send(sender=hostname, instance=sender, conf=app.conf)
+            _register_late_tasks(app)
             for each in check_pgbroker_worker(app):
                 if not each.is_silenced():
                     telemetry.warning("celery.unsupported", f"{each.msg} {each.hint}", check=each.id)
+        case WorkerEvent.DECLARING:
+            assert options is not None
+            _declare_queues(app, options)
         case WorkerEvent.READY:
             signals.worker_ready.send(sender=sender)
         case WorkerEvent.HEARTBEAT:
@@ -62,6 +70,7 @@ def send_worker_signals(*, event: WorkerEvent, options: "WorkerOptions | None" =
             _set_up_logging(app)
             app.loader.init_worker_process()
             signals.worker_process_init.send(sender=hostname)
+            _register_late_tasks(app)
         case WorkerEvent.CHILD_STOPPING:
             signals.worker_process_shutdown.send(sender=hostname, pid=os.getpid(), exitcode=0)
 
@@ -74,6 +83,21 @@ def _check_queues(app: Any, options: "WorkerOptions") -> None:
         raise ConfigurationError(
             f"Celery's default queue {name!r} is called {settings.default_queue!r} here. Use that name in --queues."
         )
+
+
+def _declare_queues(app: Any, options: "WorkerOptions") -> None:
+    """Serve the queues in ``task_queues`` before their first task, because health checks ask for them."""
+    if options.serves_all_queues:
+        settings, alias = options.settings, options.database
+        names = {find_job_queue(name) for name in app.amqp.queues}
+        allowed = names if settings.queues is None else names & settings.queues.keys()
+        declare_names(alias, [name for name in allowed if settings.database_of(name, alias) == alias])
+
+
+def _register_late_tasks(app: Any) -> None:
+    """Add the tasks that were imported after the others, for example by the receiver of a signal."""
+    for name in list(app.tasks):
+        find_job_type(name)
 
 
 def _prepare_process(app: Any) -> None:
@@ -96,12 +120,7 @@ def _set_up_logging(app: Any) -> None:
 
 def _print_if_unhandled(logger: logging.Logger, formatter: logging.Formatter) -> None:
     """Python prints warnings that have no handler, but Celery gives its loggers a ``NullHandler``."""
-    if all(isinstance(each, logging.NullHandler) for each in _list_handlers(logger)):
+    if all(each is job_log.root_console for each in telemetry.find_handlers(logger)):
         handler = logging.StreamHandler()
         handler.setFormatter(formatter)
         logger.addHandler(handler)
-
-
-def _list_handlers(logger: logging.Logger) -> list[logging.Handler]:
-    inherited = _list_handlers(logger.parent) if logger.propagate and logger.parent else []
-    return [*logger.handlers, *inherited]

@@ -7,6 +7,8 @@ from argparse import SUPPRESS, ArgumentParser
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
+from functools import partial
+from io import TextIOWrapper
 from typing import Any, NamedTuple, NoReturn
 
 import psycopg
@@ -64,8 +66,8 @@ class Command(PrintableCommand):
 
     help = (
         "Run jobs from one or more queues. On SIGTERM or Ctrl-C, the worker finishes its running jobs and exits. A "
-        "second signal returns them to the queue immediately. Use -v 2 to log each job. Example: manage.py "
-        "pgbroker_worker --queues default,critical:5 --concurrency 20"
+        "second signal returns them to the queue immediately. Use -v 2 to log each job and its INFO messages. "
+        "Example: manage.py pgbroker_worker --queues default,critical:5 --concurrency 20"
     )
     _argv: Sequence[str] | None = None
     _health: HealthAddress | None = None
@@ -148,6 +150,8 @@ class Command(PrintableCommand):
 
     def run_from_argv(self, argv: list[str]) -> None:
         self._argv = argv
+        if isinstance(sys.stdout, TextIOWrapper):
+            sys.stdout.reconfigure(line_buffering=True)  # For the handlers that print in this process.
         super().run_from_argv(argv)
 
     def before_exit(self) -> None:
@@ -234,22 +238,15 @@ class Command(PrintableCommand):
         for options in workers:
             self._print_startup(options, processes, with_maintenance=with_maintenance)
         set_title(f"pgbroker supervisor: {counted(total, 'worker')}")
-        seen: set[int] = set()
+        supervisor = Supervisor(
+            total,
+            lambda number, control_pipe: [*command, "--process", f"{number}/{total}:{control_pipe}"],
+            until_empty=until_empty,
+            has_new_jobs=partial(_has_new_jobs, workers, set()),
+        )
         with self._reporting(workers, _close_connections):
-            while True:
-                _close_connections()
-                supervisor = Supervisor(
-                    total,
-                    lambda number, control_pipe: [*command, "--process", f"{number}/{total}:{control_pipe}"],
-                    until_empty=until_empty,
-                )
-                status = supervisor.run()
-                if status or supervisor.stopping.drain.is_set() or not until_empty or len(workers) == 1:
-                    break
-                # One database's worker can forward a job after the other's has exited.
-                if (waiting := find_newest_waiting(workers)) <= seen:
-                    break
-                seen |= waiting
+            _close_connections()
+            status = supervisor.run()
         self.stdout.write(f"pgbroker supervisor {workers[0].name} stopped.")
         return status
 
@@ -257,7 +254,10 @@ class Command(PrintableCommand):
         if processes is not None:
             raise CommandError("--reload cannot be combined with --processes.")
         supervisor = ReloadingSupervisor(
-            own_command_line(self._argv), until_empty=workers[0].until_empty, processes=len(workers)
+            own_command_line(self._argv),
+            until_empty=workers[0].until_empty,
+            processes=len(workers),
+            has_new_jobs=partial(_has_new_jobs, workers, set()),
         )
         for options in workers:
             self._print_startup(options, None, with_maintenance=with_maintenance)
@@ -310,6 +310,16 @@ class Command(PrintableCommand):
         os._exit(status)
 
 
+def _has_new_jobs(workers: Sequence[WorkerOptions], seen: set[int]) -> bool:
+    """One database's worker can forward a job after the other's has exited."""
+    if len(workers) == 1:
+        return False
+    new = find_newest_waiting(workers) - seen
+    _close_connections()
+    seen |= new
+    return bool(new)
+
+
 def _close_connections() -> None:
     """Close all connections and connection pools, which a supervisor doesn't need."""
     for connection in connections.all(initialized_only=True):
@@ -333,6 +343,7 @@ def _read_options(
     max_memory: int | None,
     max_connections: int | None,
     reload: bool,
+    skip_checks: bool = True,
     **_options: Any,
 ) -> list[WorkerOptions]:
     """Return the options for each database to serve."""
@@ -354,6 +365,7 @@ def _read_options(
             max_memory_mb=max_memory,
             settings=settings,
             max_connections=max_connections,
+            has_run_checks=not skip_checks,
         )
         for alias, shares in divide_queues(queues, database).items()
     ]

@@ -1,4 +1,4 @@
-"""Log the start and completion of each job, for ``pgbroker_worker -v 2``. Failures are always logged."""
+"""Log each job's start, completion and INFO messages, for ``pgbroker_worker -v 2``. Failures are always logged."""
 
 import logging
 from collections.abc import Iterator
@@ -11,28 +11,40 @@ from django_pgbroker.worker.handlers.context import JobContext
 from django_pgbroker.worker.handlers.link import Directory
 
 
+class _Console(logging.StreamHandler):  # type: ignore[type-arg]
+    """Print the records that no other handler takes."""
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        handlers = telemetry.find_handlers(logging.getLogger(record.name))
+        if any(each.level <= record.levelno for each in handlers if not isinstance(each, _Console)):
+            return False
+        return self is next((each for each in handlers if isinstance(each, _Console)), self)
+
+
 class JobLog:
     """Callers check ``is_enabled`` first. A logging handler that raises never affects a job."""
 
     is_enabled = False
+    root_console: logging.Handler | None = None
 
     @contextmanager
     def enabled(self) -> Iterator[None]:
-        """Log jobs in this process. Use standard error if the project has no logging handler for INFO messages."""
-        logger, console = telemetry.logger, logging.StreamHandler()
-        former_level = logger.level
-        handled_from = min((each.level for each in telemetry.find_handlers(logger)), default=logging.CRITICAL + 1)
-        if handled_from > logging.INFO:
-            console.addFilter(lambda record: record.levelno < handled_from)
+        """Log at INFO in this process. Use standard error if the project has no logging handler for a message."""
+        self.root_console = _Console()
+        self.root_console.setFormatter(logging.Formatter(logging.BASIC_FORMAT))
+        consoles = {telemetry.logger: _Console(), logging.getLogger(): self.root_console}
+        former_levels = {logger: logger.level for logger in consoles}
+        for logger, console in consoles.items():
             logger.addHandler(console)
-        logger.setLevel(min(logger.getEffectiveLevel(), logging.INFO))
+            logger.setLevel(min(logger.getEffectiveLevel(), logging.INFO))
         self.is_enabled = True
         try:
             yield
         finally:
             self.is_enabled = False
-            logger.setLevel(former_level)
-            logger.removeHandler(console)
+            for logger, console in consoles.items():
+                logger.setLevel(former_levels[logger])
+                logger.removeHandler(console)
 
     def started(self, ctx: JobContext) -> None:
         message = f"{ctx.job_type} started (attempt {ctx.attempt} of {ctx.max_attempts})."

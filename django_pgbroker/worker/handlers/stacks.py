@@ -3,7 +3,6 @@
 import asyncio
 import re
 import sys
-import threading
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -25,19 +24,14 @@ _DUMPED_FRAME = re.compile(r'^  File "(.*)", line (\d+) in (.*)$', re.MULTILINE)
 type Loops = Mapping[asyncio.AbstractEventLoop, int | None]
 
 
-def format_stacks(
-    threads: Mapping[int, Sequence[int | None]], loops: Loops | None = None, own_frame: FrameType | None = None
-) -> dict[int, str]:
+def format_stacks(threads: Mapping[int, Sequence[int | None]], loops: Loops | None = None) -> dict[int, str]:
     """Return the stacks of each job's asyncio tasks and threads, by fencing token.
 
     Args:
         threads: The IDs of the threads that run each job's synchronous code, by fencing token.
         loops: Event loops with the IDs of their threads. Those of the standard library are found without this.
-        own_frame: In a signal handler, the frame that it interrupted.
     """
     frames: dict[int | None, FrameType] = {**sys._current_frames()}  # type: ignore[dict-item]
-    if own_frame:
-        frames[threading.get_ident()] = own_frame
     tasks = defaultdict(list)
     for loop, thread_id in {**dict(_find_loops(frames)), **(loops or {})}.items():
         current = asyncio.current_task(loop)

@@ -1,6 +1,6 @@
 """Create one pool for each kind of executor that a worker's job types use."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from django_pgbroker.domain.attempt_results import release
 from django_pgbroker.domain.executor_kinds import ExecutorKind
@@ -60,6 +60,11 @@ def make_pools(
         starts.add_result(result)
         return result
 
+    def record_missing(missing: Mapping[int, str]) -> None:
+        if missing != session.missing_in_children:
+            session.missing_in_children = missing
+            state.inbox.wake()
+
     def make_pool(kind: ExecutorKind) -> Pool:
         capacity, settings = options.capacity_of(kind), options.settings
         match kind:
@@ -72,7 +77,12 @@ def make_pools(
             case ExecutorKind.PROCESS:
                 return ProcessPool(
                     capacity,
-                    make_child_config(session.directory, settings, shares_connections=bool(options.max_connections)),
+                    make_child_config(
+                        session.directory,
+                        settings,
+                        shares_connections=bool(options.max_connections),
+                        runs_checks=options.has_run_checks,
+                    ),
                     session.directory,
                     state.heartbeats,
                     link=link,
@@ -82,6 +92,7 @@ def make_pools(
                     deliver=deliver,
                     add_log_line=state.logs.add,
                     list_muted=state.breakers.list_muted,
+                    on_missing=record_missing,
                 )
         return ThreadPool(capacity, execute, deliver, execute_chunk, session.directory.chunks)
 

@@ -4,6 +4,7 @@ Handlers run in the main thread so that a signal can interrupt them. A second th
 process when the worker is gone.
 """
 
+import faulthandler
 import os
 import signal
 import socket
@@ -13,20 +14,21 @@ import time
 import traceback
 from collections import deque
 from collections.abc import Callable
-from contextlib import nullcontext, suppress
+from contextlib import ExitStack, suppress
 from datetime import datetime
 from importlib import import_module
 from queue import SimpleQueue
 from types import FrameType
 
 import django
-from django.conf import ENVIRONMENT_VARIABLE
+from django.conf import ENVIRONMENT_VARIABLE, settings
+from django.core.checks import run_checks
 from django.db import connections
 
 from django_pgbroker import telemetry
-from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.attempt_results import decide_after_error
-from django_pgbroker.domain.errors import ConfigurationError, UnknownJobType
+from django_pgbroker.domain.attempt_results import release
+from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.domain.failures.tracebacks import walk_leaves
 from django_pgbroker.domain.job_logs import LogLine
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
@@ -34,9 +36,11 @@ from django_pgbroker.domain.stops import JobStopped, Stop
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.discovery import discover
 from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
+from django_pgbroker.runtime.network_timeouts import add_network_timeouts
 from django_pgbroker.runtime.notifier import share_connections
 from django_pgbroker.runtime.stopping import exit_after
-from django_pgbroker.runtime.tracing import exit_delay, find_tracer, flush_spans
+from django_pgbroker.runtime.tracing import flush_spans
+from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.worker.handlers.debugger import is_debugging_allowed, is_paused, keep_running
 from django_pgbroker.worker.handlers.executor import Executor
 from django_pgbroker.worker.handlers.hygiene import check_pooled_connections, protect_forks, wait_for_work
@@ -55,7 +59,7 @@ from django_pgbroker.worker.pools.process.protocol import (
     unpack_claims,
     unpack_object,
 )
-from django_pgbroker.worker.pools.process.stacks import reply_to_stack_requests
+from django_pgbroker.worker.pools.process.stacks import StackWriter
 
 _PROGRESS_SECONDS = 0.2
 _DEBUGGER_SECONDS = 0.1
@@ -70,7 +74,7 @@ _READ_BYTES = 262_144
 #: The minimum amount of memory that the limit must leave for jobs.
 _MIN_FREE_BYTES = 16 * 1_048_576
 
-#: The time that a child has to close its connections and exit.
+#: The time that a child has to exit if it could not start, or if its worker doesn't kill it after ``exit_seconds``.
 _EXIT_SECONDS = 1.0
 
 
@@ -156,10 +160,21 @@ class MainRegion:
             raise JobStopped(stop)
 
 
+class ChildExecutor(Executor):
+    #: Whether a job has raised ``MemoryError``. The heap may then be too full for another job.
+    is_out_of_memory = False
+
+    def _log(self, claim: ClaimedJob, result: AttemptResult, error: BaseException | None = None) -> None:
+        if error is not None and _is_out_of_memory(error):
+            self.is_out_of_memory = True
+        super()._log(claim, result, error)
+
+
 class Child:
-    def __init__(self, connection: socket.socket, page: SharedPage) -> None:
+    def __init__(self, connection: socket.socket, page: SharedPage, stacks: StackWriter) -> None:
         self._connection = connection
         self._page = page
+        self._stacks = stacks
         self._frames = FrameReader()
         self._waiting: deque[ClaimedJob] = deque()
         self._wakeups: SimpleQueue[bool] = SimpleQueue()
@@ -171,7 +186,10 @@ class Child:
         self._region = MainRegion(page, self._statements)
         self._directory = Directory({}, {})
         self._muted: frozenset[int] = frozenset()
-        self._flush_seconds = 0.0
+        self._exit_seconds = 0.0
+        self._is_in_job = False
+        self._is_exiting = False
+        self._job_logging = ExitStack()
 
     def run(self) -> None:
         """Run jobs until the worker is gone or this process reaches a limit."""
@@ -181,27 +199,28 @@ class Child:
         threading.Thread(target=self._read, name="pgbroker-child-reader", daemon=True).start()
         config = self._configs.get()
         try:
-            self._prepare(config)
+            missing = self._prepare(config)
         except BaseException as error:
             traceback.print_exc()
-            self._send(pack(Frame.FAILED, "".join(traceback.format_exception_only(error)).strip().encode()))
+            self._send(pack(Frame.FAILED, _describe(error).encode(errors="replace")))
             exit_after(_EXIT_SECONDS, 1)
             raise SystemExit(1) from None
         if is_debugging_allowed():
             keep_running(threading.Thread(target=self._watch_debugger, name="pgbroker-debugger", daemon=True)).start()
-        self._send(pack(Frame.READY))
-        with job_log.enabled() if config.logs_jobs else nullcontext():
-            self._work(config)
+        self._send(pack_object(Frame.READY, missing))
+        self._work(config)
+        connections.close_all()
+        # The replacement can start now. The worker closes its end, and the reader then limits the rest of this process.
+        with suppress(OSError):
+            self._connection.shutdown(socket.SHUT_WR)
         worker_event.send_robust(None, event=WorkerEvent.CHILD_STOPPING)
         connections.close_all()
-        if self._flush_seconds:
-            # Let the worker start the replacement now, in case exporting the trace spans is slow.
-            with suppress(OSError):
-                self._connection.shutdown(socket.SHUT_WR)
-            flush_spans()
-        exit_after(_EXIT_SECONDS, 0)
+        flush_spans()
 
-    def _prepare(self, config: ChildConfig) -> None:
+    def _prepare(self, config: ChildConfig) -> dict[int, str]:
+        """Load the project. Return the IDs of the worker's job types that are missing here, each with the cause."""
+        if not config.settings_module:
+            raise ConfigurationError(f"{ENVIRONMENT_VARIABLE} is not set, so there are no settings to import.")
         sys.path[:] = config.sys_path
         os.environ.pop("PYTHONPATH", None)
         if config.python_path is not None:
@@ -211,27 +230,32 @@ class Child:
         for alias, overrides in config.databases.items():
             if alias in connections.settings:
                 connections.settings[alias].update(overrides)
+        add_network_timeouts()
         check_pooled_connections()
         if config.shares_connections:
             share_connections()
         discover()
+        with all_tenants():
+            errors = _import_like_worker(config)
         self._statements.start()
-        self._directory.job_types = {
-            type_id: registry.get(name)
-            for type_id, (name, module) in config.job_types.items()
-            if _finds_job_type(name, module)
-        }
-        self._names = {type_id: name for type_id, (name, _) in config.job_types.items()}
         self._directory.database = config.database
         self._link = ChildLink(self._page, self._send)
-        self._executor = Executor(
+        self._executor = ChildExecutor(
             self._directory, config.result_limit_bytes, self._link, HandlerHeartbeats(),
             is_muted=lambda fingerprint: fingerprint in self._muted, add_log_line=self._send_log_line,
         )  # fmt: skip
+        if config.logs_jobs:
+            self._job_logging.enter_context(job_log.enabled())
         worker_event.send(None, event=WorkerEvent.CHILD_STARTED)
-        self._flush_seconds = exit_delay()
+        found = {type_id: registry.find(name) for type_id, (name, _) in config.job_types.items()}
+        self._directory.job_types = {type_id: job_type for type_id, job_type in found.items() if job_type}
         if config.memory_limit_mb:
             _limit_memory(config.memory_limit_mb)
+        return {
+            type_id: errors.get(module, f"Importing {module!r} in a new process doesn't register them.")
+            for type_id, (_, module) in config.job_types.items()
+            if not found[type_id]
+        }
 
     # -------------------------------------------------------------------------------------------- the main thread
 
@@ -244,29 +268,24 @@ class Child:
                 if wait_for_work(self._wakeups, time.monotonic()):
                     continue
                 return
+            self._is_in_job = True
             result = self._perform(claim)
+            self._is_in_job = False  # Before the outcome is sent, because the worker may then disconnect at once.
             self._link.flush()
             self._send(pack_result(result))
             self._page.end()
             ran += 1
-            if ran == config.max_jobs or _is_out_of_memory(result):
+            if ran == config.max_jobs or self._executor.is_out_of_memory:
+                self._is_exiting = True
                 self._send(pack(Frame.RETIRED))
                 return
 
     def _perform(self, claim: ClaimedJob) -> AttemptResult:
+        if claim.job_type_id not in self._directory.job_types:  # It was claimed before the worker knew that.
+            return release(claim)
         token = claim.lease_token
         self._region.prepare(token)
         self._page.begin(token)
-        if claim.job_type_id not in self._directory.job_types:
-            name = self._names.get(claim.job_type_id, claim.job_type_id)
-            error = UnknownJobType(
-                f"Job type {name!r} is not registered in child processes. Define it in the jobs.py of an installed app."
-            )
-            result = decide_after_error(claim, error, 0, get_settings().default_retry)
-            if tracer := find_tracer():
-                job = self._directory.identify(claim)._replace(job_type=str(name))
-                tracer.end_unfinished(claim, lambda _: job, result)
-            return result
         try:
             return self._executor.execute(claim, self._region)
         except JobStopped as stopped:  # The signal arrived just after the handler returned.
@@ -279,7 +298,8 @@ class Child:
             with self._sending:
                 self._connection.sendall(data)
         except OSError:
-            os._exit(1)  # The worker is gone.
+            if not self._is_exiting:
+                os._exit(1)  # The worker is gone.
 
     def _send_log_line(self, claim: ClaimedJob, line: LogLine) -> None:
         """Send each line at once, so that the worker has it if this process crashes."""
@@ -289,7 +309,7 @@ class Child:
         mask = signal.pthread_sigmask(signal.SIG_BLOCK, ())
         try:
             # An interrupt must not leave half a frame in the socket.
-            signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR1, signal.SIGURG, signal.SIGALRM})
+            signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR1, signal.SIGALRM})
             self._send(frame)
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, mask)
@@ -302,20 +322,28 @@ class Child:
     # -------------------------------------------------------------------------------------------- the reader
 
     def _read(self) -> None:
+        self._stacks.accept_signal()
         with suppress(OSError):
             while data := self._connection.recv(_READ_BYTES):
                 for frame, content in self._frames.feed(data):
                     self._handle_frame(frame, content)
-        self._wakeups.put(False)
-        if self._page.current_job:
+        self._waiting.clear()
+        if self._is_in_job:
             os.killpg(0, signal.SIGKILL)  # Also kill the processes that the handler started.
-        threading.Event().wait(_EXIT_SECONDS + self._flush_seconds)
-        os._exit(0)
+        self._is_exiting = True
+        self._wakeups.put(False)
+        seconds = self._exit_seconds + _EXIT_SECONDS
+        with suppress(Exception):  # This timer needs no GIL, and prints where the process hangs.
+            faulthandler.dump_traceback_later(seconds, exit=True)
+        threading.Event().wait(seconds)
+        os._exit(1)
 
     def _handle_frame(self, frame: Frame, content: bytes) -> None:
         match frame:
             case Frame.CONFIG:
-                self._configs.put(unpack_object(content))
+                config = unpack_object(content)
+                self._exit_seconds = config.exit_seconds
+                self._configs.put(config)
             case Frame.QUEUES:
                 self._directory.queues = unpack_object(content)
             case Frame.MUTED:
@@ -324,6 +352,8 @@ class Child:
                 self._directory.worker_id = self._page.worker_id
                 self._waiting.extend(unpack_claims(content))
                 self._wakeups.put(True)
+            case Frame.STACK:
+                self._stacks.reply()
             case Frame.RECALL:
                 tokens = [claim.lease_token for claim in pop_all(self._waiting)]
                 self._send(pack_object(Frame.RECALL, (content, tokens)))
@@ -367,17 +397,30 @@ def _require_room(limit_mb: int) -> None:
         ) from None
 
 
-def _finds_job_type(name: str, module: str) -> bool:
-    """Return whether a job type is registered, importing its handler's module if it is not in a jobs.py."""
-    if not registry.knows(name):
-        with suppress(Exception):
-            import_module(module)
-    return registry.knows(name)
+def _import_like_worker(config: ChildConfig) -> dict[str, str]:
+    """Import what the worker imported after Django had started, in the same order. Return the errors by module."""
+    if config.runs_checks:
+        run_checks(databases=())  # The worker has reported their messages.
+    if config.imports_urlconf and isinstance(urlconf := getattr(settings, "ROOT_URLCONF", None), str):
+        import_module(urlconf)
+    errors: dict[str, str] = {}
+    for name, module in config.job_types.values():
+        if not registry.knows(name) and module not in errors:
+            try:
+                import_module(module)
+            except Exception as error:
+                errors[module] = f"Importing {module!r} raised {_describe(error)}"
+    return errors
 
 
-def _is_out_of_memory(result: AttemptResult) -> bool:
-    """Return whether the job raised ``MemoryError``. The heap may then be too full for another job."""
-    return "MemoryError" in (result.error.error_class if result.error else result.reason or "")
+def _describe(error: BaseException) -> str:
+    return "".join(traceback.format_exception_only(error)).strip()
+
+
+def _is_out_of_memory(error: BaseException) -> bool:
+    return isinstance(error, MemoryError) or any(
+        isinstance(each, MemoryError) or isinstance(each.__cause__, MemoryError) for each in walk_leaves(error)
+    )
 
 
 def main(arguments: list[str]) -> None:
@@ -389,8 +432,7 @@ def main(arguments: list[str]) -> None:
     os.set_inheritable(socket_descriptor, False)
     page = SharedPage(page_descriptor)
     os.set_inheritable(page_descriptor, False)
-    reply_to_stack_requests(page, page_descriptor)
-    Child(socket.socket(fileno=socket_descriptor), page).run()
+    Child(socket.socket(fileno=socket_descriptor), page, StackWriter(page, page_descriptor)).run()
 
 
 if __name__ == "__main__":

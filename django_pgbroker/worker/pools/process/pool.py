@@ -5,7 +5,7 @@ import socket
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 
 from django_pgbroker import telemetry
@@ -18,7 +18,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.registry import choose_retry_policy
 from django_pgbroker.runtime.declarations import deaths_before_quarantine
-from django_pgbroker.runtime.tracing import exit_delay, find_tracer
+from django_pgbroker.runtime.tracing import find_tracer
 from django_pgbroker.worker.handlers.events import log_outcome
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, JobLink
 from django_pgbroker.worker.handlers.log_capture import AddLine
@@ -26,7 +26,6 @@ from django_pgbroker.worker.pools.base import Running, pop_all
 from django_pgbroker.worker.pools.process.protocol import (
     ChildConfig,
     Frame,
-    pack_object,
     unpack_completed,
     unpack_object,
 )
@@ -75,6 +74,7 @@ class ProcessPool:
         deliver: Callable[[AttemptResult], None],
         add_log_line: AddLine = lambda _claim, _line: None,
         list_muted: Callable[[], frozenset[int]] = frozenset,
+        on_missing: Callable[[Mapping[int, str]], None] = lambda _missing: None,
     ) -> None:
         self.capacity = capacity
         self._directory = directory
@@ -90,13 +90,13 @@ class ProcessPool:
         self._backlog: deque[ClaimedJob] = deque()
         #: The outcomes of at-most-once jobs. A poll cycle would lock these jobs before their success is recorded.
         self._withheld: list[AttemptResult] = []
-        self._spawner = ProcessSpawner(capacity, pack_object(Frame.CONFIG, config), self._register)
+        self._spawner = ProcessSpawner(capacity, config, self._register, on_missing)
         self._children = self._spawner.children
         self._selector = selectors.DefaultSelector()
         self._wakeup_writer, self._wakeup_reader = socket.socketpair()
         self._is_woken = False
         self._should_recall = False
-        self._until: float | None = None
+        self._is_closed = False
         self._handler_seconds = _WORK_SECONDS
         self._heartbeat_at: dict[int, float] = {}
         self._thread = threading.Thread(target=self._run, name="pgbroker-children", daemon=True)
@@ -170,12 +170,17 @@ class ProcessPool:
         return None
 
     def close(self, timeout_seconds: float) -> None:
-        """Disconnect the children, and kill those that have not exited after most of the timeout."""
-        flush_seconds = exit_delay()
-        self._until = time.monotonic() + timeout_seconds * 0.8 + flush_seconds
+        """Disconnect the children. Follow with ``wait_for_exits()``."""
+        self._is_closed = True
         self._wake()
         if self._thread.is_alive():
-            self._thread.join(timeout_seconds + flush_seconds + _CHECK_SECONDS)
+            self._thread.join(timeout_seconds + _CHECK_SECONDS)
+
+    def wait_for_exits(self, is_aborted: Callable[[], bool]) -> None:
+        """Give the children's exit hooks their time, or only a moment once ``is_aborted``."""
+        if self._thread.is_alive():
+            self._thread.join(_START_SECONDS)
+        self._spawner.wait_for_exits(is_aborted)
 
     def _wake(self) -> None:
         if not self._is_woken:
@@ -187,7 +192,7 @@ class ProcessPool:
 
     def _run(self) -> None:
         check_at = 0.0
-        while self._until is None:
+        while not self._is_closed:
             try:
                 if (now := time.monotonic()) >= check_at:
                     self._supervise(now)
@@ -201,7 +206,7 @@ class ProcessPool:
                 time.sleep(_CHECK_SECONDS)
             while self._withheld:
                 self._deliver(self._withheld.pop(0))
-        self._spawner.stop_all(self._until)
+        self._spawner.stop_all()
         for end in (self._wakeup_writer, self._wakeup_reader):
             end.close()
         self._selector.close()
@@ -241,7 +246,7 @@ class ProcessPool:
             case Frame.RECALL:
                 self._take_recalled(child, *unpack_object(content))
             case Frame.READY:
-                self._spawner.mark_ready(child)
+                self._spawner.mark_ready(child, unpack_object(content))
             case Frame.RETIRED:
                 child.is_retired = True
             case Frame.PROGRESS:
@@ -344,6 +349,7 @@ class ProcessPool:
                 self._read_frames(child)
                 self._reap(child)  # One of its subprocesses may be keeping the socket open.
         self._retire_surplus()
+        self._spawner.check_exits()
         self._spawner.replenish()
 
     def _retire_surplus(self) -> None:

@@ -28,12 +28,13 @@ _BEGUN_AT, _HEARTBEAT_AT, _CLOCK_OFFSET = range(3)
 
 
 class Frame(Enum):
-    """The worker sends CONFIG, QUEUES, MUTED, CLAIMS and RECALL. The child sends the rest, and RECALL as its reply."""
+    """The worker sends the frames from CONFIG to RECALL. The child sends the rest, and RECALL as its reply."""
 
     CONFIG = b"b"
     QUEUES = b"q"
     MUTED = b"u"
     CLAIMS = b"c"
+    STACK = b"s"
     RECALL = b"r"
     READY = b"y"
     FAILED = b"f"
@@ -49,9 +50,11 @@ class ChildConfig(NamedTuple):
     """The first message to a child.
 
     ``databases`` has the connection settings by alias. ``job_types`` maps each ID to a name and the handler's module.
+    ``runs_checks`` and ``imports_urlconf`` say how the worker imported more modules after Django had started.
+    ``exit_seconds`` is the time that exit hooks get.
     """
 
-    settings_module: str
+    settings_module: str | None
     sys_path: list[str]
     python_path: str | None
     databases: dict[str, dict[str, Any]]
@@ -62,6 +65,9 @@ class ChildConfig(NamedTuple):
     max_jobs: int | None
     logs_jobs: bool = False
     shares_connections: bool = False
+    runs_checks: bool = False
+    imports_urlconf: bool = False
+    exit_seconds: float = 10.0
 
 
 def pack(frame: Frame, content: bytes = b"") -> bytes:

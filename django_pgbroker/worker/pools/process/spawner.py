@@ -12,11 +12,11 @@ from contextlib import suppress
 from pathlib import Path
 
 from django.conf import ENVIRONMENT_VARIABLE
+from django.conf import settings as django_settings
 from django.db import connections
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import Settings
-from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.stops import Stop
@@ -43,6 +43,13 @@ _PROGRAM = "django_pgbroker.worker.pools.process.child"
 _FIRST_PAUSE_SECONDS = 0.5
 _MAX_PAUSE_SECONDS = 30.0
 
+#: A child that died at startup without an error may have been killed. This many in a row are no accident.
+_MAX_SILENT_FAILURES = 3
+
+#: How long a child that has not started yet may take to exit, and any child if the worker is aborted.
+_HASTY_EXIT_SECONDS = 1.0
+_POLL_SECONDS = 0.01
+
 #: A killed child exits within this time, unless it is waiting for a disk.
 _DEATH_SECONDS = 1.0
 
@@ -59,7 +66,7 @@ def _find_python() -> str:
 class ChildProcess:
     """The worker's handle on one child. ``config`` is its first frame. Raises ``OSError`` if it cannot start.
 
-    Only the pool's thread uses the socket. Any thread can read the page, interrupt the child or kill it.
+    Only the pool's thread reads the socket. Any thread can read the page or a stack, interrupt the child or kill it.
     """
 
     def __init__(self, config: bytes) -> None:
@@ -73,17 +80,20 @@ class ChildProcess:
         self.killed_for: int | None = None
         #: The error that it reported at startup.
         self.failure: str | None = None
+        #: The IDs of the job types that it could not load, each with the cause.
+        self.missing: Mapping[int, str] = {}
         self._queue_count = 0
         self._muted: frozenset[int] = frozenset()
         self._frames = FrameReader()
         self._outgoing = bytearray(config)
+        self._send_lock = threading.Lock()
         self._stop_lock = threading.Lock()
         self.connection, child_end = socket.socketpair()
         page_file = make_page_file()
         try:
             self.page = SharedPage(page_file)
             self.process = subprocess.Popen(  # noqa: S603 - our own program
-                [_find_python(), "-m", _PROGRAM, str(child_end.fileno()), str(page_file)],
+                [_find_python(), "-u", "-m", _PROGRAM, str(child_end.fileno()), str(page_file)],
                 stdin=subprocess_stdin(),
                 pass_fds=(child_end.fileno(), page_file),
                 start_new_session=True,
@@ -95,7 +105,7 @@ class ChildProcess:
             raise
         finally:
             child_end.close()
-        self.stack_reader = StackReader(page_file, self.process.send_signal)
+        self.stack_reader = StackReader(page_file, lambda: self.flush(pack(Frame.STACK)), self.process.send_signal)
         self.connection.setblocking(False)
 
     @property
@@ -111,26 +121,25 @@ class ChildProcess:
         """Send claims, and before them the names of the queues if the child doesn't know them all."""
         if len(queues) != self._queue_count:
             self._queue_count = len(queues)
-            self._outgoing += pack_object(Frame.QUEUES, dict(queues))
+            self.flush(pack_object(Frame.QUEUES, dict(queues)))
         self.held.update((claim.lease_token, claim) for claim in claims)
-        self._outgoing += pack_claims(claims)
-        self.flush()
+        self.flush(pack_claims(claims))
 
     def set_muted(self, fingerprints: frozenset[int]) -> None:
-        """Send the muted errors with the next claims, if they have changed."""
+        """Send the muted errors if they have changed."""
         if fingerprints != self._muted:
             self._muted = fingerprints
-            self._outgoing += pack_object(Frame.MUTED, fingerprints)
+            self.flush(pack_object(Frame.MUTED, fingerprints))
 
     def recall(self, purpose: bytes) -> None:
         """Ask for the claims that have not started. The reply echoes ``purpose``."""
         self.is_recalled = True
-        self._outgoing += pack(Frame.RECALL, purpose)
-        self.flush()
+        self.flush(pack(Frame.RECALL, purpose))
 
-    def flush(self) -> None:
-        """Send as much as the socket accepts without blocking."""
-        with suppress(OSError):  # The socket is full, or closed, which read() will report.
+    def flush(self, frame: bytes = b"") -> None:
+        """Add a frame, and send as much as the socket accepts without blocking."""
+        with self._send_lock, suppress(OSError):  # The socket is full, or closed, which read() will report.
+            self._outgoing += frame
             while self._outgoing:
                 del self._outgoing[: self.connection.send(self._outgoing)]
 
@@ -201,22 +210,37 @@ class ChildProcess:
 
 
 class ProcessSpawner:
-    """Keep ``capacity`` children running, with a backoff when they fail to start. Used by the pool's thread only."""
+    """Keep ``capacity`` children running, with a backoff when they fail to start. Used by one thread at a time.
 
-    def __init__(self, capacity: int, config: bytes, on_start: Callable[[ChildProcess], None]) -> None:
+    ``on_missing`` receives the IDs of the job types that children can't run, each with the cause.
+    """
+
+    def __init__(
+        self,
+        capacity: int,
+        config: ChildConfig,
+        on_start: Callable[[ChildProcess], None],
+        on_missing: Callable[[Mapping[int, str]], None],
+    ) -> None:
         self.capacity = capacity
         self._config = config
+        self._on_missing = on_missing
         self._on_start = on_start
         self._pause = BackoffTimer(_FIRST_PAUSE_SECONDS, _MAX_PAUSE_SECONDS)
         self._start_at = 0.0
         self.children: list[ChildProcess] = []
+        #: The children that are running their exit hooks, each with the monotonic time at which it is killed.
+        self._exiting: dict[ChildProcess, float] = {}
+        #: The number of failed starts in a row, and their cause if the next start will probably fail too.
+        self._failures = 0
+        self._lasting_failure: str | None = None
         #: Set when the first child is ready or has failed.
         self.first_start_finished = threading.Event()
 
     def replenish(self) -> None:
         while len(self.children) < self.capacity and time.monotonic() >= self._start_at:
             try:
-                child = ChildProcess(self._config)
+                child = ChildProcess(pack_object(Frame.CONFIG, self._config))
             except OSError as error:
                 self._record_failure(str(error))
                 return
@@ -224,9 +248,18 @@ class ProcessSpawner:
             telemetry.debug("child.started", "Starting a child process.", pid=child.process.pid)
             self._on_start(child)
 
-    def mark_ready(self, child: ChildProcess) -> None:
-        child.is_ready = True
+    def mark_ready(self, child: ChildProcess, missing: Mapping[int, str]) -> None:
+        child.is_ready, child.missing = True, missing
+        self._failures, self._lasting_failure = 0, None
+        self._report_missing()
         self.first_start_finished.set()
+
+    def _report_missing(self) -> None:
+        """Any child can get any job, so a job type is missing if one child lacks it."""
+        if ready := [child for child in self.children if child.is_ready]:
+            self._on_missing({type_id: cause for child in ready for type_id, cause in child.missing.items()})
+        elif self._lasting_failure:
+            self._on_missing(dict.fromkeys(self._config.job_types, self._lasting_failure))
 
     def record_result(self, child: ChildProcess) -> None:
         if not child.has_run:
@@ -237,8 +270,9 @@ class ProcessSpawner:
         """Clean up after a child that has died or closed its socket."""
         self.children.remove(child)
         child.close()
+        self._report_missing()
         if child.is_retired:
-            child.process.poll()
+            self._exiting[child] = time.monotonic() + self._config.exit_seconds
             return
         child.kill()
         with suppress(subprocess.TimeoutExpired):
@@ -247,14 +281,15 @@ class ProcessSpawner:
     def log_exit(self, child: ChildProcess, job: JobIdentity | None) -> None:
         """Log why a child died while running ``job``, and delay the next start if no job caused it."""
         if not child.is_ready:
-            self._record_failure(child.failure or f"It exited {child.describe_exit()} during startup.")
+            reason = child.failure or f"It exited {child.describe_exit()} during startup."
+            self._record_failure(reason, is_lasting=child.failure is not None)
         elif not child.is_retired and child.killed_for is None:
             if job is None and not child.has_run:
                 self._start_at = time.monotonic() + self._pause.next_seconds()
             message = f"A child process exited {child.describe_exit()}. Starting a replacement."
             telemetry.warning("child.died", message, about=job, pid=child.process.pid)
 
-    def _record_failure(self, reason: str) -> None:
+    def _record_failure(self, reason: str, *, is_lasting: bool = False) -> None:
         seconds = self._pause.next_seconds()
         self._start_at = time.monotonic() + seconds
         message = (
@@ -262,33 +297,54 @@ class ProcessSpawner:
             f"Error: {reason}"
         )
         telemetry.error("child.failed_to_start", message)
+        self._failures += 1
+        if is_lasting or self._failures >= _MAX_SILENT_FAILURES:
+            self._lasting_failure = f"A new process can't load the project: {reason}"
+            self._report_missing()
         self.first_start_finished.set()
 
-    def stop_all(self, until: float) -> None:
-        """Disconnect all children, and kill those that are still alive at the monotonic time ``until``."""
+    def stop_all(self) -> None:
+        """Disconnect all children. The idle ones run their exit hooks, and the others are killed."""
         for child in self.children:
             child.disconnect()
-        for child in self.children:
-            try:
-                child.process.wait(max(until - time.monotonic(), 0.0))
-            except subprocess.TimeoutExpired:
+            if child.running:
                 child.kill()
-                with suppress(subprocess.TimeoutExpired):
-                    child.process.wait(_DEATH_SECONDS)
+            seconds = self._config.exit_seconds if child.is_ready else _HASTY_EXIT_SECONDS
+            self._exiting[child] = time.monotonic() + seconds
             child.close()
         self.children.clear()
 
+    def check_exits(self, *, kills_all: bool = False) -> None:
+        """Forget the children that have exited, and kill those whose time is up."""
+        for child, until in list(self._exiting.items()):
+            if child.process.poll() is None:
+                if not kills_all and time.monotonic() < until:
+                    continue
+                child.kill()
+                with suppress(subprocess.TimeoutExpired):
+                    child.process.wait(_DEATH_SECONDS)
+                if child.is_ready and not kills_all:
+                    message = (
+                        f"Killed a child process that had not exited after {self._config.exit_seconds:g}s. Look for an "
+                        "exit hook that hangs, or a thread that isn't a daemon."
+                    )
+                    telemetry.warning("child.exit_timed_out", message, pid=child.process.pid)
+            del self._exiting[child]
 
-def make_child_config(directory: Directory, settings: Settings, *, shares_connections: bool = False) -> ChildConfig:
+    def wait_for_exits(self, is_aborted: Callable[[], bool]) -> None:
+        """Return when no child is left. Call ``stop_all()`` first."""
+        hasty_until = time.monotonic() + _HASTY_EXIT_SECONDS
+        while self._exiting:
+            time.sleep(_POLL_SECONDS)
+            self.check_exits(kills_all=is_aborted() and time.monotonic() >= hasty_until)
+
+
+def make_child_config(
+    directory: Directory, settings: Settings, *, shares_connections: bool = False, runs_checks: bool = False
+) -> ChildConfig:
     """Return the configuration for this process's children. They need a settings module to set up Django."""
-    settings_module = os.environ.get(ENVIRONMENT_VARIABLE)
-    if not settings_module:
-        raise ConfigurationError(
-            f"executor='process' requires the {ENVIRONMENT_VARIABLE} environment variable. Set it, or use "
-            "executor='thread'."
-        )
     return ChildConfig(
-        settings_module=settings_module,
+        settings_module=_find_settings_module(),
         sys_path=sys.path.copy(),
         python_path=os.environ.get("PYTHONPATH"),
         databases={
@@ -304,4 +360,21 @@ def make_child_config(directory: Directory, settings: Settings, *, shares_connec
         max_jobs=settings.child_max_jobs,
         logs_jobs=job_log.is_enabled,
         shares_connections=shares_connections,
+        runs_checks=runs_checks,
+        imports_urlconf=str(getattr(django_settings, "ROOT_URLCONF", "")) in sys.modules,
     )
+
+
+def _find_settings_module() -> str | None:
+    """Warn if children will import a module although this process got its settings from ``settings.configure()``."""
+    name = os.environ.get(ENVIRONMENT_VARIABLE)
+    loaded: object = django_settings
+    while loaded is not None and not getattr(loaded, "SETTINGS_MODULE", None):
+        loaded = getattr(loaded, "default_settings", None)  # Look behind override_settings().
+    if name and loaded is None:
+        message = (
+            f"This worker got its settings from settings.configure(), but its child processes import {name!r}. Move "
+            "the settings that jobs need to that module."
+        )
+        telemetry.warning("child.settings_differ", message)
+    return name
