@@ -49,6 +49,15 @@ def test_one_command_empties_all_databases(bounce, worker):
 
 
 @pytest.mark.extended
+@pytest.mark.parametrize("arguments", [(), ("--reload",)], ids=["plain", "reload"])
+def test_until_empty_runs_a_job_that_is_forwarded_after_its_worker_has_exited(declare, worker, arguments):
+    declare("primaries.outlast")(lambda: None).enqueue()
+    process = worker("--until-empty", *arguments)
+    assert process.wait(120) == 0, process.output
+    assert (completed("default").count(), completed("jobs").count()) == (1, 1)
+
+
+@pytest.mark.extended
 def test_worker_uses_its_queues_database_and_warns_without_forwarder(worker):
     process = worker("--queues", "reports").wait_until_ready()
     assert (Worker.objects.using("default").count(), Worker.objects.using("jobs").count()) == (0, 1)
