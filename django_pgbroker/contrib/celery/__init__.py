@@ -22,6 +22,7 @@ from django_pgbroker.runtime.lifecycle import waiting_jobs_cancelled, worker_eve
 
 TRANSPORT = f"{__name__}.transport:Transport"
 
+_add_network_timeouts = lazy_function("django_pgbroker.runtime.network_timeouts.add_network_timeouts")
 _add_step = lazy_function(f"{__name__}.consumer.step.add_step")
 _connect_receivers = lazy_function(f"{__name__}.consumer.receivers.connect_receivers")
 _check_celery = lazy_function(f"{__name__}.checks.check_celery")
@@ -42,6 +43,7 @@ def install() -> None:
     signals.celeryd_after_setup.connect(_on_worker_setup)
     if os.environ.get("FORKED_BY_MULTIPROCESSING"):  # A child process that Celery has spawned instead of forking it.
         _connect_receivers()
+        _add_network_timeouts()
 
 
 def _load() -> None:

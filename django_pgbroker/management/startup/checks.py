@@ -16,6 +16,7 @@ from django_pgbroker.operations.setup.installation import (
     require_id_range,
     require_installed,
 )
+from django_pgbroker.runtime.network_timeouts import add_network_timeouts
 from django_pgbroker.worker.connection_budget import Budget, make_budget
 from django_pgbroker.worker.options import WorkerOptions
 
@@ -26,6 +27,7 @@ def check_database(alias: str, role: str = "worker") -> None:
     An unreachable database passes, because the process waits for it as in any outage. ``role`` is the least
     privileged database role that can run the process.
     """
+    add_network_timeouts()  # Every long-running process starts here, before its first query.
     try:
         require_worker_login(alias, role)
         require_installed(alias)

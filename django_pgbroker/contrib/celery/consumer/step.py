@@ -34,7 +34,6 @@ from django_pgbroker.contrib.celery.publishing import find_job_queue
 from django_pgbroker.contrib.celery.transport import Transport
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.management.startup.checks import check_database
-from django_pgbroker.runtime.network_timeouts import add_network_timeouts
 from django_pgbroker.runtime.stopping import exit_after
 from django_pgbroker.worker.platforms import refuse_windows
 
@@ -83,7 +82,6 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
             raise ConfigurationError("pgbroker:// doesn't support the pool eventlet. Use --pool gevent.")
         if get_settings().inline:
             raise ConfigurationError("PGBROKER['INLINE'] runs tasks without a worker. Remove it to start one.")
-        add_network_timeouts()
         for alias in get_settings().databases:
             check_database(alias)
         worker.steps.insert(0, self)
