@@ -214,9 +214,9 @@ class ProcessPool:
     def _listen(self, timeout: float) -> None:
         for key, _ in self._selector.select(max(timeout, 0.0)):
             if (child := key.data) is None:
-                self._is_woken = False
                 with suppress(OSError):
                     self._wakeup_reader.recv(64)
+                self._is_woken = False  # Last, or the flag could stay set after its byte was read.
                 continue
             child.flush()
             self._read_frames(child)
