@@ -81,6 +81,8 @@ class OutcomeCause(IntEnum):
     REFUSED_REPEAT = 5
     #: The handler raised ``Cancel``.
     CANCELLED_BY_HANDLER = 6
+    #: An at-most-once job was released because its start could not be committed.
+    START_NOT_RECORDED = 7
 
 
 class ParkedReason(IntEnum):

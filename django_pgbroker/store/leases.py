@@ -54,7 +54,10 @@ def renew_leases(
 
 
 def record_starts(
-    gateway: Gateway, starting: Collection[ClaimedJob], succeeded: Collection[ClaimedJob], lease_seconds: float
+    gateway: Gateway | CallerGateway,
+    starting: Collection[ClaimedJob],
+    succeeded: Collection[ClaimedJob],
+    lease_seconds: float,
 ) -> set[int]:
     """Record starts and successes ahead of the poll cycle. Only the jobs whose IDs are returned may start."""
     states = {claim.id: (claim.id, claim.lease_token, True) for claim in succeeded}

@@ -42,10 +42,13 @@ class Budget:
 
     needed: int
     limits: Sequence[ConnectionLimit] = ()
+    #: How many of them the workers do without if the server has none left.
+    optional: int = 0
 
     def check(self) -> None:
         """Raise ``ConfigurationError`` if more connections are needed than a limit allows."""
-        if not self.limits or self.needed <= (lowest := min(self.limits, key=lambda limit: limit.allowed)).allowed:
+        lowest = min(self.limits, key=lambda limit: limit.allowed, default=None)
+        if lowest is None or self.needed - self.optional <= lowest.allowed:
             return
         raise ConfigurationError(
             f"The workers need up to {self.needed:,} connections, but {_describe(lowest)} allows "
@@ -91,7 +94,9 @@ def make_budget(
     else:
         needed = processes * (options.max_connections - options.spare_connections)
     is_known = query_limits and not options.settings.is_pooled(options.database)
-    return Budget(needed, find_connection_limits(CallerGateway(options.database)) if is_known else ())
+    limits = find_connection_limits(CallerGateway(options.database)) if is_known else ()
+    optional = processes * options.start_connections
+    return Budget(needed + optional, limits, optional)
 
 
 def fit_connections(options: WorkerOptions, *, with_maintenance: bool, with_metrics: bool = False) -> WorkerOptions:

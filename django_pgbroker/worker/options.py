@@ -10,7 +10,7 @@ from typing import ClassVar
 
 from django_pgbroker.conf import Settings, get_settings
 from django_pgbroker.domain.errors import InvalidOption
-from django_pgbroker.domain.executor_kinds import ExecutorKind, choose_executor
+from django_pgbroker.domain.executor_kinds import MAX_START_CONNECTIONS, ExecutorKind, choose_executor
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.names import OUTBOX_QUEUE, check_queue_name, is_delivery, suggest
 from django_pgbroker.registry import JobType, registry
@@ -157,6 +157,14 @@ class WorkerOptions:
     @property
     def capacity(self) -> int:
         return sum(map(self.capacity_of, self.kinds))
+
+    @property
+    def start_connections(self) -> int:
+        """How many child processes may open a second connection, to record the starts of at-most-once jobs."""
+        if self.max_connections or self.is_celery or ExecutorKind.PROCESS not in self.kinds:
+            return 0
+        is_needed = any(registry.get(name).at_most_once for name in self.job_type_names())
+        return min(self.child_processes, MAX_START_CONNECTIONS) if is_needed else 0
 
     def describe_capacity(self) -> str:
         """Return text such as ``10 slots, 100 tasks, 2 child processes``."""

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import interrupt
+from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.failures.no_retry import forbid_retry
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
@@ -117,12 +118,19 @@ class Drain:
     def _leave_out_unstarted(self, claims: list[ClaimedJob]) -> list[ClaimedJob]:
         """Return the claims to interrupt. An at-most-once job that isn't running gets time to deliver its own outcome.
 
-        It has just finished, or it is about to start.
+        It has just finished, or it is waiting inside a child process. A child that is stuck in C code can't return such
+        a job, so the children are killed, which shows that it never started.
         """
-        if self.is_long_over:
-            return claims
         running, job_types = self._pools.running_ids(), self._directory.job_types
-        return [each for each in claims if each.id in running or not job_types[each.job_type_id].at_most_once]
+        kept = [each for each in claims if each.id in running or not job_types[each.job_type_id].at_most_once]
+        if len(kept) == len(claims) or self.is_long_over:
+            return claims
+        for pool in self._pools:
+            if pool.kind is ExecutorKind.PROCESS and pool.backlog_size:
+                for claim, *_ in pool.running():
+                    if claim.id in running:
+                        pool.abandon(claim.lease_token)
+        return kept
 
     def abandon_claims(self, reason: str) -> None:
         """Drop all claims without releasing them. The jobs are reclaimed when their leases expire."""

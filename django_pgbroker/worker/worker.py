@@ -11,7 +11,7 @@ import psycopg
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
-from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.states import JobState, Outcome, OutcomeCause
 from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
 from django_pgbroker.runtime.listener import make_listener
@@ -321,9 +321,6 @@ class Worker:
         for wake in wakes:
             self._wake(session, wake, is_notified=wake.queue is not None)
         self._dispatcher.measure(results)
-        if self._starts.has_failed:  # A claim into a free slot records the start itself.
-            self._starts.has_failed = False
-            self._dispatcher.stop_prefetching()
         try:
             # The drain comes first, because the next statements keep raising during an outage.
             if self.stopping.drain.is_set():
@@ -531,6 +528,8 @@ class Worker:
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         self._state.stops.forget_all(claim.lease_token for _, claim in finished)
         for result, claim in unusual:
+            if result.cause is OutcomeCause.START_NOT_RECORDED:
+                self._dispatcher.stop_prefetching()  # A claim into a free slot records the start itself.
             if result.next_state < JobState.COMPLETED:
                 session.expect(claim.queue_id, now + result.delay_seconds)
             if result.next_state is JobState.PENDING:

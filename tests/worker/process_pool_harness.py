@@ -60,7 +60,6 @@ class ProcessPoolHarness:
             directory,
             self.heartbeats,
             link=HarnessLink(self.stops),
-            starts=None,
             may_begin=lambda claim: claim.id != 66_666,
             now=time.time,
             deliver=self.delivered.put,

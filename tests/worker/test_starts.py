@@ -86,7 +86,6 @@ def test_a_job_does_not_start_without_its_commit(recorder, monkeypatch, mode):
     monkeypatch.setattr(starts, "_WAIT_SECONDS", 0.01)
     claimed_into_a_slot = prefetched(2)._replace(has_begun=True)
     assert record(recorder, mode, [prefetched(1), claimed_into_a_slot]) == [claimed_into_a_slot]
-    assert recorder.has_failed
 
 
 @pytest.mark.parametrize("mode", ["sync", "async"])

@@ -1,10 +1,12 @@
 """Create one pool for each kind of executor that a worker's job types use."""
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 
 from django_pgbroker.domain.attempt_results import release
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
+from django_pgbroker.domain.states import OutcomeCause
 from django_pgbroker.worker.handlers.executor import AsyncExecutor
 from django_pgbroker.worker.handlers.interruption import Region
 from django_pgbroker.worker.handlers.link import JobLink
@@ -32,31 +34,35 @@ def make_pools(
 ) -> Pools:
     """Return the pools, not yet started. A claim is released if ``may_begin`` rejects it just before it starts."""
     options, directory, deliver = session.options, session.directory, state.inbox.put
+    unrecorded = partial(release, cause=OutcomeCause.START_NOT_RECORDED)
 
     def execute(claim: ClaimedJob, region: Region) -> AttemptResult:
         if not may_begin(claim):
             return release(claim)
         if not directory.job_types[claim.job_type_id].at_most_once:
             return executor.execute(claim, region)
-        result = executor.execute(claim, region) if starts.record([claim]) else release(claim)
+        result = executor.execute(claim, region) if starts.record([claim]) else unrecorded(claim)
         starts.add_result(result)
         return result
 
     def execute_chunk(claims: Sequence[ClaimedJob], region: Region) -> list[AttemptResult]:
         begun = [claim for claim in claims if may_begin(claim)]
-        if at_most_once := directory.job_types[claims[0].job_type_id].at_most_once:
-            begun = starts.record(begun)
-        results = executor.execute_chunk(begun, region) if begun else []
-        for result in results if at_most_once else ():
+        results = [release(claim) for claim in claims if claim not in begun]
+        if not directory.job_types[claims[0].job_type_id].at_most_once:
+            return results + (executor.execute_chunk(begun, region) if begun else [])
+        recorded = starts.record(begun)
+        results += [unrecorded(claim) for claim in begun if claim not in recorded]
+        results += executor.execute_chunk(recorded, region) if recorded else []
+        for result in results:
             starts.add_result(result)
-        return [release(claim) for claim in claims if claim not in begun] + results
+        return results
 
     async def execute_async(claim: ClaimedJob) -> AttemptResult:
         if not may_begin(claim):
             return release(claim)
         if not directory.job_types[claim.job_type_id].at_most_once:
             return await executor.execute_async(claim)
-        result = await executor.execute_async(claim) if await starts.arecord([claim]) else release(claim)
+        result = await executor.execute_async(claim) if await starts.arecord([claim]) else unrecorded(claim)
         starts.add_result(result)
         return result
 
@@ -82,11 +88,11 @@ def make_pools(
                         settings,
                         shares_connections=bool(options.max_connections),
                         runs_checks=options.has_run_checks,
+                        connects_for_starts=bool(options.start_connections),
                     ),
                     session.directory,
                     state.heartbeats,
                     link=link,
-                    starts=starts,
                     may_begin=may_begin,
                     now=session.clock.now,
                     deliver=deliver,

@@ -30,8 +30,21 @@ _MAX_SUCCESSES = 2000
 type _Request = tuple[Sequence[ClaimedJob], Future[set[int]]]
 
 
+class FailureLog:
+    """Log at most once a minute that starts can't be recorded."""
+
+    def __init__(self) -> None:
+        self._logged_at = -math.inf
+
+    def add(self, problem: str) -> None:
+        if (now := time.monotonic()) - self._logged_at >= _LOG_INTERVAL_SECONDS:
+            self._logged_at = now
+            message = f"Could not record the start of at-most-once jobs. They return to their queue. {problem}"
+            telemetry.warning("worker.starts_not_recorded", message)
+
+
 class StartRecorder:
-    """Record the starts of all waiting slots in one statement, with the successes of the jobs that they just ran.
+    """Record the starts of all waiting threads and tasks in one statement, with the successes of their last jobs.
 
     After a crash, only the last job of each slot is then in doubt. Any thread can call the methods. ``borrow`` lends a
     connection for one statement.
@@ -50,9 +63,7 @@ class StartRecorder:
         self._lease_seconds = lease_seconds
         self._requests: SimpleQueue[_Request | None] = SimpleQueue()
         self._successes: deque[tuple[int, int]] = deque(maxlen=_MAX_SUCCESSES)
-        self._logged_at = -math.inf
-        #: Set when a commit fails or is too slow. The worker resets it.
-        self.has_failed = False
+        self._log = FailureLog()
 
     def start(self) -> None:
         threading.Thread(target=self._run, name="pgbroker-starts", daemon=True).start()
@@ -66,7 +77,7 @@ class StartRecorder:
         try:
             future.result(_WAIT_SECONDS)
         except TimeoutError:
-            self._fail(_TOO_SLOW)
+            self._log.add(_TOO_SLOW)
         return self._list_startable(claims, future)
 
     async def arecord(self, claims: Sequence[ClaimedJob]) -> list[ClaimedJob]:
@@ -75,7 +86,7 @@ class StartRecorder:
             if not future.done():
                 await asyncio.wait_for(asyncio.wrap_future(future), _WAIT_SECONDS)
         except TimeoutError:
-            self._fail(_TOO_SLOW)
+            self._log.add(_TOO_SLOW)
         except asyncio.CancelledError:
             future.cancel()
             return []
@@ -120,15 +131,8 @@ class StartRecorder:
             with self._borrow() as gateway:
                 return record_starts(gateway, claims, self._take_successes(), self._lease_seconds)
         except Exception as error:
-            self._fail(f"Error: {describe_error(error)}")
+            self._log.add(f"Error: {describe_error(error)}")
             return set()
-
-    def _fail(self, problem: str) -> None:
-        self.has_failed = True
-        if (now := time.monotonic()) - self._logged_at >= _LOG_INTERVAL_SECONDS:
-            self._logged_at = now
-            message = f"Could not record the start of at-most-once jobs. They return to their queue. {problem}"
-            telemetry.warning("worker.starts_not_recorded", message)
 
     def _take_successes(self) -> list[ClaimedJob]:
         """Return the claims of the successes that no poll cycle has acknowledged yet."""

@@ -32,6 +32,7 @@ from django_pgbroker.domain.failures.tracebacks import walk_leaves
 from django_pgbroker.domain.job_logs import LogLine
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
+from django_pgbroker.domain.states import OutcomeCause
 from django_pgbroker.domain.stops import JobStopped, Stop
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.discovery import discover
@@ -60,6 +61,7 @@ from django_pgbroker.worker.pools.process.protocol import (
     unpack_object,
 )
 from django_pgbroker.worker.pools.process.stacks import StackWriter
+from django_pgbroker.worker.pools.process.starts import ChildStarts
 
 _PROGRESS_SECONDS = 0.2
 _DEBUGGER_SECONDS = 0.1
@@ -209,6 +211,7 @@ class Child:
             keep_running(threading.Thread(target=self._watch_debugger, name="pgbroker-debugger", daemon=True)).start()
         self._send(pack_object(Frame.READY, missing))
         self._work(config)
+        self._starts.close()
         connections.close_all()
         # The replacement can start now. The worker closes its end, and the reader then limits the rest of this process.
         with suppress(OSError):
@@ -239,6 +242,7 @@ class Child:
             errors = _import_like_worker(config)
         self._statements.start()
         self._directory.database = config.database
+        self._starts = ChildStarts(config)
         self._link = ChildLink(self._page, self._send)
         self._executor = ChildExecutor(
             self._directory, config.result_limit_bytes, self._link, HandlerHeartbeats(),
@@ -265,7 +269,7 @@ class Child:
             try:
                 claim = self._waiting.popleft()
             except IndexError:
-                if wait_for_work(self._wakeups, time.monotonic()):
+                if wait_for_work(self._wakeups, time.monotonic(), on_idle=self._starts.close):
                     continue
                 return
             self._is_in_job = True
@@ -283,6 +287,15 @@ class Child:
     def _perform(self, claim: ClaimedJob) -> AttemptResult:
         if claim.job_type_id not in self._directory.job_types:  # It was claimed before the worker knew that.
             return release(claim)
+        if not self._directory.job_types[claim.job_type_id].at_most_once:
+            return self._execute(claim)
+        if not self._starts.record(claim):
+            return release(claim, OutcomeCause.START_NOT_RECORDED)
+        result = self._execute(claim)
+        self._starts.add_result(claim, result)
+        return result
+
+    def _execute(self, claim: ClaimedJob) -> AttemptResult:
         token = claim.lease_token
         self._region.prepare(token)
         self._page.begin(token)

@@ -31,7 +31,6 @@ from django_pgbroker.worker.pools.process.protocol import (
 )
 from django_pgbroker.worker.pools.process.spawner import ChildProcess, ProcessSpawner
 from django_pgbroker.worker.pools.process.stacks import read_stacks
-from django_pgbroker.worker.pools.starts import StartRecorder
 
 #: How often the children are checked.
 _CHECK_SECONDS = 0.25
@@ -68,7 +67,6 @@ class ProcessPool:
         heartbeats: HandlerHeartbeats,
         *,
         link: JobLink,
-        starts: StartRecorder,
         may_begin: Callable[[ClaimedJob], bool],
         now: Callable[[], float | None],
         deliver: Callable[[AttemptResult], None],
@@ -81,15 +79,12 @@ class ProcessPool:
         self._heartbeats = heartbeats
         self._link = link
         self._find_stop = link.find_stop
-        self._starts = starts
         self._may_begin = may_begin
         self._now = now
         self._deliver = deliver
         self._add_log_line = add_log_line
         self._list_muted = list_muted
         self._backlog: deque[ClaimedJob] = deque()
-        #: The outcomes of at-most-once jobs. A poll cycle would lock these jobs before their success is recorded.
-        self._withheld: list[AttemptResult] = []
         self._spawner = ProcessSpawner(capacity, config, self._register, on_missing)
         self._children = self._spawner.children
         self._selector = selectors.DefaultSelector()
@@ -204,8 +199,6 @@ class ProcessPool:
                     "children.failed", "Unexpected error while managing child processes. Retrying.", exc_info=error
                 )
                 time.sleep(_CHECK_SECONDS)
-            while self._withheld:
-                self._deliver(self._withheld.pop(0))
         self._spawner.stop_all()
         for end in (self._wakeup_writer, self._wakeup_reader):
             end.close()
@@ -266,16 +259,8 @@ class ProcessPool:
         seconds = max(result.run_microseconds / 1_000_000, _MIN_SECONDS)
         self._handler_seconds += _SMOOTHING * (seconds - self._handler_seconds)
         self._stop_watching_heartbeat(token)
-        if (claim := child.held.pop(token, None)) is None:
-            return
-        if self._is_at_most_once(claim):
-            self._starts.add_result(result)
-            self._withheld.append(result)
-        else:
+        if child.held.pop(token, None) is not None:
             self._deliver(result)
-
-    def _is_at_most_once(self, claim: ClaimedJob) -> bool:
-        return self._directory.job_types[claim.job_type_id].at_most_once
 
     def _take_recalled(self, child: ChildProcess, purpose: bytes, tokens: list[int]) -> None:
         child.is_recalled = False
@@ -301,37 +286,18 @@ class ProcessPool:
             if each.is_ready and not each.is_retired and len(each.held) <= depth // 2
         ]
         short.sort(key=lambda child: len(child.held))
-        starting = []
         for position, child in enumerate(short):
             share = -(-len(self._backlog) // (len(short) - position))
-            if claims := self._take_claims(min(depth - len(child.held), share), is_idle=not child.held):
-                if self._is_at_most_once(claims[0]):
-                    starting.append((child, claims))
-                else:
-                    self._give(child, claims)
-        if starting:
-            recorded = {claim.lease_token for claim in self._starts.record([claims[0] for _, claims in starting])}
-            for child, claims in starting:
-                if claims[0].lease_token not in recorded:
-                    self._deliver(release(claims.pop(0)))
-                    self._wake()
-                if claims:
-                    self._give(child, claims)
+            if claims := self._take_claims(min(depth - len(child.held), share)):
+                child.page.set_worker_id(self._directory.worker_id)
+                child.set_muted(self._list_muted())
+                child.give(claims, self._directory.queues)
 
-    def _give(self, child: ChildProcess, claims: Sequence[ClaimedJob]) -> None:
-        child.page.set_worker_id(self._directory.worker_id)
-        child.set_muted(self._list_muted())
-        child.give(claims, self._directory.queues)
-
-    def _take_claims(self, count: int, *, is_idle: bool) -> list[ClaimedJob]:
-        """Take claims for a child. An at-most-once job never waits inside a child, because it counts as started."""
+    def _take_claims(self, count: int) -> list[ClaimedJob]:
         claims: list[ClaimedJob] = []
         with suppress(IndexError):
             while len(claims) < count:
                 claim = self._backlog.popleft()
-                if self._is_at_most_once(claim) and (claims or not is_idle):
-                    self._backlog.appendleft(claim)
-                    break
                 if self._may_begin(claim) and not self._find_stop(claim.lease_token):
                     claims.append(claim)
                 else:

@@ -68,6 +68,8 @@ class ChildConfig(NamedTuple):
     runs_checks: bool = False
     imports_urlconf: bool = False
     exit_seconds: float = 10.0
+    lease_seconds: float = 60.0
+    connects_for_starts: bool = False
 
 
 def pack(frame: Frame, content: bytes = b"") -> bytes:
