@@ -308,3 +308,23 @@ def test_only_a_memory_error_replaces_the_child(harness, how, is_replaced):
     harness.run("raise", how=how)
 
     assert (int(harness.run("pid").result) != first) is is_replaced
+
+
+def test_a_wake_up_that_arrives_while_another_is_read_does_not_block_later_ones(harness):
+    pool = harness.pool
+    reader, is_read = pool._wakeup_reader, threading.Event()
+
+    class WokenMeanwhile:
+        close = reader.close
+
+        def recv(self, size):
+            pool._wakeup_reader = reader
+            pool._wake()
+            reader.recv(size)
+            is_read.set()
+
+    pool._wakeup_reader = WokenMeanwhile()
+    pool._wake()
+
+    assert is_read.wait(30)
+    wait_until(lambda: not pool._is_woken, "the pool can be woken again", seconds=10)

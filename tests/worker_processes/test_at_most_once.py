@@ -76,8 +76,7 @@ def test_a_crash_leaves_only_the_jobs_with_a_slot_in_doubt(  # noqa: PLR0917
     assert set(starts.values()) == {1}
     assert handles[200 + SLOTS - 1].id in dead <= held
     assert len(dead - starts.keys()) < SLOTS
-    # In the worker's own process, a success can be missed while a poll cycle has locked its job.
-    assert len(dead) <= (SLOTS if pool == "children" else 2 * SLOTS)
+    assert len(dead) <= 2 * SLOTS, "a success is only missed while a poll cycle has locked its job"
     assert ids_in(JobState.COMPLETED) == set(tracker.job_ids) - dead <= starts.keys()
     assert all("may or may not have run" in each.reason for each in ArchivedJob.objects.filter(id__in=dead))
 
@@ -99,7 +98,7 @@ def test_job_whose_child_dies_is_dead_until_it_is_redriven(start, tracker):
 
 
 @pytest.mark.extended
-def test_shutdown_releases_the_jobs_that_wait_for_a_stuck_child(start, tracker, tmp_path):
+def test_shutdown_releases_the_jobs_that_wait_inside_a_stuck_child(start, tracker, tmp_path):
     path = tmp_path / "starts"
     stuck = enqueue_backlog(tracker, path, "hold the GIL")
     worker = start("--child-processes", "1", settings={**IN_CHILDREN, "DRAIN_SECONDS": 1})

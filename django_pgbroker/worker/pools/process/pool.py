@@ -40,6 +40,10 @@ _WORK_SECONDS = 0.02
 _MAX_HELD = 64
 _MIN_SECONDS = 0.0001
 
+#: Results are read at this interval while every child holds this many jobs.
+_COLLECT_SECONDS = 0.003
+_MANY_HELD = 16
+
 #: The weight of the newest job in the mean handler time.
 _SMOOTHING = 0.1
 
@@ -194,6 +198,7 @@ class ProcessPool:
                     check_at = now + _CHECK_SECONDS
                 self._listen(check_at - now)
                 self._send_claims()
+                self._collect_results()
             except Exception as error:
                 telemetry.error(
                     "children.failed", "Unexpected error while managing child processes. Retrying.", exc_info=error
@@ -203,6 +208,11 @@ class ProcessPool:
         for end in (self._wakeup_writer, self._wakeup_reader):
             end.close()
         self._selector.close()
+
+    def _collect_results(self) -> None:
+        """Pause while every child has many jobs left. Waking up for each result would slow the children down."""
+        if min((len(child.held) for child in self._children), default=0) >= _MANY_HELD:
+            time.sleep(_COLLECT_SECONDS)
 
     def _listen(self, timeout: float) -> None:
         for key, _ in self._selector.select(max(timeout, 0.0)):
