@@ -68,8 +68,8 @@ def test_waiting_slots_share_a_statement_with_their_successes(recorder):
     async def main():
         first = asyncio.create_task(recorder.arecord([prefetched(1)]))
         await asyncio.to_thread(wait_until, lambda: recorder.statements, "the first statement is sent")
-        recorder.add_result(completed(done))
-        recorder.add_result(completed(acknowledged))
+        recorder.finish(completed(done), 0.0)
+        recorder.finish(completed(acknowledged), 0.0)
         others = [asyncio.create_task(recorder.arecord([prefetched(number)])) for number in (2, 3, 4)]
         await asyncio.sleep(0)
         others[-1].cancel()

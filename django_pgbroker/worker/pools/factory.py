@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from time import perf_counter
 
 from django_pgbroker.domain.attempt_results import release
 from django_pgbroker.domain.executor_kinds import ExecutorKind
@@ -41,30 +42,28 @@ def make_pools(
             return release(claim)
         if not directory.job_types[claim.job_type_id].at_most_once:
             return executor.execute(claim, region)
-        result = executor.execute(claim, region) if starts.record([claim]) else unrecorded(claim)
-        starts.add_result(result)
-        return result
+        began = perf_counter()
+        return starts.finish(executor.execute(claim, region), began) if starts.record([claim]) else unrecorded(claim)
 
     def execute_chunk(claims: Sequence[ClaimedJob], region: Region) -> list[AttemptResult]:
         begun = [claim for claim in claims if may_begin(claim)]
         results = [release(claim) for claim in claims if claim not in begun]
         if not directory.job_types[claims[0].job_type_id].at_most_once:
             return results + (executor.execute_chunk(begun, region) if begun else [])
-        recorded = starts.record(begun)
+        began, recorded = perf_counter(), starts.record(begun)
         results += [unrecorded(claim) for claim in begun if claim not in recorded]
-        results += executor.execute_chunk(recorded, region) if recorded else []
-        for result in results:
-            starts.add_result(result)
-        return results
+        finished = executor.execute_chunk(recorded, region) if recorded else []
+        return results + [starts.finish(result, began) for result in finished]
 
     async def execute_async(claim: ClaimedJob) -> AttemptResult:
         if not may_begin(claim):
             return release(claim)
         if not directory.job_types[claim.job_type_id].at_most_once:
             return await executor.execute_async(claim)
-        result = await executor.execute_async(claim) if await starts.arecord([claim]) else unrecorded(claim)
-        starts.add_result(result)
-        return result
+        began = perf_counter()
+        if not await starts.arecord([claim]):
+            return unrecorded(claim)
+        return starts.finish(await executor.execute_async(claim), began)
 
     def record_missing(missing: Mapping[int, str]) -> None:
         if missing != session.missing_in_children:

@@ -17,6 +17,7 @@ from django_pgbroker.domain.stops import Stop
 from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.leases import record_starts
+from django_pgbroker.worker.handlers.executor import microseconds_since
 
 #: How long a slot waits for the commit before it releases its job. This is less than the shortest timeout.
 _WAIT_SECONDS = 0.5
@@ -92,10 +93,14 @@ class StartRecorder:
             return []
         return self._list_startable(claims, future)
 
-    def add_result(self, result: AttemptResult) -> None:
-        """Remember a success until the next start. Otherwise a crash before its poll cycle would make a dead letter."""
+    def finish(self, result: AttemptResult, began: float) -> AttemptResult:
+        """Remember a success until the next start. Otherwise a crash before its poll cycle would make a dead letter.
+
+        Return the result with the time since ``began``, because the wait for the commit limits how much to prefetch.
+        """
         if result.outcome is Outcome.COMPLETED:
             self._successes.append((result.job_id, result.lease_token))
+        return result._replace(run_microseconds=microseconds_since(began))
 
     def _submit(self, claims: Sequence[ClaimedJob]) -> Future[set[int]]:
         future: Future[set[int]] = Future()
