@@ -14,7 +14,7 @@ from tests import factories
 from tests.admin.pages import detail_url, list_url
 from tests.fixtures.database import empty_broker_tables
 from tests.fixtures.statistics import analyse_broker_tables
-from tests.known_bugs.test_b085_admin_at_size import count_rows
+from tests.known_bugs.test_admin_at_size import count_rows
 from tests.maintenance.rows import Rows
 from tests.messages import Mentions
 from tests.store.plan_environment import BULK_LOAD

@@ -123,14 +123,14 @@ def test_cron_case_has_expected_occurrences(expression, zone, options, start, ex
         ("B031", "0 0 * * fri-mon"),
     ],
 )
-def test_b015_b020_b021_b022_b031_invalid_expression_raises_invalid_schedule(case, expression):
+def test_invalid_expression_raises_invalid_schedule(case, expression):
     with pytest.raises(InvalidSchedule) as refused:
         Recurrence(cron=expression, zone="UTC")
 
     assert refused.value.code == "invalid_schedule"
 
 
-def test_b008_next_previous_and_match_agree_about_a_time_that_does_not_exist():
+def test_next_previous_and_match_agree_about_a_time_that_does_not_exist():
     hourly = Recurrence(cron="0 * * * *", zone=LORD_HOWE)
     half_past_two = at("2019-10-05T15:30Z")  # 02:30 local time, which the clock jumps to from 02:00.
 
@@ -140,7 +140,7 @@ def test_b008_next_previous_and_match_agree_about_a_time_that_does_not_exist():
     assert hourly.matches(at("2019-10-05T16:00Z"))
 
 
-def test_b012_b033_previous_occurrence_is_in_the_past_and_agrees_with_next():
+def test_previous_occurrence_is_in_the_past_and_agrees_with_next():
     weekly = Recurrence(cron="10 3 * * 0", zone="Europe/Prague")
     assert weekly.previous_before(at("2025-10-19T10:00Z")) == at("2025-10-19T01:10Z")
 
@@ -161,7 +161,7 @@ def test_b012_b033_previous_occurrence_is_in_the_past_and_agrees_with_next():
 @pytest.mark.parametrize(
     ("grace_seconds", "jobs"), [pytest.param(300, 1, id="within the grace"), pytest.param(10, 0, id="past it")]
 )
-def test_b024_occurrence_during_deploy_runs_within_grace_or_is_missed(grace_seconds, jobs):
+def test_occurrence_during_deploy_runs_within_grace_or_is_missed(grace_seconds, jobs):
     noon = Recurrence(cron="0 12 * * *", zone=NEW_YORK)
     rule = MisfireRule(MisfirePolicy.SKIP, grace=timedelta(seconds=grace_seconds))
 
@@ -172,20 +172,20 @@ def test_b024_occurrence_during_deploy_runs_within_grace_or_is_missed(grace_seco
     assert decision.next_run_at == at("2024-09-12T16:00Z")
 
 
-def test_b025_changed_expression_does_not_trigger_past_occurrences():
+def test_changed_expression_does_not_trigger_past_occurrences():
     changed = Recurrence(cron="0 0 11 * *", zone="UTC")
 
     assert changed.next_after(at("2015-05-12T10:00Z")) == at("2015-06-11T00:00Z")
 
 
-def test_b029_changed_time_zone_does_not_trigger_past_occurrences():
+def test_changed_time_zone_does_not_trigger_past_occurrences():
     moved = Recurrence(cron="0 5 1 * *", zone="Europe/Berlin")
 
     assert moved.next_after(at("2016-05-17T14:00Z")) == at("2016-06-01T03:00Z")
 
 
 @pytest.mark.extended
-def test_b032_process_time_zone_has_no_effect():
+def test_process_time_zone_has_no_effect():
     program = (
         "from datetime import datetime\n"
         "from django_pgbroker.domain.schedules.recurrence import Recurrence\n"

@@ -1,7 +1,6 @@
-"""The table of bug cases lists every case, refers only to existing tests, and covers every ``test_b*`` file here."""
+"""The table of bug cases lists every case, refers only to existing tests, and covers the tests here."""
 
 import ast
-import re
 from pathlib import Path
 
 import pytest
@@ -9,6 +8,15 @@ import pytest
 from tests.known_bugs.table import CASES
 
 TESTS = Path(__file__).parent.parent
+
+#: This file, and those about bugs that have no case in the collection.
+WITHOUT_CASES = {
+    "test_clock_set_back",
+    "test_lost_results",
+    "test_naive_projects",
+    "test_returned_directives",
+    "test_table",
+}
 
 
 def functions_of(path: Path) -> set[str]:
@@ -28,13 +36,8 @@ def test_table_lists_every_case():
     assert list(CASES) == [f"B{number:03}" for number in range(1, 95)]
 
 
-@pytest.mark.parametrize("path", sorted(Path(__file__).parent.glob("test_b*.py")), ids=lambda path: path.stem)
-def test_each_test_names_cases_that_refer_to_its_file(path):
-    tests = {name for name in functions_of(path) if name.startswith("test_")}
-    assert tests
-    for test in tests:
-        ids = re.findall(r"b\d{3}", test)
-        assert ids, f"{test} names no case"
-        for each in ids:
-            known = [name.partition("::")[0] for name in CASES[each.upper()].tests]
-            assert f"known_bugs/{path.name}" in known, f"{each} does not know {path.name}"
+@pytest.mark.parametrize("path", sorted(Path(__file__).parent.glob("test_*.py")), ids=lambda path: path.stem)
+def test_table_refers_to_each_test_here(path):
+    listed = {test for case in CASES.values() for test in case.tests}
+    tests = {f"known_bugs/{path.name}::{name}" for name in functions_of(path) if name.startswith("test_")}
+    assert tests - listed == (tests if path.stem in WITHOUT_CASES else set())

@@ -30,7 +30,7 @@ def publish_elsewhere(payload, key):
         pool.submit(publish).result()
 
 
-def test_b091_a_slow_transaction_is_neither_skipped_nor_waited_for(harness, endpoint):
+def test_a_slow_transaction_is_neither_skipped_nor_waited_for(harness, endpoint):
     harness.start_worker().wait_until_ready()
     for key in (None, "a"):
         for commits in (False, True):

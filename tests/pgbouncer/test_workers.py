@@ -50,7 +50,7 @@ def assert_not_logged(workers, *faults):
             assert not worker.has_logged(fault), worker.output
 
 
-def test_b055_200_jobs_run_once_and_leave_no_session_state(bouncer, start, tracker, rows):
+def test_200_jobs_run_once_and_leave_no_session_state(bouncer, start, tracker, rows):
     workers = [start(bouncer, "--concurrency", "4", wait=False) for _ in range(4)]
     for worker in workers:
         worker.wait_until_ready()
@@ -72,7 +72,7 @@ def test_b055_200_jobs_run_once_and_leave_no_session_state(bouncer, start, track
     assert [worker.wait() for worker in workers] == [0] * 4
 
 
-def test_b055_direct_listener_wakes_worker_before_next_poll(bouncer, start, tracker, rows):
+def test_direct_listener_wakes_worker_before_next_poll(bouncer, start, tracker, rows):
     rarely = {"POLL_MIN_SECONDS": 60, "POLL_MAX_SECONDS": 60}
     worker = start(bouncer, "--concurrency", "1", LISTEN_DATABASE="direct", **rarely)
     listener = "select 1 from pg_stat_activity where application_name like 'pgbroker listener%%'"
@@ -83,7 +83,7 @@ def test_b055_direct_listener_wakes_worker_before_next_poll(bouncer, start, trac
     assert_not_logged([worker], *FAULTS, "listener.none")
 
 
-def test_b055_worker_without_listener_logs_once_and_polls(bouncer, start, tracker, rows):
+def test_worker_without_listener_logs_once_and_polls(bouncer, start, tracker, rows):
     worker = start(bouncer, "--concurrency", "1")
     for _ in range(3):
         handle = tracker.enqueue(jobs.quick)

@@ -19,7 +19,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.testing import run_jobs
 from tests import factories
 from tests.admin.pages import detail_url, list_url
-from tests.known_bugs.test_b083_names import HOSTILE
+from tests.known_bugs.test_unsafe_names import HOSTILE
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentions
 from tests.worker.handlers import declare, gate
@@ -211,7 +211,7 @@ def test_a_role_that_bypasses_row_security_serves_no_limited_staff(work, page):
 
 
 @pytest.mark.extended
-def test_b083_any_tenant_name_selects_exactly_its_own_rows(work, roles):
+def test_any_tenant_name_selects_exactly_its_own_rows(work, roles):
     names = [*HOSTILE, "*", "NULL", "{a}", "a", "b", 'a","b']
     with roles.login("operator"):
         ids = [work.using(tenant=name).enqueue(name).id for name in names]

@@ -8,7 +8,7 @@ from django.db import DataError, connections, transaction
 from psycopg import sql
 
 from django_pgbroker import tenant
-from tests.known_bugs.test_b083_names import HOSTILE
+from tests.known_bugs.test_unsafe_names import HOSTILE
 from tests.tenant_context.conftest import SETTING, read_setting
 
 pytestmark = pytest.mark.oldest

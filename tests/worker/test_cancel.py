@@ -204,9 +204,7 @@ def test_handler_blocked_in_c_is_abandoned_and_its_late_result_ignored(declare, 
 
 
 @pytest.mark.parametrize("handler_outcome", ["succeeds", "fails", "snoozes"])
-def test_b094_cancelled_job_is_not_retried_whatever_the_handler_outcome(
-    declare, start, gate, handler_outcome, monkeypatch
-):
+def test_cancelled_job_is_not_retried_whatever_the_handler_outcome(declare, start, gate, handler_outcome, monkeypatch):
     """The execution records the handler's outcome, while the job ends up cancelled."""
     # The handler finishes before any heartbeat reports the cancellation.
     monkeypatch.setattr(Controller, "mark_cancelled", lambda *_: None)

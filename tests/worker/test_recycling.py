@@ -78,7 +78,7 @@ def test_invalid_limits_are_rejected(limits):
         WorkerOptions(parse_queues("default"), **limits)
 
 
-def test_b059_each_job_runs_once_across_recycled_workers(declare, broker_database):
+def test_each_job_runs_once_across_recycled_workers(declare, broker_database):
     """Workers run in four threads because processes would take minutes to start."""
     ran, statuses = [], []
 

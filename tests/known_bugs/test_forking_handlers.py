@@ -1,4 +1,4 @@
-"""B042: a handler whose forked processes use the database doesn't break the worker's connections."""
+"""A handler whose forked processes use the database doesn't break the worker's connections."""
 
 import pytest
 
@@ -13,7 +13,7 @@ QUEUES = {"threads": {"executor": "thread"}, "children": {"executor": "process"}
 
 @pytest.mark.extended
 @pytest.mark.parametrize("queue", list(QUEUES))
-def test_b042_jobs_that_fork_and_query_the_database_complete(  # noqa: PLR0917
+def test_jobs_that_fork_and_query_the_database_complete(  # noqa: PLR0917
     start_process, tracker, rows, settings, queue, executor_jobs
 ):
     settings.PGBROKER = {"QUEUES": QUEUES, "DEFAULT_QUEUE": queue}

@@ -1,4 +1,4 @@
-"""B052, B058, B084: an unregistered job type name is never imported as code, and its job is visibly parked."""
+"""An unregistered job type name is never imported as code, and its job is visibly parked."""
 
 import ast
 import json
@@ -47,9 +47,7 @@ def hostile(tmp_path):
     return mark, names
 
 
-def test_b052_b084_unknown_job_types_are_parked_and_do_not_block_other_jobs(
-    start_process, tracker, rows, hostile, monkeypatch
-):
+def test_unknown_job_types_are_parked_and_do_not_block_other_jobs(start_process, tracker, rows, hostile, monkeypatch):
     mark, names = hostile
     monkeypatch.setenv("PYTHONPATH", f"{mark.parent}")
     ids = {name: store(rows, name, arguments) for name, arguments in names.items()}
@@ -67,7 +65,7 @@ def test_b052_b084_unknown_job_types_are_parked_and_do_not_block_other_jobs(
     assert worker.is_alive
 
 
-def test_b058_a_job_of_a_newer_release_waits_for_a_worker_that_knows_it(start_process, tracker, rows):
+def test_a_job_of_a_newer_release_waits_for_a_worker_that_knows_it(start_process, tracker, rows):
     older = start_process("--concurrency", "1")
     handle = tracker.enqueue(jobs.known_here)
     wait_until(lambda: handle.status() is JobState.PARKED, "the older release parks the job")
@@ -127,7 +125,7 @@ ALLOWED_USES = {
 }
 
 
-def test_b084_package_never_evaluates_stored_text():
+def test_package_never_evaluates_stored_text():
     for path in sorted(PACKAGE.rglob("*.py")):
         allowed = ALLOWED_USES.get(str(path.relative_to(PACKAGE)), set())
         assert set(find_unsafe_code(path.read_text())) == allowed, path
@@ -140,5 +138,5 @@ def test_b084_package_never_evaluates_stored_text():
         "from django.utils.module_loading import import_string",
     ],
 )  # fmt: skip
-def test_b084_source_check_detects_unsafe_code(text):
+def test_source_check_detects_unsafe_code(text):
     assert list(find_unsafe_code(text))

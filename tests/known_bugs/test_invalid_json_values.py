@@ -1,4 +1,4 @@
-"""B066 to B069: arguments and results that can't be stored as JSON."""
+"""Arguments and results that can't be stored as JSON."""
 
 import datetime
 import decimal
@@ -15,21 +15,21 @@ from django_pgbroker.models import ArchivedJob, Execution, Job
 
 #: A value, and the path to its invalid part.
 INVALID_VALUES = {
-    "B065 NUL": ("x\x00y", ""),
-    "B065 NUL in a list": ([1, {"deep": ["x\x00y"]}], "[1].deep[0]"),
-    "B065 NUL in a key": ({"a\x00": 1}, ""),
-    "B067 NaN": (float("nan"), ""),
-    "B067 -inf deep down": ({"x": [float("-inf")]}, ".x[0]"),
-    "B068 a number as key": ({1: "a"}, ""),
-    "B068 None as key": ({None: 1}, ""),
-    "B068 True as key": ({True: 1}, ""),
-    "B069 set": ({1, 2}, ""),
-    "B069 a model": (Group(name="x"), ""),
+    "NUL": ("x\x00y", ""),
+    "NUL in a list": ([1, {"deep": ["x\x00y"]}], "[1].deep[0]"),
+    "NUL in a key": ({"a\x00": 1}, ""),
+    "NaN": (float("nan"), ""),
+    "-inf deep down": ({"x": [float("-inf")]}, ".x[0]"),
+    "a number as key": ({1: "a"}, ""),
+    "None as key": ({None: 1}, ""),
+    "True as key": ({True: 1}, ""),
+    "set": ({1, 2}, ""),
+    "a model": (Group(name="x"), ""),
 }
 
 
 @pytest.mark.parametrize("case", INVALID_VALUES)
-def test_b065_b067_b068_b069_invalid_argument_is_rejected_with_its_path_before_sql(declare, broker_database, case):
+def test_invalid_argument_is_rejected_with_its_path_before_sql(declare, broker_database, case):
     value, path = INVALID_VALUES[case]
     declare("tests.take")(lambda given: None)
     with transaction.atomic():
@@ -41,7 +41,7 @@ def test_b065_b067_b068_b069_invalid_argument_is_rejected_with_its_path_before_s
     assert (Group.objects.count(), Job.objects.count()) == (1, 0)
 
 
-def test_b066_b067_b068_b069_invalid_result_completes_the_job_with_a_reason(declare, run_until_empty):
+def test_invalid_result_completes_the_job_with_a_reason(declare, run_until_empty):
     values = iter(INVALID_VALUES.values())
     handles = {
         case: declare(f"tests.answer{n}")(lambda: next(values)[0]).enqueue() for n, case in enumerate(INVALID_VALUES)
@@ -60,7 +60,7 @@ def test_b066_b067_b068_b069_invalid_result_completes_the_job_with_a_reason(decl
     assert set(Execution.objects.values_list("attempt", "outcome")) == {(1, Outcome.COMPLETED)}
 
 
-def test_b066_nul_in_an_error_message_is_stored_escaped(declare, run_until_empty):
+def test_nul_in_an_error_message_is_stored_escaped(declare, run_until_empty):
     def fail():
         raise ValueError("a\x00b")
 
@@ -70,7 +70,7 @@ def test_b066_nul_in_an_error_message_is_stored_escaped(declare, run_until_empty
     assert (dead.state, dead.error_message) == (JobState.DEAD, r"a\x00b")
 
 
-def test_b069_dates_uuids_and_decimals_keep_their_types(declare, run_until_empty):
+def test_dates_uuids_and_decimals_keep_their_types(declare, run_until_empty):
     naive = datetime.datetime(2030, 1, 1)
     values = [
         naive,

@@ -1,4 +1,4 @@
-"""B038: a new worker reuses a dead worker's name. B040: heartbeats are as infrequent as the settings allow."""
+"""Leases when a new worker reuses a dead worker's name, and when heartbeats are as rare as the settings allow."""
 
 import pytest
 
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.extended
-def test_b038_job_is_reclaimed_although_its_dead_worker_appears_alive(start_process, tracker, rows):
+def test_job_is_reclaimed_although_its_dead_worker_appears_alive(start_process, tracker, rows):
     """The dead worker's row even has a fresh heartbeat, but recovery depends only on the job's lease."""
     first = start_process("--concurrency", "1", "--no-maintenance", settings=SHORT_LEASE)
     handle = tracker.enqueue(jobs.gated, gate="open")
@@ -39,7 +39,7 @@ def test_b038_job_is_reclaimed_although_its_dead_worker_appears_alive(start_proc
     ("lease", "job", "workers"),
     [(5, 11, 2), pytest.param(5, 60, 4, marks=pytest.mark.drill)],
 )
-def test_b040_jobs_that_outlast_several_leases_run_once(start_process, tracker, lease, job, workers):
+def test_jobs_that_outlast_several_leases_run_once(start_process, tracker, lease, job, workers):
     """The heartbeat interval is half a lease, the longest that the settings accept."""
     settings = {"LEASE_SECONDS": lease, "HEARTBEAT_SECONDS": lease / 2}
     with pytest.raises(ConfigurationError, match="HEARTBEAT_SECONDS"):

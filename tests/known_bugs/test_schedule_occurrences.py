@@ -36,7 +36,7 @@ def at(text):
     ("expression", "zone", "options", "start", "expected"),
     [pytest.param(*case[1:], id=f"{case[0]}-{number}") for number, case in enumerate(CASES)],
 )
-def test_b002_b004_b006_b018_b019_b023_b026_scheduler_creates_each_occurrence_once(  # noqa: PLR0917
+def test_scheduler_creates_each_occurrence_once(  # noqa: PLR0917
     schedules, expression, zone, options, start, expected
 ):
     """Run every cron case, with a tick just before, at and just after each expected time."""
@@ -58,7 +58,7 @@ def test_b002_b004_b006_b018_b019_b023_b026_scheduler_creates_each_occurrence_on
 @pytest.mark.parametrize(
     "expression", ["0 0 31 2 *", "*/0 * * * *", "5-5/0 * * * *", "59-0/0 * * * *", "* * 31-1/0 * *"]
 )
-def test_b015_b020_impossible_expression_is_rejected_and_blocks_no_other_schedule(schedules, expression):
+def test_impossible_expression_is_rejected_and_blocks_no_other_schedule(schedules, expression):
     with pytest.raises(InvalidSchedule):
         read_schedule({"job": JOB, "cron": expression, "tz": "UTC"})
     now = at("2026-03-01T12:00:00Z")
@@ -74,7 +74,7 @@ def test_b015_b020_impossible_expression_is_rejected_and_blocks_no_other_schedul
 
 
 @pytest.mark.parametrize("early", [MILLISECOND, -MILLISECOND, MICROSECOND])
-def test_b019_ticks_around_the_due_time_create_one_job(schedules, early):
+def test_ticks_around_the_due_time_create_one_job(schedules, early):
     schedules.set_clock(at("2020-01-01T10:00:59.500Z"))
     schedule = schedules.add(cron="1 * * * *")
     due = at("2020-01-01T10:01Z")
@@ -85,7 +85,7 @@ def test_b019_ticks_around_the_due_time_create_one_job(schedules, early):
 
 
 @pytest.mark.parametrize(("policy", "grace", "jobs"), [("skip", 300, 1), ("run_once", 300, 1), ("skip", 10, 0)])
-def test_b024_run_during_a_deploy_happens_within_grace_or_is_recorded_as_missed(schedules, policy, grace, jobs):
+def test_run_during_a_deploy_happens_within_grace_or_is_recorded_as_missed(schedules, policy, grace, jobs):
     noon = at("2024-09-11T16:00Z")
     schedules.set_clock(noon - SECOND)
     schedule = schedules.add(cron="0 12 * * *", tz="America/New_York", misfire=policy, grace=grace)
@@ -103,15 +103,15 @@ def test_b024_run_during_a_deploy_happens_within_grace_or_is_recorded_as_missed(
         pytest.param(
             {"cron": "0 0 10 * *"}, "2015-05-10T00:00Z", "2015-05-12T10:00Z", {"cron": "0 0 11 * *"},
             "2015-06-11T00:00Z",
-            id="B025",
+            id="expression",
         ),
         pytest.param(
             {"cron": "0 5 1 * *"}, "2016-05-01T05:00Z", "2016-05-17T14:00Z",
-            {"cron": "0 5 1 * *", "tz": "Europe/Berlin"}, "2016-06-01T03:00Z", id="B029",
+            {"cron": "0 5 1 * *", "tz": "Europe/Berlin"}, "2016-06-01T03:00Z", id="zone",
         ),
     ],
 )  # fmt: skip
-def test_b025_b029_changed_expression_or_zone_applies_from_the_change(  # noqa: PLR0917
+def test_changed_expression_or_zone_applies_from_the_change(  # noqa: PLR0917
     schedules, before, last, change_at, after, first
 ):
     schedules.set_clock(at(last))
@@ -127,7 +127,7 @@ def test_b025_b029_changed_expression_or_zone_applies_from_the_change(  # noqa: 
     assert schedules.tick().made == 1
 
 
-def test_b026_two_ticks_at_the_same_time_create_one_job_a_week(schedules):
+def test_two_ticks_at_the_same_time_create_one_job_a_week(schedules):
     """The ticks are sequential here. store/test_schedule_races.py tests the race itself with threads."""
     due = at("2026-08-03T04:00Z")
     schedules.set_clock(due)
@@ -140,7 +140,7 @@ def test_b026_two_ticks_at_the_same_time_create_one_job_a_week(schedules):
 
 
 @pytest.mark.extended
-def test_b027_restarting_schedulers_on_one_host_create_one_job_a_minute(schedules):
+def test_restarting_schedulers_on_one_host_create_one_job_a_minute(schedules):
     begin = datetime(2026, 3, 2, 9, tzinfo=UTC)
     schedules.set_clock(begin - MINUTE)
     schedule = schedules.add(cron="* * * * *", job="scenario.quick", since=begin)
@@ -168,7 +168,7 @@ def test_b027_restarting_schedulers_on_one_host_create_one_job_a_minute(schedule
 
 @pytest.mark.extended
 @pytest.mark.parametrize("drift", [-30, 30])
-def test_b028_process_clock_drift_has_no_effect(schedules, drift):
+def test_process_clock_drift_has_no_effect(schedules, drift):
     """Shifting the database clock is equivalent to shifting the process clock. Only the database clock counts."""
     begin = datetime.now(UTC).replace(microsecond=0) + drift * SECOND
     schedules.set_clock(begin)
@@ -183,7 +183,7 @@ def test_b028_process_clock_drift_has_no_effect(schedules, drift):
     assert all(0 <= created - each.timestamp() < 0.5 for created, each in zip(late, made, strict=True))
 
 
-def test_b032_process_django_and_session_time_zones_have_no_effect(schedules, settings, monkeypatch):
+def test_process_django_and_session_time_zones_have_no_effect(schedules, settings, monkeypatch):
     monkeypatch.setenv("TZ", "Australia/Sydney")
     settings.TIME_ZONE = "Europe/Nicosia"
     schedules.set_clock(at("2025-10-05T02:00Z"))
@@ -202,7 +202,7 @@ def test_b032_process_django_and_session_time_zones_have_no_effect(schedules, se
     ("repeated", "missed"),
     [("first", "2024-11-03T05:00Z"), ("both", "2024-11-03T05:00Z"), ("second", "2024-11-02T05:00Z")],
 )
-def test_b033_misfired_occurrence_is_never_in_the_future(schedules, repeated, missed):
+def test_misfired_occurrence_is_never_in_the_future(schedules, repeated, missed):
     schedules.set_clock(at("2024-11-03T05:30Z"))
     schedule = schedules.add(
         cron="0 1 * * *", tz="America/New_York", repeated=repeated, since=at("2024-11-01T00:00Z"), grace=60
@@ -211,7 +211,7 @@ def test_b033_misfired_occurrence_is_never_in_the_future(schedules, repeated, mi
     assert schedules.made(schedule) == [at(missed)]
 
 
-def test_b057_scheduler_leaves_a_transaction_on_another_alias_open(schedules, gateway):
+def test_scheduler_leaves_a_transaction_on_another_alias_open(schedules, gateway):
     """The scheduler uses its own alias while the caller has a transaction open on another."""
     schedules.set_clock(at("2026-03-02T09:00Z"))
     schedule = schedules.add(cron="* * * * *")

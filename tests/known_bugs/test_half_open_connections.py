@@ -1,4 +1,4 @@
-"""B064: a half-open connection, whose peer is gone without closing it, is detected and replaced."""
+"""A half-open connection, whose peer is gone without closing it, is detected and replaced."""
 
 from queue import SimpleQueue
 
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.oldest]
 
 
 @pytest.mark.extended
-def test_b064_listener_detects_a_half_open_connection_and_reconnects(proxy, proxied_alias, rows, monkeypatch):
+def test_listener_detects_a_half_open_connection_and_reconnects(proxy, proxied_alias, rows, monkeypatch):
     monkeypatch.setattr(listener, "_PROBE_SECONDS", 0.2)
     monkeypatch.setattr(listener, "_PROBE_TIMEOUT", "2s")
     notifications = SimpleQueue()
@@ -38,7 +38,7 @@ def test_b064_listener_detects_a_half_open_connection_and_reconnects(proxy, prox
     assert not thread.is_alive()
 
 
-def test_b064_statement_on_a_half_open_connection_times_out(proxy, proxied_alias):
+def test_statement_on_a_half_open_connection_times_out(proxy, proxied_alias):
     """Poll cycles, heartbeats, maintenance tasks and notifications all use this kind of connection."""
     with open_connection(proxied_alias, "silent", statement_timeout="1s") as connection:
         proxy.withhold_responses("silent")
@@ -47,13 +47,13 @@ def test_b064_statement_on_a_half_open_connection_times_out(proxy, proxied_alias
         assert connection.closed
 
 
-def test_b064_slow_response_is_not_treated_as_a_dead_connection(proxied_alias):
+def test_slow_response_is_not_treated_as_a_dead_connection(proxied_alias):
     with open_connection(proxied_alias, "slow", statement_timeout="5s") as connection:
         [[found]] = connection.execute("select 1 from pg_sleep(1)").fetchall()
     assert found == 1
 
 
-def test_b064_b062_heartbeat_reconnects_and_keeps_its_leases(tracker, proxy):
+def test_heartbeat_reconnects_and_keeps_its_leases(tracker, proxy):
     """The heartbeat's statement timeout is one second here, so the leases are renewed well before they expire."""
     with start_through(proxy, HEARTBEAT_SECONDS=1, LEASE_SECONDS=30) as worker:
         handle = tracker.enqueue(jobs.gated, gate="open")
@@ -67,7 +67,7 @@ def test_b064_b062_heartbeat_reconnects_and_keeps_its_leases(tracker, proxy):
 
 
 @pytest.mark.drill
-def test_b064_with_default_timeouts_only_one_job_waits_for_the_detection(tracker, proxy):
+def test_with_default_timeouts_only_one_job_waits_for_the_detection(tracker, proxy):
     """Each wait ends before the next poll, so only a replaced connection can start these jobs."""
     with start_through(proxy, POLL_MAX_SECONDS=60, POLL_MIN_SECONDS=60) as worker:
         for role in ("listener", "worker"):

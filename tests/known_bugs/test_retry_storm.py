@@ -1,4 +1,4 @@
-"""B090: a thousand jobs that fail in the same second are not retried in the same second."""
+"""A thousand jobs that fail in the same second are not retried in the same second."""
 
 import pytest
 from django.utils import timezone
@@ -45,7 +45,7 @@ def fail_all(declare, start, retry, error):
     ],
     ids=["constant", "linear at its cap", "delays", "asked by the server"],
 )
-def test_b090_simultaneous_failures_are_retried_spread_within_documented_bounds(
+def test_simultaneous_failures_are_retried_spread_within_documented_bounds(
     declare, start, *, retry, error, min_delay, max_delay
 ):
     begun_at, ended_at, times = fail_all(declare, start, retry, error)

@@ -1,4 +1,4 @@
-"""B054: claims stay cheap while an old snapshot keeps dead rows at the head of the queue.
+"""Claims stay cheap while an old snapshot keeps dead rows at the head of the queue.
 
 pgbroker_doctor reports the session that holds such a snapshot (tests/management/test_doctor.py).
 """
@@ -47,7 +47,7 @@ def count_blocks(gateway, job_rows, lower_bound):
     return plan[0]["Plan"]["Shared Hit Blocks"] + plan[0]["Plan"]["Shared Read Blocks"]
 
 
-def test_b054_claim_with_a_lower_bound_skips_dead_rows(gateway, other_gateway, job_rows):
+def test_claim_with_a_lower_bound_skips_dead_rows(gateway, other_gateway, job_rows):
     """A worker's queue pollers use a lower bound once claims become expensive (tests/worker/test_poller.py)."""
     job_rows.fill(6_000)
     first = count_blocks(gateway, job_rows, NO_LOWER_BOUND)
@@ -62,7 +62,7 @@ def test_b054_claim_with_a_lower_bound_skips_dead_rows(gateway, other_gateway, j
     assert last <= first + 10
 
 
-def test_b054_the_retry_budget_skips_the_dead_rows_too(gateway, other_gateway, job_rows):
+def test_the_retry_budget_skips_the_dead_rows_too(gateway, other_gateway, job_rows):
     def count(claim_lower_bound):
         with gateway.connection.transaction(force_rollback=True):
             sent = send_promote_jobs(

@@ -1,4 +1,4 @@
-"""B092: jobs still finish if no partitions were created for over a year, and maintenance moves their rows later."""
+"""Jobs still finish if no partitions were created for over a year, and maintenance moves their rows later."""
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance.tables import Partitioner
@@ -11,7 +11,7 @@ IN_DEFAULT = (
 )
 
 
-def test_b092_jobs_finish_without_a_partition_and_are_moved_once_it_exists(
+def test_jobs_finish_without_a_partition_and_are_moved_once_it_exists(
     declare, run_until_empty, rows, gateway, move_clock
 ):
     noop = declare("tests.noop")(lambda: 1)

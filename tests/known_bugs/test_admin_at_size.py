@@ -1,4 +1,4 @@
-"""B085: admin lists make the same queries and read the same number of rows however long the history is."""
+"""Admin lists make the same queries and read the same number of rows however long the history is."""
 
 import re
 
@@ -90,7 +90,7 @@ def rows_of(page):
 
 
 @pytest.mark.parametrize("model", ["archivedjob", "execution"])
-def test_b085_first_and_second_pages_read_one_page_of_rows(years, operator, model):
+def test_first_and_second_pages_read_one_page_of_rows(years, operator, model):
     first, queries = get_with_queries(operator, list_url(model))
     assert len(rows_of(first)) == PAGE
     second, more = get_with_queries(operator, list_url(model) + first.context["cl"].older_query)
@@ -100,7 +100,7 @@ def test_b085_first_and_second_pages_read_one_page_of_rows(years, operator, mode
         assert count_rows(query) <= 4 * PAGE, query
 
 
-def test_b085_job_page_and_id_search_read_only_that_jobs_rows(years, operator):
+def test_job_page_and_id_search_read_only_that_jobs_rows(years, operator):
     page, queries = get_with_queries(operator, detail_url("archivedjob", years.oldest_id + 7))
     assert str(years.oldest_id + 7) in page.content.decode()
     found, more = get_with_queries(operator, f"{list_url('archivedjob')}?q={years.oldest_id + 7}")
@@ -110,7 +110,7 @@ def test_b085_job_page_and_id_search_read_only_that_jobs_rows(years, operator):
 
 
 @pytest.mark.parametrize("query", ["state=10", "state=11", "state=12", "state=13", "queue=2", "state=12&queue=2"])
-def test_b085_filter_reads_a_bounded_number_of_rows(years, operator, monkeypatch, query):
+def test_filter_reads_a_bounded_number_of_rows(years, operator, monkeypatch, query):
     """The scan window is scaled to cover the same share of the table as at full size."""
     window = WINDOW_ROWS * years.count // FULL_SIZE
     monkeypatch.setattr(KeysetChangeList, "window_rows", window)

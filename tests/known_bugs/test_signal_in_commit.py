@@ -1,4 +1,4 @@
-"""B037: SIGTERM arrives while the response to a claim's COMMIT is in flight."""
+"""SIGTERM arrives while the response to a claim's COMMIT is in flight."""
 
 import signal
 from pathlib import Path
@@ -27,7 +27,7 @@ def is_pending(pid: int, number: signal.Signals) -> bool:
 
 @pytest.mark.parametrize("rounds", [1, pytest.param(25, marks=pytest.mark.drill)])
 @pytest.mark.parametrize("answer", ["comes late", "never comes"])
-def test_b037_committed_claim_is_run_or_released_and_the_worker_exits_cleanly(tracker, proxy, rounds, answer):
+def test_committed_claim_is_run_or_released_and_the_worker_exits_cleanly(tracker, proxy, rounds, answer):
     for _ in range(rounds):
         with start_through(proxy, **RARE_POLLS) as worker:
             first = tracker.enqueue(jobs.quick)
@@ -54,7 +54,7 @@ def test_b037_committed_claim_is_run_or_released_and_the_worker_exits_cleanly(tr
 
 
 @pytest.mark.extended
-def test_b037_job_is_reclaimed_if_the_worker_exits_while_the_database_is_unreachable(tracker, proxy, start_process):
+def test_job_is_reclaimed_if_the_worker_exits_while_the_database_is_unreachable(tracker, proxy, start_process):
     """The worker can't reconnect to find out what was committed, so another worker runs the job."""
     with start_through(proxy, **RARE_POLLS, **SHORT_LEASE, DRAIN_SECONDS=0.2) as worker:
         proxy.withhold_responses("worker")

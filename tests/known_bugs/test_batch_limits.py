@@ -1,4 +1,4 @@
-"""B041: a statement never takes more rows than its limit, however the planner runs its subquery.
+"""A statement never takes more rows than its limit, however the planner runs its subquery.
 
 tests/store/test_claim.py covers the claim. This file covers the other statements that are built the same way.
 """
@@ -82,7 +82,7 @@ def prepare_wake(job_rows: JobRows) -> None:
     ],
     ids=["promote", "expire", "reclaim", "park", "wake"],
 )  # fmt: skip
-def test_b041_batch_never_exceeds_its_limit_or_takes_a_job_twice(
+def test_batch_never_exceeds_its_limit_or_takes_a_job_twice(
     gateway: Gateway, job_rows: JobRows, planner: str, prepare: Callable[[JobRows], None], take: Callable[..., int]
 ) -> None:
     prepare(job_rows)

@@ -1,4 +1,4 @@
-"""B072: a server with localized error messages. Decisions use the SQLSTATE, and messages are only passed on.
+"""A server with localized error messages. Decisions use the SQLSTATE, and messages are only passed on.
 
 The test server may not have other locales, so a function that the statements call raises errors with foreign text.
 """
@@ -57,7 +57,7 @@ def failing_clock(rows, sqlstate, text):
         ("42P01", BrokerDatabaseError, "manage.py migrate"),
     ],
 )
-def test_b072_enqueue_error_type_is_independent_of_language_and_keeps_the_message(  # noqa: PLR0917
+def test_enqueue_error_type_is_independent_of_language_and_keeps_the_message(  # noqa: PLR0917
     declare, rows, sqlstate, error, advice, text
 ):
     noop = declare("tests.noop")(lambda: 1)
@@ -75,7 +75,7 @@ def test_b072_enqueue_error_type_is_independent_of_language_and_keeps_the_messag
 
 
 @pytest.mark.parametrize("sqlstate", ["40001", "40P01", "57P01", "55P03"])
-def test_b072_worker_retries_after_errors_in_another_language(  # noqa: PLR0917
+def test_worker_retries_after_errors_in_another_language(  # noqa: PLR0917
     declare,
     start,
     gate,
@@ -109,7 +109,7 @@ def test_b072_worker_retries_after_errors_in_another_language(  # noqa: PLR0917
     assert Execution.objects.count() == 2
 
 
-def test_b072_error_message_is_stored_unchanged(declare, run_until_empty):
+def test_error_message_is_stored_unchanged(declare, run_until_empty):
     def fail():
         raise OperationalError(TEXTS[2])
 
@@ -147,7 +147,7 @@ def decisions_on_texts(source: str) -> Iterator[str]:
 
 
 @pytest.mark.extended
-def test_b072_no_code_branches_on_the_text_of_an_error():
+def test_no_code_branches_on_the_text_of_an_error():
     # These brokers don't translate their errors, and only the text shows that a message is too large.
     senders = {PACKAGE / "outbox" / "senders" / f"{name}.py" for name in ("rabbitmq", "redis", "sqs")}
     # A failed connection attempt has no SQLSTATE. In other languages, "too many connections" is an ordinary failure.
@@ -163,5 +163,5 @@ def test_b072_no_code_branches_on_the_text_of_an_error():
         "if error.diag.message_primary == 'x': pass", "match str(exc):\n  case 'x': pass",
     ],
 )  # fmt: skip
-def test_b072_source_check_detects_branches_on_error_text(source):
+def test_source_check_detects_branches_on_error_text(source):
     assert list(decisions_on_texts(source))

@@ -1,4 +1,4 @@
-"""B074 to B077: dead parents, empty groups, retried members, and redrives in finished groups."""
+"""Dead parents, empty groups, retried members, and redrives in finished groups."""
 
 import pytest
 
@@ -42,7 +42,7 @@ def executions(flow, job_id):
     return len(flow.executions(job_id))
 
 
-def test_b074_dead_parent_cancels_its_descendants_and_redrive_restores_them(start, flow, ran):
+def test_dead_parent_cancels_its_descendants_and_redrive_restores_them(start, flow, ran):
     pause(flow)
     first = enqueue(ran.shaky, {"name": "A", "failing": 0}).id
     second, third = enqueue(ran.note, {"name": "B"}).id, enqueue(ran.note, {"name": "C"}).id
@@ -64,7 +64,7 @@ def test_b074_dead_parent_cancels_its_descendants_and_redrive_restores_them(star
     assert ran.names == [*["A"] * 4, "B", "C"]
 
 
-def test_b075_empty_group_completes_immediately_and_runs_its_callbacks_once(start, gateway, flow, ran):
+def test_empty_group_completes_immediately_and_runs_its_callbacks_once(start, gateway, flow, ran):
     pause(flow)
     group = flow.group()
     on = {callback: enqueue(ran.note, {"name": callback.name}).id for callback in Callback}
@@ -81,7 +81,7 @@ def test_b075_empty_group_completes_immediately_and_runs_its_callbacks_once(star
     assert flow.state(on[Callback.FAILED]) is JobState.CANCELLED
 
 
-def test_b076_callback_waits_for_retried_members_and_runs_once(start, flow, ran):
+def test_callback_waits_for_retried_members_and_runs_once(start, flow, ran):
     pause(flow)
     group = flow.group()
     members = [enqueue(ran.shaky, {"name": f"m{number}", "failing": 2 if number < 2 else 0}).id for number in range(5)]
@@ -100,7 +100,7 @@ def test_b076_callback_waits_for_retried_members_and_runs_once(start, flow, ran)
     assert (row["member_count"], row["completed_count"], row["failed_count"]) == (5, 5, 0)
 
 
-def test_b077_redrive_reopens_a_failed_group_and_each_callback_runs_once(start, flow, ran):
+def test_redrive_reopens_a_failed_group_and_each_callback_runs_once(start, flow, ran):
     pause(flow)
     group = flow.group()
     bad = flow.join_group(enqueue(ran.shaky, {"name": "bad"}).id, group)

@@ -1,4 +1,4 @@
-"""B087: a tenant setting survives on a pooled connection."""
+"""A tenant setting survives on a pooled connection."""
 
 from contextlib import ExitStack
 
@@ -45,7 +45,7 @@ def connect_as_worker(request, roles, settings, start_bouncer):
 
 
 @pytest.mark.extended(except_ids=["pgbouncer"])
-def test_b087_no_tenant_survives_its_job(connect_as_worker, declare, run_until_empty):
+def test_no_tenant_survives_its_job(connect_as_worker, declare, run_until_empty):
     seen = []
 
     @declare(max_attempts=1)

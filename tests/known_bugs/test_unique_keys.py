@@ -18,7 +18,7 @@ from django_pgbroker import (
 from django_pgbroker.models import ArchivedJob, Execution, Job, JobKey
 from tests.enqueue_options.jobs import move_to
 from tests.known_bugs import jobs
-from tests.known_bugs.test_b072_other_languages import TEXTS, failing_clock
+from tests.known_bugs.test_localized_errors import TEXTS, failing_clock
 from tests.maintenance.waiting import wait_until
 from tests.operations.conftest import second_alias
 from tests.operations.threads import in_thread
@@ -39,7 +39,7 @@ def together(*operations):
 
 
 @pytest.mark.parametrize("options", [{"unique": True}, {"debounce": Debounce(3600)}])
-def test_b053_bulk_enqueues_of_the_same_keys_in_opposite_order_do_not_deadlock(declare, options):
+def test_bulk_enqueues_of_the_same_keys_in_opposite_order_do_not_deadlock(declare, options):
     sync = declare("tests.sync", **options)(lambda turn, k: None)
     sync.enqueue(-1, 0)
     rounds, keys, barrier = 15, range(200), Barrier(2, timeout=30)
@@ -58,7 +58,7 @@ def test_b053_bulk_enqueues_of_the_same_keys_in_opposite_order_do_not_deadlock(d
     assert sum(not each.is_duplicate for each in up + down) == Job.objects.count() - 1 == rounds * len(keys)
 
 
-def test_b057_a_keyed_enqueue_on_another_alias_leaves_the_callers_transaction_alone(declare, second_alias):
+def test_a_keyed_enqueue_on_another_alias_leaves_the_callers_transaction_alone(declare, second_alias):
     sync = declare("tests.sync", debounce=Debounce(60))(lambda: None).using(using=second_alias)
     with transaction.atomic():
         session = connection.connection
@@ -68,7 +68,7 @@ def test_b057_a_keyed_enqueue_on_another_alias_leaves_the_callers_transaction_al
     assert (Group.objects.count(), Job.objects.count()) == (1, 1)
 
 
-def test_b065_nul_in_a_unique_key_is_refused_and_leaves_the_transaction_usable(declare):
+def test_nul_in_a_unique_key_is_refused_and_leaves_the_transaction_usable(declare):
     sync = declare("tests.sync", unique=Unique("{k}"))(lambda k: None)
     with transaction.atomic():
         with pytest.raises(InvalidPayload):
@@ -76,7 +76,7 @@ def test_b065_nul_in_a_unique_key_is_refused_and_leaves_the_transaction_usable(d
         assert not sync.enqueue("ab").is_duplicate
 
 
-def test_b069_one_bad_item_in_a_keyed_bulk_enqueue_stores_no_job_and_no_key(declare):
+def test_one_bad_item_in_a_keyed_bulk_enqueue_stores_no_job_and_no_key(declare):
     sync = declare("tests.sync", unique=True)(lambda value: None)
     with pytest.raises(InvalidPayload) as raised:
         sync.enqueue_many({"value": value} for value in [*range(99), {1, 2}])
@@ -85,7 +85,7 @@ def test_b069_one_bad_item_in_a_keyed_bulk_enqueue_stores_no_job_and_no_key(decl
 
 @pytest.mark.parametrize("items", [1, 2])
 @pytest.mark.parametrize("sqlstate", ["40001", "40P01"])
-def test_b072_a_keyed_enqueue_fails_with_the_same_error_in_another_language(declare, rows, sqlstate, items):
+def test_a_keyed_enqueue_fails_with_the_same_error_in_another_language(declare, rows, sqlstate, items):
     sync = declare("tests.sync", unique=True)(lambda: None)
     with transaction.atomic():
         with failing_clock(rows, sqlstate, TEXTS[2]), pytest.raises(EnqueueConflict, match=TEXTS[2]):
@@ -93,7 +93,7 @@ def test_b072_a_keyed_enqueue_fails_with_the_same_error_in_another_language(decl
         assert not sync.enqueue().is_duplicate
 
 
-def test_b078_a_dead_or_discarded_job_frees_its_key(declare, run_until_empty):
+def test_a_dead_or_discarded_job_frees_its_key(declare, run_until_empty):
     fail = declare("tests.fail", unique=True, max_attempts=2)(lambda: 1 / 0)
     first = fail.enqueue()
     run_until_empty()
@@ -103,7 +103,7 @@ def test_b078_a_dead_or_discarded_job_frees_its_key(declare, run_until_empty):
 
 
 @pytest.mark.slow
-def test_b078_a_job_that_dies_with_its_worker_frees_its_key(start_process, tracker, rows):
+def test_a_job_that_dies_with_its_worker_frees_its_key(start_process, tracker, rows):
     arguments = ("--concurrency", "1", "--settings", "tests.known_bugs.settings")
     worker = start_process(*arguments)
     first = tracker.enqueue(jobs.hang_uniquely)
@@ -118,7 +118,7 @@ def test_b078_a_job_that_dies_with_its_worker_frees_its_key(start_process, track
     assert not jobs.hang_uniquely.enqueue().is_duplicate
 
 
-def test_b079_a_retry_does_not_collide_with_a_job_enqueued_while_it_ran(declare, start, gate):
+def test_a_retry_does_not_collide_with_a_job_enqueued_while_it_ran(declare, start, gate):
     @declare(debounce=Debounce(0, key="{k}"))
     def index(k, revision, ctx):
         if (revision, ctx.attempt) == (1, 1):
@@ -137,7 +137,7 @@ def test_b079_a_retry_does_not_collide_with_a_job_enqueued_while_it_ran(declare,
     assert not index.enqueue(1, revision=3).is_duplicate
 
 
-def test_b079_a_manual_retry_into_a_held_key_leaves_a_dead_letter(declare, gateway):
+def test_a_manual_retry_into_a_held_key_leaves_a_dead_letter(declare, gateway):
     sync = declare("tests.sync", unique=True)(lambda: None)
     move_to(gateway, first := sync.enqueue(), "dead")
     second = sync.enqueue()
@@ -147,7 +147,7 @@ def test_b079_a_manual_retry_into_a_held_key_leaves_a_dead_letter(declare, gatew
 
 
 @pytest.mark.filterwarnings("ignore:A duplicate")
-def test_b080_duplicates_never_change_a_running_job(declare, start, gate):
+def test_duplicates_never_change_a_running_job(declare, start, gate):
     @declare(unique=Unique("{k}"))
     def sync(k, value):
         gate.wait()
@@ -167,7 +167,7 @@ def test_b080_duplicates_never_change_a_running_job(declare, start, gate):
     assert (done.result, done.arguments["value"], done.priority, Execution.objects.count()) == ("first", "first", 0, 1)
 
 
-def test_b093_a_debounced_job_sees_every_change_that_was_committed_with_a_repeat(declare, start):
+def test_a_debounced_job_sees_every_change_that_was_committed_with_a_repeat(declare, start):
     seen = set()
 
     @declare(debounce=Debounce(0, key="{k}"))

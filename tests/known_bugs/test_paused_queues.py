@@ -1,4 +1,4 @@
-"""B086: the claim statement checks for a pause, so not even a new worker claims from a paused queue."""
+"""The claim statement checks for a pause, so not even a new worker claims from a paused queue."""
 
 import pytest
 
@@ -16,7 +16,7 @@ def pause(rows):
     return rows.one("select clock_timestamp()")
 
 
-def test_b086_new_workers_run_nothing_from_a_paused_queue(declare, start, rows):
+def test_new_workers_run_nothing_from_a_paused_queue(declare, start, rows):
     noop = declare("tests.noop")(lambda: 1)
     beside = declare("tests.beside", queue="beside")(lambda: 1)
     noop.enqueue()
@@ -37,7 +37,7 @@ def test_b086_new_workers_run_nothing_from_a_paused_queue(declare, start, rows):
     assert Execution.objects.filter(queue__name="default").count() == 100
 
 
-def test_b086_no_claim_starts_after_the_pause_and_running_jobs_finish(declare, start, rows, settings, gate):
+def test_no_claim_starts_after_the_pause_and_running_jobs_finish(declare, start, rows, settings, gate):
     # Limit prefetching, or the two workers would claim every job before the pause.
     settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "PREFETCH_LIMIT": 20}
     # The second half waits at the gate, so jobs remain however late the pause comes.
@@ -61,7 +61,7 @@ def test_b086_no_claim_starts_after_the_pause_and_running_jobs_finish(declare, s
     assert Execution.objects.count() == 800
 
 
-def test_b086_retry_waits_while_the_queue_is_paused(declare, start, gate, rows):
+def test_retry_waits_while_the_queue_is_paused(declare, start, gate, rows):
     attempts = []
 
     @declare()

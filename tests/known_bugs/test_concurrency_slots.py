@@ -19,7 +19,7 @@ def are_completed(handles):
     return {handle.status() for handle in handles} == {JobState.COMPLETED}
 
 
-def test_b061_the_job_of_a_killed_worker_runs_again_and_the_next_one_follows(limited, start_limited, tracker):
+def test_the_job_of_a_killed_worker_runs_again_and_the_next_one_follows(limited, start_limited, tracker):
     settings = {"QUEUES": {"default": {}, "narrow": {"concurrency": 1}}, "TENANTS": {"acme": {"concurrency": 1}}}
     victim = start_limited("--queues", "default,narrow", **settings, **SHORT_LEASE).wait_until_ready()
     kinds = (
@@ -45,7 +45,7 @@ def test_b061_the_job_of_a_killed_worker_runs_again_and_the_next_one_follows(lim
         assert earlier.finished_at <= later.leased_at
 
 
-def test_b089_a_lone_tenant_uses_every_slot_and_a_small_one_overtakes_its_backlog(start_limited, tracker):
+def test_a_lone_tenant_uses_every_slot_and_a_small_one_overtakes_its_backlog(start_limited, tracker):
     for worker in [start_limited("--concurrency", "2", QUEUES={"default": {"fair": True}}) for _ in range(4)]:
         worker.wait_until_ready()
     jobs.gated.using(tenant="large").enqueue_many([{"gate": "open"}] * 20_000)

@@ -1,4 +1,4 @@
-"""B083: names with characters that are special in SQL, a channel or a shell either work verbatim or are rejected."""
+"""Names with characters that are special in SQL, a channel or a shell either work verbatim or are rejected."""
 
 import pytest
 from django.core.management import CommandError, call_command
@@ -29,7 +29,7 @@ def unchanged_tables(rows):
 
 
 @pytest.mark.parametrize("name", [*HOSTILE, TOO_LONG, "", "a\x00b", "a\nb"])
-def test_b083_unsafe_queue_or_job_type_name_is_rejected_everywhere(declare, rows, unchanged_tables, name):
+def test_unsafe_queue_or_job_type_name_is_rejected_everywhere(declare, rows, unchanged_tables, name):
     noop = declare("tests.noop")(lambda: 1)
     with pytest.raises(InvalidName):
         noop.using(queue=name).enqueue()
@@ -48,7 +48,7 @@ def test_b083_unsafe_queue_or_job_type_name_is_rejected_everywhere(declare, rows
 
 
 @pytest.mark.parametrize("name", [name for name in HOSTILE if name != "a\x00b"])
-def test_b083_unsafe_tenant_name_reaches_only_its_own_handler(declare, run_until_empty, unchanged_tables, name):
+def test_unsafe_tenant_name_reaches_only_its_own_handler(declare, run_until_empty, unchanged_tables, name):
     who = declare("tests.who")(lambda ctx: ctx.tenant)
     hostile, ordinary = who.using(tenant=name, created_by=name, correlation_id=name).enqueue(), who.enqueue()
     assert run_until_empty() == 0
@@ -59,7 +59,7 @@ def test_b083_unsafe_tenant_name_reaches_only_its_own_handler(declare, run_until
 
 @pytest.mark.extended
 @pytest.mark.parametrize("name", HOSTILE)
-def test_b083_manually_inserted_queue_with_an_unsafe_name_works(declare, rows, operator, unchanged_tables, name):
+def test_manually_inserted_queue_with_an_unsafe_name_works(declare, rows, operator, unchanged_tables, name):
     """Names are never interpolated into SQL, even if they bypass validation."""
     noop = declare("tests.noop")(lambda: 1)
     first = noop.enqueue()
@@ -76,7 +76,7 @@ def test_b083_manually_inserted_queue_with_an_unsafe_name_works(declare, rows, o
     assert rows.one("select name from pgbroker.worker") == name
 
 
-def test_b083_notification_with_an_unsafe_payload_is_harmless(declare, start, rows):
+def test_notification_with_an_unsafe_payload_is_harmless(declare, start, rows):
     noop = declare("tests.noop")(lambda: 1)
     worker = start(concurrency=1)
     for name in [*HOSTILE, "", "x" * 7_000]:

@@ -1,4 +1,4 @@
-"""B063: test that the thread pool recovers from timeouts of handlers that resist stopping."""
+"""Test that the thread pool recovers from timeouts of handlers that resist stopping."""
 
 import hashlib
 import threading
@@ -62,7 +62,7 @@ KINDS = [sleep_in_c, swallow, raise_in_finally, end_at_the_limit, wait_in_sql, c
 
 
 @pytest.mark.extended
-def test_b063_pool_keeps_its_capacity_after_100_mixed_timeouts(declare, start, gate, request):
+def test_pool_keeps_its_capacity_after_100_mixed_timeouts(declare, start, gate, request):
     """After each kind of handler in KINDS has timed out, all slots can still run jobs concurrently."""
     released = threading.Event()
     request.addfinalizer(released.set)

@@ -1,4 +1,4 @@
-"""B049: an exception that normally ends a process, thread or generator only fails the job."""
+"""An exception that normally ends a process, thread or generator only fails the job."""
 
 import pytest
 
@@ -11,7 +11,7 @@ from tests.worker_processes import jobs as scenario
 pytestmark = pytest.mark.slow
 
 
-def test_b049_base_exceptions_are_recorded_and_retried_as_failures(start_process, tracker, rows):
+def test_base_exceptions_are_recorded_and_retried_as_failures(start_process, tracker, rows):
     worker = start_process("--concurrency", "2", "--settings", "tests.known_bugs.settings")
     handles = {how: tracker.enqueue(jobs.leave, how=how) for how in jobs.EXITS}
     wait_until(lambda: all(handle.status().is_finished for handle in handles.values()), "all are dead letters")

@@ -1,4 +1,4 @@
-"""B056: workers and the admin keep working after every sequence has exceeded 32 bits."""
+"""Workers and the admin keep working after every sequence has exceeded 32 bits."""
 
 import signal
 
@@ -26,7 +26,7 @@ def wide(rows):
 
 
 @pytest.mark.extended
-def test_b056_workers_and_admin_pages_handle_64_bit_ids(wide, start_process, tracker, rows, operator):
+def test_workers_and_admin_pages_handle_64_bit_ids(wide, start_process, tracker, rows, operator):
     workers = [start_process("--concurrency", "1", settings=SHORT_LEASE, wait=False) for _ in range(3)]
     for worker in workers:
         worker.wait_until_ready()

@@ -1,4 +1,4 @@
-"""B070: retry delays that overflow a date. B071: the time zones of the caller, the process and Django."""
+"""Retry delays that overflow a date, and the time zones of the caller, the process and Django."""
 
 import time
 from datetime import UTC, datetime, timedelta
@@ -24,7 +24,7 @@ class Endless:
 
 @pytest.mark.parametrize("attempt", [16, 50, 999, 2_000])
 @pytest.mark.parametrize("policy", [Exponential(5, factor=5, cap_seconds=MAX_DELAY_SECONDS, jitter=False), Endless()])
-def test_b070_retry_delay_is_capped_after_many_attempts(declare, start, rows, attempt, policy):
+def test_retry_delay_is_capped_after_many_attempts(declare, start, rows, attempt, policy):
     def fail():
         raise ValueError("again")
 
@@ -44,7 +44,7 @@ def test_b070_retry_delay_is_capped_after_many_attempts(declare, start, rows, at
         )
 
 
-def test_b070_job_dead_after_1000_attempts_can_be_listed_and_redriven(declare, run_until_empty, rows, capsys):
+def test_job_dead_after_1000_attempts_can_be_listed_and_redriven(declare, run_until_empty, rows, capsys):
     runs = []
 
     def fail_once():
@@ -77,7 +77,7 @@ def elsewhere(settings, monkeypatch):
     time.tzset()
 
 
-def test_b071_same_time_in_different_zones_gives_the_same_run_time(elsewhere, declare, run_until_empty):
+def test_same_time_in_different_zones_gives_the_same_run_time(elsewhere, declare, run_until_empty):
     noop = declare("tests.noop")(lambda: 1)
     at = datetime.now(UTC) + timedelta(seconds=3)
     zones = ["UTC", "Asia/Tokyo", "America/Los_Angeles"]
@@ -100,7 +100,7 @@ def test_b071_same_time_in_different_zones_gives_the_same_run_time(elsewhere, de
         datetime(2030, 11, 3, 1, 30, fold=1),  # Ambiguous in Los Angeles.
     ],
 )
-def test_b071_naive_datetime_is_rejected(elsewhere, declare, broker_database, naive):
+def test_naive_datetime_is_rejected(elsewhere, declare, broker_database, naive):
     noop = declare("tests.noop")(lambda: 1)
     for option in ("run_at", "expires", "deadline"):
         with pytest.raises(InvalidOption, match=option):

@@ -1,4 +1,4 @@
-"""B046: when only the listener's connection is cut, the worker reconnects it instead of relying on polling."""
+"""When only the listener's connection is cut, the worker reconnects it instead of relying on polling."""
 
 from django_pgbroker.domain.states import JobState
 from tests.maintenance.waiting import wait_until
@@ -9,7 +9,7 @@ LISTENER = """
 """
 
 
-def test_b046_jobs_start_promptly_after_the_listener_reconnects(declare, start, rows, settings):
+def test_jobs_start_promptly_after_the_listener_reconnects(declare, start, rows, settings):
     rarely = {"POLL_MIN_SECONDS": 60, "POLL_MAX_SECONDS": 60}
     settings.PGBROKER = rarely
     noop = declare("tests.noop")(lambda: 1)

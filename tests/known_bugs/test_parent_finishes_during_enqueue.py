@@ -1,4 +1,4 @@
-"""B073: a child that is enqueued just as its parent finishes doesn't stay blocked."""
+"""A child that is enqueued just as its parent finishes doesn't stay blocked."""
 
 from concurrent.futures import ThreadPoolExecutor
 from threading import Barrier
@@ -14,7 +14,7 @@ from tests.store.jobs import completed
 ROUNDS = 300
 
 
-def test_b073_children_enqueued_while_their_parents_finish_are_released(declare, gateway, job_rows):
+def test_children_enqueued_while_their_parents_finish_are_released(declare, gateway, job_rows):
     noop = declare("tests.noop", queue="children")(lambda: None)
     job_rows.fill(ROUNDS)
     claims = job_rows.claim(gateway, ROUNDS)

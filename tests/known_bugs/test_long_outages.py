@@ -1,4 +1,4 @@
-"""B051 and B060 at their reported durations: a minute without a server, and a minute without a listener."""
+"""Outages at their reported durations: a minute without a server, and a minute without a listener."""
 
 import signal
 import time
@@ -29,7 +29,7 @@ def pass_a_minute(poll=lambda: None):
     wait_until(lambda: poll() or time.monotonic() > until, "a minute", 2 * MINUTE)
 
 
-def test_b051_minute_long_outage_uses_little_cpu_logs_little_and_recovers(server):
+def test_minute_long_outage_uses_little_cpu_logs_little_and_recovers(server):
     database = database_of(server)
     migrate = ManageProcess(("migrate", "--verbosity", "0"), {}, database)
     assert migrate.wait(60) == 0, migrate.output
@@ -59,7 +59,7 @@ def test_b051_minute_long_outage_uses_little_cpu_logs_little_and_recovers(server
             print(f"--- worker {worker.pid}\n{worker.output}")  # noqa: T201 - shown by pytest where a test fails
 
 
-def test_b060_minute_without_a_listener_causes_no_busy_polling(tracker, rows):
+def test_minute_without_a_listener_causes_no_busy_polling(tracker, rows):
     """The worker sends fewer than 60 statements. A poll cycle counts as one, because it is pipelined."""
     latest = "select pid, query_start from pg_stat_activity where usename = 'pgbroker_minute'"
     statements = set()
