@@ -18,6 +18,7 @@ from django_pgbroker.domain.workflows.completion import GroupCounters, decide_gr
 from django_pgbroker.domain.workflows.dependencies import Edge
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.domain.workflows.parent_results import ParentResult
+from django_pgbroker.runtime.django_internals import atomic_blocks, is_test_case_block
 from django_pgbroker.store.job_queries import Run
 from django_pgbroker.store.workflows.run_groups import GroupSpec
 
@@ -203,12 +204,11 @@ def find_memory() -> Memory:
     """Return the memory of the process. The transaction of a ``TestCase`` has its own, which is rolled back with it."""
     for connection in connections.all(initialized_only=True):
         memory: Memory | None = None
-        for block in connection.atomic_blocks:
-            if getattr(block, "_from_testcase", False):
-                if "pgbroker_memory" not in vars(block):
-                    vars(block)["pgbroker_memory"] = inner = Memory()
-                    inner.nodes.update(deepcopy(memory.nodes) if memory else {})
-                memory = vars(block)["pgbroker_memory"]
+        for block in filter(is_test_case_block, atomic_blocks(connection)):
+            if "pgbroker_memory" not in vars(block):
+                vars(block)["pgbroker_memory"] = inner = Memory()
+                inner.nodes.update(deepcopy(memory.nodes) if memory else {})
+            memory = vars(block)["pgbroker_memory"]
         if memory:
             return memory
     return _shared

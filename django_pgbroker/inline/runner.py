@@ -8,7 +8,6 @@ from copy import deepcopy
 from dataclasses import dataclass
 from itertools import count
 
-from django.core import mail
 from django.db import connections
 
 from django_pgbroker import telemetry
@@ -21,6 +20,12 @@ from django_pgbroker.inline.memory import Job, Memory, Node, find_memory, lock, 
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.django_connections import leave_tenant_schema
+from django_pgbroker.runtime.django_internals import (
+    are_tests_running,
+    atomic_blocks,
+    commit_callbacks,
+    is_test_case_block,
+)
 from django_pgbroker.runtime.signal_sender import HookCall, SignalCall, captured
 from django_pgbroker.store.job_queries import Run
 from django_pgbroker.worker.handlers.events import send_outcome_signals
@@ -66,7 +71,7 @@ class Change:
 def list_uncommitted() -> list[Change]:
     """Return the changes in this thread's open transactions."""
     wrappers = connections.all(initialized_only=True)
-    return [each for wrapper in wrappers for _, each, *_ in wrapper.run_on_commit if isinstance(each, Change)]
+    return [each for wrapper in wrappers for _, each, _ in commit_callbacks(wrapper) if isinstance(each, Change)]
 
 
 class Runner:
@@ -131,7 +136,7 @@ class Runner:
 
     def report(self, job: Job, attempt: int, error: BaseException | None) -> None:
         """Called after each attempt."""
-        if hasattr(mail, "outbox"):  # Tests are running.
+        if are_tests_running():
             self.memory.unreported.append((job, attempt, job.state, error))
 
     def _take(self) -> list[Job]:
@@ -195,7 +200,7 @@ def _hiding_open_transactions() -> Iterator[None]:
     """Protect the caller's connections from the executor, which discards those that have an open transaction."""
     wrappers = connections.all(initialized_only=True)
     with ExitStack() as stack:
-        if any(getattr(block, "_from_testcase", False) for each in wrappers for block in each.atomic_blocks):
+        if any(is_test_case_block(block) for each in wrappers for block in atomic_blocks(each)):
             stack.enter_context(_worker_environment())
         for wrapper in wrappers:
             if restore := leave_tenant_schema(wrapper):

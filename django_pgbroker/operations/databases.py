@@ -12,6 +12,7 @@ from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.validation import plain
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.runtime.django_connections import has_open_transaction
+from django_pgbroker.runtime.django_internals import atomic_blocks, is_test_case_block
 from django_pgbroker.store.gateway import CallerGateway, autocommit
 
 #: Keys of a database's settings, and the connection options that can take their place.
@@ -77,7 +78,7 @@ def _has_transaction(alias: str) -> bool:
     """Return whether a transaction is open. That of a ``TestCase`` is ignored, so tests route jobs as in production."""
     connection = connections[alias]
     if connection.in_atomic_block:
-        return not getattr(connection.atomic_blocks[-1], "_from_testcase", False)
+        return not is_test_case_block(atomic_blocks(connection)[-1])
     if not connection.settings_dict["AUTOCOMMIT"]:
         return True
     return connection.connection is not None and has_open_transaction(connection)

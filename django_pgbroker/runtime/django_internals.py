@@ -32,6 +32,11 @@ def savepoint_ids(connection: Any) -> set[str | None]:
     return set(connection.savepoint_ids)
 
 
+def commits_on_exit(connection: Any) -> bool:
+    """Return whether leaving the innermost ``atomic()`` block commits the transaction."""
+    return bool(connection.commit_on_exit) and not savepoint_ids(connection)
+
+
 def commit_callbacks(connection: Any) -> list[tuple[set[str | None], Callable[[], object], bool]]:
     """Return Django's own list of the arguments of ``on_commit()``, as ``(savepoint_ids, function, robust)``.
 

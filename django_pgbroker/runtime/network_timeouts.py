@@ -15,6 +15,7 @@ from psycopg.conninfo import make_conninfo
 
 from django_pgbroker.runtime.bulk_cursors import BulkCursor
 from django_pgbroker.runtime.django_connections import drain_pool, extend_cursors, has_open_transaction
+from django_pgbroker.runtime.django_internals import connection_pools
 
 #: These detect a lost server after 15 seconds. A query on an idle connection starts that time again, so a slot can need
 #: twice as long, and then ``connect_timeout`` to get past the lost host.
@@ -57,8 +58,7 @@ def _add_to(wrapper: Any) -> None:
         return
     # A new dictionary, because aliases can share one, and other threads can be reading it.
     settings_dict["OPTIONS"] = {**missing, **settings_dict["OPTIONS"]}
-    # Not ``wrapper.pool``, which would create one.
-    if (pool := getattr(wrapper, "_connection_pools", {}).get(wrapper.alias)) and isinstance(pool.kwargs, dict):
+    if (pool := connection_pools(wrapper).get(wrapper.alias)) and isinstance(pool.kwargs, dict):
         pool.kwargs = {**missing, **pool.kwargs}
         drain_pool(pool)
     if wrapper.connection is not None and not has_open_transaction(wrapper):

@@ -17,7 +17,6 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 import psycopg
-from django.core import mail
 from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.pq import TransactionStatus
@@ -26,6 +25,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.runtime.connections import IDLE_SECONDS, open_gateway
 from django_pgbroker.runtime.django_connections import transaction_status
+from django_pgbroker.runtime.django_internals import are_tests_running, commit_callbacks, savepoint_ids
 from django_pgbroker.runtime.listener import BREAKERS_CHANGED, CHANNEL, Listener
 from django_pgbroker.store.gateway import Gateway, read_results
 from django_pgbroker.store.queues import send_notifications
@@ -247,8 +247,8 @@ class _CommitCallback:
 
 def _is_registered(connection: BaseDatabaseWrapper, hook: _CommitCallback) -> bool:
     """Return whether the latest callback is the same and in the same savepoint, so that a loop adds only one."""
-    hooks = connection.run_on_commit
-    return bool(hooks) and hooks[-1][1] == hook and hooks[-1][0] == set(connection.savepoint_ids)
+    hooks = commit_callbacks(connection)
+    return bool(hooks) and hooks[-1][1] == hook and hooks[-1][0] == savepoint_ids(connection)
 
 
 def is_notification_waiting(alias: str, queue: str) -> bool:
@@ -268,8 +268,8 @@ def close_notifier(timeout: float) -> bool:
 
 def find_idle_seconds() -> float:
     """Return how long a background thread keeps a connection that it isn't using."""
-    # Django's test runner creates mail.outbox. It has no hook that runs before it drops the databases.
-    return IDLE_SECONDS_IN_TESTS if hasattr(mail, "outbox") else IDLE_SECONDS
+    # Django's test runner has no hook that runs before it drops the databases.
+    return IDLE_SECONDS_IN_TESTS if are_tests_running() else IDLE_SECONDS
 
 
 def _identify(alias: str, connection: BaseDatabaseWrapper | None = None) -> Database:

@@ -5,6 +5,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 import psycopg
+from django.db import transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.pq import TransactionStatus
 
@@ -126,7 +127,7 @@ class JobTransaction:
                 return bool(self._raw.execute(show, prepare=False).fetchone()[0] != self.marker)
             if self._status == TransactionStatus.INERROR:
                 self._raw.rollback()
-                self._wrapper.needs_rollback = True
+                transaction.set_rollback(True, self._wrapper.alias)
                 return bool(self._raw.execute(show, prepare=False).fetchone()[0] == self._committed)
         return False
 

@@ -315,7 +315,7 @@ class CallerGateway:
         """
         connection = self.connection
         raw = connection.connection
-        commits = may_commit and connection.commit_on_exit and not (connection.savepoint_ids or self._binds_on_server)
+        commits = may_commit and not self._binds_on_server
         try:
             raw.execute(statement(name).text + ("; commit" if commits else ""), params)
         except psycopg.Error:
@@ -347,7 +347,7 @@ class CallerGateway:
         except (DatabaseError, InterfaceError):
             # The transaction is beyond repair, so Django must not commit it.
             if self.connection.in_atomic_block:
-                self.connection.needs_rollback = True
+                transaction.set_rollback(True, self.alias)
 
 
 def read_results(connection: psycopg.Connection[Any]) -> list[PGresult]:

@@ -6,7 +6,7 @@ from datetime import datetime, timedelta
 from typing import Self
 
 from asgiref.sync import sync_to_async
-from django.db import connections
+from django.db import connections, transaction
 from django.db.models import TextField
 from django.db.models.functions import Cast
 from psycopg import sql
@@ -108,7 +108,8 @@ class FrozenClock:
         for alias in self._aliases:
             connection = connections[alias]
             # In a broken transaction, the rollback restores the clock.
-            if not connection.needs_rollback and transaction_status(connection) != TransactionStatus.INERROR:
+            is_broken = connection.in_atomic_block and transaction.get_rollback(alias)
+            if not is_broken and transaction_status(connection) != TransactionStatus.INERROR:
                 set_clock(alias, self._previous)
                 _restart_schedules(alias)
 

@@ -6,7 +6,6 @@ from contextlib import contextmanager
 from typing import Any
 
 import psycopg
-from django.core import mail
 from django.db import connections, transaction
 from django.db.backends.base.creation import TEST_DATABASE_PREFIX
 from psycopg.types.json import JsonbLoader
@@ -15,6 +14,7 @@ from psycopg.types.numeric import Int8Dumper
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.operations.setup.installation import require_installed
+from django_pgbroker.runtime.django_internals import are_tests_running
 from django_pgbroker.runtime.tenant_cursors import with_tenants
 from django_pgbroker.store.gateway import Gateway, Params, Row, UTCLoader
 from django_pgbroker.store.statement import statement
@@ -24,8 +24,7 @@ def is_test_database(alias: str, name: str) -> bool:
     """Return whether tests are running, and ``name`` is that of a test database or of its clone for ``--parallel``."""
     custom = connections[alias].settings_dict["TEST"].get("NAME")
     is_custom = bool(custom and re.fullmatch(rf"{re.escape(custom)}(_\d+)?", name))
-    # setup_test_environment() creates mail.outbox.
-    return hasattr(mail, "outbox") and (is_custom or name.startswith(TEST_DATABASE_PREFIX))
+    return are_tests_running() and (is_custom or name.startswith(TEST_DATABASE_PREFIX))
 
 
 def require_test_databases(helper: str, *only: str) -> tuple[str, ...]:

@@ -8,7 +8,6 @@ from types import SimpleNamespace
 
 import django
 import pytest
-from django.core import mail
 from django.core.management import CommandError
 
 import django_pgbroker as broker
@@ -255,7 +254,7 @@ def test_with_several_databases_the_link_and_the_commands_name_the_database(monk
 def test_alerts_are_on_in_production_only(settings, monkeypatch, *, is_test, debug, enabled, expected):
     settings.DEBUG, settings.PGBROKER = debug, {"ALERTS": {"enabled": enabled}}
     if not is_test:
-        monkeypatch.delattr(mail, "outbox")
+        monkeypatch.delattr("django.test.utils._TestState.saved_data")
     assert channels.are_alerts_enabled() is expected
 
 

@@ -8,7 +8,6 @@ from contextlib import suppress
 from types import SimpleNamespace
 
 import pytest
-from django.core import mail
 from django.db import connection, transaction
 
 from django_pgbroker import enqueue, job, pause_queue, resume_queue
@@ -205,7 +204,7 @@ def test_idle_connection_is_closed_in_tests(listener):
 
 
 def test_idle_connection_stays_open_outside_tests(listener, monkeypatch):
-    monkeypatch.delattr(mail, "outbox")
+    monkeypatch.delattr("django.test.utils._TestState.saved_data")
     notify_workers("default", "default")
     assert listener.receive() == "default"
     [first] = listener.own.execute(f"select pid {ANNOUNCERS}").fetchall()

@@ -3,7 +3,6 @@
 from datetime import UTC, datetime
 
 import pytest
-from django.core import mail
 from django.db import connection
 
 from django_pgbroker import ConfigurationError, JobState, every, job, open_group, pause_queue
@@ -45,7 +44,7 @@ def test_helpers_refuse_other_databases(db, monkeypatch, helper, is_test_run):
     if is_test_run:
         monkeypatch.setattr(database, "TEST_DATABASE_PREFIX", "other_")
     else:
-        monkeypatch.delattr(mail, "outbox")
+        monkeypatch.delattr("django.test.utils._TestState.saved_data")
 
     with pytest.raises(ConfigurationError, match=connection.settings_dict["NAME"]):
         helper()

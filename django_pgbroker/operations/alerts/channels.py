@@ -26,6 +26,7 @@ from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.text import bounded_str
 from django_pgbroker.operations.alerts.descriptions import Report
 from django_pgbroker.operations.alerts.formats import format_chat, format_email, format_subject
+from django_pgbroker.runtime.django_internals import are_tests_running
 from django_pgbroker.runtime.private_requests import call_privately
 from django_pgbroker.tenancy import Scoped, scope_of_job
 
@@ -118,9 +119,9 @@ def list_channels() -> list[Channel]:
 
 
 def are_alerts_enabled() -> bool:
-    """By default, alerts are off with ``DEBUG`` and in tests. Django's test environment creates ``mail.outbox``."""
+    """By default, alerts are off with ``DEBUG`` and in tests."""
     enabled = get_alert_settings().enabled
-    return not (django_settings.DEBUG or hasattr(mail, "outbox")) if enabled is None else enabled
+    return not (django_settings.DEBUG or are_tests_running()) if enabled is None else enabled
 
 
 class Delivery:

@@ -8,6 +8,7 @@ from itertools import batched
 from django.db import Error, transaction
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.runtime.django_internals import commit_callbacks
 from django_pgbroker.runtime.notifier import notify_on_commit
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.signals import (
@@ -27,7 +28,7 @@ def lock_signals(gateway: CallerGateway, tenant: str, names: Collection[str], *,
     locked = take_signal_locks(gateway, tenant, names, is_sending=is_sending, limit=MAX_SIGNAL_LOCKS)
     if locked == len(names) or not gateway.connection.in_atomic_block:
         return
-    hooks = (entry[1] for entry in gateway.connection.run_on_commit)
+    hooks = (hook for _, hook, _ in commit_callbacks(gateway.connection))
     recheck = next((hook for hook in hooks if isinstance(hook, _Recheck)), None)
     if recheck is None:
         recheck = _Recheck(gateway)

@@ -15,6 +15,7 @@ from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.runtime.django_connections import simulated
+from django_pgbroker.runtime.django_internals import commits_on_exit
 from django_pgbroker.runtime.running_job import enter_job
 from django_pgbroker.store.atomic_jobs import CANCELLED, STALE, JobSavepoint, JobTransaction, complete_job
 from django_pgbroker.store.errors import find_sqlstate
@@ -137,7 +138,8 @@ class _AtomicRun:
         try:
             if self._is_extended:
                 self._transaction.avoid_table_scans()
-            complete_job(self._gateway, result, self._transaction.marker, may_commit=self._transaction.may_commit)
+            may_commit = self._transaction.may_commit and commits_on_exit(self._gateway.connection)
+            complete_job(self._gateway, result, self._transaction.marker, may_commit=may_commit)
         except psycopg.Error as error:
             is_known = self._type in _uses_snapshot
             if error.sqlstate != _SERIALIZATION_FAILURE or (is_known and not self._is_extended):

@@ -31,6 +31,7 @@ from django_pgbroker.runtime.django_connections import (
     roll_back_read_transaction,
     transaction_status,
 )
+from django_pgbroker.runtime.django_internals import commit_callbacks, connection_pools
 
 #: The timeout of a cancel request.
 _CANCEL_SECONDS = 2.0
@@ -126,7 +127,7 @@ def cancel_statement(wrapper: BaseDatabaseWrapper) -> None:
 
 def _discard(wrapper: BaseDatabaseWrapper) -> None:
     """Close a connection and delete its wrapper, which would stay unusable after a close inside a transaction."""
-    wrapper.run_on_commit = []
+    commit_callbacks(wrapper).clear()
     cancel_statement(wrapper)
     with suppress(Exception):
         wrapper.close()
@@ -165,8 +166,21 @@ def _call_and_clean_up(function: Callable[..., Any], *args: Any, **kwargs: Any) 
     return value
 
 
+def assign_sync_thread(context: ThreadSensitiveContext, thread: ThreadPoolExecutor) -> Any:
+    """Choose the thread in which ``sync_to_async()`` runs the calls of a context. Return the previous thread."""
+    threads = SyncToAsync.context_to_thread_executor
+    previous, threads[context] = threads.get(context), thread
+    return previous
+
+
+def enter_sync_context(context: ThreadSensitiveContext) -> None:
+    """Like ``async with context``, but also for synchronous code, and without stopping the thread afterwards."""
+    SyncToAsync.thread_sensitive_context.set(context)
+
+
 _cleanup_context = ThreadSensitiveContext()
-_cleanup_thread = SyncToAsync.context_to_thread_executor[_cleanup_context] = _CleanupThread(1, "pgbroker-asyncio")
+_cleanup_thread = _CleanupThread(1, "pgbroker-asyncio")
+assign_sync_thread(_cleanup_context, _cleanup_thread)
 
 
 def clean_up_after_asyncio_run() -> None:
@@ -174,18 +188,17 @@ def clean_up_after_asyncio_run() -> None:
 
     By default, asgiref runs them in one global thread whose connection nothing would check.
     """
-    SyncToAsync.thread_sensitive_context.set(_cleanup_context)
+    enter_sync_context(_cleanup_context)
 
 
 @contextmanager
 def replace_asyncio_thread(thread: ThreadPoolExecutor) -> Iterator[None]:
     """Run the synchronous calls of handlers that use ``asyncio.run()`` in another thread."""
-    threads = SyncToAsync.context_to_thread_executor
-    previous, threads[_cleanup_context] = threads[_cleanup_context], thread
+    previous = assign_sync_thread(_cleanup_context, thread)
     try:
         yield
     finally:
-        threads[_cleanup_context] = previous
+        assign_sync_thread(_cleanup_context, previous)
 
 
 @cache
@@ -197,7 +210,7 @@ def protect_forks() -> None:
 def detach_inherited_connections() -> None:
     for wrapper in connections.all(initialized_only=True):
         _inherited.append(wrapper)
-        if pools := getattr(type(wrapper), "_connection_pools", None):
+        if pools := connection_pools(wrapper):
             _inherited.append(pools.copy())
             pools.clear()
         del connections[wrapper.alias]

@@ -10,7 +10,7 @@ from contextlib import suppress
 from contextvars import Context
 from typing import Any
 
-from asgiref.sync import SyncToAsync, ThreadSensitiveContext
+from asgiref.sync import ThreadSensitiveContext
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.executor_kinds import ExecutorKind
@@ -18,6 +18,7 @@ from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.worker.handlers.debugger import is_paused
+from django_pgbroker.worker.handlers.hygiene import assign_sync_thread, enter_sync_context
 from django_pgbroker.worker.handlers.interruption import StatementCanceller
 from django_pgbroker.worker.handlers.stacks import format_stacks
 from django_pgbroker.worker.pools.base import Running, pop_all
@@ -142,7 +143,7 @@ class AsyncioPool:
         self._statements = StatementCanceller()
         self._threads = SyncThreads(sync_threads, self._statements, lambda token: token in self._running)
         self._sensitive_context = ThreadSensitiveContext()
-        SyncToAsync.context_to_thread_executor[self._sensitive_context] = self._threads.sensitive
+        assign_sync_thread(self._sensitive_context, self._threads.sensitive)
         self._loops: list[LoopThread] = []
         self._current_loop = self._make_loop()
         self._is_starting_jobs = False
@@ -155,7 +156,7 @@ class AsyncioPool:
 
     def _prepare_context(self) -> None:
         """Send thread-sensitive ``sync_to_async`` calls to this pool's threads."""
-        SyncToAsync.thread_sensitive_context.set(self._sensitive_context)
+        enter_sync_context(self._sensitive_context)
 
     def start(self) -> None:
         self._statements.start()
