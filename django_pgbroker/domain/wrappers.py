@@ -1,15 +1,14 @@
 """Find the parameters of a handler that is wrapped by decorators.
 
 ``functools.wraps()`` makes a wrapper report the parameters of the function inside it. They are wrong if the decorator
-supplies or consumes an argument. Accepting anything would stop the checks for decorators that do neither, such as
-``transaction.atomic``. Only the wrapper's source shows which kind it is.
+supplies or consumes an argument. So a wrapper that takes ``**kwargs`` accepts any names, unless it has a
+``__signature__``.
 """
 
-import ast
 import inspect
 import sys
-import textwrap
 from collections.abc import Callable
+from contextlib import ContextDecorator
 from inspect import Parameter
 from types import FunctionType
 from typing import Any
@@ -18,6 +17,9 @@ if sys.version_info >= (3, 14):
     from annotationlib import Format
 
 _VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
+
+#: The code of the wrapper that a context manager, such as ``transaction.atomic``, adds. It changes no argument.
+_CONTEXT_WRAPPER = ContextDecorator()(lambda: None).__code__
 
 
 def inspect_signature(handler: Callable[..., Any], *, follow_wrapped: bool = True) -> inspect.Signature:
@@ -37,55 +39,25 @@ def find_parameters(handler: Any) -> list[Parameter]:
     inner = find_parameters(handler.__wrapped__)
     if type(handler) is not FunctionType:
         return _relax(inner)
+    if handler.__code__ is _CONTEXT_WRAPPER:
+        return inner
     own = list(inspect_signature(handler, follow_wrapped=False).parameters.values())
     named = {each.name: each for each in own if each.kind not in _VARIADIC}
     if not own or own[-1].kind is not Parameter.VAR_KEYWORD:
         positional = {each.name: each.kind for each in inner if each.kind is Parameter.POSITIONAL_OR_KEYWORD}
         return [each.replace(kind=positional.get(name, each.kind)) for name, each in named.items()] or own
-    supplied, is_certain = _read_wrapper(handler, own[-1].name, inner)
-    passed = [each for each in inner if each.name not in supplied or each.name in named]
     merged = {name: each for name, each in named.items() if each.kind is not Parameter.KEYWORD_ONLY}
-    for each in passed if is_certain else _relax(passed):
+    for each in _relax(inner):
         merged[each.name] = each.replace(default=named[each.name].default) if each.name in named else each
     return [*merged.values(), *(each for name, each in named.items() if name not in merged)]
 
 
 def _relax(parameters: list[Parameter]) -> list[Parameter]:
-    """Make every parameter optional and accept any other name."""
+    """Make every parameter optional and accept any other name. Only the wrapper can supply a positional-only one."""
     relaxed = [
         each.replace(default=None) if each.default is each.empty and each.kind not in _VARIADIC else each
         for each in parameters
+        if each.kind is not Parameter.POSITIONAL_ONLY
     ]
     is_open = any(each.kind is Parameter.VAR_KEYWORD for each in parameters)
     return relaxed if is_open else [*relaxed, Parameter("_others", Parameter.VAR_KEYWORD)]
-
-
-def _read_wrapper(wrapper: Any, kwargs: str, inner: list[Parameter]) -> tuple[set[str], bool]:
-    """Return the arguments that a wrapper always supplies, and whether it passes on all others untouched."""
-    try:
-        nodes = list(ast.walk(ast.parse(textwrap.dedent(inspect.getsource(wrapper.__code__)))))
-        closure = inspect.getclosurevars(wrapper).nonlocals
-    except (OSError, SyntaxError, ValueError):
-        return set(), False
-    calls = [
-        node
-        for node in nodes
-        if isinstance(node, ast.Call) and closure.get(ast.unparse(node.func)) is wrapper.__wrapped__
-    ]
-    if not calls:
-        return set(), False
-    supplied = [_list_supplied(call, inner) for call in calls]
-    unpacked = [ast.unparse(each.value) for call in calls for each in call.keywords if each.arg is None]
-    uses = [node.id for node in nodes if isinstance(node, ast.Name) and node.id == kwargs]
-    is_certain = unpacked == uses == [kwargs] * len(calls) and all(each == supplied[0] for each in supplied)
-    # The wrapper may take an argument out of kwargs by name and pass it on in another way.
-    values = (
-        [] if is_certain else [*closure.values(), *(node.value for node in nodes if isinstance(node, ast.Constant))]
-    )
-    return set.intersection(*supplied) - {each for each in values if type(each) is str}, is_certain
-
-
-def _list_supplied(call: ast.Call, inner: list[Parameter]) -> set[str]:
-    """Workers pass arguments by keyword, so the wrapper's ``*args`` is empty."""
-    count = sum(not isinstance(each, ast.Starred) for each in call.args)
-    return {each.name for each in inner[:count]} | {each.arg for each in call.keywords if each.arg}

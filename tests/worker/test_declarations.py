@@ -1,5 +1,6 @@
 """Test default job names, decorated handlers, and the Celery-style delay() and apply_async()."""
 
+import inspect
 from datetime import UTC, datetime
 from functools import partial, update_wrapper, wraps
 
@@ -92,11 +93,16 @@ def stacked(function):
     return transaction.atomic(supplies_first(transaction.atomic(function)))
 
 
-SUPPLYING = [supplies_first, supplies_keyword, explicit, consumes_context, stacked]
-
-
 def test_a_decorator_can_supply_or_consume_arguments(declare, run_until_empty):
-    handles = [declare(f"tests.{each.__name__}")(each(send)).enqueue(7) for each in SUPPLYING]
+    def send_by_position(client, /, order_id, note=""):
+        return send(client, order_id, note)
+
+    handles = [declare(f"tests.{each.__name__}")(each(send)).enqueue(7) for each in (explicit, consumes_context)]
+    handles += [declare("tests.by_position")(supplies_first(send_by_position)).enqueue(7)]
+    handles += [
+        declare(f"tests.{each.__name__}")(each(send)).enqueue(order_id=7)
+        for each in (supplies_first, supplies_keyword, stacked)
+    ]
     handles += [
         declare(f"tests.{each.__name__}")(each(send)).enqueue(order_id=7, account="client")
         for each in (consumes_keyword, changes_kwargs, WrapperClass)
@@ -104,14 +110,28 @@ def test_a_decorator_can_supply_or_consume_arguments(declare, run_until_empty):
 
     run_until_empty()
 
-    assert [each.result() for each in handles] == [["client", 7, ""]] * 8
+    assert [each.result() for each in handles] == [["client", 7, ""]] * 9
 
 
-@pytest.mark.parametrize("decorator", [*SUPPLYING, consumes_keyword, transaction.atomic])
+def declares_signature(function):
+    wrapper = supplies_first(function)
+    wrapper.__signature__ = inspect.signature(partial(function, "client"))
+    return wrapper
+
+
+@pytest.mark.parametrize("decorator", [explicit, declares_signature, transaction.atomic])
 @pytest.mark.parametrize("arguments", [{}, {"order_id": "7"}, {"order_id": 7, "nite": ""}])
-def test_the_other_arguments_are_still_checked(declare, decorator, arguments):
+def test_arguments_are_checked_if_the_wrapper_has_a_known_signature(declare, decorator, arguments):
     with pytest.raises(InvalidArguments):
         declare()(decorator(send)).s(**arguments)
+
+
+def test_a_call_is_treated_alike_with_and_without_the_source_of_the_decorator(declare):
+    namespace = {"wraps": wraps}
+    exec(inspect.getsource(supplies_first), namespace)
+
+    for name, decorator in (("tests.source", supplies_first), ("tests.no_source", namespace["supplies_first"])):
+        assert declare(name)(decorator(send)).s(nite="").arguments == {"nite": ""}
 
 
 def test_argument_forwarded_by_decorator_keeps_its_position(declare):
