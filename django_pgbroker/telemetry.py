@@ -109,15 +109,20 @@ logger = get_logger("django_pgbroker")
 logger.addFilter(end_error_loop)
 
 
-def find_handlers(found: logging.Logger) -> list[logging.Handler]:
+def find_handlers(found: logging.Logger, skip: type = logging.NullHandler) -> list[logging.Handler]:
     """Return the handlers that receive a logger's records."""
-    inherited = find_handlers(found.parent) if found.propagate and found.parent else []
-    return [handler for handler in found.handlers if not isinstance(handler, logging.NullHandler)] + inherited
+    inherited = find_handlers(found.parent, skip) if found.propagate and found.parent else []
+    return [handler for handler in found.handlers if not isinstance(handler, skip)] + inherited
+
+
+def get_named_loggers() -> dict[str, Any]:
+    """Return Python's live registry of loggers, which also contains placeholders."""
+    return logging.root.manager.loggerDict
 
 
 def enable_loggers() -> None:
     """Undo ``disable_existing_loggers``, which only finds these loggers if the settings import django_pgbroker."""
-    for name, each in list(logging.root.manager.loggerDict.items()):
+    for name, each in list(get_named_loggers().items()):
         if name.partition(".")[0] == logger.name and isinstance(each, logging.Logger):
             each.disabled = False
 

@@ -9,7 +9,6 @@ import logging
 import sys
 from collections.abc import Mapping, Sequence
 from functools import cache
-from types import FunctionType
 from typing import TYPE_CHECKING, Any
 from weakref import ReferenceType
 
@@ -114,16 +113,10 @@ def has_receivers(name: str) -> bool:
 
 
 def _is_logged() -> bool:
-    """Return whether anything would see the framework's INFO and DEBUG records.
+    """Return whether a logging handler would take the framework's INFO and DEBUG records.
 
     With Django's default logging and ``DEBUG`` off, they are created and then dropped, which costs more than a job.
     """
-    # Error trackers and monitoring agents replace this method to read records without a handler.
-    method = logging.Logger.callHandlers
-    if getattr(method, "__globals__", {}).get("__name__") == "django_pgbroker.worker.handlers.log_capture":
-        method = method.__wrapped__  # type: ignore[attr-defined]
-    if type(method) is not FunctionType or method.__globals__ is not vars(logging):
-        return True
     return any(
         handler.level <= logging.INFO and (settings.DEBUG or RequireDebugTrue not in map(type, handler.filters))
         for logger in LOGGERS

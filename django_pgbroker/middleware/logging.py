@@ -15,8 +15,8 @@ class LoggingMiddleware(AroundMiddleware):
     """Log the start and end of every handler to `django_pgbroker.jobs.<job type>` at `INFO` level."""
 
     def around(self, ctx: JobContext) -> AbstractContextManager[None]:
-        # Not isEnabledFor(), which is true in every job whose log is captured. The job's page already has the times.
-        return _logging(ctx) if _find_logger(ctx.job_type).getEffectiveLevel() <= logging.INFO else NOTHING
+        # Not ctx.logger.isEnabledFor(), which is true whenever job logs are saved. The job's page has the times.
+        return _logging(ctx) if _find_logger(ctx.job_type).isEnabledFor(logging.INFO) else NOTHING
 
 
 @cache

@@ -1,7 +1,6 @@
 """Tasks run on a worker, and their results and signals report what happened."""
 
 import logging
-from functools import wraps
 
 import pytest
 from django.contrib.auth import get_user_model
@@ -16,7 +15,6 @@ from django_pgbroker.registry import registry
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.store.statement import statement
 from django_pgbroker.testing import run_jobs
-from django_pgbroker.worker.handlers import log_capture
 from tests.django_tasks_backend import functions
 from tests.django_tasks_backend.api import PACKAGE, signals, task
 
@@ -228,15 +226,12 @@ def test_only_a_task_that_ran_before_reads_its_history(configure, finish, monkey
     assert results[0].id not in reads
 
 
-@pytest.mark.parametrize("reader", ["debug", "handler", "agent", None])
+@pytest.mark.parametrize("reader", ["debug", "handler", None])
 def test_a_task_is_logged_unless_nothing_reads_the_records(db, settings, monkeypatch, reader):
     """The console handler is as in Django's default logging."""
-    log_capture.install()
     console, records = logging.StreamHandler(), []
     if reader != "handler":
         console.addFilter(RequireDebugTrue())
-    if reader == "agent":
-        monkeypatch.setattr(logging.Logger, "callHandlers", wraps(logging.Logger.callHandlers)(lambda *_: None))
     settings.DEBUG = reader == "debug"
     for logger in handler.LOGGERS:
         for name, value in {"handlers": [console], "filters": [records.append], "propagate": False}.items():

@@ -72,6 +72,7 @@ def hold_the_gil():
 
 
 if str(getattr(sys.modules["__main__"].__spec__, "name", "")).startswith("django_pgbroker."):
+    logger.setLevel(logging.INFO)
     job("tests.log_and_fail", sensitive=["password"])(log_and_fail)
     for handler in (log_in_a_fork_and_crash, hang, ahang, hold_the_gil):
         job(f"tests.{handler.__name__}")(handler)

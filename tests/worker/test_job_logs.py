@@ -15,6 +15,7 @@ from django_pgbroker.domain.job_logs import MAX_CHARACTERS, MAX_MESSAGE_LENGTH, 
 from django_pgbroker.models import Job, JobLog
 from django_pgbroker.operations.queries.job_logs import read_records
 from django_pgbroker.worker import logs
+from django_pgbroker.worker.handlers.log_capture import JobLogHandler
 from tests.maintenance.waiting import wait_until
 from tests.management.commands import has_control_characters, jobs
 from tests.messages import numbers_in
@@ -37,6 +38,12 @@ def configure(settings, monkeypatch, tmp_path):
         (tmp_path / "child_settings.py").write_text(text)
 
     return configure
+
+
+@pytest.fixture(autouse=True)
+def project_levels(caplog):
+    for each in (logger, logging_jobs.logger):
+        caplog.set_level(logging.INFO, each.name)
 
 
 @pytest.fixture(autouse=True)
@@ -101,28 +108,6 @@ def test_the_setting_chooses_the_attempts(declare, run_until_empty, configure, m
     assert set(JobLog.objects.values_list("message", flat=True)) == kept
 
 
-def test_info_is_captured_from_own_loggers_only_and_reaches_no_handler(declare, run_until_empty, caplog, monkeypatch):
-    monkeypatch.setattr(logging.getLogger("quiet"), "level", logging.WARNING)
-    monkeypatch.setattr(logging.getLogger("apart"), "propagate", False)
-    names = ["shop.orders", "apart", "quiet.part", "asgiref.sync", "asyncio"]
-
-    @declare(max_attempts=1)
-    def fail():
-        for name in names:
-            logging.getLogger(name).debug("debug")
-            logging.getLogger(name).info("info")
-        logging.getLogger("asgiref.sync").warning("warning")
-        raise ValueError
-
-    fail.enqueue()
-    run_until_empty()
-
-    stored = list(JobLog.objects.order_by("number").values_list("source", "message"))
-    assert stored == [("shop.orders", "info"), ("apart", "info"), ("asgiref.sync", "warning")]
-    assert [each.message for each in caplog.records if each.name in names] == ["warning"]
-    assert not logging.getLogger("shop.orders").isEnabledFor(logging.INFO)
-
-
 def test_a_handler_that_walks_the_stack_finds_the_caller(declare, run_until_empty, monkeypatch):
     callers = []
 
@@ -185,7 +170,9 @@ def test_only_the_newest_records_are_kept(declare, start, gate, nothing_is_long,
     assert [*numbers_in(jobs("logs", str(handle.id)).out.splitlines()[1])] == [2_000 - count]
 
 
-def test_awkward_records_are_stored_as_text_and_never_affect_the_job(declare, run_until_empty, configure):
+def test_awkward_records_are_stored_as_text_and_never_affect_the_job(declare, run_until_empty, configure, monkeypatch):
+    monkeypatch.setattr(logger, "propagate", False)  # pytest's handler raises if it can't format a record.
+    monkeypatch.setattr(logger, "handlers", [JobLogHandler(logger)])
     configure(JOB_LOGS="all")
 
     @declare()
@@ -203,39 +190,6 @@ def test_awkward_records_are_stored_as_text_and_never_affect_the_job(declare, ru
     assert not has_control_characters(out)
     assert sum(line[0].isdigit() for line in out.splitlines()) == 3
     assert handle.status() is JobState.COMPLETED
-
-
-def test_a_call_that_the_levels_turn_off_cannot_fail_a_job(declare, run_until_empty, configure, caplog):
-    configure(JOB_LOGS="all")
-    shared = []
-    for _ in range(20):
-        shared = [shared, shared]
-
-    class Talkative:
-        def __str__(self):
-            logger.info("formatting %s", self)
-            return "talkative"
-
-    @declare(max_attempts=1)
-    def careless(ctx):
-        logger.info("a reserved key", extra={"created": 3})
-        ctx.logger.info("an unknown keyword", count=3)
-        logger.info("%s", shared)
-        logger.info("%s", Talkative())
-        logger.info("%(count)d", {"count": 3})
-        assert logger.isEnabledFor(logging.INFO)
-        with pytest.raises(KeyError):
-            logger.warning("as without the capture", extra={"created": 3})
-        logger.warning("enabled")
-
-    handle = careless.enqueue()
-    run_until_empty()
-
-    assert handle.status() is JobState.COMPLETED
-    key, keyword, outline, *others = messages(handle)
-    assert ("created" in key, "count" in keyword, len(outline) < 200) == (True, True, True)
-    assert others == ["talkative", "3", "enabled"]
-    assert [each.funcName for each in caplog.records if each.name == __name__] == ["careless"]
 
 
 def test_jobs_finish_while_logs_cannot_be_saved(declare, run_until_empty, configure, rows, caplog):

@@ -14,6 +14,7 @@ from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
 
 from django_pgbroker import telemetry
+from django_pgbroker.domain.failures.tracebacks import summarize_error
 from django_pgbroker.domain.internal_headers import without_internal_headers
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.progress import make_progress
@@ -21,12 +22,15 @@ from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.redaction import Secrets, active_secrets
 from django_pgbroker.domain.schedules.occurrence_header import JobOccurrence, read_occurrence
 from django_pgbroker.domain.stops import JobStopped, StopKind
+from django_pgbroker.domain.text import bounded_str, is_cheap_to_print
 from django_pgbroker.domain.workflows.parent_results import ParentResults
 from django_pgbroker.runtime.redaction import redact_fields, redacting
 from django_pgbroker.worker.handlers.link import JobLink
-from django_pgbroker.worker.handlers.log_capture import LOGGER_PREFIX, LogTarget, log_target
+from django_pgbroker.worker.handlers.log_capture import LOGGER_PREFIX, JobLogOnly, LogTarget, log_target
 from django_pgbroker.worker.handlers.parent_results import read_parent_results, read_signals
 from django_pgbroker.worker.handlers.steps import Step, StepStore
+
+_is_formatting = ContextVar("pgbroker_is_formatting", default=False)
 
 
 class JobContext:
@@ -291,7 +295,7 @@ def current_job() -> JobContext | None:
 
 
 class JobLogger(logging.LoggerAdapter[logging.Logger]):
-    """Add the job's IDs to ``record.fields``, keeping the caller's ``extra`` and ``fields``."""
+    """Add the job's IDs to ``record.fields``, and save records from INFO even if the project's levels turn them off."""
 
     def __init__(
         self, job_type: str, fields: dict[str, Any], secrets: Secrets | None = None, target: LogTarget | None = None
@@ -301,14 +305,34 @@ class JobLogger(logging.LoggerAdapter[logging.Logger]):
         self._secrets = secrets
         self._target = target
 
+    def isEnabledFor(self, level: int) -> bool:  # noqa: N802
+        return (level >= logging.INFO and self._target is not None) or self.logger.isEnabledFor(level)
+
     def log(self, level: int, msg: object, *args: object, **kwargs: Any) -> None:
+        if not self.isEnabledFor(level):
+            return
         kwargs["stacklevel"] = kwargs.get("stacklevel", 1) + 1
         token = log_target.set(self._target)
         try:
             with nullcontext() if self._secrets is None else redacting(self._secrets):
-                super().log(level, msg, *args, **kwargs)
+                if self.logger.isEnabledFor(level):
+                    super().log(level, msg, *args, **kwargs)
+                elif not _is_formatting.get():  # Otherwise, an argument's __str__() is logging.
+                    self._save_only(level, msg, args, kwargs)
         finally:
             log_target.reset(token)
+
+    def _save_only(self, level: int, msg: object, args: tuple[object, ...], kwargs: dict[str, Any]) -> None:
+        """A call that the project's levels turn off must not fail or hang the job."""
+        logger, token = JobLogOnly(self.logger.name), _is_formatting.set(True)
+        try:
+            kwargs["stacklevel"] += 1
+            bounded = [each if is_cheap_to_print(each) else bounded_str(each) for each in (msg, *args)]
+            logger.log(level, *bounded, **self.process(msg, kwargs)[1])
+        except Exception as error:
+            logger.log(level, "Could not log a message: %s", summarize_error(error))
+        finally:
+            _is_formatting.reset(token)
 
     def process(self, msg: Any, kwargs: MutableMapping[str, Any]) -> tuple[Any, MutableMapping[str, Any]]:
         extra = kwargs.get("extra") or {}

@@ -107,8 +107,6 @@ class Executor:
         self._heartbeats = heartbeats
         self._is_muted = is_muted
         self._add_log_line = None if get_settings().job_logs == "off" else add_log_line
-        if self._add_log_line:
-            log_capture.install()
         self._chain = load_chain()
         self._tracer = find_tracer()
         self._key_waits = KeyWaits()
@@ -307,11 +305,14 @@ class Executor:
         if job_type.takes_context:
             arguments["ctx"] = get_context()
         running_job.set(get_context)
-        log_capture.log_target.set(self._log_target_of(job_type, claim))
+        log_capture.log_target.set(self._log_target_of(claim))
         return get_context
 
-    def _log_target_of(self, job_type: JobType, claim: ClaimedJob) -> log_capture.LogTarget | None:
-        return self._add_log_line and log_capture.LogTarget(self._add_log_line, claim, job_type)
+    def _log_target_of(self, claim: ClaimedJob) -> log_capture.LogTarget | None:
+        if self._add_log_line is None:
+            return None
+        log_capture.JobLogHandler.attach()
+        return log_capture.LogTarget(self._add_log_line, claim)
 
     def _context_of(self, job_type: JobType, claim: ClaimedJob) -> JobContext:
         queue = self._directory.queues[claim.queue_id]
@@ -319,7 +320,7 @@ class Executor:
         return JobContext(
             claim, job_type.name, queue, claim.tenant_name, link=link, make_step_store=self._make_step_store,
             database=self._directory.database, worker_id=self._directory.worker_id,
-            log_target=self._log_target_of(job_type, claim),
+            log_target=self._log_target_of(claim),
         )  # fmt: skip
 
     def _make_step_store(self, claim: ClaimedJob) -> StepStore:

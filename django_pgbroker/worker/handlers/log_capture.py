@@ -1,33 +1,25 @@
-"""Copy the log records of a running handler to its worker, without changing what logging handlers receive.
-
-A handler on the root logger would miss loggers that don't propagate, and would turn off Python's default output to
-standard error. So three methods of ``logging.Logger`` are wrapped instead. Outside a job they behave as before.
-"""
+"""Copy the log records of a running job to its worker, with a logging handler that runs after the project's own."""
 
 import logging
-import sys
-import time
-from collections.abc import Callable
+import threading
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from contextvars import ContextVar
-from functools import cache, lru_cache, update_wrapper
-from types import MethodType
-from typing import Any, NamedTuple
+from copy import copy
+from typing import NamedTuple, cast
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.failures.tracebacks import format_traceback, summarize_error
+from django_pgbroker.domain.failures.tracebacks import format_traceback
 from django_pgbroker.domain.job_logs import MAX_MESSAGE_LENGTH, LogLine
 from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.redaction import redact
-from django_pgbroker.domain.text import abridge, bounded_str, is_cheap_to_print
-from django_pgbroker.registry import JobType
+from django_pgbroker.domain.text import abridge
 
 #: The logger of ``ctx.logger`` has this prefix, followed by the job type.
 LOGGER_PREFIX = "django_pgbroker.jobs."
 
 _MAX_NAME_LENGTH = 200
-_SCALARS = frozenset({str, int, float, bool, type(None)})
 
 type AddLine = Callable[[ClaimedJob, LogLine], None]
 
@@ -35,106 +27,129 @@ type AddLine = Callable[[ClaimedJob, LogLine], None]
 class LogTarget(NamedTuple):
     add_line: AddLine
     claim: ClaimedJob
-    job_type: JobType
 
 
 log_target: ContextVar[LogTarget | None] = ContextVar("pgbroker_log_target", default=None)
 
-#: Whether the last level that was checked is only enabled for the capture.
-_is_capture_only = ContextVar("pgbroker_is_capture_only", default=False)
-_is_formatting = ContextVar("pgbroker_is_formatting", default=False)
 
+class JobLogHandler(logging.NullHandler):
+    """The last handler of the root logger, and of each logger that doesn't propagate.
 
-class _GuardedLog:
-    """Replaces ``Logger._log``, so that a call that the project's levels turn off can't fail or hang a job.
-
-    It is a descriptor because, for all other calls, a wrapper's frame would be reported as the caller.
+    It is a ``NullHandler`` because it prints nothing and needs no lock, and libraries that look for output skip those.
     """
 
-    def __init__(self, log: Callable[..., None]) -> None:
-        self._log = log
+    _logger_count = 0
 
-    def __get__(self, logger: logging.Logger | None, _owner: type | None = None) -> Callable[..., None]:
-        if logger is None:
-            return self._log
-        if not _is_capture_only.get():
-            return MethodType(self._log, logger)
-        _is_capture_only.set(False)
-        return MethodType(self._log_safely, logger)
+    def __init__(self, logger: logging.Logger) -> None:
+        super().__init__()
+        self._logger = logger
 
-    def _log_safely(self, logger: logging.Logger, level: int, /, *args: Any, **kwargs: Any) -> None:
-        if _is_formatting.get():  # An argument's __str__() logs.
+    @classmethod
+    def attach(cls) -> None:
+        """Call this before each job, because imports and earlier jobs can configure logging again."""
+        loggers = telemetry.get_named_loggers()
+        if len(loggers) == cls._logger_count and cls._is_last(logging.root):
             return
-        token = _is_formatting.set(True)
-        try:
-            kwargs["stacklevel"] = kwargs.get("stacklevel", 1) + 1
-            self._log(logger, level, _bound(args[0]), tuple(map(_bound, args[1])), *args[2:], **kwargs)
-        except Exception as error:
-            if target := log_target.get():
-                message = limit_message(f"Could not log a message: {summarize_error(error)}")
-                source = limit_message(logger.name, _MAX_NAME_LENGTH)
-                target.add_line(target.claim, LogLine(time.time(), logging.getLevelName(level), source, message))
-        finally:
-            _is_formatting.reset(token)
+        cls._logger_count = len(loggers)
+        for logger in (logging.root, *list(loggers.values())):
+            if not isinstance(logger, logging.Logger):
+                continue
+            for handler in logger.handlers:
+                if handler.filters and _Passed not in map(type, handler.filters):
+                    handler.addFilter(_Passed())
+            if _ends_propagation(logger) and not cls._is_last(logger):
+                # A new list, because other threads may be iterating over this one.
+                logger.handlers = [*(each for each in logger.handlers if type(each) is not cls), cls(logger)]
+
+    @classmethod
+    def _is_last(cls, logger: logging.Logger) -> bool:
+        return cls in map(type, logger.handlers[-1:])
+
+    def handle(self, record: logging.LogRecord) -> bool:
+        if _ends_propagation(self._logger):
+            # Python only prints a record that finds no handler, and it counts this one.
+            fallback = logging.lastResort
+            if fallback and record.levelno >= fallback.level and not _find_handlers(record):
+                fallback.handle(record)
+            if record.name != telemetry.logger.name:
+                _save(record, was_dispatched=True)
+        return True
 
 
-def _bound(value: object) -> object:
-    return value if type(value) in _SCALARS or is_cheap_to_print(value) else bounded_str(value)
+class JobLogOnly(logging.Logger):
+    """An unregistered twin of a logger, for the records that are saved although the project's levels turn them off."""
+
+    def isEnabledFor(self, level: int) -> bool:  # noqa: N802
+        return True
+
+    def handle(self, record: logging.LogRecord) -> None:
+        _save(record, was_dispatched=False)
 
 
-@cache
-def install() -> None:
-    """Capture records wherever ``log_target`` is set, for the rest of the process."""
-    is_enabled, call_handlers = logging.Logger.isEnabledFor, logging.Logger.callHandlers
+class _Passed(threading.local):
+    """The last filter of a project's handler. Running the others again would disturb a rate limit or a sampler."""
 
-    def is_enabled_or_captured(self: logging.Logger, level: int) -> bool:
-        is_logged = is_enabled(self, level)
-        is_capture_only = not is_logged and _captures_info(self, level)
-        if is_capture_only is not _is_capture_only.get():
-            _is_capture_only.set(is_capture_only)
-        return is_logged or is_capture_only
+    record: logging.LogRecord | None = None
 
-    def call_handlers_and_capture(self: logging.Logger, record: logging.LogRecord) -> None:
-        if (target := log_target.get()) is None or self is telemetry.logger:
-            call_handlers(self, record)
-            return
-        if is_enabled(self, record.levelno) or not _captures_info(self, record.levelno):
-            call_handlers(self, record)
-        # After the handlers, because their filters may remove personal data from the record.
-        target.add_line(target.claim, _make_line(record))
-
-    # Handlers such as loguru's find the caller by skipping the frames of the logging module.
-    call_handlers_and_capture.__code__ = call_handlers_and_capture.__code__.replace(co_filename=logging.__file__)
-    update_wrapper(call_handlers_and_capture, call_handlers)
-    logging.Logger.isEnabledFor = is_enabled_or_captured  # type: ignore[method-assign]
-    logging.Logger._log = _GuardedLog(logging.Logger._log)  # type: ignore[method-assign,assignment]
-    logging.Logger.callHandlers = call_handlers_and_capture  # type: ignore[method-assign]
+    def filter(self, record: logging.LogRecord) -> bool:
+        self.record = record if log_target.get() else None
+        return True
 
 
-def _captures_info(logger: logging.Logger, level: int) -> bool:
-    """Return whether this is one of the project's own loggers, and only the root logger's level silences it.
-
-    Libraries are left alone, because some log URLs and headers with credentials at INFO.
-    """
-    if level < logging.INFO or (target := log_target.get()) is None:
-        return False
-    if logger is telemetry.logger or logger.disabled or logger.manager.disable >= level:
-        return False
-    ancestor = logger
-    while ancestor.parent is not None:
-        if ancestor.level:
-            return False
-        ancestor = ancestor.parent
-    package = logger.name.partition(".")[0]
-    own_package = target.job_type.handler.__module__.partition(".")[0]
-    return logger.name.startswith(LOGGER_PREFIX) or package == own_package or not _is_library(package)
+def _ends_propagation(logger: logging.Logger) -> bool:
+    return not (logger.propagate and logger.parent)
 
 
-@lru_cache(maxsize=1000)
-def _is_library(package: str) -> bool:
-    module = sys.modules.get(package)
-    location = getattr(module, "__file__", None) or str(getattr(module, "__path__", ""))
-    return package in sys.stdlib_module_names or "site-packages" in location or "dist-packages" in location
+def _find_handlers(record: logging.LogRecord) -> list[logging.Handler]:
+    return telemetry.find_handlers(logging.getLogger(str(record.name)), skip=JobLogHandler)
+
+
+def _save(record: logging.LogRecord, *, was_dispatched: bool) -> None:
+    if (target := log_target.get()) is None:
+        return
+    try:
+        filtered = record if was_dispatched else _run_filters(logging.getLogger(record.name), record)
+        filtered = filtered and _apply_filters(filtered, _find_handlers(record), was_dispatched)
+    except Exception as error:
+        filtered = _with_message(record, f"Could not filter a message: {type(error).__name__}")
+    if filtered:
+        target.add_line(target.claim, _make_line(filtered))
+
+
+def _apply_filters(
+    record: logging.LogRecord, handlers: Iterable[logging.Handler], was_dispatched: bool
+) -> logging.LogRecord | None:
+    """Return the record as the filters of the project's handlers leave it, or ``None`` if they all reject it."""
+    # The filters of a handler for errors, such as a limit on emails, aren't meant for other records.
+    handlers = [each for each in handlers if each.level <= max(record.levelno, logging.WARNING)]
+    filtered, is_accepted = record, not handlers
+    for handler in handlers:
+        last = handler.filters[-1] if handler.filters else None
+        if was_dispatched and handler.level <= record.levelno and isinstance(last, _Passed):
+            result = last.record if last.record and last.record.created >= record.created else None
+        else:
+            result = _run_filters(handler, filtered)
+        if result and (listener := getattr(handler, "listener", None)):  # Of a QueueHandler.
+            result = _apply_filters(result, listener.handlers, was_dispatched=False)
+        if result:
+            filtered, is_accepted = (filtered if result is record else result), True
+    if not is_accepted and record.name.startswith(LOGGER_PREFIX) and record.msg:
+        # A record of ctx.logger is only left out because of its text. RequireDebugTrue, for example, rejects any text.
+        is_accepted = not _apply_filters(_with_message(record, ""), handlers, was_dispatched=False)
+    return filtered if is_accepted else None
+
+
+def _run_filters(owner: logging.Filterer, record: logging.LogRecord) -> logging.LogRecord | None:
+    """Use copies, so that a filter doesn't count a record that its handler never received."""
+    if not owner.filters:
+        return record
+    filterer = logging.Filterer()
+    filterer.filters = [copy(each) for each in owner.filters if not isinstance(each, _Passed)]
+    return cast("logging.LogRecord", filterer.filter(copy(record))) or None
+
+
+def _with_message(record: logging.LogRecord, message: str) -> logging.LogRecord:
+    return logging.makeLogRecord(vars(record) | {"msg": message, "args": (), "exc_info": None, "exc_text": None})
 
 
 def _make_line(record: logging.LogRecord) -> LogLine:
