@@ -4,6 +4,7 @@ import math
 import threading
 import time
 from collections.abc import Callable
+from contextlib import closing
 from http import HTTPStatus
 from urllib.parse import parse_qs
 
@@ -14,20 +15,32 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName
 from django_pgbroker.domain.names import check_queue_name
 from django_pgbroker.maintenance.runner import MaintenanceRunner
-from django_pgbroker.metrics.collectors import collect_claims, collect_database, collect_maintenance
-from django_pgbroker.metrics.replica import read_job_metrics
+from django_pgbroker.metrics.collectors import (
+    collect_all_job_metrics,
+    collect_claims,
+    collect_database,
+    collect_maintenance,
+)
 from django_pgbroker.metrics.samples import CONTENT_TYPE, Samples
 from django_pgbroker.operations.queries.overview import STALE_AFTER_SECONDS
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.metrics import QueueMetrics, read_cluster, read_queues, try_exporter_lock
+from django_pgbroker.store.replicas import StaleReplica, log_skipped_replica, wait_for_replica
 from django_pgbroker.worker.claim_stats import ClaimStats
 from django_pgbroker.worker.health import Response, json_response
 
 #: An active exporter that isn't scraped for this long lets another process take over.
 ACTIVE_SECONDS = 90
 
+#: How long a scrape waits for the replica to catch up. Ages can be too high by about this much.
+REPLICA_WAIT_SECONDS = 1.0
+#: A replica that failed is left alone for this long, so that an outage doesn't delay every scrape.
+REPLICA_RETRY_SECONDS = 60
+
 _TIMEOUT_SECONDS = 5
+
+_replica_failed_at: dict[str, float] = {}
 
 
 class Exporter:
@@ -115,7 +128,7 @@ class Exporter:
             if not try_exporter_lock(gateway):
                 return samples
             self._active_until = time.monotonic() + ACTIVE_SECONDS
-        from_replica = read_job_metrics(gateway, self._replica, _connect) if self._replica else None
+        from_replica = _read_replica(gateway, self._replica) if self._replica else None
         samples = from_replica or samples
         collect_database(samples, gateway, with_jobs=from_replica is None)
         samples.add("exporter_active", 1)
@@ -167,6 +180,23 @@ def _connect(alias: str) -> Gateway:
         lock_timeout="1s",
         idle_session_timeout=f"{ACTIVE_SECONDS}s",
     )
+
+
+def _read_replica(primary: Gateway, alias: str) -> Samples | None:
+    """Return the metrics about jobs from the replica ``alias``, or ``None`` if they must be read from the primary."""
+    if time.monotonic() < _replica_failed_at.get(alias, -math.inf) + REPLICA_RETRY_SECONDS:
+        return None
+    samples = Samples()
+    try:
+        replica = _connect(alias)
+        with closing(replica.connection):
+            wait_for_replica(primary, replica, REPLICA_WAIT_SECONDS)
+            collect_all_job_metrics(samples, replica)
+    except (psycopg.Error, StaleReplica) as error:
+        _replica_failed_at[alias] = time.monotonic()
+        log_skipped_replica(alias, error)
+        return None
+    return samples
 
 
 def _count_work(queue: QueueMetrics) -> tuple[int, float]:

@@ -7,7 +7,7 @@ import pytest
 from django.db import connection, connections
 from django.http import QueryDict
 
-from django_pgbroker.metrics import replica as replica_metrics
+from django_pgbroker.metrics import exporter
 from django_pgbroker.metrics.combined import respond
 from django_pgbroker.operations.personal_data import export
 from django_pgbroker.store import metrics, replicas
@@ -28,8 +28,8 @@ def replica(shop, settings, monkeypatch, django_db_blocker):
     config = deepcopy(connection.settings_dict)
     config["OPTIONS"]["options"] = "-c default_transaction_read_only=on"
     connections.settings["replica"] = config
-    monkeypatch.setattr(replica_metrics, "_failed_at", {})
-    monkeypatch.setattr(replica_metrics, "WAIT_SECONDS", 0)
+    monkeypatch.setattr(exporter, "_replica_failed_at", {})
+    monkeypatch.setattr(exporter, "REPLICA_WAIT_SECONDS", 0)
     monkeypatch.setattr(export, "REPLICA_WAIT_SECONDS", 0)
     settings.PGBROKER = {**settings.PGBROKER, "READ_DATABASE": "replica"}
     shop.echo.using(tenant="acme").enqueue(ADA)

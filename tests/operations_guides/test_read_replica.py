@@ -18,9 +18,9 @@ READ = """
 import pathlib
 from django.core.management import call_command
 from django.http import QueryDict
-from django_pgbroker.metrics import combined, replica
+from django_pgbroker.metrics import combined, exporter
 from django_pgbroker.operations.personal_data import export
-replica.WAIT_SECONDS = export.REPLICA_WAIT_SECONDS = {seconds}
+exporter.REPLICA_WAIT_SECONDS = export.REPLICA_WAIT_SECONDS = {seconds}
 pathlib.Path("metrics.txt").write_bytes(combined.respond("metrics", QueryDict()).body)
 call_command("pgbroker_export", "--tenant", "default", "--output", "export.jsonl")
 """

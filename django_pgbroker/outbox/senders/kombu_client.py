@@ -1,5 +1,6 @@
-"""The connections and the message format that RabbitMQ, Redis and SQS share."""
+"""Send through kombu: the connections and the message format that RabbitMQ, Redis and SQS share."""
 
+from abc import abstractmethod
 from functools import cache
 from threading import Lock
 from typing import Any
@@ -9,7 +10,9 @@ from kombu import Connection
 from kombu.utils import json
 
 from django_pgbroker.domain.destinations import Destination
-from django_pgbroker.outbox.message import Message, check_celery_task, encode_body, is_complete_task
+from django_pgbroker.domain.directives import Discard
+from django_pgbroker.outbox.message import Message, check_celery_task, encode_body, find_queue, is_complete_task
+from django_pgbroker.outbox.senders.base import SequentialSender
 
 _PERSISTENT = 2
 
@@ -61,3 +64,32 @@ def _celery_protocol() -> Any:
         from celery import Celery  # noqa: PLC0415
 
         return Celery(set_as_current=False, fixups=[]).amqp
+
+
+class VirtualSender(SequentialSender):
+    """The base class for kombu's virtual transports, Redis and SQS. Each reply confirms a message."""
+
+    @abstractmethod
+    def open_client(self) -> Any:
+        """Return an open kombu connection."""
+
+    @abstractmethod
+    def is_too_large(self, error: Exception, envelope: dict[str, Any]) -> bool:
+        """Return whether a message failed because of the broker's size limit."""
+
+    def properties(self, message: Message) -> dict[str, str]:
+        return {}
+
+    def open(self) -> None:
+        connection = self.open_client()
+        self.cleanup.callback(connection.release)
+        self.channel = connection.default_channel
+
+    def send_one(self, message: Message) -> None:
+        envelope = prepare_message(self.channel, self.destination, message, **self.properties(message))
+        try:
+            self.channel.basic_publish(envelope, "", find_queue(self.destination, message))
+        except Exception as error:
+            if self.is_too_large(error, envelope):
+                raise Discard(f"The message exceeds the broker's size limit after base64 encoding. {error}") from None
+            raise

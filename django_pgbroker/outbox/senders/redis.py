@@ -4,8 +4,7 @@ import json
 from contextlib import suppress
 from typing import Any
 
-from django_pgbroker.outbox.senders.kombu_client import open_connection
-from django_pgbroker.outbox.senders.virtual import VirtualSender
+from django_pgbroker.outbox.senders.kombu_client import VirtualSender, open_connection
 
 _LIMITS = ("proto-max-bulk-len", "client-query-buffer-limit")
 

@@ -12,8 +12,7 @@ from kombu.transport import SQS
 
 from django_pgbroker.domain.errors import DeliveryFailed, MessageRejected
 from django_pgbroker.outbox.message import TOKEN, Message, find_queue, is_complete_task
-from django_pgbroker.outbox.senders.kombu_client import open_connection
-from django_pgbroker.outbox.senders.virtual import VirtualSender
+from django_pgbroker.outbox.senders.kombu_client import VirtualSender, open_connection
 
 _REGION = re.compile(r"\b([a-z]+(?:-[a-z]+)+-\d+)\.(?:(?:queue\.|vpce\.)?amazonaws\.com|api\.aws)")
 _TOO_LARGE = re.compile(r"must be shorter than \d+ bytes|\(413\)")
