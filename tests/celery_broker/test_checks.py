@@ -1,5 +1,9 @@
 """System checks, and how a project's app and tasks are found."""
 
+import re
+from pathlib import Path
+
+import celery
 import pytest
 from celery import Celery, bootsteps, signals
 from django.core.checks import run_checks
@@ -7,6 +11,7 @@ from kombu.common import Broadcast
 
 from django_pgbroker import ConfigurationError
 from django_pgbroker.apps import default_worker_queues
+from django_pgbroker.contrib.celery.checks import NEWEST_TESTED
 from django_pgbroker.registry import registry
 from tests.celery_broker.helpers import declare
 from tests.worker.handlers import gate
@@ -43,7 +48,7 @@ def install(tmp_path, monkeypatch):
 
 
 def test_default_settings_pass(app, echo, start_warnings):
-    assert messages("E024", "W025", "W026", "I002") == []
+    assert messages("E024", "W025", "W026", "W027", "I002") == []
     assert start_warnings() == []
 
 
@@ -81,6 +86,30 @@ def test_settings_that_no_worker_supports_are_warnings(app, setting, subject):
     app.conf.update(setting)
     [message] = messages("W025")
     assert subject in message
+
+
+def test_the_newest_tested_celery_is_the_pinned_one():
+    requirements = (Path(__file__).parents[2] / "requirements/dev.txt").read_text()
+    assert tuple(map(int, re.search(r"^celery==(\d+)\.(\d+)", requirements, re.MULTILINE).groups())) == NEWEST_TESTED
+
+
+@pytest.mark.parametrize(
+    ("version", "warns"),
+    [
+        ((5, 5, 0, ""), False),
+        ((5, 7, 99, ""), False),
+        ((5, 8, 0, "rc1"), True),
+        ((5, 10, 0, ""), True),
+        ((6, 0, 0, "a1"), True),
+    ],
+)
+def test_a_newer_celery_is_a_warning(app, monkeypatch, version, warns):
+    monkeypatch.setattr("django_pgbroker.contrib.celery.checks.NEWEST_TESTED", (5, 7))
+    monkeypatch.setattr(celery, "VERSION", celery.VERSION._make((*version, "")))
+    assert len(messages("W027")) == warns
+
+    app.conf.broker_url = "redis://"
+    assert messages("W027") == []
 
 
 def test_harmless_transport_options_pass(app):

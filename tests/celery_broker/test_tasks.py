@@ -8,8 +8,9 @@ from decimal import Decimal
 
 import pytest
 from asgiref.sync import async_to_sync
-from celery import Task, chain, chord, signals
+from celery import Celery, Task, chain, chord, exceptions, group, signals
 from celery.exceptions import Ignore, MaxRetriesExceededError, Reject, TaskRevokedError
+from celery.result import AsyncResult
 from django.contrib.auth.models import Group
 from django.db import OperationalError as DatabaseUnavailable
 from django.db import connection, connections, transaction
@@ -20,6 +21,7 @@ from kombu.exceptions import ContentDisallowed, OperationalError
 
 import django_pgbroker as broker
 from django_pgbroker import JobState
+from django_pgbroker.contrib import celery as adapter
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.models import ArchivedJob, Execution, Job
 from django_pgbroker.registry import registry
@@ -61,7 +63,18 @@ def test_delay_on_commit(echo):
 
 
 @pytest.mark.parametrize(
-    "send", [lambda t: t.delay(), lambda t: (t.s() | t.s()).delay(), lambda t: t.chunks([()], 1)()]
+    "send",
+    [
+        lambda t: t.delay(),
+        lambda t: (t.s() | t.s()).delay(),
+        lambda t: t.chunks([()], 1)(),
+        lambda t: group(t.s(), t.s()).delay(),
+        lambda t: chord([t.s(), t.s()], t.s()).delay(),
+        lambda t: t.app.send_task(t.name),
+        lambda t: t.app.AsyncResult(t.delay().id),
+        lambda t: t.app.ResultSet([t.delay()]),
+    ],
+    ids=["delay", "chain", "chunks", "group", "chord", "send_task", "by ID", "set"],
 )
 def test_waiting_inside_the_transaction_raises_instead_of_hanging(echo, send):
     with transaction.atomic():
@@ -72,6 +85,38 @@ def test_waiting_inside_the_transaction_raises_instead_of_hanging(echo, send):
     with transaction.atomic():
         echo.delay()
         assert result.get(timeout=5)
+
+
+def test_an_app_that_is_created_after_django_starts_refuses_to_wait_too(app):
+    app.conf.broker_url = "memory://"
+    with Celery("late", broker="pgbroker://", backend="cache+memory://") as late, transaction.atomic():
+        result = late.send_task("shop.echo")
+        with pytest.raises(RuntimeError, match="transaction"):
+            result.wait(timeout=5)
+
+
+@pytest.mark.parametrize("name", ["GroupResult", "ResultSet"])
+def test_a_native_join_inside_the_transaction_raises(app, echo, name):
+    with transaction.atomic():
+        results = [echo.delay()]
+        with pytest.raises(RuntimeError, match="transaction"):
+            getattr(app, name)(results=results).join_native(timeout=5)
+
+
+def test_an_app_on_another_broker_keeps_its_result_classes(app):
+    with Celery("other", broker="memory://", set_as_current=False) as other:
+        adapter.install()
+        assert (other.conf.broker_url, other.AsyncResult.get) == ("memory://", AsyncResult.get)
+
+
+def test_celerys_own_result_class_waits_inside_the_transaction(echo):
+    with transaction.atomic(), pytest.raises(exceptions.TimeoutError):
+        AsyncResult(echo.delay().id).get(timeout=0.01, interval=0.01)
+
+
+def test_results_can_be_pickled(echo):
+    result = group(echo.s(), echo.s()).delay()
+    assert pickle.loads(pickle.dumps(result)) == result
 
 
 def test_arguments_arrive_unchanged(echo):

@@ -15,7 +15,15 @@ from django.core.checks import CheckMessage, register
 from kombu.transport import TRANSPORT_ALIASES
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.contrib.celery.app import SCHEME, find_app, is_in_settings, is_pgbroker_url, list_apps
+from django_pgbroker.contrib.celery.app import (
+    SCHEME,
+    find_app,
+    is_in_settings,
+    is_pgbroker_url,
+    list_all_apps,
+    list_apps,
+    uses_pgbroker,
+)
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.lifecycle import waiting_jobs_cancelled, worker_event
@@ -26,6 +34,7 @@ _add_network_timeouts = lazy_function("django_pgbroker.runtime.network_timeouts.
 _add_step = lazy_function(f"{__name__}.consumer.step.add_step")
 _connect_receivers = lazy_function(f"{__name__}.consumer.receivers.connect_receivers")
 _check_celery = lazy_function(f"{__name__}.checks.check_celery")
+_guard_results = lazy_function(f"{__name__}.uncommitted.guard_results")
 _prepare_celery_worker = lazy_function(f"{__name__}.brokers.prepare_celery_worker")
 _register_tasks = lazy_function(f"{__name__}.job_types.register_tasks")
 _revoke_cancelled = lazy_function(f"{__name__}.revocations.revoke_cancelled")
@@ -40,7 +49,10 @@ def install() -> None:
     waiting_jobs_cancelled.connect(_on_cancelled)
     signals.beat_init.connect(_on_beat_init)
     signals.worker_init.connect(_on_worker_init)
-    signals.celeryd_after_setup.connect(_on_worker_setup)
+    for app in list_all_apps():  # A chain or a chord creates its results before it publishes anything.
+        app.on_after_configure.connect(_on_configured)
+        if app.configured:
+            _on_configured(app)
     if os.environ.get("FORKED_BY_MULTIPROCESSING"):  # A child process that Celery has spawned instead of forking it.
         _connect_receivers()
         _add_network_timeouts()
@@ -70,14 +82,18 @@ def _on_beat_init(**_: Any) -> None:
         )
 
 
+def _on_configured(sender: Any, **_: Any) -> None:
+    if uses_pgbroker(sender):
+        _guard_results(sender)
+
+
 def _on_worker_init(sender: Any, **_: Any) -> None:
-    if hasattr(sender, "use_eventloop") and is_pgbroker_url(sender.app.conf.broker_read_url):  # Celery's own worker.
+    if not hasattr(sender, "consumer_cls"):  # pgbroker_worker sends this signal too.
+        return
+    if is_pgbroker_url(sender.app.conf.broker_read_url):
         _add_step(sender)
-
-
-def _on_worker_setup(instance: Any, **_: Any) -> None:
-    if consumer := getattr(instance, "consumer", None):  # Only Celery's own workers have one.
-        _prepare_celery_worker(consumer)
+    elif uses_pgbroker(sender.app):
+        _prepare_celery_worker(sender)
 
 
 def _on_worker_event(**kwargs: Any) -> None:

@@ -1,11 +1,9 @@
 """Find the project's Celery app, and import its tasks as a Celery worker would."""
 
 import os
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from functools import cache
 from importlib import import_module
-from types import SimpleNamespace
 from typing import Any
 
 from celery import _state
@@ -26,13 +24,18 @@ def is_pgbroker_url(url: object) -> bool:
     return isinstance(url, str) and url.startswith(f"{SCHEME}://")
 
 
-def list_apps() -> list[Any]:
-    """Return the existing Celery apps that publish to ``pgbroker://``, the current one first."""
+def list_all_apps() -> list[Any]:
+    """Return the project's Celery apps, the current one first. ``celery.current_app`` would create one."""
     apps = dict.fromkeys([_state._tls.current_app, _state.default_app, *_state._get_active_apps()])
-    return [app for app in apps if app and app.main != _FALLBACK_APP and _uses_pgbroker(app)]
+    return [app for app in apps if app and app.main != _FALLBACK_APP]
 
 
-def _uses_pgbroker(app: Any) -> bool:
+def list_apps() -> list[Any]:
+    """Return the apps that publish to ``pgbroker://``."""
+    return list(filter(uses_pgbroker, list_all_apps()))
+
+
+def uses_pgbroker(app: Any) -> bool:
     if is_in_settings():
         return is_pgbroker_url(app.conf.broker_write_url)
     with suppress(Exception):  # The configuration of an app that has nothing to do with us is not ours to check.
@@ -90,24 +93,3 @@ def get_app() -> Any:
 def read_setting(app: Any, name: str) -> Any:
     """Return a setting that is needed for every task. One lookup in ``app.conf`` costs as much as an empty task."""
     return app.conf[name]
-
-
-def import_tasks(app: Any) -> None:
-    """Import the modules from ``autodiscover_tasks()``, ``imports`` and ``include``."""
-    with without_django_fixups():
-        app.loader.import_default_modules()
-    app.finalize()
-
-
-@contextmanager
-def without_django_fixups() -> Iterator[None]:
-    """Keep Celery from setting Django up again, and from closing the database connections around each task."""
-    fixups = [each for app in _state._get_active_apps() for each in app._fixups if hasattr(each, "_worker_fixup")]
-    originals = [each._worker_fixup for each in fixups]
-    for each in fixups:
-        each.worker_fixup = SimpleNamespace(validate_models=lambda: None, install=lambda: None)
-    try:
-        yield
-    finally:
-        for each, original in zip(fixups, originals, strict=True):
-            each.worker_fixup = original

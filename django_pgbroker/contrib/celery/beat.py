@@ -54,7 +54,7 @@ def send_periodic_task(entry: str) -> str | None:
     scheduler = Scheduler(get_app(), lazy=True)
     for name, fields in _list_entries(scheduler.app).items():
         if _schedule_name(name) == entry:
-            result = scheduler.apply_async(scheduler._maybe_entry(name, fields), advance=False)
+            result = scheduler.apply_async(_make_entry(scheduler, name, fields), advance=False)
             return getattr(result, "id", None)
     # The job is retried, because a worker with newer code may have the entry.
     raise LookupError(
@@ -82,6 +82,11 @@ def _list_entries(app: Any) -> dict[Any, Any]:
     return {**defaults.schedule, **app.conf.beat_schedule}
 
 
+def _make_entry(scheduler: Any, name: object, fields: Any) -> Any:
+    scheduler.update_from_dict({name: fields})
+    return scheduler.schedule[name]
+
+
 def _schedule_name(name: object) -> str:
     text, key = str(name), make_key(name)
     return f"celery:{text}" if key == text else f"celery:{make_printable(text)[:150]} {key[:8]}"
@@ -93,7 +98,7 @@ def _convert_entries(app: Any) -> tuple[list[DeclaredSchedule], list[tuple[str, 
     for name, fields in _list_entries(app).items():
         place = f"Celery's beat_schedule[{name!r}]"
         try:
-            spec = read_schedule(_convert_entry(scheduler._maybe_entry(name, fields)))
+            spec = read_schedule(_convert_entry(_make_entry(scheduler, name, fields)))
         except (PgbrokerError, AttributeError, OverflowError, TypeError, ValueError) as error:
             problems.append((f"{place} can't run as a schedule. {error}", f"Change the entry, or {_KEEP_BEAT}."))
         else:

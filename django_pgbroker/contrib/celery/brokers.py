@@ -7,6 +7,7 @@ from kombu import Queue, pools
 from kombu.exceptions import OperationalError
 from kombu.transport.base import to_rabbitmq_queue_arguments
 from kombu.utils import json
+from kombu.utils.imports import symbol_by_name
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.app import get_app, is_pgbroker_url
@@ -122,9 +123,12 @@ def _list_controlled_brokers() -> list[Destination]:
     return [each for each in by_url.values() if _connect(each).transport.driver_type in _CONTROLLED_DRIVERS]
 
 
-def prepare_celery_worker(consumer: Any) -> None:
-    """Keep a Celery worker's events, mingle and control replies on the broker that it reads from."""
-    conf = consumer.app.conf
-    if is_pgbroker_url(conf.broker_write_url) and not is_pgbroker_url(conf.broker_read_url):
-        consumer.connection_for_write = lambda url=None, heartbeat=None: consumer.connection_for_read(heartbeat)
-        consumer.app.control.mailbox.producer_pool = None  # The mailbox then uses the connection that it is given.
+def prepare_celery_worker(worker: Any) -> None:
+    """Keep the events, mingle and control replies of a Celery worker on the other broker that it reads from."""
+
+    class Consumer(symbol_by_name(worker.consumer_cls)):  # type: ignore[misc]
+        def connection_for_write(self, url: str | None = None, heartbeat: float | None = None) -> Any:
+            return self.connection_for_read(heartbeat)
+
+    worker.consumer_cls = Consumer
+    worker.app.control.mailbox.producer_pool = None  # The mailbox then uses the connection that it is given.

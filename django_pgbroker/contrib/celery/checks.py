@@ -10,7 +10,8 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import Any
 
-from celery import Task, _state, signals
+import celery
+from celery import signals
 from celery.app.amqp import Queues
 from celery.app.defaults import DEFAULTS
 from celery.app.utils import detect_settings
@@ -23,8 +24,12 @@ from kombu.common import Broadcast
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery import beat
-from django_pgbroker.contrib.celery.app import _FALLBACK_APP, SCHEME, is_pgbroker_url, list_apps
-from django_pgbroker.contrib.celery.job_types import uses_child_processes
+from django_pgbroker.contrib.celery.app import SCHEME, is_pgbroker_url, list_all_apps, list_apps
+from django_pgbroker.contrib.celery.internals import list_receivers, list_task_names
+from django_pgbroker.contrib.celery.job_types import has_own_strategy, uses_child_processes
+
+#: The major and minor version of the newest Celery that the tests run on.
+NEWEST_TESTED = (5, 7)
 
 #: Celery's settings that ``pgbroker_worker`` ignores, with their replacements.
 _WORKER_SETTINGS = {
@@ -58,7 +63,7 @@ def check_celery() -> list[CheckMessage]:
         import_module(f"{package}.celery")
     if app := next(iter(list_apps()), None):
         conf = app.conf
-    elif all(each.main == _FALLBACK_APP for each in _state._get_active_apps()):
+    elif not list_all_apps():
         conf = detect_settings(force_mapping(settings), prefix="CELERY")  # A task module may create the app.
     else:
         message = "CELERY_BROKER_URL is 'pgbroker://', but no Celery app has that broker URL."
@@ -74,7 +79,19 @@ def check_celery() -> list[CheckMessage]:
         for subject, hint in _find_ignored(conf)
     ]
     locks = [CheckWarning(message, hint=hint, id="django_pgbroker.W026") for message, hint in _find_locks(conf)]
-    return [*errors, *ignored, *locks]
+    return [*errors, *ignored, *locks, *_check_version()]
+
+
+def _check_version() -> Iterator[CheckMessage]:
+    if celery.VERSION[:2] > NEWEST_TESTED:
+        major, minor = NEWEST_TESTED
+        yield CheckWarning(
+            f"pgbroker:// uses private parts of Celery, and is tested up to Celery {major}.{minor}. You have "
+            f"{celery.__version__}.",
+            hint=f"Upgrade django-pgbroker, or install 'celery<{major}.{minor + 1}'. If you have tested your tasks "
+            "with this version, add this check's ID to SILENCED_SYSTEM_CHECKS.",
+            id="django_pgbroker.W027",
+        )
 
 
 def _find_unsupported(conf: Any) -> list[tuple[str, str]]:
@@ -147,10 +164,10 @@ def check_pgbroker_worker(app: Any) -> list[CheckMessage]:
 
 def _find_ignored_by_worker(app: Any) -> Iterator[tuple[str, str]]:
     for name, task in sorted(app.tasks.items()):
-        if task.Strategy != Task.Strategy:
+        if has_own_strategy(task):
             yield f"the custom Strategy of task {name!r}", f"It calls the task directly. {_USE_CELERY_WORKER}"
     for other in list_apps():
-        if other is not app and other._tasks.keys() - app.tasks.keys():
+        if other is not app and list_task_names(other) - app.tasks.keys():
             hint = f"It only runs the tasks of {app.main!r}. Use @shared_task, or run `celery worker` for each app."
             yield f"the Celery app {other.main!r}", hint
     if _uses_other_brokers(app.conf):
@@ -171,8 +188,8 @@ def _check_worker_init(app: Any) -> list[CheckMessage]:
             id="django_pgbroker.I002",
         )
         for signal in (signals.celeryd_init, signals.worker_init)
-        for receiver in filter(_is_from_project, signal._live_receivers(None))
-        if uses_child_processes(app) and receiver not in signals.worker_process_init._live_receivers(None)
+        for receiver in filter(_is_from_project, list_receivers(signal))
+        if uses_child_processes(app) and receiver not in list_receivers(signals.worker_process_init)
     ]
 
 

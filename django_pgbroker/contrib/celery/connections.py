@@ -38,7 +38,7 @@ class BrokerConnectionError(BrokerUnavailable, kombu.exceptions.OperationalError
 
 def use_database[T](function: Callable[[], T]) -> T:
     """Call a function that runs queries. In async code, this blocks the event loop, as any Celery broker does."""
-    if asyncio._get_running_loop() is None:
+    if not _is_in_event_loop():
         return _call(function)
     call = partial(copy_context().run, _call, function)
     # As sync_to_async() does, use the thread that called async_to_sync(), because it may have a transaction open.
@@ -64,6 +64,14 @@ def run_in_background[T](function: Callable[[], T]) -> T:
     future: Future[T] = Future()
     _start_thread(os.getpid()).put((future, partial(copy_context().run, _call, function)))
     return future.result()
+
+
+def _is_in_event_loop() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
 
 
 class _NoCaller(Exception):

@@ -19,8 +19,9 @@ from kombu.matcher import match
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery import revocations
-from django_pgbroker.contrib.celery.app import get_app, import_tasks
+from django_pgbroker.contrib.celery.app import get_app
 from django_pgbroker.contrib.celery.connections import use_database
+from django_pgbroker.contrib.celery.job_types import import_tasks
 from django_pgbroker.contrib.celery.names import node_name, task_tag
 from django_pgbroker.contrib.celery.publishing import CELERY_HEADER, find_job_queue
 from django_pgbroker.contrib.celery.reporting import make_request, read_message

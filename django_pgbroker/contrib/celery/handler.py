@@ -9,12 +9,13 @@ from typing import Any, NoReturn
 from billiard.einfo import ExceptionInfo
 from celery import exceptions, signals, states
 from celery.app import trace
+from celery.app.task import Context
 
 from django_pgbroker.contrib.celery.connections import outlast_outage
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import node_name
 from django_pgbroker.contrib.celery.publishing import hold_message, publish
-from django_pgbroker.contrib.celery.reporting import report_lost
+from django_pgbroker.contrib.celery.reporting import read_context, report_lost, report_revoked
 from django_pgbroker.contrib.celery.retries import list_job_options, make_cursor, make_directive, read_attempt
 from django_pgbroker.contrib.celery.revocations import is_revoked
 from django_pgbroker.contrib.celery.sessions import ending_sessions
@@ -54,7 +55,8 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
     except Retry:
         raise
     except Exception as error:  # Celery believes that they were sent, so the result would never be ready.
-        task.backend.mark_as_failure(request.id, error, request=request._context, store_result=request.store_errors)
+        context = Context(read_context(request))
+        task.backend.mark_as_failure(request.id, error, request=context, store_result=request.store_errors)
         raise
     if not failure:
         return None if request.ignore_result or text == "None" else text
@@ -85,17 +87,15 @@ def _receive(ctx: JobContext, task: Any, message: TaskMessage) -> Any:
     is_expired = request.expires is not None and request.expires < datetime.now(UTC)
     if is_cancelled or is_expired:
         reason = "expired" if is_expired else "revoked"
-        request._announce_revoked(reason, False, None, is_expired)
+        report_revoked(request, reason, expired=is_expired)
         raise Cancel(f"the task was not started: {reason}")
-    if signals.task_received.receivers:
-        signals.task_received.send(sender=Sender(task.app), request=request)
+    signals.task_received.send(sender=Sender(task.app), request=request)
     return request
 
 
 def _trace(ctx: JobContext, request: Any) -> tuple[Any, Any, str | None]:
     """Run the task. Celery calls its hooks and signals, stores its result, and publishes the next steps."""
-    task = request.task
-    context = {**request.request_dict, "is_eager": False, **(request._payload[2] or {})}
+    task, context = request.task, read_context(request)
     try:
         with enforce_time_limits(request, ctx._claim.timeout_seconds):
             info, failure, _, text = trace.trace_task(

@@ -11,7 +11,8 @@ from celery.app.task import Task
 from celery.utils.time import rate
 
 from django_pgbroker.conf import MAX_ATTEMPTS, MAX_SNOOZES, MAX_TIMEOUT_SECONDS, get_settings
-from django_pgbroker.contrib.celery.app import get_app, import_tasks
+from django_pgbroker.contrib.celery.app import get_app
+from django_pgbroker.contrib.celery.internals import without_django_fixups
 from django_pgbroker.contrib.celery.names import job_type_name
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.executor_kinds import ExecutorKind
@@ -47,6 +48,13 @@ class TaskJobType(JobType):
 
     #: Celery's callers wait for a result, and a quarantine would give them none.
     can_be_quarantined = False
+
+
+def import_tasks(app: Any) -> None:
+    """Import the modules from ``autodiscover_tasks()``, ``imports`` and ``include``."""
+    with without_django_fixups():
+        app.loader.import_default_modules()
+    app.finalize()
 
 
 def register_tasks(app: Any) -> None:

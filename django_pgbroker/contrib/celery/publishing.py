@@ -5,7 +5,6 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
-from celery._state import get_current_worker_task
 from kombu.exceptions import ContentDisallowed
 from kombu.serialization import prepare_accept_content
 
@@ -51,7 +50,7 @@ def publish(message: TaskMessage) -> None:
 
 def _continues_current_task(message: TaskMessage) -> bool:
     """Return whether a message comes from ``retry()`` or ``replace()``."""
-    if (task := get_current_worker_task()) is None:
+    if (task := get_app().current_worker_task) is None:
         return False
 
     def has_more(header: str) -> bool:

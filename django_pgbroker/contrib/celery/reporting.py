@@ -8,7 +8,8 @@ from collections import deque
 from typing import Any
 
 from billiard.einfo import ExceptionInfo
-from celery import states
+from celery import signals, states
+from celery.app.task import Context
 from celery.exceptions import WorkerLostError
 
 from django_pgbroker.conf import get_settings
@@ -43,6 +44,17 @@ def make_request(message: TaskMessage, **options: Any) -> Any:
     return message.to_request(app.tasks.get(message.task_name) or app.Task(), **options)
 
 
+def read_context(request: Any) -> dict[str, Any]:
+    """Return the fields of the task's ``self.request``. Its callbacks, chain and chord are in the message's body."""
+    return {**request.request_dict, "is_eager": False, **(request.message.payload[2] or {})}
+
+
+def report_revoked(request: Any, reason: str = "revoked", *, terminated: bool = False, expired: bool = False) -> None:
+    task, context = request.task, Context(read_context(request))
+    task.backend.mark_as_revoked(request.id, reason, request=context, store_result=request.store_errors)
+    signals.task_revoked.send(task, request=context, terminated=terminated, signum=None, expired=expired)
+
+
 def report_dead(failure: JobFailure) -> None:
     """The ``on_dead`` hook of every task."""
     if failure.outcome is Outcome.FAILED or (request := _find_unfinished(failure.job_id)) is None:
@@ -63,7 +75,7 @@ def report_lost(request: Any, reason: str) -> None:
 def report_cancelled(*, job_id: int, by_handler: bool = False, **_: Any) -> None:
     """Receive ``job_cancelled``, which is sent for a job that a worker had claimed. A handler tells Celery itself."""
     if not by_handler and (request := _find_unfinished(job_id)):
-        request._announce_revoked("terminated", True, None, False)
+        report_revoked(request, "terminated", terminated=True)
 
 
 def _find_unfinished(job_id: int) -> Any:

@@ -20,7 +20,7 @@ from django_pgbroker.contrib.celery.connections import use_database
 from django_pgbroker.contrib.celery.job_types import TaskJobType
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import make_key, task_tag
-from django_pgbroker.contrib.celery.reporting import find_message, find_state, make_request
+from django_pgbroker.contrib.celery.reporting import find_message, find_state, make_request, report_revoked
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.records import ClaimedJob
@@ -210,7 +210,7 @@ def _announce_cancelled(job: LockedJob, using: str) -> None:
     try:
         with Scoped(scope_of_job(job.tenant)):
             if message := find_message(job.id, using):
-                make_request(message)._announce_revoked("revoked", False, None, False)
+                report_revoked(make_request(message))
     except Exception as error:  # The cancellation has committed, and other jobs need their results too.
         text = f"The job was cancelled, but its task's result could not be stored. Error: {error!r}"
         telemetry.error(
@@ -223,7 +223,7 @@ def _announce_cancelled(job: LockedJob, using: str) -> None:
 def _announce(task_id: object, cancelled: list[TaskMessage], *, is_terminated: bool) -> None:
     """Store the state ``REVOKED``. A worker does the rest for a job that it has claimed."""
     for message in cancelled:
-        make_request(message)._announce_revoked("revoked", False, None, False)
+        report_revoked(make_request(message))
     backend = get_app().backend
     if not cancelled and not is_terminated and find_state(backend, task_id) in _UNSTARTED_STATES:
         backend.mark_as_revoked(task_id, reason="revoked")

@@ -71,6 +71,10 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     do_restore = False
 
+    def __init__(self, connection: Any, **options: Any) -> None:
+        super().__init__(connection, **options)
+        self._queues_by_tag: dict[str, str] = {}
+
     def basic_publish(self, message: dict[str, Any], exchange: str, routing_key: str, **_: Any) -> None:
         message["properties"]["delivery_info"].update(exchange=exchange, routing_key=routing_key)
         if "task" in message["headers"]:
@@ -163,10 +167,11 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             raise NotImplementedError(_ONLY_WORKERS)
         elif not _is_broadcast(queue):
             worker.consume(queue, self, callback)
+        self._queues_by_tag[consumer_tag] = queue
         super().basic_consume(queue, no_ack, callback, consumer_tag)
 
     def basic_cancel(self, consumer_tag: str) -> None:
-        if queue := self._tag_to_queue.get(consumer_tag):
+        if queue := self._queues_by_tag.pop(consumer_tag, None):
             transport, worker = self.connection, Transport.worker
             if _is_reply(queue):
                 transport.receive_reply = None

@@ -1,15 +1,20 @@
 """Raise an error instead of hanging when code waits for a task that its own transaction has not committed."""
 
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import cache, wraps
 from typing import Any, NamedTuple
 
-from celery.result import AsyncResult, ResultSet
 from django.db import connections
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.contrib.celery.app import get_app
+from django_pgbroker.runtime.django_internals import commit_callbacks
 
 _ATTRIBUTE = "pgbroker_uncommitted_tasks"
+
+_JOINS = ("join", "join_native")
+_WAITING_METHODS = {"AsyncResult": ("get", "wait"), "GroupResult": _JOINS, "ResultSet": _JOINS}
 
 
 class _Uncommitted(NamedTuple):
@@ -22,40 +27,50 @@ class _Uncommitted(NamedTuple):
 def remember_until_commit(task_id: object, alias: str) -> None:
     connection = connections[alias]
     if connection.in_atomic_block:
-        _guard_results()
+        guard_results(get_app())  # The app may not have existed when Django started.
         if (task_ids := _find_task_ids(connection)) is None:
-            setattr(connection, _ATTRIBUTE, _Uncommitted(connection.run_on_commit, {task_id}))
+            setattr(connection, _ATTRIBUTE, _Uncommitted(commit_callbacks(connection), {task_id}))
         else:
             task_ids.add(task_id)
 
 
 def _find_task_ids(connection: Any) -> set[object] | None:
     known: _Uncommitted | None = getattr(connection, _ATTRIBUTE, None)
-    return (
-        known.task_ids if known and connection.in_atomic_block and known.callbacks is connection.run_on_commit else None
-    )
+    if known and connection.in_atomic_block and known.callbacks is commit_callbacks(connection):
+        return known.task_ids
+    return None
 
 
 @cache
-def _guard_results() -> None:
-    for owner, name in ((AsyncResult, "get"), (AsyncResult, "wait"), (ResultSet, "join"), (ResultSet, "join_native")):
-        setattr(owner, name, _guard(getattr(owner, name)))
+def guard_results(app: Any) -> None:
+    """Give an app subclasses of its result classes, which refuse to wait for an uncommitted task."""
+    for name, methods in _WAITING_METHODS.items():
+        with suppress(AttributeError):  # A subclass of Celery has its own, read-only property.
+            setattr(app, name, _make_subclass(getattr(app, name), methods))
 
 
-def _guard(wait: Callable[..., Any]) -> Callable[..., Any]:
-    @wraps(wait)
-    def guarded(result: Any, *args: Any, **kwargs: Any) -> Any:
-        for alias in get_settings().databases:
-            task_ids = _find_task_ids(connections[alias])
-            # In a test, run_jobs() may already have run the task inside the transaction.
-            if task_ids and not task_ids.isdisjoint(_list_ids(result)) and not result.ready():
-                raise RuntimeError(
-                    "This result can't arrive, because the task was sent in the current transaction and won't start "
-                    "until that commits. Wait for it after the atomic block, or use transaction.non_atomic_requests."
-                )
-        return wait(result, *args, **kwargs)
+def _make_subclass(base: Any, methods: tuple[str, ...]) -> Any:
+    def override(name: str) -> Callable[..., Any]:
+        @wraps(getattr(base, name))
+        def wait(result: Any, *args: Any, **kwargs: Any) -> Any:
+            _refuse_uncommitted(result)
+            return getattr(super(subclass, result), name)(*args, **kwargs)
 
-    return guarded
+        return wait
+
+    subclass: Any = type(base.__name__, (base,), {name: override(name) for name in methods})
+    return subclass
+
+
+def _refuse_uncommitted(result: Any) -> None:
+    for alias in get_settings().databases:
+        task_ids = _find_task_ids(connections[alias])
+        # In a test, run_jobs() may already have run the task inside the transaction.
+        if task_ids and not task_ids.isdisjoint(_list_ids(result)) and not result.ready():
+            raise RuntimeError(
+                "This result can't arrive, because the task was sent in the current transaction and won't start "
+                "until that commits. Wait for it after the atomic block, or use transaction.non_atomic_requests."
+            )
 
 
 def _list_ids(result: Any) -> Iterator[object]:

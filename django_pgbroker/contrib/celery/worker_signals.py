@@ -2,19 +2,21 @@
 
 import logging
 import os
+from contextlib import ExitStack
 from functools import cache
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from celery import signals
-from celery._state import _set_task_join_will_block
 from celery.app.log import TaskFormatter
+from celery.result import denied_join_result
 from celery.utils.dispatch import Signal
 from celery.utils.log import task_logger
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
-from django_pgbroker.contrib.celery.app import get_app, without_django_fixups
+from django_pgbroker.contrib.celery.app import get_app
 from django_pgbroker.contrib.celery.checks import check_pgbroker_worker
+from django_pgbroker.contrib.celery.internals import without_django_fixups
 from django_pgbroker.contrib.celery.job_types import find_job_type
 from django_pgbroker.contrib.celery.names import node_name
 from django_pgbroker.contrib.celery.publishing import find_job_queue
@@ -25,6 +27,8 @@ from django_pgbroker.worker.handlers.job_log import job_log
 
 if TYPE_CHECKING:
     from django_pgbroker.worker.options import WorkerOptions
+
+_until_exit = ExitStack()
 
 
 class Sender(NamedTuple):
@@ -66,7 +70,7 @@ def send_worker_signals(*, event: WorkerEvent, options: "WorkerOptions | None" =
             signals.worker_shutdown.send(sender=sender)
         case WorkerEvent.CHILD_STARTED:
             _prepare_process(app)
-            _set_task_join_will_block(True)
+            _until_exit.enter_context(denied_join_result())
             _set_up_logging(app)
             app.loader.init_worker_process()
             signals.worker_process_init.send(sender=hostname)

@@ -1,0 +1,36 @@
+"""The private parts of Celery that have no public alternative, besides ``app.list_all_apps()``.
+
+``tests/private_names/test_celery.py`` fails when Celery changes one of them.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from types import SimpleNamespace
+from typing import Any
+
+from celery.fixups.django import DjangoFixup
+
+from django_pgbroker.contrib.celery.app import list_all_apps
+
+
+@contextmanager
+def without_django_fixups() -> Iterator[None]:
+    """Keep Celery from setting Django up again, and from closing the database connections around each task."""
+    fixups = [each for app in list_all_apps() for each in app._fixups if isinstance(each, DjangoFixup)]
+    originals = [each._worker_fixup for each in fixups]  # The property would load the settings of unrelated apps.
+    for each in fixups:
+        each.worker_fixup = SimpleNamespace(validate_models=lambda: None, install=lambda: None)
+    try:
+        yield
+    finally:
+        for each, original in zip(fixups, originals, strict=True):
+            each.worker_fixup = original
+
+
+def list_task_names(app: Any) -> set[str]:
+    """Unlike ``app.tasks``, this doesn't finalize the app."""
+    return set(app._tasks)
+
+
+def list_receivers(signal: Any) -> list[Any]:
+    return list(signal._live_receivers(None))
