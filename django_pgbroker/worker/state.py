@@ -94,6 +94,14 @@ class WorkerState:
         """Provide the names for log events, once the worker has registered."""
         self.in_flight.directory = self.heartbeats.directory = directory
 
+    def receive(self, wait_seconds: float) -> tuple[list[AttemptResult], list[Wake]]:
+        """Read the inbox, and keep its outcomes for the next poll cycle. Only the main thread can call this."""
+        results, wakes = self.inbox.read(wait_seconds)
+        self.logs.finish(results)
+        results = self.breakers.divert(results, self.in_flight.identify)
+        self.in_flight.accept(results)
+        return results, wakes
+
     def has_unsaved_results(self) -> bool:
         """Return whether a handler has finished and its outcome is not recorded yet. Any thread can call this."""
         results = [*self.inbox.peek(), *self.in_flight.unrecorded]

@@ -1,8 +1,6 @@
 """The worker's main loop: collect outcomes, run a poll cycle, and hand the claimed jobs to the pools."""
 
-import math
 import time
-from collections import deque
 from collections.abc import Callable, Container, Iterable, Sequence
 from contextlib import ExitStack
 
@@ -12,11 +10,10 @@ import psycopg
 from django_pgbroker import telemetry
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome, OutcomeCause
-from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
 from django_pgbroker.runtime.listener import make_listener
 from django_pgbroker.runtime.network_timeouts import add_network_timeouts
-from django_pgbroker.runtime.notifier import is_notification_waiting, notify_workers, notifying_through
+from django_pgbroker.runtime.notifier import notify_workers, notifying_through
 from django_pgbroker.runtime.signal_sender import SignalCall, flush_signals, send_later
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.store.errors import is_read_only
@@ -34,6 +31,7 @@ from django_pgbroker.worker.handlers.middleware import require_middleware
 from django_pgbroker.worker.health import HealthState
 from django_pgbroker.worker.leases import LEASES_NOT_KEPT, LeaseKeeper
 from django_pgbroker.worker.options import WorkerOptions
+from django_pgbroker.worker.pacing import Pacer
 from django_pgbroker.worker.pools.factory import PoolFactory, make_pools
 from django_pgbroker.worker.pools.process.pool import ProcessPool
 from django_pgbroker.worker.pools.starts import StartRecorder
@@ -47,23 +45,6 @@ from django_pgbroker.worker.suspects import Suspects
 from django_pgbroker.worker.timeouts import TimeoutMonitor
 from django_pgbroker.worker.watchdog import Watchdog
 
-_FIRST_BUSY_SECONDS = 0.005
-_MAX_BUSY_SECONDS = 0.5
-
-#: The longest that the main thread sleeps.
-_CHECK_SECONDS = 1.0
-
-#: Finished atomic jobs are counted within this time.
-_COUNT_SECONDS = 0.05
-
-#: While its backlog lasts at least twice this long, a worker collects successes for this long before it commits them.
-_COLLECT_SECONDS = 0.02
-
-#: After this many notifications at shorter intervals on average, successes wait this long for the next one. They then
-#: share a commit with its claim.
-_STEADY_NOTIFICATIONS = 8
-_SHARE_SECONDS = 0.04
-
 _CONNECTION_ERRORS = (
     psycopg.OperationalError,
     psycopg.InterfaceError,
@@ -75,23 +56,6 @@ _CONNECTION_ERRORS = (
 def _announce(event: WorkerEvent) -> None:
     if worker_event.receivers:
         send_later([SignalCall(worker_event, None, {"event": event})])
-
-
-class BusyRowBackoff:
-    """The retry delay for locked job rows. Most are free within milliseconds, but a lock can last for hours."""
-
-    def __init__(self) -> None:
-        self._backoff = BackoffTimer(_FIRST_BUSY_SECONDS, _MAX_BUSY_SECONDS)
-        self.seconds = _FIRST_BUSY_SECONDS
-        self.is_busy = False
-
-    def learn(self, is_busy: bool) -> None:
-        self.is_busy = is_busy
-        if is_busy:
-            self.seconds = self._backoff.next_seconds()
-        else:
-            self._backoff.reset()
-            self.seconds = _FIRST_BUSY_SECONDS
 
 
 class Worker:
@@ -119,12 +83,8 @@ class Worker:
         #: Claims of the last poll cycle that are not dispatched yet.
         self._found: list[PollResult] = []
         self._outage = Outage()
-        self._last_cycle_at = self._queues_checked_at = time.monotonic()
-        self._notified_at = deque([-math.inf], maxlen=_STEADY_NOTIFICATIONS)
-        #: The queues in which the last completed jobs unblocked others. The next ones probably will too.
-        self._unblocked_queues: frozenset[str] = frozenset()
+        self._queues_checked_at = time.monotonic()
         self._late_commits = LateCommitRecovery()
-        self._busy_backoff = BusyRowBackoff()
         self._run_groups = RunGroupUpdater()
         self._recycler = Recycler(
             options.max_jobs, options.max_memory_mb, options.max_hung or max(1, options.concurrency // 2)
@@ -210,6 +170,7 @@ class Worker:
             session, state, link, executor, self._may_begin, starts=starts, make_process_pool=self._make_process_pool
         )
         self._dispatcher = Dispatcher(session, pools, state.in_flight)
+        self._pacer = Pacer(session, state, self._dispatcher)
         self._suspects = Suspects(session, state, pools)
         stacks = StackRecorder(pools, state)
         self._timeouts = TimeoutMonitor(
@@ -307,15 +268,10 @@ class Worker:
 
     def _work_once(self, session: Session) -> None:
         self.health.record_iteration()
-        results, wakes = self._read_inbox(self._wait_seconds())
-        if seconds := self._collect_seconds(results):
-            time.sleep(seconds)
-            more_results, more_wakes = self._read_inbox(0)
-            results, wakes = results + more_results, wakes + more_wakes
-        elif results and not wakes:
-            wakes = self._wait_for_next_claim(session, results)
-        if any(wake.queue in session.directory.queues.values() for wake in wakes):
-            self._notified_at.append(time.monotonic())
+        deadlines = (self._run_groups.seconds_left, self._drain.seconds_left or None)
+        results, wakes = self._pacer.wait(
+            has_claims=bool(self._found), may_claim=self._may_claim(), deadlines=deadlines
+        )
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         self._controller.apply_commands()
         for wake in wakes:
@@ -327,7 +283,7 @@ class Worker:
                 self._announce_drain()
                 self._dispatch_claims()
                 self._suspects.release_waiting()
-                self._drain.step(is_busy=self._busy_backoff.is_busy)
+                self._drain.step(is_busy=self._pacer.is_busy)
             if self._keeper.should_give_up(is_running=bool(self._pools.running_ids())):
                 self.stopping.request_drain()
             self._state.logs.save(session.gateway)
@@ -375,65 +331,6 @@ class Worker:
             self._dispatcher.update_pollers()
         return bool(pollers)
 
-    def _read_inbox(self, wait_seconds: float) -> tuple[list[AttemptResult], list[Wake]]:
-        results, wakes = self._state.inbox.read(wait_seconds)
-        self._state.logs.finish(results)
-        results = self._state.breakers.divert(results, self._state.in_flight.identify)
-        self._state.in_flight.accept(results)
-        return results, wakes
-
-    def _collect_seconds(self, results: Sequence[AttemptResult]) -> float:
-        """Return how long to wait for more outcomes. A poll cycle for each would cost as much as a short job."""
-        seconds = self._last_cycle_at + _COLLECT_SECONDS - time.monotonic()
-        if seconds <= 0 or not results:
-            return 0.0
-        is_busy = self._dispatcher.is_busy_for(2 * _COLLECT_SECONDS)
-        return seconds if is_busy and all(each.outcome is Outcome.COMPLETED for each in results) else 0.0
-
-    def _wait_for_next_claim(self, session: Session, results: list[AttemptResult]) -> list[Wake]:
-        """Collect more ``results`` while a notification is likely to come soon, and return the wakes that arrived."""
-        now = time.monotonic()
-        until = now + self._dispatcher.seconds_to_next_poll(now)
-        if until <= now:
-            return []
-        # A handler's own job needn't wait for the notifier's rate limit.
-        queues = session.directory.queues.values()
-        wakes = [Wake(name) for name in queues if is_notification_waiting(self.options.database, name)]
-        if now - self._notified_at[0] > _STEADY_NOTIFICATIONS * _SHARE_SECONDS:
-            return wakes
-        until = min(until, now + _SHARE_SECONDS)
-        while not wakes and self._can_delay(results) and (seconds := until - time.monotonic()) > 0:
-            more_results, wakes = self._read_inbox(seconds)
-            results += more_results
-        return wakes
-
-    def _can_delay(self, results: Sequence[AttemptResult]) -> bool:
-        """Return whether all outcomes are successes that no limit, sequence or run group is waiting for."""
-        if self._found or self._unblocked_queues or self.stopping.drain.is_set() or self._state.breakers.has_update:
-            return False
-        for result in results:
-            claim = self._state.in_flight.find(result.job_id)
-            if result.outcome is not Outcome.COMPLETED or not claim or claim.key_ids or claim.run_group_id:
-                return False
-        return True
-
-    def _wait_seconds(self) -> float:
-        if self._found or self._state.breakers.has_update:
-            return 0.0
-        if self._state.in_flight.has_results:
-            return self._busy_backoff.seconds
-        check = min(_CHECK_SECONDS, self.options.settings.heartbeat_seconds / 4)
-        if self._state.in_flight.has_recorded:
-            check = _COUNT_SECONDS
-        check = min(check, self._dispatcher.seconds_to_stall(time.monotonic()))
-        if (until_update := self._run_groups.seconds_left) is not None:
-            check = min(check, until_update)
-        if seconds_left := self._drain.seconds_left:
-            return min(check, seconds_left)
-        if not self._may_claim():
-            return check
-        return min(check, self._dispatcher.seconds_to_next_claim(self._found, time.monotonic()))
-
     def _run_cycle(self, session: Session) -> None:
         """Send a poll cycle, and dispatch the previous cycle's claims while the server works."""
         results = self._state.in_flight.begin_cycle(CYCLE_LIMIT)
@@ -445,12 +342,12 @@ class Worker:
             holders = self._state.in_flight.key_holders(results)
             session.expect_limited_jobs({claim.queue_id for claim in holders}, time.monotonic())
             if results or self._state.in_flight.has_recorded:
-                session.expect_dependents(self._unblocked_queues, time.monotonic())
+                session.expect_dependents(self._pacer.unblocked_queues, time.monotonic())
             polls = self._plan_polls()
-            if not (results or polls or reports or holders or self._is_count_due()):
+            if not (results or polls or reports or holders or self._pacer.is_count_due):
                 return
             recorded = self._state.in_flight.take_recorded()
-            is_optimistic = not (self._busy_backoff.is_busy or self.stopping.drain.is_set())
+            is_optimistic = not (self._pacer.is_busy or self.stopping.drain.is_set())
             started_at = time.monotonic()
             report = run_cycle_safely(
                 session,
@@ -477,10 +374,6 @@ class Worker:
         if not self._state.inbox.has_items:
             self._dispatch_claims()
 
-    def _is_count_due(self) -> bool:
-        """Return whether finished atomic jobs need a poll cycle of their own. Its commit competes with theirs."""
-        return self._state.in_flight.has_recorded and time.monotonic() - self._last_cycle_at > _COUNT_SECONDS
-
     def _plan_polls(self) -> list[Poll]:
         if not self._may_claim():
             return []
@@ -504,13 +397,10 @@ class Worker:
         self, session: Session, report: CycleReport, recorded: Sequence[tuple[AttemptResult, ClaimedJob]]
     ) -> None:
         self._outage.end()
-        self._last_cycle_at = time.monotonic()
+        self._pacer.record_cycle(report)
         self.health.record_cycle()
         now = time.monotonic()
-        self._busy_backoff.learn(bool(report.acknowledged.busy))
         woken = set(report.woken_queues)
-        if report.unblocked_queues is not None:
-            self._unblocked_queues = report.unblocked_queues
         finished = [*self._state.in_flight.end_cycle(report.acknowledged), *recorded]
         self._breaker_reporter.record_finished(finished, report.acknowledged.stale)
         # The server is idle until the next cycle, so most of the steps below skip plain successes.
@@ -544,7 +434,7 @@ class Worker:
 
     def _wake_queues(self, session: Session, queues: Iterable[str], skip: Container[QueuePoller] = ()) -> None:
         for name in queues:
-            self._notified_at.extend([-math.inf] * _STEADY_NOTIFICATIONS)  # Other jobs wait for acknowledgements.
+            self._pacer.stop_sharing_commits()
             self._wake(session, Wake(name), skip)
             if self.options.settings.listen:
                 notify_workers(self.options.database, name)
@@ -626,4 +516,4 @@ class Worker:
         """Back off, but keep accepting outcomes and wake on a signal."""
         self._outage.record(error)
         self.health.record_iteration()
-        self._read_inbox(self._outage.next_wait_seconds())
+        self._state.receive(self._outage.next_wait_seconds())

@@ -37,4 +37,4 @@ def test_the_overdue_poll_of_a_full_pool_does_not_wake_the_worker(full, seconds)
     )
     dispatcher = Dispatcher(session, dict.fromkeys(kinds, Mock()), in_flight)
 
-    assert dispatcher.seconds_to_next_claim([], NOW) == seconds
+    assert dispatcher.seconds_to_next_claim(NOW) == seconds

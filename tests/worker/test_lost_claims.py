@@ -62,7 +62,7 @@ def test_pending_result_of_lost_claim_does_not_finish_next_claim(declare, start,
         assert [taken.id for taken in reclaim_jobs(other_gateway, batch=10)] == [handle.id]
         other_gateway.connection.execute("update pgbroker.job set state = 0, available_at = now(), claim_order = now()")
         gate.open()
-        wait_until(lambda: worker._busy_backoff.seconds > 0.1, "cycles are so far apart that each also polls for jobs")
+        wait_until(lambda: worker._pacer._busy_seconds > 0.1, "cycles are so far apart that each also polls for jobs")
         # A poll cycle reads this table after its acknowledgement finds the row locked and before it claims the job.
         other_gateway.connection.execute("lock table pgbroker.job_dependency in access exclusive mode")
         wait_until_cycle_is_blocked(rows)
@@ -137,7 +137,7 @@ def test_locked_row_is_retried_with_backoff_and_does_not_block_drain(declare, st
     with caplog.at_level(logging.INFO, "django_pgbroker"), other_gateway.transaction():
         other_gateway.connection.execute("select 1 from pgbroker.job for update")
         gate.open()
-        wait_until(lambda: worker.worker._busy_backoff.seconds > 0.2, "the worker backs off")
+        wait_until(lambda: worker.worker._pacer._busy_seconds > 0.2, "the worker backs off")
         assert worker.drain() == 1, "a job was left until its lease expires"
     assert Job.objects.get().state == JobState.RUNNING
     assert "job.left_behind" in events(caplog)

@@ -5,7 +5,7 @@ import pytest
 from django_pgbroker import Concurrency, JobState, chain
 from django_pgbroker.models import ArchivedJob, Execution
 from django_pgbroker.runtime import notifier
-from django_pgbroker.worker import worker
+from django_pgbroker.worker import pacing, worker
 from django_pgbroker.worker.cycle import run_cycle_safely
 from tests.maintenance.waiting import wait_until
 
@@ -28,8 +28,8 @@ def cycles(monkeypatch):
 def start_idle(start, cycles, settings, quick_settings, monkeypatch):
     """Return a function that starts a worker, for which one notification counts as a steady stream."""
     settings.PGBROKER = {"LISTEN": False, "POLL_MIN_SECONDS": 60, "POLL_MAX_SECONDS": 600}
-    monkeypatch.setattr(worker, "_SHARE_SECONDS", 600)
-    monkeypatch.setattr(worker, "_STEADY_NOTIFICATIONS", 1)
+    monkeypatch.setattr(pacing, "_SHARE_SECONDS", 600)
+    monkeypatch.setattr(pacing, "_STEADY_NOTIFICATIONS", 1)
 
     def start_idle():
         running = start(concurrency=4)
@@ -73,7 +73,7 @@ def test_success_shares_a_commit_with_the_next_claim_and_is_saved_by_a_drain(dec
 
 
 def test_success_does_not_wait_after_occasional_notifications(declare, start_idle, monkeypatch):
-    monkeypatch.setattr(worker, "_STEADY_NOTIFICATIONS", 2)
+    monkeypatch.setattr(pacing, "_STEADY_NOTIFICATIONS", 2)
     noop = declare("tests.noop")(lambda: None)
     running = start_idle()
     noop.enqueue()

@@ -296,9 +296,9 @@ class Dispatcher:
         for feeder in self._feeders.values():
             feeder.fetcher.forget_rate()
 
-    def seconds_to_next_claim(self, found: Sequence[PollResult], now: float) -> float:
+    def seconds_to_next_claim(self, now: float) -> float:
         """Return the time until the next poll of a pool that has room. The polls of a full pool can be overdue."""
-        fetchers = [feeder.fetcher for feeder, held in self._count_held(found) if feeder.fetcher.has_room(held)]
+        fetchers = [feeder.fetcher for feeder, held in self._count_held(()) if feeder.fetcher.has_room(held)]
         return min((fetcher.seconds_to_next_poll(now) for fetcher in fetchers), default=math.inf)
 
     def is_busy_for(self, seconds: float) -> bool:
