@@ -18,7 +18,7 @@ from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.store.claim import claim_one_job
 from django_pgbroker.testing import run_jobs
-from django_pgbroker.worker.handlers import executor, missing_connection
+from django_pgbroker.worker.handlers import executor, postponing
 from django_pgbroker.worker.pools.process.pool import ProcessPool
 from tests.maintenance.waiting import wait_until
 from tests.worker.claims import make_claim
@@ -127,8 +127,8 @@ def test_job_whose_arguments_fail_to_load_is_retried(declare, monkeypatch):
 @pytest.mark.django_db
 @pytest.mark.parametrize(("retry_on", "state"), [((), JobState.DEAD), (OperationalError, JobState.SCHEDULED)])
 def test_handler_without_a_connection_is_not_postponed(declare, monkeypatch, retry_on, state):
-    monkeypatch.setattr(missing_connection, "is_out_of_connections", lambda error: True)
-    monkeypatch.setattr(missing_connection, "_PAUSE_SECONDS", 0)
+    monkeypatch.setattr(postponing, "is_out_of_connections", lambda error: True)
+    monkeypatch.setattr(postponing, "_PAUSE_SECONDS", 0)
 
     @declare(retry_on=retry_on, **ONCE)
     def refused():

@@ -17,7 +17,7 @@ from django_pgbroker.models import Execution, Job, Queue, Worker
 from django_pgbroker.runtime import notifier
 from django_pgbroker.worker import leases
 from django_pgbroker.worker.connection_budget import fit_connections
-from django_pgbroker.worker.handlers import hygiene, missing_connection
+from django_pgbroker.worker.handlers import hygiene, postponing
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from django_pgbroker.worker.worker import Worker as RunningWorker
 from tests.fixtures.schedules import Schedules
@@ -194,8 +194,8 @@ def test_worker_that_cannot_renew_leases_waits_instead_of_claiming(declare, open
 @pytest.fixture
 def connect_as_full_role(rows, monkeypatch):
     """Return a function that connects as a role without connections, and a function that lifts its limit."""
-    monkeypatch.setattr(missing_connection, "_PAUSE_SECONDS", 0.01)
-    monkeypatch.setattr(missing_connection, "_MIN_DELAY_SECONDS", 0.05)
+    monkeypatch.setattr(postponing, "_PAUSE_SECONDS", 0.01)
+    monkeypatch.setattr(postponing, "_MIN_DELAY_SECONDS", 0.05)
     name = f"pgbroker_{token_hex(6)}"
     rows.run(f"create role {name} login connection limit 0")
 

@@ -54,8 +54,7 @@ from django_pgbroker.worker.handlers.hygiene import (
 from django_pgbroker.worker.handlers.interruption import Region
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, JobLink
 from django_pgbroker.worker.handlers.middleware import load_chain
-from django_pgbroker.worker.handlers.missing_connection import ConnectionWaits, pause_seconds
-from django_pgbroker.worker.handlers.missing_key import KeyMissing, KeyWaits
+from django_pgbroker.worker.handlers.postponing import ConnectionWaits, KeyMissing, KeyWaits, pause_seconds
 from django_pgbroker.worker.handlers.steps import StepStore
 
 

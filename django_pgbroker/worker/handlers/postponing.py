@@ -1,4 +1,4 @@
-"""Postpone a job whose handler failed because the database had no connection left."""
+"""Postpone a job, without counting an attempt, if this worker lacks its encryption key or a database connection."""
 
 import math
 import random
@@ -14,6 +14,7 @@ from django_pgbroker.domain.failures.tracebacks import walk_leaves
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
+from django_pgbroker.domain.sensitive import WAITING_FOR_KEY
 from django_pgbroker.domain.states import WAITING_FOR_CONNECTION, JobState, Outcome, OutcomeCause
 from django_pgbroker.runtime.connections import is_out_of_connections
 
@@ -24,12 +25,35 @@ _PAUSE_SECONDS = 1.0
 _MIN_DELAY_SECONDS = 1.0
 _MAX_DELAY_SECONDS = 60.0
 
+_KEY_DELAY_SECONDS = (30, 60)
 _LOG_INTERVAL_SECONDS = 60.0
 _MAX_CAUSES = 10
 
 
+class KeyMissing(Exception):
+    """The job's own arguments cannot be decrypted. An ``EncryptionKeyUnavailable`` from its handler is a failure."""
+
+
+class KeyWaits:
+    """Postpone the jobs whose encryption key is missing, and log each problem at most once a minute."""
+
+    def __init__(self) -> None:
+        self._logged_at: dict[tuple[str | None, str], float] = {}
+
+    def postpone(self, about: JobIdentity, claim: ClaimedJob, problem: str) -> AttemptResult:
+        job_type = about.job_type
+        now, last = time.monotonic(), self._logged_at.get((job_type, problem))
+        if last is None or now - last >= _LOG_INTERVAL_SECONDS:
+            self._logged_at[job_type, problem] = now
+            with suppress(Exception):
+                message = f"{job_type} is {WAITING_FOR_KEY}{problem}"
+                telemetry.warning("job.key_unavailable", message, about=about)
+        delay = random.uniform(*_KEY_DELAY_SECONDS)  # noqa: S311
+        return _postpone(claim, delay, OutcomeCause.MISSING_KEY, WAITING_FOR_KEY + problem)
+
+
 class ConnectionWaits:
-    """Postpone such jobs without counting an attempt, and log the shortage at most once a minute."""
+    """Postpone the jobs that found no free connection, and log the shortage at most once a minute."""
 
     def __init__(self) -> None:
         self._first_at = self._last_at = self._logged_at = -math.inf
@@ -52,15 +76,15 @@ class ConnectionWaits:
                 )
                 telemetry.warning("job.connection_unavailable", message, about=about)
         delay = min(max((now - self._first_at) / 4, _MIN_DELAY_SECONDS), _MAX_DELAY_SECONDS)
-        return AttemptResult(
-            claim.id,
-            claim.lease_token,
-            Outcome.SNOOZED,
-            JobState.SCHEDULED,
-            delay * random.uniform(0.5, 1),  # noqa: S311 - jitter, not a secret
-            reason=sanitise_text(WAITING_FOR_CONNECTION + problem, REASON_LIMIT),
-            cause=OutcomeCause.NO_CONNECTION,
-        )
+        delay *= random.uniform(0.5, 1)  # noqa: S311 - jitter, not a secret
+        return _postpone(claim, delay, OutcomeCause.NO_CONNECTION, WAITING_FOR_CONNECTION + problem)
+
+
+def _postpone(claim: ClaimedJob, delay: float, cause: OutcomeCause, reason: str) -> AttemptResult:
+    reason = sanitise_text(reason, REASON_LIMIT)
+    return AttemptResult(
+        claim.id, claim.lease_token, Outcome.SNOOZED, JobState.SCHEDULED, delay, reason=reason, cause=cause
+    )
 
 
 def pause_seconds(result: AttemptResult) -> float:
