@@ -21,7 +21,14 @@ from django_pgbroker.backend.framework import (
     to_json_arguments,
 )
 from django_pgbroker.backend.registration import register_task, skipped_modules, warn_if_undiscovered
-from django_pgbroker.backend.results import PgBrokerTaskResult, make_result, read_result, to_project_time, write_header
+from django_pgbroker.backend.results import (
+    PgBrokerTaskResult,
+    make_result,
+    read_result,
+    set_return_value,
+    to_project_time,
+    write_header,
+)
 from django_pgbroker.backend.settings import broker_queue, read_job_options
 from django_pgbroker.backend.task import PgBrokerTask, job_type_name, list_declarations
 from django_pgbroker.conf import get_settings
@@ -119,7 +126,7 @@ class PgBrokerBackend(BaseTaskBackend):
         )
         if handle.is_duplicate:
             error = ResultNotStored(f"Task result {handle.id} has been deleted by retention or the keep option.")
-            object.__setattr__(result, "_return_value", error)
+            set_return_value(result, error)
         else:
             send_signal("task_enqueued", result)
         return result

@@ -26,6 +26,7 @@ from django_pgbroker.backend.results import (
     outline_result,
     read_result,
     require_history,
+    set_return_value,
 )
 from django_pgbroker.backend.task import Declaration, find_declaration
 from django_pgbroker.domain.errors import JobFailed
@@ -109,7 +110,7 @@ def _mark_successful(ctx: JobContext, running: AnyResult, value: Any) -> AnyResu
             return running
         running = read_result(JobHandle(ctx.id, ctx._database))  # A receiver was connected while the task ran.
     result = replace(running, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now())
-    object.__setattr__(result, "_return_value", value)
+    set_return_value(result, value)
     return result
 
 

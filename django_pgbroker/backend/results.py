@@ -154,8 +154,12 @@ def make_result(handle: JobHandle, job: JobHistory, arguments: Mapping[str, Any]
             value = handle.result()
         except ResultNotStored as error:
             value = error
-        object.__setattr__(result, "_return_value", value)
+        set_return_value(result, value)
     return result
+
+
+def set_return_value(result: AnyResult, value: object) -> None:
+    object.__setattr__(result, "_return_value", value)
 
 
 def to_project_time(time: datetime | None) -> datetime | None:
