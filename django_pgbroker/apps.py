@@ -11,12 +11,12 @@ from typing import Any
 
 from django.apps import AppConfig
 from django.conf import settings
-from django.core import checks
+from django.core.checks import Tags, register
 from django.db.models.signals import post_migrate, pre_migrate
 from django.utils.module_loading import import_string
 from django.utils.translation import gettext_lazy as _
 
-from django_pgbroker import telemetry
+from django_pgbroker import checks, telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.names import OUTBOX_QUEUE
@@ -24,13 +24,6 @@ from django_pgbroker.lazy import lazy_function
 from django_pgbroker.runtime import tenant_cursors
 from django_pgbroker.runtime.discovery import discover
 
-_CHECKS = [
-    lazy_function(f"django_pgbroker.checks.{name}") for name in ("check_settings", "check_admin", "check_job_modules")
-]
-_check_credentials = lazy_function("django_pgbroker.checks.check_credentials")
-_check_retry_defaults = lazy_function("django_pgbroker.checks.check_retry_defaults")
-_check_inline = lazy_function("django_pgbroker.checks.check_inline")
-_extend_main_help = lazy_function("django_pgbroker.management.overview.extend_main_help")
 _reconcile_schema = lazy_function("django_pgbroker.migrations._hooks.reconcile_schema")
 _prepare_migrated_schema = lazy_function("django_pgbroker.migrations._hooks.prepare_migrated_schema")
 
@@ -44,9 +37,6 @@ class PgbrokerConfig(AppConfig):
     def import_models(self) -> None:
         """Import the models, and connect a receiver that must run before those of ``auth`` and ``contenttypes``."""
         super().import_models()
-        # Permission and content type IDs follow this order, and fixtures can contain them. It is that of 0.2.0.
-        for name in sorted(self.models, key=lambda name: name.replace("statdelta", "stattotal2")):
-            self.models[name] = self.models.pop(name)
         post_migrate.connect(self._add_permissions, sender=self)
 
     def _add_permissions(self, *, using: str, **_: Any) -> None:
@@ -64,18 +54,18 @@ class PgbrokerConfig(AppConfig):
         _hide_setting_in_error_reports()
         get_settings()
         telemetry.enable_loggers()
-        for check in _CHECKS:
-            checks.register(check)
-        checks.register(_check_credentials, checks.Tags.security, deploy=True)
-        checks.register(_check_retry_defaults, deploy=True)
-        checks.register(_check_inline, deploy=True)
+        register(checks.check_settings)
+        register(checks.check_admin)
+        register(checks.check_job_modules)
+        register(checks.check_fixture_commands)
+        register(checks.check_credentials, Tags.security, deploy=True)
+        register(checks.check_retry_defaults, deploy=True)
+        register(checks.check_inline, deploy=True)
         pre_migrate.connect(_reconcile_schema, sender=self)
         post_migrate.connect(_prepare_migrated_schema, sender=self)
         tenant_cursors.install()
         if get_settings().worker_in_process:
             import_module("django_pgbroker.in_process.servers").install()
-        if sys.argv[1:] in (["help"], ["--help"], ["-h"]) or [*map(os.path.basename, sys.argv)] == ["manage.py"]:
-            _extend_main_help()
         discover()
         if tasks := _import_task_registration():
             tasks.discover_tasks()

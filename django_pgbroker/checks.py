@@ -1,6 +1,9 @@
-"""System checks for the ``PGBROKER`` setting and the job types. ``apps.py`` registers them."""
+"""System checks for the ``PGBROKER`` setting and the job types. ``apps.py`` registers them.
 
-from collections.abc import Sequence
+Most commands run the checks, so a feature's code is imported only if the project uses that feature.
+"""
+
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from itertools import combinations
 from pkgutil import resolve_name
@@ -17,16 +20,10 @@ from django_pgbroker.domain.errors import ConfigurationError, EncryptionKeyUnava
 from django_pgbroker.domain.failures.retry_by_error import walk_error_policies
 from django_pgbroker.domain.options import NO_OPTIONS
 from django_pgbroker.domain.sensitive import looks_like_credential
-from django_pgbroker.http.access import load_hook
-from django_pgbroker.operations.databases import is_same_database
-from django_pgbroker.operations.enqueue.prepare import resolve_options
-from django_pgbroker.operations.schedules.occurrences import check_target
-from django_pgbroker.operations.schedules.sync import list_declared
 from django_pgbroker.plugins import import_middleware, load_drop_hook, load_function
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.discovery import find_undiscovered
 from django_pgbroker.runtime.encryption import import_fernet
-from django_pgbroker.worker.handlers.middleware import load_chain, supports_handler
 
 #: Connection options that leave state on a server connection, which a pooler then gives to other clients.
 _SESSION_OPTIONS = {
@@ -55,13 +52,20 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
     for alias in settings.databases[1:]:
         messages += _check_vendor("QUEUE_DATABASES", alias)
     for alias in () if messages else settings.databases:
-        messages += _check_routers(alias)
+        messages += [] if router.allow_migrate(alias, "django_pgbroker") else _check_routers(alias)
         messages += _check_pooled(alias) if settings.transaction_pooler else []
-    messages += _check_distinct(settings.databases) + _check_atomic_jobs()
-    messages += _check_encryption() + _check_http()
+    if settings.has_several_databases:
+        messages += _check_distinct(settings.databases) + _check_atomic_jobs()
+    messages += _check_encryption()
+    if settings.http is not None:
+        messages += _check_http(settings.http.hook, settings.http.job_types)
     if settings.refuse_plain_credentials:
         messages += _find_credentials(Error, "django_pgbroker.E020")
-    return messages + _check_middleware(settings.middleware) + _check_schedules() + _check_error_names()
+    if settings.middleware:
+        messages += _check_middleware(settings.middleware)
+    if settings.schedules or any(each.schedules for each in registry.all()):
+        messages += _check_schedules()
+    return messages + _check_error_names()
 
 
 def check_admin(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
@@ -88,6 +92,21 @@ def check_job_modules(app_configs: Sequence[AppConfig] | None, **_: Any) -> list
             id="django_pgbroker.W009",
         )
         for module in sorted(set(find_undiscovered()))
+    ]
+
+
+def check_fixture_commands(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
+    """Warn if an earlier app hides the commands that keep jobs out of fixtures."""
+    from django_pgbroker.management.overrides import find_replacing_app
+
+    return [
+        CheckWarning(
+            f"The {name} command of {app!r} replaces that of django_pgbroker, so it doesn't skip the job tables.",
+            hint=f"List 'django_pgbroker' before {app!r} in INSTALLED_APPS. Both commands then apply.",
+            id="django_pgbroker.W030",
+        )
+        for name in ("dumpdata", "loaddata")
+        if (app := find_replacing_app(name))
     ]
 
 
@@ -140,13 +159,13 @@ def _find_credentials(level: type[Error | CheckWarning], check_id: str) -> list[
     ]
 
 
-def _check_http() -> list[CheckMessage]:
+def _check_http(hook: str, job_types: Iterable[str]) -> list[CheckMessage]:
     """Check that the hook and the job types of the HTTP API exist."""
-    if (http := get_settings().http) is None:
-        return []
+    from django_pgbroker.http.access import load_hook
+
     try:
-        load_hook(http.hook)
-        for name in sorted(http.job_types):
+        load_hook(hook)
+        for name in sorted(job_types):
             registry.get(name)
     except PgbrokerError as error:
         return [Error(str(error), hint="Fix PGBROKER['HTTP'].", id="django_pgbroker.E001")]
@@ -175,6 +194,8 @@ def _find_encryption_problem() -> str | None:
 
 def _check_middleware(paths: Sequence[str]) -> list[CheckMessage]:
     """Check that each middleware can be imported and instantiated, and supports the sync and async handlers."""
+    from django_pgbroker.worker.handlers.middleware import load_chain, supports_handler
+
     chain = load_chain()
     for is_async in (False, True):
         users = [job_type for job_type in registry.all() if job_type.is_async == is_async]
@@ -201,6 +222,9 @@ def _check_middleware(paths: Sequence[str]) -> list[CheckMessage]:
 
 def _check_schedules() -> list[CheckMessage]:
     """Check that schedule names are unique and their jobs are valid. Invalid jobs only warn, so ``migrate`` runs."""
+    from django_pgbroker.operations.schedules.occurrences import check_target
+    from django_pgbroker.operations.schedules.sync import list_declared
+
     try:
         declared = list_declared()
     except ConfigurationError as error:
@@ -275,6 +299,8 @@ def _check_vendor(key: str, alias: str) -> list[CheckMessage]:
 
 
 def _check_distinct(aliases: Sequence[str]) -> list[CheckMessage]:
+    from django_pgbroker.operations.databases import is_same_database
+
     return [
         Error(
             f"The aliases {first!r} and {second!r} both store queues, but they refer to the same database.",
@@ -288,8 +314,10 @@ def _check_distinct(aliases: Sequence[str]) -> list[CheckMessage]:
 
 def _check_atomic_jobs() -> list[CheckMessage]:
     """Mapping a queue must not silently take away a job's exactly-once writes."""
+    from django_pgbroker.operations.enqueue.prepare import resolve_options
+
     settings, messages = get_settings(), list[CheckMessage]()
-    for job_type in registry.all() if settings.has_several_databases else ():
+    for job_type in registry.all():
         with suppress(PgbrokerError):  # Enqueueing reports an invalid queue.
             alias = settings.database_of(resolve_options(job_type, NO_OPTIONS, settings).queue)
             if job_type.is_atomic and alias != settings.database:
@@ -307,6 +335,8 @@ def _check_atomic_jobs() -> list[CheckMessage]:
 
 def _check_routers(alias: str) -> list[CheckMessage]:
     """Only a warning, because another project may migrate the same database."""
+    from django_pgbroker.operations.databases import is_same_database
+
     if any(router.allow_migrate(each, "django_pgbroker") for each in connections if is_same_database(alias, each)):
         return []
     return [

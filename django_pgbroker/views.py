@@ -11,13 +11,14 @@ from django.views.decorators.http import require_safe
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.http.responses import standalone
-from django_pgbroker.metrics.combined import respond
 
 
 def _make_view(endpoint: str) -> Callable[[HttpRequest], HttpResponse]:
     @never_cache
     @require_safe
     def view(request: HttpRequest) -> HttpResponse:
+        from django_pgbroker.metrics.combined import respond
+
         if not _has_token(request):
             reason = "Set PGBROKER['METRICS_TOKEN'] and send it in the header 'Authorization: Bearer <token>'."
             return JsonResponse({"status": "forbidden", "reason": reason}, status=HTTPStatus.FORBIDDEN)

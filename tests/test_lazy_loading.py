@@ -1,4 +1,4 @@
-"""What ``django.setup()`` imports, and that the lazily loaded names and admin classes behave like ordinary ones."""
+"""What each stage of starting a process imports, and that the lazily loaded names behave like ordinary ones."""
 
 import ast
 import json
@@ -9,28 +9,29 @@ from importlib import import_module
 from pathlib import Path
 
 import pytest
-from django.apps import apps
-from django.contrib.admin import AdminSite, ModelAdmin
 
 import django_pgbroker
-from django_pgbroker.admin import JobAdmin, QueueAdmin
-from django_pgbroker.admin.lazy import lazy_admin
-from django_pgbroker.models import Queue
+from tests.test_architecture import own_imports_of
 
 ROOT = Path(__file__).resolve().parents[1]
 
 SCRIPT = """
-import json, re, sys
-from pathlib import Path
+import json, sys
 import django
 from django.conf import settings
+from django.core import checks
+from django.urls import include, path
 
 settings.configure(
-    INSTALLED_APPS=[f"django.contrib.{app}" for app in ("admin", "auth", "contenttypes")] + ["django_pgbroker"],
+    INSTALLED_APPS=[f"django.contrib.{app}" for app in ("admin", "auth", "contenttypes")]
+    + ["admin_extra_buttons", "django_pgbroker"],
     DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "unused"}},
+    TEMPLATES=[{"BACKEND": "django.template.backends.django.DjangoTemplates"}],
+    ROOT_URLCONF="__main__",
 )
 django.setup()
 import django_pgbroker
+from django.contrib import admin
 from django_pgbroker import job
 
 @job
@@ -40,6 +41,10 @@ def loaded():
     return [name.removeprefix("django_pgbroker.") for name in sys.modules if name.startswith("django_pgbroker")]
 
 report = {"setup": loaded(), "has_signals": hasattr(django_pgbroker, "signals")}
+urlpatterns = [path("admin/", admin.site.urls), path("pgbroker/", include("django_pgbroker.urls"))]
+report["urls"] = loaded()
+checks.run_checks()
+report |= {"check": loaded(), "all": list(sys.modules)}
 report["chain"] = type(charge.s(1) | charge.s(2)).__name__
 report["has_outbox"] = hasattr(django_pgbroker, "outbox")
 from django_pgbroker.management.startup.checks import load_lazy_modules
@@ -54,12 +59,20 @@ def fresh_process():
     return json.loads(subprocess.check_output([sys.executable, "-c", SCRIPT], cwd=ROOT, env=environment, timeout=120))
 
 
-def test_setup_and_declaring_a_job_load_few_modules(fresh_process):
-    modules = fresh_process["setup"]
+@pytest.mark.parametrize(("stage", "limit"), [("setup", 150), ("urls", 155), ("check", 160)])
+def test_starting_a_project_loads_few_modules(fresh_process, stage, limit):
+    modules = fresh_process[stage]
 
-    assert len(modules) <= 150
-    assert {name.partition(".")[0] for name in modules}.isdisjoint({"worker", "maintenance", "store", "presenters"})
-    assert [name for name in modules if name.startswith("admin.")] == ["admin.lazy"]
+    assert len(modules) <= limit
+    assert {name.partition(".")[0] for name in modules}.isdisjoint({"worker", "maintenance", "store", "metrics"})
+    assert {name for name in modules if name.startswith("presenters.")} <= {"presenters.text", "presenters.values"}
+    assert not [name for name in modules if name.startswith("admin.") and name.endswith(("views", "form", "forms"))]
+
+
+def test_starting_a_project_loads_no_package_that_only_some_features_need(fresh_process):
+    unneeded = {"croniter", "pygal", "prometheus_client", "cryptography", "celery", "django.contrib.postgres"}
+
+    assert unneeded.isdisjoint(fresh_process["all"])
 
 
 def test_signatures_can_be_chained_without_importing_chain(fresh_process):
@@ -79,28 +92,20 @@ def test_a_schedule_can_be_created_before_setup():
     assert "0 3 * * *" in subprocess.check_output([sys.executable, "-c", script], cwd=ROOT, text=True, timeout=120)
 
 
-def test_the_default_site_can_wrap_each_class_that_it_registers():
-    script = (
-        SCRIPT.partition("django.setup()")[0]
-        + """
-from django.contrib import admin
-
-register = admin.AdminSite.register
-admin.AdminSite.register = lambda site, model, admin_class=None: register(site, model, admin_class, list_per_page=7)
-django.setup()
-print({each.list_per_page for each in admin.site._registry.values()})
-"""
-    )
-
-    assert subprocess.check_output([sys.executable, "-c", script], cwd=ROOT, text=True, timeout=120).strip() == "{7}"
-
-
 def test_a_worker_imports_the_code_of_the_built_in_jobs_at_startup(fresh_process):
     calls = ast.walk(ast.parse((ROOT / "django_pgbroker/jobs.py").read_text()))
     paths = [node.args[0].value for node in calls if isinstance(node, ast.Call) and ast.unparse(node.func) == "_run"]
 
     assert len(paths) == 4
     assert {path.removeprefix("django_pgbroker.").rpartition(".")[0] for path in paths} <= set(fresh_process["worker"])
+
+
+def test_a_worker_imports_what_its_operations_import_inside_functions(fresh_process):
+    loaded = {f"django_pgbroker.{name}" for name in fresh_process["worker"]}
+    operations = [name for name in loaded if name.startswith("django_pgbroker.operations.")]
+
+    assert "django_pgbroker.operations.declared_job" in operations
+    assert set().union(*map(own_imports_of, operations)) - loaded == {"django_pgbroker.operations.job_typing"}  # Types.
 
 
 def test_type_checkers_see_the_same_public_names_as_python():
@@ -113,68 +118,3 @@ def test_type_checkers_see_the_same_public_names_as_python():
         assert getattr(django_pgbroker, name) is getattr(import_module(modules[name]), name)
     assert set(django_pgbroker.__all__) <= set(dir(django_pgbroker))
     assert not hasattr(django_pgbroker, "unknown")
-
-
-@pytest.fixture
-def placeholder():
-    site = AdminSite()
-    site.register(Queue, lazy_admin(f"{QueueAdmin.__module__}.QueueAdmin"))
-    return site.get_model_admin(Queue)
-
-
-def test_a_placeholder_becomes_the_real_admin_on_first_use(placeholder):
-    assert type(placeholder) is not QueueAdmin
-
-    assert isinstance(placeholder, QueueAdmin)
-
-    assert placeholder.list_display == QueueAdmin.list_display
-
-    assert type(placeholder) is QueueAdmin
-    assert vars(placeholder).keys() == vars(QueueAdmin(Queue, AdminSite())).keys()
-
-
-def test_an_attribute_set_on_a_placeholder_is_kept(placeholder):
-    placeholder.opts = "changed"
-
-    assert (placeholder.opts, placeholder.model) == ("changed", Queue)
-
-
-def test_an_attribute_set_on_the_class_of_a_placeholder_reaches_the_real_class(placeholder, monkeypatch):
-    monkeypatch.setattr(QueueAdmin, "list_per_page", 100)
-
-    type(placeholder).list_per_page = 7
-
-    assert placeholder.list_per_page == QueueAdmin.list_per_page == 7
-
-
-def test_instance_and_subclass_checks_use_the_real_class(placeholder):
-    placeholder_class = type(placeholder)
-
-    assert isinstance(QueueAdmin(Queue, AdminSite()), placeholder_class)
-    assert issubclass(QueueAdmin, placeholder_class)
-    assert not issubclass(JobAdmin, placeholder_class)
-
-
-def test_the_class_of_a_placeholder_can_be_subclassed_inspected_and_registered_again(placeholder):
-    class Theme(ModelAdmin):
-        pass
-
-    class Custom(type(placeholder)):
-        list_per_page = 7
-
-    site = AdminSite()
-    site.register(Queue, type(placeholder), list_per_page=9)
-
-    assert Custom.__bases__ == (QueueAdmin,)
-    assert type("Themed", (Theme, type(placeholder)), {}).__bases__ == (Theme, QueueAdmin)
-    assert type(placeholder).list_display == QueueAdmin.list_display != JobAdmin.list_display
-    assert isinstance(site.get_model_admin(Queue), QueueAdmin)
-    assert site.get_model_admin(Queue).list_per_page == 9
-
-
-def test_models_are_registered_in_the_order_of_release_0_2():
-    """The IDs of permissions follow this order, and projects can have them in fixtures."""
-    names = [model.__name__ for model in apps.get_app_config("django_pgbroker").get_models()]
-
-    assert names[-4:] == ["StatTotal", "StatDelta", "Tenant", "Worker"]
-    assert names[:-3] == sorted(names[:-3])

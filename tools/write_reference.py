@@ -20,8 +20,8 @@ from django.core.management import BaseCommand, get_commands, load_command_class
 from django_pgbroker.conf import describe_settings
 from django_pgbroker.domain.actions import ACTIONS
 from django_pgbroker.domain.states import LIVE_STATES, UNCOUNTED_OUTCOMES, JobState, Outcome, ParkedReason
+from django_pgbroker.management.base import EVERYDAY_COMMANDS, SIMILAR_COMMANDS, contrast
 from django_pgbroker.management.errors import EXIT_CODES_HELP
-from django_pgbroker.management.overview import EVERYDAY_COMMANDS, SIMILAR_COMMANDS, contrast
 from django_pgbroker.metrics.catalog import JOB_METRICS, POSTGRESQL_METRICS, PROCESS_METRICS
 from django_pgbroker.store.statement import statement, statement_names
 

@@ -47,6 +47,10 @@ def can_access(request: HttpRequest, model: type[Model]) -> bool:
     return scope.is_all or (bool(scope.names) and not is_shared(model))
 
 
+def can_view_executions(request: HttpRequest) -> bool:
+    return request.user.has_perm("django_pgbroker.view_execution")
+
+
 def redirect_if_inline(site: AdminSite, request: HttpRequest) -> HttpResponseRedirect | None:
     """With ``INLINE``, send staff to the admin index and tell them why."""
     if not (get_settings().inline and site.has_permission(request)):

@@ -16,7 +16,6 @@ from django_pgbroker.admin.failures.error_names import name_errors, parse_finger
 from django_pgbroker.admin.filters import ActionFilter, ActorFilter, SourceFilter
 from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.models import AuditEntry, ErrorGroup
-from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit, read_changes
 from django_pgbroker.presenters.text import job_label, pretty_json, run_group_label, source_label
 from django_pgbroker.presenters.values import Link, Section, Table
 
@@ -55,6 +54,7 @@ class AuditChangeList(KeysetChangeList):
 class AuditEntryAdmin(ReadOnlyAdmin):
     """The audit log, newest first."""
 
+    changelist_class = AuditChangeList
     list_display = ("action", "done_to", "count", "actor", "occurred", "reason", "source_name")
     list_filter = (ActionFilter, ActorFilter, SourceFilter)
     list_defer = ("before", "after")
@@ -65,11 +65,10 @@ class AuditEntryAdmin(ReadOnlyAdmin):
     def get_queryset(self, request: HttpRequest) -> Rows:
         return super().get_queryset(request).select_related("tenant")
 
-    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        return AuditChangeList
-
     def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
         """Find the entries for a job ID, using the index on targets."""
+        from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
+
         term = search_term.strip().removeprefix("#")
         if not term:
             return queryset, False
@@ -95,6 +94,8 @@ class AuditEntryAdmin(ReadOnlyAdmin):
         return relative_time(entry.occurred_at, entry.read_at)
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
+        from django_pgbroker.operations.queries.audit_log import read_changes
+
         _add_error_names(Viewer(self.admin_site, request), [obj])
         facts = [
             (_("Action"), obj.action),
@@ -144,10 +145,13 @@ def describe_target(target: Any) -> str:
     return _("jobs %(ids)s") % {"ids": f"{ids} …" if len(jobs) > _NAMED_JOBS else ids}
 
 
-def audit_sections(request: HttpRequest, query: AuditQuery) -> list[Section]:
+def audit_sections(request: HttpRequest, **filters: Any) -> list[Section]:
+    """Return the history of an object. ``filters`` are fields of ``AuditQuery``."""
+    from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
+
     if not request.user.has_perm("django_pgbroker.view_auditentry"):
         return []
-    page = read_audit(query, limit=SHOWN_ENTRIES)
+    page = read_audit(AuditQuery(**filters), limit=SHOWN_ENTRIES)
     rows = [
         (Link("auditentry", each.pk, each.action), each.actor, each.occurred_at, each.reason, source_label(each.source))
         for each in page.rows

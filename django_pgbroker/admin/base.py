@@ -21,7 +21,6 @@ from django_pgbroker.admin.databases import follow_searched_id, in_selected_data
 from django_pgbroker.admin.display import NOTHING, is_id
 from django_pgbroker.admin.navigation import NAVIGATION_MEDIA, related_pages, theme_media, title_of
 from django_pgbroker.admin.pagination import KeysetChangeList
-from django_pgbroker.admin.rendering import DOWNLOAD, HtmlRenderer, download_section
 from django_pgbroker.admin.sites import extend_site
 from django_pgbroker.conf import get_settings
 from django_pgbroker.models.clock import Clock
@@ -53,6 +52,7 @@ class ReadOnlyAdmin(_ModelAdmin):
     note: Text = ""
     empty_note: Text = _("There is nothing to show.")
 
+    changelist_class: type[KeysetChangeList] = KeysetChangeList
     has_database_urls = True
     actions = None
     sortable_by = ()
@@ -118,7 +118,7 @@ class ReadOnlyAdmin(_ModelAdmin):
         return ()
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        return KeysetChangeList
+        return self.changelist_class
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         """Annotate the database's clock as ``read_at``, so that ages never mix two clocks."""
@@ -149,6 +149,8 @@ class ReadOnlyAdmin(_ModelAdmin):
 
     def html(self, row: Any, value: Any) -> str:
         """Render a presenter's value for the list."""
+        from django_pgbroker.admin.rendering import HtmlRenderer
+
         return HtmlRenderer(self.admin_site, row.read_at).value(value)
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
@@ -166,6 +168,8 @@ class ReadOnlyAdmin(_ModelAdmin):
         obj: Any = None,
     ) -> HttpResponse:
         """Pass the sections to the template. Django has already checked the view permission."""
+        from django_pgbroker.admin.rendering import DOWNLOAD, HtmlRenderer, download_section
+
         if obj is not None:
             renderer, sections = HtmlRenderer(self.admin_site, obj.read_at, request), self.sections(request, obj)
             if DOWNLOAD in request.GET:

@@ -13,6 +13,7 @@ from functools import partial, wraps
 from typing import Any
 from urllib.parse import urlencode
 
+from django.apps import apps
 from django.contrib.admin import AdminSite
 from django.contrib.messages import get_messages
 from django.db import OperationalError
@@ -67,8 +68,8 @@ def keep_database(site: AdminSite, alias: str, response: HttpResponse) -> None:
     dashboard = _dashboard_url(site)
     lists = {
         _list_url(site, model): model
-        for model, model_admin in site._registry.items()
-        if getattr(model_admin, "has_database_urls", False)
+        for model in filter(site.is_registered, apps.get_models())
+        if getattr(site.get_model_admin(model), "has_database_urls", False)
     }
 
     def add_database(url: str, ampersand: str) -> str:

@@ -26,7 +26,6 @@ from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import Execution
 from django_pgbroker.models.managers import Left
-from django_pgbroker.presenters.jobs import error_group_link, run_time
 from django_pgbroker.presenters.values import Section, job_link, named_link
 
 
@@ -43,6 +42,7 @@ class ExecutionAdmin(ReadOnlyAdmin):
     key = ("job_id", "lease_token")
     has_tenant_index = True
     search_column = "job_id"
+    changelist_class = ExecutionChangeList
     list_display = ("number", "attempt", "outcome_badge", job_type, "ran_for", "finished", "error")
     list_filter = (OutcomeFilter, SinceFilter, QueueFilter, JobTypeFilter, TenantFilter, WorkerFilter)
     list_defer = ("traceback", "error_message")
@@ -53,9 +53,6 @@ class ExecutionAdmin(ReadOnlyAdmin):
         rows = super().get_queryset(request).select_related("queue", "job_type").prefetch_related("worker")
         with_start: Rows = rows.annotate(error_start=Left("error_message", 200))
         return with_start
-
-    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        return ExecutionChangeList
 
     def get_object(self, request: HttpRequest, object_id: str, from_field: str | None = None) -> Any:
         """Return the execution for ``<job>-<token>``, or ``None``."""
@@ -74,6 +71,8 @@ class ExecutionAdmin(ReadOnlyAdmin):
 
     @admin.display(description=gettext_lazy("duration"))
     def ran_for(self, execution: Execution) -> str:
+        from django_pgbroker.presenters.jobs import run_time
+
         return self.html(execution, run_time(execution))
 
     @admin.display(description=gettext_lazy("finished"))
@@ -85,6 +84,8 @@ class ExecutionAdmin(ReadOnlyAdmin):
         return shorten_error(execution.error_class, execution.error_start) or execution.reason or NOTHING
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
+        from django_pgbroker.presenters.jobs import error_group_link
+
         sections = [Section(_("Execution"), self._facts(obj)), Section(_("Timing"), self._times(obj))]
         if obj.error_class or obj.reason:
             facts = [

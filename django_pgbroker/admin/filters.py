@@ -11,7 +11,6 @@ from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.display import is_id
 from django_pgbroker.domain.actions import ACTIONS
-from django_pgbroker.domain.personal_data.audit import COMPLIANCE_ACTIONS
 from django_pgbroker.domain.states import FAILURES, Outcome
 from django_pgbroker.models import AuditEntry, JobType, Queue, RunGroup
 from django_pgbroker.models.managers import in_group
@@ -173,6 +172,8 @@ class ActionFilter(TextFilter):
     parameter_name = column = "action"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
+        from django_pgbroker.domain.personal_data.audit import COMPLIANCE_ACTIONS
+
         return [(name, name) for name in (*(action.name for action in ACTIONS), *COMPLIANCE_ACTIONS)]
 
 

@@ -29,18 +29,14 @@ from django_pgbroker.admin.display import (
     shorten_error,
 )
 from django_pgbroker.admin.failures.error_group import FingerprintFilter
-from django_pgbroker.admin.job_detail import JobDetailAdmin, with_stack_button
-from django_pgbroker.admin.job_list.changelist import JobChangeList, table_of, viewable_admins
+from django_pgbroker.admin.job_detail import JobDetailAdmin, with_argument_buttons, with_enqueue, with_stack_button
 from django_pgbroker.admin.job_list.filters import ANY_TIME, JOB_FILTERS, PrefetchedFilter
 from django_pgbroker.admin.job_list.preview import describe_arguments
-from django_pgbroker.admin.job_views import with_edit_and_clone, with_enqueue, with_reveal
 from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, JobState
 from django_pgbroker.models import ArchivedJob, Job, Worker
 from django_pgbroker.models.managers import Left
-from django_pgbroker.operations.queries.job_detail import with_job_names
-from django_pgbroker.presenters.jobs import describe_attempts
-from django_pgbroker.presenters.text import describe_job, format_amount, job_label
+from django_pgbroker.presenters.text import describe_attempts, describe_job, format_amount, job_label
 from django_pgbroker.runtime.encryption import find_sensitive
 
 
@@ -52,11 +48,15 @@ class BaseJobAdmin(JobDetailAdmin):
 
     @override
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
+        from django_pgbroker.admin.job_list.changelist import JobChangeList
+
         return JobChangeList
 
     @override
     def changelist_view(self, request: HttpRequest, extra_context: dict[str, Any] | None = None) -> HttpResponse:
         """Redirect to the list that has the requested state, because the actions differ between them."""
+        from django_pgbroker.admin.job_list.changelist import table_of, viewable_admins
+
         state = next((each for each in JobState if str(each.value) == request.GET.get("state")), None)
         if state is None or state in self.states:
             return super().changelist_view(request, extra_context)
@@ -84,6 +84,8 @@ class BaseJobAdmin(JobDetailAdmin):
         return super().action_checkbox(obj) if obj.state in self.states else SafeString("&nbsp;")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
+        from django_pgbroker.operations.queries.job_detail import with_job_names
+
         return with_job_names(super().get_queryset(request))
 
     def describe_row(self, row: Any) -> str:
@@ -125,8 +127,7 @@ class BaseJobAdmin(JobDetailAdmin):
 
 @with_stack_button
 @with_enqueue
-@with_reveal
-@with_edit_and_clone
+@with_argument_buttons
 @with_actions("job")
 class JobAdmin(BaseJobAdmin):
     """Waiting and running jobs, newest first."""
@@ -191,8 +192,7 @@ class JobAdmin(BaseJobAdmin):
         return link(self.admin_site, Worker, job.worker_id, name) if name else NOTHING
 
 
-@with_reveal
-@with_edit_and_clone
+@with_argument_buttons
 @with_actions("job")
 class ArchivedJobAdmin(BaseJobAdmin):
     """Finished jobs, most recently enqueued first."""

@@ -1,97 +1,39 @@
-"""The detail page of a live or archived job, with its log, its stack and its timeline."""
+"""The detail page of a live or archived job, and the buttons that aren't plain actions."""
 
-from datetime import UTC
+from functools import partial
 from typing import Any, override
 
 from django.contrib import messages
 from django.core.exceptions import PermissionDenied
 from django.db.models import Model
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
-from django.template.loader import render_to_string
 from django.template.response import TemplateResponse
 from django.urls import reverse
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
+from django_pgbroker.admin.access import can_view_executions
 from django_pgbroker.admin.actions.base import ActionAdmin
-from django_pgbroker.admin.actions.buttons import PostHandler
+from django_pgbroker.admin.actions.buttons import PostHandler, add_button
 from django_pgbroker.admin.display import is_id
-from django_pgbroker.admin.rendering import HtmlRenderer
-from django_pgbroker.domain.actions import REDRIVE_JOB, RETRY_JOB
+from django_pgbroker.domain.action_types import Action
+from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, ENQUEUE_JOB, REDRIVE_JOB, RETRY_JOB, REVEAL_JOB
 from django_pgbroker.domain.errors import PgbrokerError
-from django_pgbroker.domain.job_logs import MAX_RECORDS
-from django_pgbroker.domain.text import make_lines_printable
+from django_pgbroker.domain.payload import FILE_KEY
+from django_pgbroker.domain.sensitive import list_sensitive
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job
-from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
-from django_pgbroker.operations.queries.job_detail import SHOWN_ROWS, JobDetail, read_job_detail
-from django_pgbroker.operations.queries.job_logs import is_running, read_latest_records, request_stack
-from django_pgbroker.presenters.job_logs import Marker, explain_empty_log, with_markers
-from django_pgbroker.presenters.jobs import JobSection, job_sections
-from django_pgbroker.presenters.timeline import list_events
 from django_pgbroker.presenters.values import Section
+from django_pgbroker.runtime.encryption import find_sensitive
 
 _RUNNING_REFRESH_SECONDS = 2
 _WAITING_REFRESH_SECONDS = 5
 
-#: The page shows the newest records within this size.
-_LOG_CHARACTERS = 200_000
-
-
-def _may_view_attempts(request: HttpRequest) -> bool:
-    return request.user.has_perm("django_pgbroker.view_execution")
-
-
-def _draw_timeline(detail: JobDetail, renderer: HtmlRenderer, request: HttpRequest) -> Section:
-    executions = detail.executions if _may_view_attempts(request) else ()
-    may_view_audit = request.user.has_perm("django_pgbroker.view_auditentry")
-    entries = read_audit(AuditQuery(job_id=detail.job.pk), limit=SHOWN_ROWS).rows if may_view_audit else ()
-    events = [
-        {key: renderer.value(value) for key, value in event._asdict().items() if value}
-        for event in list_events(detail, executions, entries)
-    ]
-    remark = ""
-    if SHOWN_ROWS in (len(executions), len(entries)):
-        remark = _(
-            "Showing the latest %(count)s attempts and actions. Search Executions or the audit log for the job ID to "
-            "see all."
-        ) % {"count": SHOWN_ROWS}
-    drawing = render_to_string("django_pgbroker/admin/job_timeline.html", {"events": events})
-    return JobSection(_("Timeline"), drawing=drawing, remark=remark, layout="timeline")
-
-
-def _draw_log(detail: JobDetail) -> Section:
-    job = detail.job
-    if not (detail.executions or job.attempt):
-        return Section(_("Log"))
-    records = read_latest_records(job.pk, job._state.db, MAX_RECORDS)
-    size = sum(len(each.message) for each in records)
-    while size > _LOG_CHARACTERS:
-        size -= len(records.pop(0).message)
-    if not records:
-        return JobSection(_("Log"), remark=explain_empty_log(), permission="view_execution", layout="log")
-    lines = [{"marker": each.text} if isinstance(each, Marker) else _log_line(each) for each in with_markers(records)]
-    remark = ""
-    if len(records) == MAX_RECORDS or size > _LOG_CHARACTERS / 2:
-        remark = _("Run “manage.py pgbroker_jobs logs %(id)s” to see all stored records.") % {"id": job.pk}
-    drawing = render_to_string("django_pgbroker/admin/job_log.html", {"lines": lines})
-    return JobSection(_("Log"), drawing=drawing, remark=remark, permission="view_execution", layout="log")
-
-
-def _log_line(record: Any) -> dict[str, str]:
-    at = record.logged_at.astimezone(UTC)
-    return {
-        "key": f"{record.lease_token}-{record.number}",
-        "date": f"{at:%Y-%m-%d %H:%M:%S}",
-        "time": f"{at:%H:%M:%S.%f}"[:-3],
-        "level": record.level,
-        "source": record.source,
-        "message": make_lines_printable(record.message),
-    }
-
 
 def show_stack(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpResponse:
     """Request the stack without waiting for it, because ``ATOMIC_REQUESTS`` only sends the request after this view."""
-    if not (model_admin.has_view_permission(request) and _may_view_attempts(request)):
+    from django_pgbroker.operations.queries.job_logs import request_stack
+
+    if not (model_admin.has_view_permission(request) and can_view_executions(request)):
         raise PermissionDenied
     if (job := model_admin.get_object(request, str(pk))) is not None:
         try:
@@ -108,7 +50,9 @@ def show_stack(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpR
 
 
 def _is_stack_offered(_model_admin: ActionAdmin, request: HttpRequest, job: Any) -> bool:
-    return job is not None and is_running(job) and _may_view_attempts(request)
+    from django_pgbroker.operations.queries.job_logs import is_running
+
+    return job is not None and is_running(job) and can_view_executions(request)
 
 
 def with_stack_button[S: type[ActionAdmin]](model_admin: S) -> S:
@@ -129,19 +73,50 @@ def with_stack_button[S: type[ActionAdmin]](model_admin: S) -> S:
     return model_admin
 
 
+def with_enqueue[S: type[ActionAdmin]](model_admin: S) -> S:
+    view = partial(_call_view, ENQUEUE_JOB)
+    add_button(model_admin, ENQUEUE_JOB, view, is_for_one=False, label=gettext_lazy("Enqueue a job"))
+    return model_admin
+
+
+def with_argument_buttons[S: type[ActionAdmin]](model_admin: S) -> S:
+    """Add the buttons that edit a job's arguments, clone it and reveal its sensitive arguments."""
+    for action, is_offered in ((EDIT_JOB, None), (CLONE_JOB, None), (REVEAL_JOB, _is_reveal_offered)):
+        add_button(model_admin, action, partial(_call_view, action), is_for_one=True, is_offered=is_offered)
+    return model_admin
+
+
+def _is_reveal_offered(model_admin: ActionAdmin, request: HttpRequest, job: Any) -> bool:
+    from django_pgbroker.operations.queries.job_detail import find_payload
+
+    if job is None or not isinstance(stored := getattr(find_payload(job), "arguments", None), dict):
+        return False
+    declared = find_sensitive(job.job_type.name)
+    has_secrets = list_sensitive(stored, declared) or (declared and FILE_KEY in stored)
+    return bool(has_secrets) and model_admin.is_permitted(request, REVEAL_JOB, job)
+
+
+def _call_view(action: Action, *args: Any) -> HttpResponse:
+    from django_pgbroker.admin.job_views import VIEWS
+
+    return VIEWS[action.name](*args)
+
+
 class JobDetailAdmin(ActionAdmin):
     change_form_template = "django_pgbroker/admin/job_page.html"
 
     @override
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
-        detail = read_job_detail(obj)
-        timeline = _draw_timeline(detail, HtmlRenderer(self.admin_site, obj.read_at, request), request)
-        return job_sections(detail, [_draw_log(detail), timeline])
+        from django_pgbroker.admin.job_sections import list_sections
+
+        return list_sections(self.admin_site, request, obj)
 
     @override
     def render_change_form(
         self, request: HttpRequest, context: dict[str, Any], *args: Any, **kwargs: Any
     ) -> HttpResponse:
+        from django_pgbroker.operations.queries.job_logs import is_running
+
         job = context["original"]
         context["explains_retry"] = all(
             self.is_offered_for_one(request, each, job) for each in (RETRY_JOB, REDRIVE_JOB)

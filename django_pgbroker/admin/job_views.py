@@ -1,4 +1,4 @@
-"""The views that enqueue, clone and edit a job and reveal its sensitive arguments, and their buttons."""
+"""The views that enqueue, clone and edit a job and reveal its sensitive arguments."""
 
 import json
 from collections.abc import Callable
@@ -17,7 +17,7 @@ from django.utils.translation import gettext_lazy
 from django.views.decorators.debug import sensitive_variables
 
 from django_pgbroker.admin.actions.base import ActionAdmin
-from django_pgbroker.admin.actions.buttons import make_button, record_result, token_input
+from django_pgbroker.admin.actions.buttons import record_result, token_input
 from django_pgbroker.admin.actions.confirmation import CONFIRMED, show_result
 from django_pgbroker.admin.actions.forms import ReasonForm
 from django_pgbroker.admin.display import link
@@ -25,18 +25,15 @@ from django_pgbroker.admin.job_forms import ArgumentsForm, CloneForm, EnqueueFor
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, ENQUEUE_JOB, REVEAL_JOB
 from django_pgbroker.domain.errors import NotPermitted, PgbrokerError, UnknownJobType
-from django_pgbroker.domain.payload import FILE_KEY
-from django_pgbroker.domain.sensitive import list_sensitive, redact_stored
+from django_pgbroker.domain.sensitive import redact_stored
 from django_pgbroker.models import Job, JobStep
 from django_pgbroker.operations.actions.jobs import clone_job, edit_job
 from django_pgbroker.operations.actions.reveal import reveal_job
 from django_pgbroker.operations.enqueue.argument_fields import list_fields
 from django_pgbroker.operations.enqueue.manual import can_enqueue_manually, enqueue_manually
 from django_pgbroker.operations.handles import JobHandle
-from django_pgbroker.operations.queries.job_detail import find_payload
 from django_pgbroker.presenters.text import job_label, pretty_json
 from django_pgbroker.registry import JobType, registry
-from django_pgbroker.runtime.encryption import find_sensitive
 from django_pgbroker.runtime.payloads import has_secrets, load_arguments, load_for_editing
 
 TEMPLATE = "django_pgbroker/admin/arguments.html"
@@ -55,31 +52,6 @@ class JobTypeForm(forms.Form):
         field = self.fields["job_type"]
         assert isinstance(field, forms.ChoiceField)
         field.choices = [(each.name, each.name) for each in registry.all() if can_enqueue_manually(each)]
-
-
-def with_edit_and_clone[S: type[ActionAdmin]](model_admin: S) -> S:
-    """Add the "Edit arguments" and "Clone" buttons to a job admin."""
-    for action, view in ((EDIT_JOB, _edit), (CLONE_JOB, _clone)):
-        name, handler = make_button(action, view, is_offered=_is_offered(action), is_for_one=True)
-        setattr(model_admin, name, handler)
-    return model_admin
-
-
-def with_enqueue[S: type[ActionAdmin]](model_admin: S) -> S:
-    """Add the "Enqueue a job" button to an admin."""
-    name, handler = make_button(
-        ENQUEUE_JOB,
-        _enqueue,
-        is_offered=lambda model_admin, request, _: model_admin.is_permitted(request, ENQUEUE_JOB),
-        is_for_one=False,
-        label=gettext_lazy("Enqueue a job"),
-    )
-    setattr(model_admin, name, handler)
-    return model_admin
-
-
-def _is_offered(action: Action) -> Callable[..., bool]:
-    return lambda model_admin, request, job: model_admin.is_offered_for_one(request, action, job)
 
 
 def _enqueue(model_admin: ActionAdmin, request: HttpRequest) -> HttpResponse:
@@ -246,19 +218,6 @@ def _stored_arguments(job: Any) -> tuple[dict[str, Any], int | None]:
     return dict(payload.arguments), payload.version
 
 
-def with_reveal[S: type[ActionAdmin]](model_admin: S) -> S:
-    setattr(model_admin, *make_button(REVEAL_JOB, _reveal, is_offered=_is_reveal_offered, is_for_one=True))
-    return model_admin
-
-
-def _is_reveal_offered(model_admin: ActionAdmin, request: HttpRequest, job: Any) -> bool:
-    if job is None or not isinstance(stored := getattr(find_payload(job), "arguments", None), dict):
-        return False
-    declared = find_sensitive(job.job_type.name)
-    has_secrets = list_sensitive(stored, declared) or (declared and FILE_KEY in stored)
-    return bool(has_secrets) and model_admin.is_permitted(request, REVEAL_JOB, job)
-
-
 @sensitive_variables()
 def _reveal(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpResponse:
     model_admin.require(request, REVEAL_JOB)
@@ -278,3 +237,11 @@ def _reveal(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpResp
             context |= {"form": None, "revealed": pretty_json(values)}
     title = _("Sensitive arguments of %(target)s") % {"target": model_admin.describe_row(job)}
     return render_page(model_admin, request, title, context, "django_pgbroker/admin/reveal.html")
+
+
+VIEWS: dict[str, Callable[..., HttpResponse]] = {
+    ENQUEUE_JOB.name: _enqueue,
+    CLONE_JOB.name: _clone,
+    EDIT_JOB.name: _edit,
+    REVEAL_JOB.name: _reveal,
+}

@@ -11,27 +11,17 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, gettext_noop
 
 from django_pgbroker.admin.actions.base import ActionAdmin, with_actions
-from django_pgbroker.admin.actions.buttons import make_button
-from django_pgbroker.admin.actions.confirmation import confirm_or_perform
+from django_pgbroker.admin.actions.buttons import add_button
 from django_pgbroker.admin.actions.selection import Selection
 from django_pgbroker.admin.audit_entry import audit_sections
 from django_pgbroker.admin.base import Rows
 from django_pgbroker.admin.display import NOTHING, breakable, relative_time
-from django_pgbroker.admin.pagination import KeysetChangeList, UnpaginatedChangeList
+from django_pgbroker.admin.pagination import UnpaginatedChangeList
 from django_pgbroker.domain.action_types import Action, Kind, Parameter
 from django_pgbroker.domain.actions import RESET_LIMIT, SET_LIMIT
 from django_pgbroker.domain.limits.rules import LimitKind
 from django_pgbroker.models import Limit
-from django_pgbroker.operations.limits.actions import queue_or_tenant
-from django_pgbroker.operations.limits.overview import SHOWN_KEYS, read_usage
-from django_pgbroker.operations.queries.audit_log import AuditQuery
-from django_pgbroker.presenters.limits import (
-    describe_busiest,
-    describe_count,
-    describe_value,
-    kind_label,
-    limit_sections,
-)
+from django_pgbroker.presenters.text import describe_value, kind_label
 from django_pgbroker.presenters.values import Section
 
 _NAME = Parameter(
@@ -49,6 +39,8 @@ class LimitChangeList(UnpaginatedChangeList):
 
     @override
     def get_results(self, request: HttpRequest) -> None:
+        from django_pgbroker.operations.limits.overview import read_usage
+
         super().get_results(request)
         for overview in read_usage(self.result_list, using=self.queryset.db):
             overview.limit.overview = overview
@@ -60,15 +52,13 @@ class LimitAdmin(ActionAdmin):
 
     unpaginated_order: ClassVar[tuple[Any, ...]] = ("name", "kind")
 
+    changelist_class = LimitChangeList
     list_display = ("title", "kind_name", "in_effect", "declared", "usage", "parked", "set_by")
     list_per_page = 1_000
     search_fields: ClassVar[tuple[str, ...]] = ("name",)
     search_help_text = gettext_lazy("Search by name.")
     note = gettext_lazy("Limits apply across all workers. For a limit with keys, the list shows the busiest key.")
     empty_note = gettext_lazy("There are no limits. Add one here, or declare it in @job or the PGBROKER setting.")
-
-    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        return LimitChangeList
 
     def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
         return queryset.filter(name__icontains=search_term.strip()), False
@@ -80,6 +70,8 @@ class LimitAdmin(ActionAdmin):
         return _("this limit")
 
     def get_permission_scope(self, row: Limit) -> dict[str, str]:
+        from django_pgbroker.operations.limits.actions import queue_or_tenant
+
         return queue_or_tenant(row.name)
 
     def get_heading(self, obj: Limit) -> str:
@@ -105,6 +97,8 @@ class LimitAdmin(ActionAdmin):
 
     def add_limit(self, request: HttpRequest) -> HttpResponse:
         """Handle the "Add a limit" button."""
+        from django_pgbroker.admin.actions.confirmation import confirm_or_perform
+
         self.require(request, SET_LIMIT)
         phrase = _("limit %(name)s") % {"name": request.POST.get("name", "").strip()}
         return confirm_or_perform(self, request, _ADD_LIMIT, Selection(None, phrase, self.list_url(), short=phrase))
@@ -128,10 +122,14 @@ class LimitAdmin(ActionAdmin):
 
     @admin.display(description=gettext_lazy("usage"))
     def usage(self, limit: Any) -> str:
+        from django_pgbroker.presenters.limits import describe_busiest
+
         return describe_busiest(limit.overview) or NOTHING
 
     @admin.display(description=gettext_lazy("parked"))
     def parked(self, limit: Any) -> str:
+        from django_pgbroker.presenters.limits import describe_count
+
         return describe_count(limit.overview.parked) if limit.overview.parked.number else NOTHING
 
     @admin.display(description=gettext_lazy("set"))
@@ -142,15 +140,17 @@ class LimitAdmin(ActionAdmin):
         return format_html(_("{time} by {actor}"), time=when, actor=limit.overridden_by)
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
+        from django_pgbroker.operations.limits.overview import SHOWN_KEYS, read_usage
+        from django_pgbroker.presenters.limits import limit_sections
+
         [overview] = read_usage([obj], SHOWN_KEYS)
-        return [*limit_sections(overview), *audit_sections(request, AuditQuery(limit=obj.name))]
+        return [*limit_sections(overview), *audit_sections(request, limit=obj.name)]
 
 
-_name, _handler = make_button(
+add_button(
+    LimitAdmin,
     SET_LIMIT,
     lambda model_admin, request: model_admin.add_limit(request),
-    is_offered=lambda model_admin, request, _: model_admin.is_permitted(request, SET_LIMIT),
     is_for_one=False,
     label=gettext_lazy("Add a limit"),
 )
-setattr(LimitAdmin, _name, _handler)

@@ -1,6 +1,6 @@
 """The admin pages of queues, with their depth, oldest pending job and pause status."""
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.contrib import admin
 from django.db.models import F, QuerySet
@@ -16,7 +16,6 @@ from django_pgbroker.admin.audit_entry import audit_sections
 from django_pgbroker.admin.base import Rows
 from django_pgbroker.admin.display import NOTHING, link, relative_time
 from django_pgbroker.admin.pagination import KeysetChangeList
-from django_pgbroker.admin.queue_cells import QueueCells, read_queue_cells
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import PURGE_QUEUE
 from django_pgbroker.domain.failures.breakers import BreakerState
@@ -25,15 +24,15 @@ from django_pgbroker.domain.limits.rules import LimitScope
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Breaker, Limit, Queue
 from django_pgbroker.models.state_labels import state_label
-from django_pgbroker.operations.limits.overview import read_usage
-from django_pgbroker.operations.queries.audit_log import AuditQuery
-from django_pgbroker.operations.queries.overview import STALE_AFTER_SECONDS, describe_count
-from django_pgbroker.operations.queries.queue_status import with_status
-from django_pgbroker.presenters.limits import queue_limits_section
 from django_pgbroker.presenters.values import Section
 
+if TYPE_CHECKING:
+    from django_pgbroker.admin.queue_cells import QueueCells
 
-def _cells(queue: Any) -> QueueCells:
+
+def _cells(queue: Any) -> "QueueCells":
+    from django_pgbroker.admin.queue_cells import QueueCells
+
     cells: QueueCells = queue.cells
     return cells
 
@@ -46,6 +45,8 @@ class QueueChangeList(KeysetChangeList):
 
     def get_results(self, request: HttpRequest) -> None:
         """Read all rows. There are few, because queues are created by developers."""
+        from django_pgbroker.admin.queue_cells import read_queue_cells
+
         self.queryset = self.queryset.order_by(*self.get_ordering(request, self.queryset))
         super().get_results(request)
         self.older_query = self.newer_query = self.newest_query = None
@@ -58,6 +59,7 @@ class QueueChangeList(KeysetChangeList):
 class QueueAdmin(ActionAdmin):
     """Queues with their sampled counts."""
 
+    changelist_class = QueueChangeList
     list_display = (
         "name", "status", "oldest_wait", "pending", "running", "scheduled", "parked", "blocked", "workers", "paused",
     )  # fmt: skip
@@ -68,14 +70,13 @@ class QueueAdmin(ActionAdmin):
         "There are no queues. A queue is created with its first job, or when you declare it in the PGBROKER setting."
     )
 
-    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        return QueueChangeList
-
     def get_target(self, row: Queue) -> str:
         return row.name
 
     def get_confirmation_note(self, action: Action, row: Any) -> str:
         """Report how many jobs a purge would cancel, according to the last sample."""
+        from django_pgbroker.operations.queries.overview import describe_count
+
         if action is not PURGE_QUEUE:
             return ""
         if row.sampled_at is None:
@@ -93,6 +94,8 @@ class QueueAdmin(ActionAdmin):
         return _("Queue %(name)s") % {"name": obj.name}
 
     def get_queryset(self, request: HttpRequest) -> Rows:
+        from django_pgbroker.operations.queries.queue_status import with_status
+
         return with_status(super().get_queryset(request))
 
     @admin.display(description=gettext_lazy("status"))
@@ -130,6 +133,8 @@ class QueueAdmin(ActionAdmin):
     @admin.display(description=gettext_lazy("sampled"))
     def sampled(self, queue: Any) -> SafeString | str:
         """Show the age of the counts, with a warning if no maintenance task seems to update them."""
+        from django_pgbroker.operations.queries.overview import STALE_AFTER_SECONDS
+
         if queue.sampled_at is None:
             return format_html('<span class="pgb-warning">{}</span>', _("never"))
         age = relative_time(queue.sampled_at, queue.read_at)
@@ -146,6 +151,10 @@ class QueueAdmin(ActionAdmin):
         return format_html("{}: {}", when, queue.pause_reason) if queue.pause_reason else when
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
+        from django_pgbroker.admin.queue_cells import read_queue_cells
+        from django_pgbroker.operations.limits.overview import read_usage
+        from django_pgbroker.presenters.limits import queue_limits_section
+
         [obj.cells] = read_queue_cells(Viewer(self.admin_site, request), [obj])
         status = [
             (_("Status"), self.status(obj)),
@@ -171,6 +180,6 @@ class QueueAdmin(ActionAdmin):
             ]
             sections.append(Section(_("Paused"), paused))
         depth = [(name, link) for name, _count, link in _cells(obj).depths()]
-        history = audit_sections(request, AuditQuery(queue=obj.name))
+        history = audit_sections(request, queue=obj.name)
         limits = read_usage(Limit.objects.filter(scope=LimitScope.QUEUE, target_id=obj.pk))
         return [*sections, Section(_("Jobs"), depth), queue_limits_section(limits), *history]

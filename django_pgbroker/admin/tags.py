@@ -13,7 +13,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.options import read_tags
 from django_pgbroker.models import Job
-from django_pgbroker.presenters.jobs import tag_search
+from django_pgbroker.presenters.text import tag_search
 
 
 def jobs_link(site: admin.AdminSite = admin.site) -> Any:

@@ -1,7 +1,7 @@
 """The admin pages of tenants, with their jobs, limits and quotas."""
 
 from collections.abc import Mapping
-from typing import Any, ClassVar, override
+from typing import TYPE_CHECKING, Any, ClassVar, override
 
 from django.contrib import admin
 from django.db.models import Model
@@ -13,7 +13,7 @@ from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.access import Viewer
 from django_pgbroker.admin.actions.base import ActionAdmin
-from django_pgbroker.admin.actions.buttons import make_button
+from django_pgbroker.admin.actions.buttons import add_button
 from django_pgbroker.admin.audit_entry import audit_sections
 from django_pgbroker.admin.base import RestrictedColumns, Rows
 from django_pgbroker.admin.display import NOTHING, breakable, link, list_link
@@ -26,13 +26,12 @@ from django_pgbroker.domain.limits.rules import LimitKind
 from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import DeadLetter, Job, LegalHold, Limit, Tenant
-from django_pgbroker.operations.queries.audit_log import AuditQuery
-from django_pgbroker.operations.queries.queue_status import Depth
-from django_pgbroker.operations.queries.tenants import read_tenant_statuses
-from django_pgbroker.presenters.limits import describe_value, kind_label
-from django_pgbroker.presenters.text import format_count
+from django_pgbroker.presenters.text import describe_value, format_count, kind_label
 from django_pgbroker.presenters.values import ListLink, Section, operator_decision, optional
 from django_pgbroker.tenancy import active_scope, is_limited
+
+if TYPE_CHECKING:
+    from django_pgbroker.operations.queries.queue_status import Depth
 
 
 class TenantChangeList(KeysetChangeList):
@@ -40,6 +39,8 @@ class TenantChangeList(KeysetChangeList):
 
     @override
     def get_results(self, request: HttpRequest) -> None:
+        from django_pgbroker.operations.queries.tenants import read_tenant_statuses
+
         super().get_results(request)
         statuses = read_tenant_statuses([tenant.pk for tenant in self.result_list], self.queryset.db)
         for tenant in self.result_list:
@@ -49,6 +50,7 @@ class TenantChangeList(KeysetChangeList):
 class TenantAdmin(RestrictedColumns, ActionAdmin):
     """Tenants, newest first."""
 
+    changelist_class = TenantChangeList
     list_display = ("title", "waiting", "running", "dead", "concurrency", "rate", "weight", "max_pending")
     column_models: ClassVar[Mapping[str, type[Model]]] = {
         **dict.fromkeys(("waiting", "running"), Job),
@@ -59,9 +61,6 @@ class TenantAdmin(RestrictedColumns, ActionAdmin):
     search_fields: ClassVar[tuple[str, ...]] = ("name",)
     search_help_text = gettext_lazy("Search by name.")
     empty_note = gettext_lazy("There are no tenants. A tenant is created with its first job.")
-
-    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        return TenantChangeList
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         """Repeat the condition of the row-level security policy, which can't use the index of names."""
@@ -128,7 +127,7 @@ class TenantAdmin(RestrictedColumns, ActionAdmin):
         maximum = get_settings().tenant(tenant.name).max_pending
         return format_count(maximum) if maximum else NOTHING
 
-    def _link_jobs(self, depth: Depth, model: type[Model], **filters: int) -> str:
+    def _link_jobs(self, depth: "Depth", model: type[Model], **filters: int) -> str:
         text = list_link(self.admin_site, model, depth if depth.jobs else "0", **filters)
         return text if depth.is_exact else format_html('<span title="{}">{}</span>', _("There may be more."), text)
 
@@ -140,6 +139,8 @@ class TenantAdmin(RestrictedColumns, ActionAdmin):
         return value if limit.target_id else format_html('{} <span class="pgb-quiet">{}</span>', value, source)
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
+        from django_pgbroker.operations.queries.tenants import read_tenant_statuses
+
         viewer = Viewer(self.admin_site, request)
         obj.status = read_tenant_statuses([obj.pk], obj._state.db)[obj.pk]
         facts: list[tuple[str, Any]] = []
@@ -154,7 +155,7 @@ class TenantAdmin(RestrictedColumns, ActionAdmin):
             Section(_("Limits"), limits if viewer.can_view(Limit) else ()),
             _quota_section(obj),
             *_hold_sections(request, obj),
-            *(audit_sections(request, AuditQuery(limit=self.get_target(obj))) if viewer.can_view(Limit) else ()),
+            *(audit_sections(request, limit=self.get_target(obj)) if viewer.can_view(Limit) else ()),
         ]
 
 
@@ -183,11 +184,10 @@ def _hold_sections(request: HttpRequest, tenant: Tenant) -> list[Section]:
     return [operator_decision(_("Legal hold"), each.placed_at, each.placed_by, each.reason, "amber") for each in holds]
 
 
-_name, _handler = make_button(
+add_button(
+    TenantAdmin,
     SET_LIMIT,
     lambda model_admin, request, pk: model_admin.object_action_view(request, SET_LIMIT, pk),
-    is_offered=lambda model_admin, request, row: model_admin.is_offered_for_one(request, SET_LIMIT, row),
     is_for_one=True,
     label=gettext_lazy("Set limits"),
 )
-setattr(TenantAdmin, _name, _handler)

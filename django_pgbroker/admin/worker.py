@@ -34,8 +34,6 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.worker_status import describe_queues
 from django_pgbroker.models import Job, JobType, Queue, Worker
 from django_pgbroker.models.jobs import PREFETCHED, PREFETCHED_HELP
-from django_pgbroker.operations.queries.audit_log import AuditQuery
-from django_pgbroker.operations.queries.overview import liveness_of
 from django_pgbroker.presenters.text import format_count
 from django_pgbroker.presenters.values import ListLink, Section, Table, job_link, joined, limit_remark, name
 
@@ -94,6 +92,7 @@ class WorkerAdmin(RestrictedColumns, ActionAdmin):
     """Worker processes, live ones first."""
 
     key = ("is_live", "id")
+    changelist_class = WorkerChangeList
     list_display = ("name", "presence", "current_jobs", "running", "queue_names", "heartbeat", "started")
     column_models = {"current_jobs": Job}
     list_filter = (StoppedFilter, ServedQueueFilter)
@@ -107,9 +106,6 @@ class WorkerAdmin(RestrictedColumns, ActionAdmin):
         rows: Rows = super().get_queryset(request).annotate(is_live=Case(When(stopped_at=None, then=1), default=0))
         return rows
 
-    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        return WorkerChangeList
-
     def is_filter_indexed(self, filters: Any) -> bool:
         """Never limit the scan, because the table is small."""
         return True
@@ -119,6 +115,8 @@ class WorkerAdmin(RestrictedColumns, ActionAdmin):
 
     @admin.display(description=gettext_lazy("status"))
     def presence(self, worker: Any) -> SafeString:
+        from django_pgbroker.operations.queries.overview import liveness_of
+
         status = badge(liveness_of(worker, worker.read_at).value)
         return (
             format_html('{} <span class="pgb-under">{}</span>', status, self.ended(worker))
@@ -179,7 +177,7 @@ class WorkerAdmin(RestrictedColumns, ActionAdmin):
         ]
         if (viewer := Viewer(self.admin_site, request)).can_view(Job):
             sections[1:1] = self._job_sections(viewer, obj)
-        return sections + audit_sections(request, AuditQuery(worker_id=obj.pk))
+        return sections + audit_sections(request, worker_id=obj.pk)
 
     def _facts(self, worker: Any) -> list[tuple[str, Any]]:
         return [

@@ -25,7 +25,7 @@ from django_pgbroker.domain.typed.serialization import without_types
 from django_pgbroker.domain.typed.supported_types import dump_record, is_record
 from django_pgbroker.domain.validation import parse_id, read_text
 from django_pgbroker.http.access import Caller, authorize, is_listed, require_listed
-from django_pgbroker.http.responses import RequestError, describe_progress, json_view
+from django_pgbroker.http.responses import RequestError, describe_progress
 from django_pgbroker.operations.actions.jobs import retry_jobs
 from django_pgbroker.operations.actions.jobs_by_id import cancel_job, raise_refusal
 from django_pgbroker.operations.databases import committing, limiting_lock_waits
@@ -40,7 +40,6 @@ ENQUEUE_KEYS = ("arguments", "delay", "correlation_id")
 ACTION_KEYS = ("reason",)
 
 
-@json_view("POST")
 def enqueue(request: HttpRequest, job_type: str) -> HttpResponse:
     declared = require_listed(job_type)
     caller = authorize(request, "enqueue", job_type=declared.name)
@@ -64,7 +63,6 @@ def enqueue(request: HttpRequest, job_type: str) -> HttpResponse:
     )
 
 
-@json_view("GET")
 def status(request: HttpRequest, job_id: str) -> HttpResponse:
     with _reaching(request, "status", job_id) as (handle, _):
         state = handle.status()
@@ -79,7 +77,6 @@ def status(request: HttpRequest, job_id: str) -> HttpResponse:
         )
 
 
-@json_view("GET")
 def result(request: HttpRequest, job_id: str) -> HttpResponse:
     with _reaching(request, "result", job_id) as (handle, _):
         try:
@@ -88,14 +85,12 @@ def result(request: HttpRequest, job_id: str) -> HttpResponse:
             raise RequestError("internal_error") from error
 
 
-@json_view("POST")
 def cancel(request: HttpRequest, job_id: str) -> HttpResponse:
     with _changing(request, "cancel", job_id) as (handle, audit):
         outcome = cancel_job(handle.id, **audit)
     return JsonResponse({"id": str(handle.id), "outcome": outcome.value})
 
 
-@json_view("POST")
 def retry(request: HttpRequest, job_id: str) -> HttpResponse:
     with _changing(request, "retry", job_id) as (handle, audit):
         raise_refusal(retry_jobs(handle.id, **audit))

@@ -14,7 +14,7 @@ from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.validation import Duration, parse_id, read_duration
 from django_pgbroker.domain.workflows.dependency_states import GroupState
-from django_pgbroker.http.responses import RequestError, describe_progress, json_view
+from django_pgbroker.http.responses import RequestError, describe_progress
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.queries.job_history import read_open_transaction, read_tenant, read_transaction_status
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
@@ -112,7 +112,6 @@ def _inspect(token: Token, handle: JobHandle | RunGroupHandle) -> Token:
         return token._replace(was_found=True, transaction_id=read_open_transaction(handle.using))
 
 
-@json_view("GET")
 def progress(request: HttpRequest, token: str) -> HttpResponse:
     try:
         content = Token(*signing.Signer(salt=_SALT).unsign_object(token))

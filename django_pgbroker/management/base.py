@@ -1,7 +1,7 @@
 """The base classes of the commands.
 
 ``PrintableCommand`` cleans up error messages, ``DatabaseCommand`` chooses the databases to run in, and
-``BrokerCommand`` adds subcommands and exit codes.
+``BrokerCommand`` adds subcommands and exit codes. The help of each command ends with a guide to the others.
 """
 
 import codecs
@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from io import TextIOWrapper
 from textwrap import fill
-from typing import Any, NoReturn, cast
+from typing import Any, NoReturn
 
 from django.core.management.base import BaseCommand, CommandError, CommandParser, SystemCheckError
 from django.db import Error, connections
@@ -42,10 +42,32 @@ from django_pgbroker.management.errors import (
     printable_message,
 )
 from django_pgbroker.management.output.text import DatabaseOutput, write_json
-from django_pgbroker.management.overview import write_overview
 from django_pgbroker.operations.databases import committing
 from django_pgbroker.runtime.tracing import flush_spans
 from django_pgbroker.tenancy import ALL_TENANTS, unless_active
+
+EVERYDAY_COMMANDS = {
+    "pgbroker_worker": "Start a worker to run jobs.",
+    "pgbroker_status": "Show queues, workers and schedules.",
+    "pgbroker_jobs": "List, inspect, cancel and retry jobs.",
+    "pgbroker_redrive": "Return dead letters to their queues.",
+    "pgbroker_doctor": "Diagnose the running database and workers.",
+}
+
+_CONFUSABLE = {
+    "pgbroker_workers": "List and control the running workers.",
+    "pgbroker_roles": "Create Django permission groups.",
+    "pgbroker_dbroles": "Create PostgreSQL roles.",
+    "pgbroker_check": "Test new code against stored jobs before a deploy.",
+}
+_PURPOSES = EVERYDAY_COMMANDS | _CONFUSABLE
+
+#: Pairs of commands that are easy to confuse.
+SIMILAR_COMMANDS = (
+    ("pgbroker_worker", "pgbroker_workers"),
+    ("pgbroker_roles", "pgbroker_dbroles"),
+    ("pgbroker_check", "pgbroker_doctor"),
+)
 
 
 class PrintableCommand(BaseCommand):
@@ -55,10 +77,19 @@ class PrintableCommand(BaseCommand):
     """
 
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
-        parser = super().create_parser(prog_name, subcommand, **kwargs)
-        # Django has no hook for the parser class.
-        parser.__class__ = PrintableParser
-        cast("PrintableParser", parser).footer = write_overview(subcommand)
+        """Django has no hook for the parser class, so its parser becomes the parent of ours."""
+        parent = super().create_parser(prog_name, subcommand, **kwargs)
+        parser = PrintableParser(
+            parents=[parent],
+            add_help=False,
+            prog=parent.prog,
+            description=parent.description,
+            formatter_class=parent.formatter_class,
+            epilog=parent.epilog,
+            missing_args_message=parent.missing_args_message,
+            called_from_command_line=parent.called_from_command_line,
+        )
+        parser.footer = _write_footer(subcommand)
         return parser
 
     def run_from_argv(self, argv: list[str]) -> None:
@@ -344,3 +375,14 @@ def _add_common_options(parser: CommandParser) -> None:
 
 def _write_epilog(examples: str) -> str:
     return "\n".join(["examples:", *(f"  {line}" for line in examples.strip().splitlines()), "", EXIT_CODES_HELP])
+
+
+def contrast(pair: tuple[str, str]) -> str:
+    return " ".join(f"Use `{name}` to {_PURPOSES[name][0].lower()}{_PURPOSES[name][1:]}" for name in pair)
+
+
+def _write_footer(command: str) -> str:
+    """Return the end of a command's help."""
+    lines = [f"{fill(contrast(pair))}\n" for pair in SIMILAR_COMMANDS if command in pair]
+    lines += ["everyday commands:", *(f"  {name:18}{purpose}" for name, purpose in EVERYDAY_COMMANDS.items())]
+    return "\n" + "\n".join(lines) + "\n"

@@ -4,8 +4,7 @@ from django.utils.translation import gettext as _
 
 from django_pgbroker.domain.validation import write_fingerprint
 from django_pgbroker.operations.failures.error_groups import SHOWN_MEMBERS, ErrorDetail
-from django_pgbroker.presenters.jobs import describe_attempts
-from django_pgbroker.presenters.text import format_count
+from django_pgbroker.presenters.text import describe_attempts, format_count
 from django_pgbroker.presenters.values import (
     ListLink,
     Section,

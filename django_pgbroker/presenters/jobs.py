@@ -1,7 +1,6 @@
 """The page of a live job, an archived job or a dead letter."""
 
 import json
-import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import timedelta
@@ -19,7 +18,7 @@ from django_pgbroker.operations.queries.job_detail import SHOWN_ROWS, JobDetail
 from django_pgbroker.presenters.dependencies import dependency_sections, describe_unmet
 from django_pgbroker.presenters.job_logs import describe_stack
 from django_pgbroker.presenters.limits import wait_sections
-from django_pgbroker.presenters.text import format_amount, pretty_json
+from django_pgbroker.presenters.text import describe_attempts, format_amount, pretty_json, tag_search
 from django_pgbroker.presenters.values import (
     Badge,
     Bar,
@@ -76,16 +75,6 @@ def job_sections(detail: JobDetail, history: Sequence[Section]) -> list[Section]
 
 def state_badge(detail: JobDetail) -> Badge:
     return Badge("prefetched" if detail.is_prefetched else detail.state.label)
-
-
-def tag_search(tag: str) -> str:
-    """Return the text that finds a tag in the admin's search box."""
-    needs_quotes = re.search(r"""[\s"']""", tag)
-    return f"tag:{json.dumps(tag, ensure_ascii=False) if needs_quotes else tag}"
-
-
-def describe_attempts(job: Any) -> str:
-    return f"{job.attempt}/{job.max_attempts}"
 
 
 def error_group_link(fingerprint: int | None) -> Link | None:

@@ -6,10 +6,9 @@ from typing import Any
 
 from django.utils.text import capfirst
 from django.utils.translation import gettext as _
-from django.utils.translation import ngettext, pgettext
+from django.utils.translation import ngettext
 
 from django_pgbroker.domain.formatting import describe_seconds
-from django_pgbroker.domain.limits.declared import LimitValue
 from django_pgbroker.domain.limits.rules import LimitKind, LimitScope
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.limits.actions import queue_or_tenant
@@ -21,7 +20,7 @@ from django_pgbroker.operations.limits.overview import (
     is_parked_on_key,
     read_job_types,
 )
-from django_pgbroker.presenters.text import format_amount, format_count
+from django_pgbroker.presenters.text import describe_value, format_count, kind_label
 from django_pgbroker.presenters.values import (
     Badge,
     Field,
@@ -35,27 +34,6 @@ from django_pgbroker.presenters.values import (
     named_link,
     optional,
 )
-
-
-def kind_label(kind: int) -> str:
-    return {
-        LimitKind.CONCURRENCY: pgettext("limit kind", "concurrency"),
-        LimitKind.RATE: pgettext("limit kind", "rate"),
-        LimitKind.WEIGHT: pgettext("limit kind", "weight"),
-    }[LimitKind(kind)]
-
-
-def describe_value(value: LimitValue | None) -> str:
-    """Return ``5`` or ``100 per 60 s, burst 1``. The period is in the unit that operators enter."""
-    if value is None:
-        return ""
-    if value.per_seconds is None or value.burst is None:
-        return format_count(value.maximum)
-    return _("%(count)s per %(seconds)s s, burst %(burst)s") % {
-        "count": format_count(value.maximum),
-        "seconds": format_amount(value.per_seconds),
-        "burst": format_count(value.burst),
-    }
 
 
 def describe_count(count: Count) -> str:

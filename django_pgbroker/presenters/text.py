@@ -1,11 +1,15 @@
 """Translated labels and counts that several pages share."""
 
 import json
+import re
 from typing import TYPE_CHECKING, Any
 
 from django.utils.formats import number_format
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext_lazy, pgettext
+
+from django_pgbroker.domain.limits.declared import LimitValue
+from django_pgbroker.domain.limits.rules import LimitKind
 
 if TYPE_CHECKING:
     from django_stubs_ext import StrOrPromise
@@ -64,3 +68,34 @@ def describe_job(job: Any) -> str:
     """Return ``job 7 (shop.send_receipt, queue mail)``."""
     names = {"id": job.pk, "job_type": job.job_type.name, "queue": job.queue.name}
     return _("job %(id)s (%(job_type)s, queue %(queue)s)") % names
+
+
+def tag_search(tag: str) -> str:
+    """Return the text that finds a tag in the admin's search box."""
+    needs_quotes = re.search(r"""[\s"']""", tag)
+    return f"tag:{json.dumps(tag, ensure_ascii=False) if needs_quotes else tag}"
+
+
+def describe_attempts(job: Any) -> str:
+    return f"{job.attempt}/{job.max_attempts}"
+
+
+def kind_label(kind: int) -> str:
+    return {
+        LimitKind.CONCURRENCY: pgettext("limit kind", "concurrency"),
+        LimitKind.RATE: pgettext("limit kind", "rate"),
+        LimitKind.WEIGHT: pgettext("limit kind", "weight"),
+    }[LimitKind(kind)]
+
+
+def describe_value(value: LimitValue | None) -> str:
+    """Return ``5`` or ``100 per 60 s, burst 1``. The period is in the unit that operators enter."""
+    if value is None:
+        return ""
+    if value.per_seconds is None or value.burst is None:
+        return format_count(value.maximum)
+    return _("%(count)s per %(seconds)s s, burst %(burst)s") % {
+        "count": format_count(value.maximum),
+        "seconds": format_amount(value.per_seconds),
+        "burst": format_count(value.burst),
+    }

@@ -23,7 +23,7 @@ from django_pgbroker.admin.pagination import KeysetChangeList
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobTag
 from django_pgbroker.operations.queries import job_list
-from django_pgbroker.presenters.jobs import tag_search
+from django_pgbroker.presenters.text import tag_search
 from django_pgbroker.registry import registry
 from tests import factories
 from tests.admin.pages import detail_url, levels_of, list_url

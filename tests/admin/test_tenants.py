@@ -115,9 +115,12 @@ def test_each_part_needs_its_permission(operator, staff_with, settings):
     assert viewer.post(f"{list_url('tenant')}{acme.pk}/set/", {"confirmed": "1", "weight": 7}).status_code == 403
 
 
-def test_a_project_can_still_register_its_own_tenant_admin():
+@pytest.mark.parametrize("unregisters", [False, True])
+def test_a_project_can_still_register_its_own_tenant_admin(unregisters):
     site = admin.AdminSite(name="own")
     register_all(site)
+    if unregisters:
+        site.unregister(Tenant)
     site.register(Tenant, list_display=["name"])
 
     assert site.get_model_admin(Tenant).list_display == ["name"]

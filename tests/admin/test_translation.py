@@ -125,7 +125,7 @@ def test_every_screen_class_has_an_admin_alias():
 
 #: Strings that look like English but are keys, type names, HTTP headers or commands.
 NOT_PROSE = {
-    "Admin", "Screen", "Dashboard", "manage.py pgbroker_worker --queues {}{}",
+    "Depth", "Matches", "Dashboard", "manage.py pgbroker_worker --queues {}{}",
     " --database {}", "Location", "Could not query the database {}: {}",
     "Reading from the primary because the replica {} failed: {}",
     "Allow", "Any", "archived job", "dead letter", "not sent", "day of month", "day of week",

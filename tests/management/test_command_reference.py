@@ -2,18 +2,16 @@
 
 import argparse
 import re
-import sys
 from collections.abc import Iterator
 
 import pytest
-from django.apps import apps
-from django.core.management import ManagementUtility, get_commands, load_command_class
+from django.core.management import get_commands, load_command_class
 from django.utils import timezone
 
 from django_pgbroker import open_breaker
 from django_pgbroker.domain.schedules.spec import read_schedule
+from django_pgbroker.management.base import EVERYDAY_COMMANDS, SIMILAR_COMMANDS
 from django_pgbroker.management.errors import ExitCode
-from django_pgbroker.management.overview import EVERYDAY_COMMANDS, SIMILAR_COMMANDS
 from tests import factories
 from tests.management.commands import audit, run
 from tools.write_reference import COMMANDS_PAGE
@@ -158,22 +156,3 @@ def keys_of(value: object) -> set[str]:
     if isinstance(value, dict):
         return set(value).union(*(keys_of(value[key]) for key in value if key not in STORED))
     return set()
-
-
-@pytest.mark.parametrize("argv", [["manage.py", "help"], ["./manage.py"]])
-def test_main_help_lists_the_everyday_commands_first_and_changes_no_other_line(monkeypatch, argv):
-    monkeypatch.setattr(ManagementUtility, "main_help_text", ManagementUtility.main_help_text)
-    monkeypatch.setattr(sys, "argv", argv)
-    before, names = (ManagementUtility().main_help_text(each).splitlines() for each in (False, True))
-
-    apps.get_app_config("django_pgbroker").ready()
-
-    after = ManagementUtility().main_help_text().splitlines()
-    ours = [line.split()[0] for line in after if line.startswith("    pgbroker_")]
-    assert ours[:5] == list(EVERYDAY_COMMANDS)
-    assert sorted(ours) == [name for name in names if name.startswith("pgbroker_")]
-    assert [line for line in after if "pgbroker_" not in line] == [line for line in before if "pgbroker_" not in line]
-    assert {line.split()[0] for line in after if line.startswith("    pgbroker_") and line.endswith(".")} >= {
-        name for pair in SIMILAR_COMMANDS for name in pair
-    }
-    assert ManagementUtility().main_help_text(commands_only=True).splitlines() == names

@@ -17,8 +17,7 @@ from django.utils.http import url_has_allowed_host_and_scheme
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.actions.buttons import make_button, submit_once
-from django_pgbroker.admin.actions.confirmation import CONFIRMED, confirm_or_perform
+from django_pgbroker.admin.actions.buttons import add_button, submit_once
 from django_pgbroker.admin.actions.selection import (
     Selection,
     describe_filter,
@@ -35,7 +34,6 @@ from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import actions_on
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.operations.actions.job_selection import Matches, count_matching
 from django_pgbroker.operations.actions.permissions import user_can
 from django_pgbroker.presenters.text import format_counted
 
@@ -183,6 +181,8 @@ class ActionAdmin(ExtraButtonsMixin, ReadOnlyAdmin):
 
     def object_action_view(self, request: HttpRequest, action: Action, pk: int) -> HttpResponse:
         """Handle a button on a detail page. If the row is gone, redirect to that page, which reports it."""
+        from django_pgbroker.admin.actions.confirmation import confirm_or_perform
+
         self.require(request, action)
         row = self.get_object(request, str(pk))
         if row is None:
@@ -206,6 +206,8 @@ class ActionAdmin(ExtraButtonsMixin, ReadOnlyAdmin):
 
     def selection_action_view(self, request: HttpRequest, action: Action) -> HttpResponse | None:
         """Handle an action on the selected rows. At most one page of rows is affected, whatever is posted."""
+        from django_pgbroker.admin.actions.confirmation import CONFIRMED, confirm_or_perform
+
         ids = sorted({int(each) for each in request.POST.getlist(ACTION_CHECKBOX_NAME) if is_id(each)})
         ids = ids[: self.list_per_page]
         # Keep only this list's rows, because its view permission doesn't cover IDs from other tables.
@@ -224,6 +226,9 @@ class ActionAdmin(ExtraButtonsMixin, ReadOnlyAdmin):
 
     def matching_action_view(self, request: HttpRequest, action: Action) -> HttpResponse:
         """Handle a button above the list, which acts on all rows that match the filters."""
+        from django_pgbroker.admin.actions.confirmation import confirm_or_perform
+        from django_pgbroker.operations.actions.job_selection import Matches, count_matching
+
         self.require(request, action)
         if problem := self.get_matching_error(request):
             self.message_user(request, problem, messages.ERROR)
@@ -268,25 +273,28 @@ def with_actions[S: type[ActionAdmin]](subject: str) -> Callable[[S], S]:
             actions = [action for action in actions if action.states & admin_class.states]
         admin_class.bulk_actions = tuple(action for action in actions if action.is_bulk or admin_class.states)
         admin_class.actions = [_make_list_action(action) for action in admin_class.bulk_actions]  # type: ignore[assignment]
-        matching = [action for action in admin_class.bulk_actions if action.filter_states & admin_class.states]
-        for name, handler in [*map(_make_button_for_one, actions), *map(_make_button_for_all, matching)]:
-            setattr(admin_class, name, handler)
+        for action in actions:
+            _add_button_for_one(admin_class, action)
+        for action in admin_class.bulk_actions:
+            if action.filter_states & admin_class.states:
+                _add_button_for_all(admin_class, action)
         return admin_class
 
     return add
 
 
-def _make_button_for_one(action: Action) -> tuple[str, Any]:
-    return make_button(
+def _add_button_for_one(admin_class: type[ActionAdmin], action: Action) -> None:
+    add_button(
+        admin_class,
         action,
         lambda model_admin, request, pk: model_admin.object_action_view(request, action, pk),
-        is_offered=lambda model_admin, request, row: model_admin.is_offered_for_one(request, action, row),
         is_for_one=True,
     )
 
 
-def _make_button_for_all(action: Action) -> tuple[str, Any]:
-    return make_button(
+def _add_button_for_all(admin_class: type[ActionAdmin], action: Action) -> None:
+    add_button(
+        admin_class,
         action,
         lambda model_admin, request: model_admin.matching_action_view(request, action),
         is_offered=lambda model_admin, request, _: model_admin.is_offered_for_all(request, action),

@@ -16,7 +16,6 @@ from admin_extra_buttons.handlers import ButtonHandler
 from django.contrib import messages
 from django.contrib.admin import AdminSite, ModelAdmin
 from django.contrib.admin.views.main import ERROR_FLAG
-from django.contrib.auth.views import redirect_to_login
 from django.http import HttpRequest, HttpResponseRedirect
 from django.http.response import HttpResponseBase
 from django.template.response import TemplateResponse
@@ -30,8 +29,6 @@ from django_pgbroker.admin.pagination import AFTER, BEFORE
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.models import Job, RunGroup
-from django_pgbroker.operations.actions.form_submissions import Submission
-from django_pgbroker.operations.databases import limiting_lock_waits
 from django_pgbroker.presenters.text import Text, job_label, run_group_label
 
 TOKEN = "_submission"  # noqa: S105 (the name of a form field)
@@ -54,6 +51,9 @@ def submit_once[R](
     admin: "ModelAdmin[Any]", request: HttpRequest, view: Callable[[], R], back_url: str
 ) -> R | HttpResponseRedirect:
     """Call ``view``, unless this user has already posted the same token and values successfully."""
+    from django_pgbroker.operations.actions.form_submissions import Submission
+    from django_pgbroker.operations.databases import limiting_lock_waits
+
     limited_view = limiting_lock_waits()(view)
     if not request.POST.get(TOKEN):
         return limited_view()
@@ -64,7 +64,8 @@ def submit_once[R](
         with submission.reserved():
             if not submission.is_repeat:
                 return limited_view()
-        admin.message_user(request, _describe_repeat(admin.admin_site, submission), messages.INFO)
+        notice = _describe_repeat(admin.admin_site, submission.job_id, submission.run_group_id)
+        admin.message_user(request, notice, messages.INFO)
     except PgbrokerError as error:
         admin.message_user(request, str(error), messages.ERROR)
     return HttpResponseRedirect(back_url)
@@ -76,10 +77,10 @@ def record_result(request: HttpRequest, result: object) -> None:
         submission.record(result)
 
 
-def _describe_repeat(site: AdminSite, submission: Submission) -> str:
-    if (pk := submission.job_id or submission.run_group_id) is None:
+def _describe_repeat(site: AdminSite, job_id: int | None, run_group_id: int | None) -> str:
+    if (pk := job_id or run_group_id) is None:
         return _("This form was already submitted, so the action was not repeated.")
-    model, label = (Job, job_label) if submission.job_id else (RunGroup, run_group_label)
+    model, label = (Job, job_label) if job_id else (RunGroup, run_group_label)
     text = _("This form was already submitted, so the action was not repeated. See {created}.")
     return format_html(text, created=link(site, model, pk, label(pk)))
 
@@ -136,6 +137,7 @@ class PostHandler(ButtonHandler):
     @override
     def __call__(self, model_admin: Any, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
         """Require a staff user, POST and a CSRF token. The wrapped view checks the action's permission."""
+        from django.contrib.auth.views import redirect_to_login
 
         site = model_admin.admin_site
         if not site.has_permission(request):
@@ -167,23 +169,25 @@ class PostHandler(ButtonHandler):
         return response
 
 
-def make_button(
+def add_button(
+    admin_class: type,
     action: Action,
     handle: View,
     *,
-    is_offered: Callable[[Any, HttpRequest, Any], bool],
     is_for_one: bool,
+    is_offered: Callable[[Any, HttpRequest, Any], bool] | None = None,
     label: Text | None = None,
     is_for_all: bool = False,
-) -> tuple[str, PostHandler]:
-    """Return an attribute name and a handler to set on the ``ModelAdmin`` class.
+) -> None:
+    """Add a button and its URL to a subclass of ``ActionAdmin``.
 
     The URL is ``<id>/<action>/`` for one object, and ``<action>/`` for a list.
 
     Args:
         handle: The view. It receives the admin, the request and, for one object, its primary key.
-        is_offered: Returns whether to show the button, given the admin, the request and the object or ``None``.
         is_for_one: Whether the button is on a detail page.
+        is_offered: Returns whether to show the button, given the admin, the request and the object or ``None``. By
+            default, it is shown if the user has permission and the action applies to the object.
         label: Replaces the action's label.
         is_for_all: Whether the button acts on all rows that match the list's filters.
     """
@@ -196,6 +200,10 @@ def make_button(
     def on_list(model_admin: Any, request: HttpRequest) -> HttpResponseBase:
         return handle(model_admin, request)
 
+    def is_possible(model_admin: Any, request: HttpRequest, row: Any) -> bool:
+        check = model_admin.is_offered_for_one if is_for_one else model_admin.is_permitted
+        return bool(check(request, action, row))
+
     view: Any = on_page if is_for_one else on_list
     view.__name__ = name
     handler = PostHandler(
@@ -205,8 +213,8 @@ def make_button(
         label=gettext_lazy(action.label) if label is None else label,
         change_form=is_for_one,
         change_list=not is_for_one,
-        is_offered=is_offered,
+        is_offered=is_offered or is_possible,
         tone=action.tone and f"pgb-{action.tone}",
         is_for_all=is_for_all,
     )
-    return name, handler
+    setattr(admin_class, name, handler)

@@ -3,8 +3,9 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
@@ -14,9 +15,11 @@ from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import JobType, Queue, Tenant
-from django_pgbroker.operations.actions.job_selection import MAX_COUNTED_ROWS, MAX_FOREGROUND_JOBS, Matches
 from django_pgbroker.operations.queries.lookups import read_clock
 from django_pgbroker.presenters.text import format_count, format_counted
+
+if TYPE_CHECKING:
+    from django_pgbroker.operations.actions.job_selection import Matches
 
 #: The maximum number of rows that are listed by name.
 _NAMED_ROWS = 10
@@ -80,7 +83,7 @@ def select_jobs(jobs: Sequence[Any], gone: int, name: str, back_url: str, action
         rows=labels,
         short=number,
         remark=describe_gone(gone) if gone else "",
-        hidden=[("action", action), ("index", "0"), *(("_selected_action", str(job.pk)) for job in jobs)],
+        hidden=[("action", action), ("index", "0"), *((ACTION_CHECKBOX_NAME, str(job.pk)) for job in jobs)],
         is_many=len(jobs) > 1,
     )
 
@@ -98,7 +101,7 @@ def select_named(rows: Sequence[Any], gone: int, name: str, back_url: str, actio
         rows=labels,
         short=number,
         remark=describe_gone(gone) if gone else "",
-        hidden=[("action", action), ("index", "0"), *(("_selected_action", str(row.pk)) for row in rows)],
+        hidden=[("action", action), ("index", "0"), *((ACTION_CHECKBOX_NAME, str(row.pk)) for row in rows)],
         is_many=True,
     )
 
@@ -137,11 +140,13 @@ def read_filter(states: frozenset[JobState], filters: dict[str, str]) -> JobFilt
     )
 
 
-def describe_filter(job_filter: JobFilter, matches: Matches, name: str) -> str:
+def describe_filter(job_filter: JobFilter, matches: "Matches", name: str) -> str:
     """Describe the matching jobs: ``3 dead letters in queue mail``, ``more than 2,000 jobs``.
 
     ``name`` is the untranslated singular noun.
     """
+    from django_pgbroker.operations.actions.job_selection import MAX_FOREGROUND_JOBS
+
     if matches.is_exact:
         jobs = format_counted(matches.count, name)
     elif matches.count > MAX_FOREGROUND_JOBS:
@@ -166,8 +171,10 @@ def describe_filter(job_filter: JobFilter, matches: Matches, name: str) -> str:
     return _in_queue(jobs, job_filter.queue) if job_filter.queue else jobs
 
 
-def describe_inexact_count(matches: Matches) -> str:
+def describe_inexact_count(matches: "Matches") -> str:
     """Return a note for the confirmation page if the count of matches is not exact."""
+    from django_pgbroker.operations.actions.job_selection import MAX_COUNTED_ROWS
+
     if matches.is_exact:
         return ""
     if matches.count:

@@ -37,7 +37,7 @@ def draw_chart(
         times: The time of each value, for its tooltip.
         ticks: The axis label of each value, or an empty string.
     """
-    import pygal  # noqa: PLC0415
+    import pygal
 
     columns = [[value or 0 for value in column] for column in zip(*series.values(), strict=True)]
     highest = max(sum(column) if is_count else max(column) for column in columns)

@@ -13,12 +13,10 @@ from django_pgbroker.admin.actions.base import ActionAdmin, with_actions
 from django_pgbroker.admin.audit_entry import audit_sections
 from django_pgbroker.admin.base import Rows
 from django_pgbroker.admin.display import NOTHING, badge, breakable, link, relative_time
-from django_pgbroker.admin.pagination import KeysetChangeList, UnpaginatedChangeList
+from django_pgbroker.admin.pagination import UnpaginatedChangeList
 from django_pgbroker.domain.failures.breakers import BreakerState
 from django_pgbroker.domain.formatting import describe_seconds
 from django_pgbroker.models import Breaker, Job, JobType
-from django_pgbroker.operations.failures.breaker_overview import count_recent, read_history
-from django_pgbroker.operations.queries.audit_log import AuditQuery
 from django_pgbroker.presenters.text import format_count, job_label
 from django_pgbroker.presenters.values import Badge, Joined, Section, Table, named_link
 
@@ -29,6 +27,7 @@ class BreakerAdmin(ActionAdmin):
 
     unpaginated_order: ClassVar[tuple[Any, ...]] = ("-state", "name")
 
+    changelist_class = UnpaginatedChangeList
     list_display = ("title", "status", "counted", "since", "trial", "why")
     list_per_page = 1_000
     search_fields = ()
@@ -38,9 +37,6 @@ class BreakerAdmin(ActionAdmin):
     empty_note = gettext_lazy(
         "There are no circuit breakers. Declare one with @job(breaker=CircuitBreaker(…)) or in PGBROKER['QUEUES']."
     )
-
-    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        return UnpaginatedChangeList
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         return super().get_queryset(request).select_related("queue")
@@ -71,6 +67,8 @@ class BreakerAdmin(ActionAdmin):
     @admin.display(description=gettext_lazy("failures"))
     def counted(self, breaker: Breaker) -> str:
         """Show the failures among the attempts in the current window."""
+        from django_pgbroker.operations.failures.breaker_overview import count_recent
+
         failures, successes = count_recent(breaker)
         return _("%(count)s of %(total)s") % {
             "count": format_count(failures),
@@ -117,7 +115,7 @@ class BreakerAdmin(ActionAdmin):
         guarded: list[tuple[str, Any]] = [(_("Queue"), named_link("queue", obj.queue))] if obj.queue else []
         if obj.job_type_ids:
             guarded.append((_("Job types"), self._type_links(obj)))
-        history = audit_sections(request, AuditQuery(breaker=obj.name))
+        history = audit_sections(request, breaker=obj.name)
         return [
             Section(_("Circuit breaker"), status),
             Section(_("Applies to"), guarded),
@@ -132,6 +130,8 @@ class BreakerAdmin(ActionAdmin):
 
 
 def _history(breaker: Any) -> Section:
+    from django_pgbroker.operations.failures.breaker_overview import read_history
+
     rows = [
         (
             Joined(" → ", [Badge(each.from_state), Badge(each.to_state)]),

@@ -34,9 +34,6 @@ from django_pgbroker.domain.timestamps import from_microseconds, to_microseconds
 from django_pgbroker.domain.validation import read_fingerprint, write_fingerprint
 from django_pgbroker.models import ErrorGroup, ErrorGroupMember
 from django_pgbroker.models.managers import ArchivedJobQuerySet, Left
-from django_pgbroker.operations.failures.error_groups import find_error
-from django_pgbroker.operations.queries.audit_log import AuditQuery
-from django_pgbroker.presenters.error_groups import error_group_sections
 from django_pgbroker.presenters.text import format_count
 from django_pgbroker.presenters.values import Section
 
@@ -159,6 +156,7 @@ class ErrorGroupAdmin(ActionAdmin):
     search_column = "fingerprint"
     search_fields = ("fingerprint",)
     search_help_text = gettext_lazy("Search by exception, message or fingerprint.")
+    changelist_class = ErrorGroupChangeList
     list_display = ("error", "seen", "dead", "last_seen", "flags")
     list_filter = (DeadFilter, MutedFilter, QuarantinedFilter, MemberQueueFilter, MemberJobTypeFilter)
     list_defer = ("message", "traceback")
@@ -167,9 +165,6 @@ class ErrorGroupAdmin(ActionAdmin):
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         return with_job_types(super().get_queryset(request).annotate(error_start=Left("message", 200)))
-
-    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        return ErrorGroupChangeList
 
     def is_filter_indexed(self, filters: Mapping[str, str]) -> bool:
         """Only the groups with dead letters have an index."""
@@ -236,5 +231,8 @@ class ErrorGroupAdmin(ActionAdmin):
         return format_html_join(" ", "{}", found) if found else NOTHING
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
-        history = audit_sections(request, AuditQuery(error=obj.fingerprint))
+        from django_pgbroker.operations.failures.error_groups import find_error
+        from django_pgbroker.presenters.error_groups import error_group_sections
+
+        history = audit_sections(request, error=obj.fingerprint)
         return error_group_sections(find_error(obj.fingerprint)) + history

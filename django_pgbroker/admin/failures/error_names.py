@@ -3,7 +3,6 @@
 from collections.abc import Iterable
 from typing import Any
 
-from django.contrib.postgres.expressions import ArraySubquery
 from django.db.models import OuterRef, QuerySet, Subquery
 
 from django_pgbroker.domain.errors import InvalidOption
@@ -16,6 +15,8 @@ _MAX_MEMBERS = 20
 
 def with_job_types(groups: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
     """Add the job types that ``str()`` of an error group includes."""
+    from django.contrib.postgres.expressions import ArraySubquery
+
     name = Subquery(JobType.objects.filter(pk=OuterRef("job_type_id")).order_by().values("name"))
     members = ErrorGroupMember.objects.filter(fingerprint=OuterRef("fingerprint"))
     names = members.order_by("tenant_id", "queue_id", "job_type_id").values(name=name)[:_MAX_MEMBERS]

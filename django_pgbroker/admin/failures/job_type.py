@@ -12,10 +12,9 @@ from django.utils.translation import gettext_lazy
 from django_pgbroker.admin.actions.base import ActionAdmin, with_actions
 from django_pgbroker.admin.audit_entry import audit_sections
 from django_pgbroker.admin.display import NOTHING, badge, breakable, relative_time
-from django_pgbroker.admin.pagination import KeysetChangeList, UnpaginatedChangeList
+from django_pgbroker.admin.pagination import UnpaginatedChangeList
 from django_pgbroker.domain.failures.breakers import BreakerState
 from django_pgbroker.models import Breaker, JobType
-from django_pgbroker.operations.queries.audit_log import AuditQuery
 from django_pgbroker.presenters.text import format_count
 from django_pgbroker.presenters.values import ListLink, Section, Table, named_link, operator_decision
 from django_pgbroker.registry import registry
@@ -27,14 +26,12 @@ class JobTypeAdmin(ActionAdmin):
 
     unpaginated_order: ClassVar[tuple[Any, ...]] = (F("quarantined_at").desc(nulls_last=True), "name")
 
+    changelist_class = UnpaginatedChangeList
     list_display = ("title", "status", "since", "by", "why", "deaths")
     list_per_page = 1_000
     search_fields = ()
     note = gettext_lazy("Quarantined job types come first. Their jobs wait until the job type is released.")
     empty_note = gettext_lazy("There are no job types. They appear when a worker starts or a job is enqueued.")
-
-    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        return UnpaginatedChangeList
 
     def get_target(self, row: JobType) -> str:
         return row.name
@@ -82,7 +79,7 @@ class JobTypeAdmin(ActionAdmin):
             Section(_("Job type"), facts),
             operator_decision(_("Quarantine"), obj.quarantined_at, obj.quarantined_by, obj.quarantine_reason),
             self._breakers(obj),
-            *audit_sections(request, AuditQuery(job_type=obj.name)),
+            *audit_sections(request, job_type=obj.name),
         ]
 
     def _breakers(self, job_type: JobType) -> Section:

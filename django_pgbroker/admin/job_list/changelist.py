@@ -18,9 +18,10 @@ from django.http import HttpRequest
 from django.utils.text import capfirst
 from django.utils.translation import gettext as _
 
+from django_pgbroker.admin.access import can_view_executions
 from django_pgbroker.admin.base import ReadOnlyAdmin, Rows
 from django_pgbroker.admin.filters import ConditionFilter
-from django_pgbroker.admin.job_list.filters import ANY_TIME, JOB_FILTERS, PERIODS, SEARCH_PERIOD, can_view_executions
+from django_pgbroker.admin.job_list.filters import ANY_TIME, JOB_FILTERS, PERIODS, SEARCH_PERIOD
 from django_pgbroker.admin.job_list.finder import (
     CLAIMED,
     FIRST,

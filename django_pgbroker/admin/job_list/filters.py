@@ -11,6 +11,7 @@ from django.db.models import DateTimeField, Func, Q
 from django.http import HttpRequest
 from django.utils.translation import gettext_lazy as _
 
+from django_pgbroker.admin.access import can_view_executions
 from django_pgbroker.admin.filters import (
     ConditionFilter,
     IdFilter,
@@ -24,11 +25,8 @@ from django_pgbroker.domain.job_search import SEARCH_DAYS
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Execution, Job, Tenant, Worker
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.models.index_scan import has_id
 from django_pgbroker.models.jobs import PREFETCHED
 from django_pgbroker.models.state_labels import state_label
-from django_pgbroker.operations.queries.job_list import list_overdue_ids
-from django_pgbroker.operations.queries.job_search import NEVER, attempts, has_row
 
 ANY_TIME = "all"
 #: The period of an unindexed search, unless the user chooses another.
@@ -50,10 +48,6 @@ def within(period: str, column: str) -> Q:
     # A subquery is evaluated once instead of once per row.
     start = Func(Clock() - PERIODS[period][0], template="(SELECT %(expressions)s)", output_field=DateTimeField())
     return Q(**{f"{column}__gte": start})
-
-
-def can_view_executions(request: HttpRequest) -> bool:
-    return request.user.has_perm(f"{Execution._meta.app_label}.view_execution")
 
 
 class SinceFilter(ConditionFilter):
@@ -106,12 +100,16 @@ class OverdueFilter(ConditionFilter):
         return [("1", str(_("Yes")))] if self.value() else []
 
     def condition(self, value: str, model: Any) -> Q:
+        from django_pgbroker.models.index_scan import has_id
+
         if value != "1":
             raise IncorrectLookupParameters(f"Invalid value for overdue: {value!r}.")
         return Q(has_id(self._ids))
 
     @cached_property
     def _ids(self) -> list[int]:
+        from django_pgbroker.operations.queries.job_list import list_overdue_ids
+
         return list_overdue_ids(Job.objects.all().db)
 
 
@@ -134,6 +132,8 @@ class WorkerFilter(LinkedFilter):
     names = Worker
 
     def condition(self, value: str, model: Any) -> Q:
+        from django_pgbroker.operations.queries.job_search import NEVER, attempts, has_row
+
         condition = super().condition(value, model)
         if model in (Job, Execution):
             return condition

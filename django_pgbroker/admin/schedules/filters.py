@@ -15,7 +15,6 @@ from django_pgbroker.domain.schedules.occurrence_states import Cause, Occurrence
 from django_pgbroker.domain.schedules.status import ScheduleStatus
 from django_pgbroker.models import JobType, Schedule, Tenant
 from django_pgbroker.models.state_labels import state_label
-from django_pgbroker.operations.schedules.overview import filter_by_status
 
 #: The maximum number of choices. Other names still work in a link.
 _MAX_LIST_LENGTH = 300
@@ -29,6 +28,8 @@ class ScheduleStateFilter(SimpleListFilter):
         return [(each.value, state_label(each.value)) for each in ScheduleStatus]
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
+        from django_pgbroker.operations.schedules.overview import filter_by_status
+
         selected = self.value()
         if selected is None:
             return queryset

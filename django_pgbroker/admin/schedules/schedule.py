@@ -1,32 +1,30 @@
 """The list and detail pages of schedules, with their status, timing and last run."""
 
 from datetime import UTC
+from functools import partial
 from typing import Any, ClassVar
 
 from django.contrib import admin
-from django.http import HttpRequest
+from django.http import HttpRequest, HttpResponse
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.actions.base import ActionAdmin, with_actions
+from django_pgbroker.admin.actions.buttons import add_button
 from django_pgbroker.admin.actions.selection import Selection, select_named
 from django_pgbroker.admin.audit_entry import audit_sections
 from django_pgbroker.admin.base import RestrictedColumns, Rows
 from django_pgbroker.admin.display import NOTHING, badge, breakable, is_id, link, relative_time, wall_time
 from django_pgbroker.admin.pagination import KeysetChangeList
-from django_pgbroker.admin.rendering import HtmlRenderer
 from django_pgbroker.admin.schedules.filters import OwnerFilter, ScheduledTypeFilter, ScheduleStateFilter, TenantFilter
-from django_pgbroker.admin.schedules.views import with_schedule_pages
+from django_pgbroker.domain.action_types import Action
+from django_pgbroker.domain.actions import BACKFILL_SCHEDULE, CREATE_SCHEDULE, EDIT_SCHEDULE
 from django_pgbroker.domain.formatting import describe_seconds
-from django_pgbroker.domain.schedules.descriptions import describe_owner
 from django_pgbroker.domain.schedules.occurrence_states import Cause
 from django_pgbroker.domain.schedules.time_zones import UTC_NAME, find_zone
 from django_pgbroker.models import Schedule, ScheduleRun
-from django_pgbroker.operations.queries.audit_log import AuditQuery
-from django_pgbroker.operations.schedules.overview import ScheduleOverview, describe_schedules, read_schedule_detail
-from django_pgbroker.presenters.schedules import created_link, schedule_badge, schedule_sections
 from django_pgbroker.presenters.values import Section
 
 
@@ -34,6 +32,10 @@ class ScheduleChangeList(KeysetChangeList):
     """Loads the definitions and latest occurrences for the whole page at once."""
 
     def get_results(self, request: HttpRequest) -> None:
+        from django_pgbroker.admin.rendering import HtmlRenderer
+        from django_pgbroker.operations.schedules.overview import describe_schedules
+        from django_pgbroker.presenters.schedules import created_link
+
         super().get_results(request)
         for overview in describe_schedules(self.result_list, self.queryset.db):
             overview.schedule.overview = overview
@@ -42,7 +44,6 @@ class ScheduleChangeList(KeysetChangeList):
             overview.schedule.last_created = renderer.value(created) if created else ""
 
 
-@with_schedule_pages
 @with_actions("schedule")
 class ScheduleAdmin(RestrictedColumns, ActionAdmin):
     """Schedules, newest first."""
@@ -50,6 +51,7 @@ class ScheduleAdmin(RestrictedColumns, ActionAdmin):
     kind = "schedule"
     search_fields: ClassVar[tuple[str, ...]] = ("name",)
     search_help_text = gettext_lazy("Search by the start of a name, or by ID (#12).")
+    changelist_class = ScheduleChangeList
     list_display = ("title", "state", "last", "next_due", "due")
     # The title column links only the name.
     list_display_links = None
@@ -60,9 +62,6 @@ class ScheduleAdmin(RestrictedColumns, ActionAdmin):
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         return super().get_queryset(request).prefetch_related("tenant")
-
-    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        return ScheduleChangeList
 
     def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
         """Search by the start of a name, or by ``#ID``."""
@@ -90,6 +89,8 @@ class ScheduleAdmin(RestrictedColumns, ActionAdmin):
 
     @admin.display(description=gettext_lazy("name"))
     def title(self, schedule: Any) -> SafeString:
+        from django_pgbroker.domain.schedules.descriptions import describe_owner
+
         target = schedule.overview.target
         under = [breakable(target) if schedule.job_type else target] if target != schedule.name else []
         under += [describe_owner(schedule.owner)] if schedule.owner else []
@@ -101,11 +102,13 @@ class ScheduleAdmin(RestrictedColumns, ActionAdmin):
 
     @admin.display(description=gettext_lazy("state"))
     def state(self, schedule: Any) -> SafeString:
+        from django_pgbroker.presenters.schedules import schedule_badge
+
         return badge(*schedule_badge(schedule.overview.status.value))
 
     @admin.display(description=gettext_lazy("timing"))
     def due(self, schedule: Any) -> SafeString:
-        overview: ScheduleOverview = schedule.overview
+        overview = schedule.overview
         if overview.spec is None:
             return format_html('<span class="pgb-warning">{}</span>', overview.description)
         written = overview.spec.recurrence.cron or overview.spec.recurrence.zone
@@ -127,6 +130,8 @@ class ScheduleAdmin(RestrictedColumns, ActionAdmin):
 
     @admin.display(description=gettext_lazy("last run"))
     def last(self, schedule: Any) -> SafeString | str:
+        from django_pgbroker.presenters.schedules import schedule_badge
+
         last = schedule.overview.last
         if last is None:
             return NOTHING
@@ -140,4 +145,32 @@ class ScheduleAdmin(RestrictedColumns, ActionAdmin):
         )  # fmt: skip
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
-        return schedule_sections(read_schedule_detail(obj)) + audit_sections(request, AuditQuery(schedule=obj.pk))
+        from django_pgbroker.operations.schedules.overview import read_schedule_detail
+        from django_pgbroker.presenters.schedules import schedule_sections
+
+        return schedule_sections(read_schedule_detail(obj)) + audit_sections(request, schedule=obj.pk)
+
+
+def _call_view(action: Action, *args: Any) -> HttpResponse:
+    from django_pgbroker.admin.schedules.views import VIEWS
+
+    return VIEWS[action.name](*args)
+
+
+add_button(
+    ScheduleAdmin,
+    CREATE_SCHEDULE,
+    partial(_call_view, CREATE_SCHEDULE),
+    is_for_one=False,
+    label=gettext_lazy("Create a schedule"),
+)
+add_button(
+    ScheduleAdmin,
+    EDIT_SCHEDULE,
+    partial(_call_view, EDIT_SCHEDULE),
+    is_for_one=True,
+    is_offered=lambda model_admin, request, row: (
+        model_admin.is_offered_for_one(request, EDIT_SCHEDULE, row) and row.owner is None
+    ),
+)
+add_button(ScheduleAdmin, BACKFILL_SCHEDULE, partial(_call_view, BACKFILL_SCHEDULE), is_for_one=True)

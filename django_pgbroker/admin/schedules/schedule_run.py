@@ -16,13 +16,6 @@ from django_pgbroker.admin.pagination import Key, KeysetChangeList
 from django_pgbroker.admin.schedules.filters import CauseFilter, OccurrenceStateFilter, ScheduleFilter
 from django_pgbroker.models import Job, Schedule, ScheduleRun
 from django_pgbroker.models.state_labels import state_label
-from django_pgbroker.operations.schedules.history import describe_runs
-from django_pgbroker.presenters.schedules import (
-    created_link,
-    creation_delay,
-    describe_missed_occurrences,
-    schedule_badge,
-)
 from django_pgbroker.presenters.values import Section, named_link
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -48,6 +41,8 @@ class OccurrenceChangeList(KeysetChangeList):
 
     def get_results(self, request: HttpRequest) -> None:
         """Load the jobs and run groups for the whole page at once."""
+        from django_pgbroker.operations.schedules.history import describe_runs
+
         super().get_results(request)
         for overview in describe_runs(self.result_list, self.queryset.db):
             overview.run.overview = overview
@@ -65,6 +60,7 @@ class ScheduleRunAdmin(RestrictedColumns, ReadOnlyAdmin):
     """Occurrences, newest first."""
 
     search_fields: ClassVar[tuple[str, ...]] = ()
+    changelist_class = OccurrenceChangeList
     list_display = ("due", "schedule_link", "outcome", "why", "made", "lateness", "missed")
     column_models = {"schedule_link": Schedule, "made": Job}
     list_filter = (ScheduleFilter, OccurrenceStateFilter, CauseFilter)
@@ -76,9 +72,6 @@ class ScheduleRunAdmin(RestrictedColumns, ReadOnlyAdmin):
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         return super().get_queryset(request).prefetch_related("schedule")
-
-    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        return OccurrenceChangeList
 
     def is_filter_indexed(self, filters: Any) -> bool:
         """Only the filter by schedule has an index."""
@@ -101,6 +94,8 @@ class ScheduleRunAdmin(RestrictedColumns, ReadOnlyAdmin):
 
     @admin.display(description=gettext_lazy("outcome"))
     def outcome(self, run: Any) -> SafeString | str:
+        from django_pgbroker.presenters.schedules import schedule_badge
+
         return self.html(run, schedule_badge(run.overview.outcome))
 
     @admin.display(description=gettext_lazy("cause"))
@@ -109,17 +104,31 @@ class ScheduleRunAdmin(RestrictedColumns, ReadOnlyAdmin):
 
     @admin.display(description=gettext_lazy("job or run group"))
     def made(self, run: Any) -> SafeString | str:
+        from django_pgbroker.presenters.schedules import created_link
+
         return self.html(run, created_link(run.overview))
 
     @admin.display(description=gettext_lazy("delay"))
     def lateness(self, run: Any) -> str:
+        from django_pgbroker.presenters.schedules import creation_delay
+
         return self.html(run, creation_delay(run.overview))
 
     @admin.display(description=gettext_lazy("missed"))
     def missed(self, run: Any) -> str:
+        from django_pgbroker.presenters.schedules import describe_missed_occurrences
+
         return self.html(run, describe_missed_occurrences(run.overview))
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
+        from django_pgbroker.operations.schedules.history import describe_runs
+        from django_pgbroker.presenters.schedules import (
+            created_link,
+            creation_delay,
+            describe_missed_occurrences,
+            schedule_badge,
+        )
+
         [overview] = describe_runs([obj])
         facts = [
             (_("Schedule"), named_link("schedule", _schedule_of(obj))),

@@ -1,5 +1,6 @@
 """The views that create, edit and backfill a schedule. Each can preview its result before saving."""
 
+from collections.abc import Callable
 from datetime import datetime
 from typing import Any
 
@@ -7,17 +8,16 @@ from django import forms
 from django.contrib import messages
 from django.core.exceptions import PermissionDenied
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
-from django.template.response import TemplateResponse
 from django.utils.html import format_html
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext
 
 from django_pgbroker.admin.actions.base import ActionAdmin
-from django_pgbroker.admin.actions.buttons import make_button, record_result, token_input
+from django_pgbroker.admin.actions.buttons import record_result
 from django_pgbroker.admin.actions.confirmation import CONFIRMED, show_result
 from django_pgbroker.admin.actions.forms import ReasonForm
 from django_pgbroker.admin.display import link
-from django_pgbroker.admin.job_views import STORED, hash_stored_value
+from django_pgbroker.admin.job_views import STORED, hash_stored_value, render_page
 from django_pgbroker.admin.rendering import HtmlRenderer
 from django_pgbroker.admin.schedules.fields import format_time, parse_time
 from django_pgbroker.admin.schedules.form import ScheduleForm
@@ -63,38 +63,6 @@ class BackfillForm(ReasonForm):
 
     def clean_last(self) -> datetime:
         return parse_time(self.cleaned_data["last"], self.zone)
-
-
-def with_schedule_pages[S: type[ActionAdmin]](model_admin: S) -> S:
-    """Add the create, edit and backfill buttons to the schedule admin."""
-    buttons = [
-        make_button(
-            CREATE_SCHEDULE,
-            _create,
-            is_offered=lambda model_admin, request, _: model_admin.is_permitted(request, CREATE_SCHEDULE),
-            is_for_one=False,
-            label=gettext_lazy("Create a schedule"),
-        ),
-        make_button(
-            EDIT_SCHEDULE,
-            _edit,
-            is_offered=lambda model_admin, request, row: (
-                row is not None and row.owner is None and model_admin.is_permitted(request, EDIT_SCHEDULE, row)
-            ),
-            is_for_one=True,
-        ),
-        make_button(
-            BACKFILL_SCHEDULE,
-            _backfill,
-            is_offered=lambda model_admin, request, row: (
-                row is not None and model_admin.is_permitted(request, BACKFILL_SCHEDULE, row)
-            ),
-            is_for_one=True,
-        ),
-    ]
-    for name, handler in buttons:
-        setattr(model_admin, name, handler)
-    return model_admin
 
 
 def _create(model_admin: ActionAdmin, request: HttpRequest) -> HttpResponse:
@@ -185,7 +153,7 @@ def _render_form(model_admin: ActionAdmin, request: HttpRequest, title: str, con
         spec = read_schedule(form.definition())
         sections = preview_sections(spec, preview_spec(spec, now))
         context["sections"] = HtmlRenderer(model_admin.admin_site, now, request).sections(sections)
-    return _render(model_admin, request, FORM_TEMPLATE, title, context)
+    return render_page(model_admin, request, title, {**context, "preview": PREVIEW}, FORM_TEMPLATE)
 
 
 def _backfill(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpResponse:
@@ -218,9 +186,8 @@ def _backfill(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpRe
             if not is_dry:
                 return _report_backfill(model_admin, request, row, found)
             context |= {"found": found, "words": _describe_backfill(found, form.zone), "count": len(found.made)}
-    return _render(
-        model_admin, request, BACKFILL_TEMPLATE, _("Backfill schedule %(name)s") % {"name": row.name}, context
-    )
+    title = _("Backfill schedule %(name)s") % {"name": row.name}
+    return render_page(model_admin, request, title, {**context, "preview": PREVIEW}, BACKFILL_TEMPLATE)
 
 
 def _report_backfill(model_admin: ActionAdmin, request: HttpRequest, row: Any, found: Backfill) -> HttpResponse:
@@ -265,10 +232,8 @@ def _describe_backfill(found: Backfill, zone: str) -> str:
     return f"{message} {known}"
 
 
-def _render(
-    model_admin: ActionAdmin, request: HttpRequest, template: str, title: str, context: dict[str, Any]
-) -> HttpResponse:
-    request.current_app = model_admin.admin_site.name
-    shared = {**model_admin.admin_site.each_context(request), "opts": model_admin.opts, "media": model_admin.media}
-    page = {"title": title, "confirmed": CONFIRMED, "preview": PREVIEW, "token_input": token_input(request)}
-    return TemplateResponse(request, template, {**shared, **page, **context})
+VIEWS: dict[str, Callable[..., HttpResponse]] = {
+    CREATE_SCHEDULE.name: _create,
+    EDIT_SCHEDULE.name: _edit,
+    BACKFILL_SCHEDULE.name: _backfill,
+}

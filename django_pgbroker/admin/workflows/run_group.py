@@ -19,16 +19,11 @@ from django_pgbroker.admin.base import RestrictedColumns, Rows
 from django_pgbroker.admin.display import breakable, is_id, relative_time
 from django_pgbroker.admin.filters import BooleanFilter
 from django_pgbroker.admin.pagination import KeysetChangeList
-from django_pgbroker.admin.workflows.graph import graph_section
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.models import Job, RunGroup
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.state_labels import state_label
-from django_pgbroker.operations.queries.audit_log import AuditQuery
-from django_pgbroker.operations.workflows.group_lookup import find_groups_by_number
-from django_pgbroker.operations.workflows.group_overview import describe_groups, read_group
-from django_pgbroker.presenters.run_groups import group_bar, group_status, run_group_sections
 from django_pgbroker.presenters.text import format_count, run_group_label
 from django_pgbroker.presenters.values import Section, job_link
 
@@ -77,6 +72,8 @@ class RunGroupChangeList(KeysetChangeList):
     """Loads the member counts for the whole page at once."""
 
     def get_results(self, request: HttpRequest) -> None:
+        from django_pgbroker.operations.workflows.group_overview import describe_groups
+
         super().get_results(request)
         for overview in describe_groups(self.result_list, self.queryset.db):
             overview.group.overview = overview
@@ -88,6 +85,7 @@ class RunGroupAdmin(RestrictedColumns, ActionAdmin):
 
     search_fields: ClassVar[tuple[str, ...]] = ("name",)
     search_help_text = gettext_lazy("Search by part of a name (case-insensitive), or by ID.")
+    changelist_class = RunGroupChangeList
     list_display = ("title", "state_badge", "progress_bar", "culprit", "counted", "created")
     column_models = {"culprit": Job}
     list_filter = (GroupStateFilter, TopLevelFilter, UnsealedFilter, OverdueFilter)
@@ -97,11 +95,10 @@ class RunGroupAdmin(RestrictedColumns, ActionAdmin):
     def get_queryset(self, request: HttpRequest) -> Rows:
         return super().get_queryset(request).prefetch_related("tenant", "parent")
 
-    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        return RunGroupChangeList
-
     def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
         """Search by part of a name. A number matches an ID or an exact name."""
+        from django_pgbroker.operations.workflows.group_lookup import find_groups_by_number
+
         term = search_term.strip()
         if not term:
             return queryset, False
@@ -134,6 +131,8 @@ class RunGroupAdmin(RestrictedColumns, ActionAdmin):
 
     def get_confirmation_note(self, action: Action, row: Any) -> str:
         """Report the group's progress."""
+        from django_pgbroker.operations.workflows.group_overview import describe_groups
+
         [overview] = describe_groups([row])
         return _("Members: %(summary)s. Unfinished: %(count)s.") % {
             "summary": overview.counts.summary,
@@ -145,10 +144,14 @@ class RunGroupAdmin(RestrictedColumns, ActionAdmin):
 
     @admin.display(description=gettext_lazy("state"))
     def state_badge(self, group: Any) -> str:
+        from django_pgbroker.presenters.run_groups import group_status
+
         return self.html(group, group_status(group.overview))
 
     @admin.display(description=gettext_lazy("progress"))
     def progress_bar(self, group: Any) -> SafeString | str:
+        from django_pgbroker.presenters.run_groups import group_bar
+
         return self.html(group, group_bar(group.overview))
 
     @admin.display(description=gettext_lazy("members"))
@@ -164,8 +167,12 @@ class RunGroupAdmin(RestrictedColumns, ActionAdmin):
         return relative_time(group.created_at, group.read_at)
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
+        from django_pgbroker.admin.workflows.graph import graph_section
+        from django_pgbroker.operations.workflows.group_overview import read_group
+        from django_pgbroker.presenters.run_groups import run_group_sections
+
         detail, viewer = read_group(obj), Viewer(self.admin_site, request)
         sections = run_group_sections(detail)
         if detail.overview.counts.members and viewer.can_view(Job):
             sections.insert(1, graph_section(viewer, obj.pk))
-        return sections + audit_sections(request, AuditQuery(run_group=obj.pk))
+        return sections + audit_sections(request, run_group=obj.pk)

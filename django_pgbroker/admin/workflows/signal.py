@@ -9,8 +9,7 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.actions.base import ActionAdmin
-from django_pgbroker.admin.actions.buttons import make_button
-from django_pgbroker.admin.actions.confirmation import confirm_or_perform
+from django_pgbroker.admin.actions.buttons import add_button
 from django_pgbroker.admin.actions.selection import Selection
 from django_pgbroker.admin.audit_entry import audit_sections
 from django_pgbroker.admin.base import Rows
@@ -19,9 +18,7 @@ from django_pgbroker.admin.pagination import AFTER, BEFORE
 from django_pgbroker.admin.workflows.signal_links import send_url
 from django_pgbroker.domain import actions
 from django_pgbroker.models import Signal, Tenant
-from django_pgbroker.operations.queries.audit_log import AuditQuery
 from django_pgbroker.operations.queries.lookups import read_clock
-from django_pgbroker.operations.workflows.signal_overview import list_awaited_signals
 from django_pgbroker.presenters.text import pretty_json
 from django_pgbroker.presenters.values import Section
 from django_pgbroker.tenancy import current_tenant
@@ -56,6 +53,8 @@ class SignalAdmin(ActionAdmin):
         return super().changelist_view(request, {**shown, **(extra_context or {})})
 
     def _describe_awaited(self, request: HttpRequest) -> dict[str, Any]:
+        from django_pgbroker.operations.workflows.signal_overview import list_awaited_signals
+
         if not request.user.has_perm("django_pgbroker.view_job"):
             return {}
         using = Signal.objects.all().db
@@ -89,11 +88,13 @@ class SignalAdmin(ActionAdmin):
             (_("Sent by"), obj.sent_by),
             (_("Tenant"), obj.tenant.name),
         ]
-        history = audit_sections(request, AuditQuery(signal=obj.name))
+        history = audit_sections(request, signal=obj.name)
         return [Section(_("Signal"), facts), Section(_("Payload"), text=pretty_json(obj.payload)), *history]
 
     def send_view(self, request: HttpRequest) -> HttpResponse:
         """Handle the "Send a signal" button."""
+        from django_pgbroker.admin.actions.confirmation import confirm_or_perform
+
         self.require(request, actions.SEND_SIGNAL)
         given = {name: request.GET[name] for name in ("name", "tenant") if request.GET.get(name)}
         if active := current_tenant():
@@ -102,11 +103,10 @@ class SignalAdmin(ActionAdmin):
         return confirm_or_perform(self, request, actions.SEND_SIGNAL, selection)
 
 
-_name, _handler = make_button(
+add_button(
+    SignalAdmin,
     actions.SEND_SIGNAL,
     lambda model_admin, request: model_admin.send_view(request),
-    is_offered=lambda model_admin, request, _: model_admin.is_permitted(request, actions.SEND_SIGNAL),
     is_for_one=False,
     label=gettext_lazy("Send a signal"),
 )
-setattr(SignalAdmin, _name, _handler)

@@ -15,7 +15,8 @@ from django_pgbroker.management.output.rendering import write_page
 from django_pgbroker.management.output.text import write_json, write_rows
 from django_pgbroker.operations.limits.overview import LimitOverview, find_limit, list_limits, read_job_types
 from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
-from django_pgbroker.presenters.limits import describe_busiest, describe_count, describe_value, limit_sections
+from django_pgbroker.presenters.limits import describe_busiest, describe_count, limit_sections
+from django_pgbroker.presenters.text import describe_value
 
 _COLUMNS = ("limit", "kind", "value", "declared", "by", "usage", "parked")
 _SHOWN_ENTRIES = 20

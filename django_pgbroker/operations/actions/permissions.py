@@ -11,7 +11,6 @@ from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.errors import ConfigurationError, NotPermitted, show_value
 from django_pgbroker.domain.names import check_tenant_name
 from django_pgbroker.operations.actors import Actor, UserLike
-from django_pgbroker.operations.setup.database_roles import read_access
 from django_pgbroker.plugins import load_function
 from django_pgbroker.tenancy import ALL_TENANTS, NO_TENANT, Scope, active_scope, is_limited
 
@@ -50,6 +49,8 @@ def _read_names(names: object, path: str) -> Scope:
 
 def require_row_security(alias: str) -> None:
     """Raise ``ConfigurationError`` if a request for some tenants would read the rows of all tenants."""
+    from django_pgbroker.operations.setup.database_roles import read_access  # noqa: PLC0415
+
     if is_limited() and not read_access(alias).obeys_rls:
         raise ConfigurationError(
             f"This request is limited to some tenants, but row-level security is not active on database {alias!r}. "
