@@ -1,7 +1,7 @@
 """Start the worker with a web server, and stop it before the server's process exits.
 
 WSGI has no such events, and Django doesn't implement those of ASGI. So each known server is recognized while it loads
-the project. Under any other server, the first request starts the worker.
+the project. Under any other server, the first request starts the worker. No other module knows about servers.
 """
 
 import asyncio
@@ -28,13 +28,15 @@ from django.utils import autoreload
 from django_pgbroker import telemetry
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.lazy import lazy_function
+from django_pgbroker.runtime.django_internals import are_tests_running
 from django_pgbroker.runtime.stopping import Stopping, exit_after
+from django_pgbroker.worker.platforms import find_green_threads, refuse_windows
 
 # Commands need none of these modules, and only the elected process needs the worker.
 _elected = lazy_function("django_pgbroker.in_process.election.elected")
 _make_workers = lazy_function("django_pgbroker.in_process.runner.InProcessWorkers")
-_adapt_connections = lazy_function("django_pgbroker.in_process.connections.adapt_connections")
-_refuse_in_web_server = lazy_function("django_pgbroker.worker.platforms.refuse_in_web_server")
+_add_network_timeouts = lazy_function("django_pgbroker.runtime.network_timeouts.add_network_timeouts")
+_share_connections = lazy_function("django_pgbroker.runtime.notifier.share_connections")
 
 #: How long the reloader's parent process waits for the server to exit.
 _EXIT_SECONDS = 10.0
@@ -42,7 +44,11 @@ _EXIT_SECONDS = 10.0
 #: After the jobs are released, a handler that is still running can delay the exit by this long.
 _HANDLER_SECONDS = 2.0
 
-_UVICORN = "uvicorn.server"
+#: The packages whose SIGTERM handlers are known to let the worker stop. Hypercorn's belongs to asyncio.
+_GRACEFUL_PACKAGES = {"asyncio", "django_pgbroker", "granian", "gunicorn", "uvicorn"}
+
+#: Without this, SIGTERM makes uWSGI skip the exit hook of a process that is serving a request.
+_UWSGI_HOOK = "unix_signal:15 gracefully_kill_them_all"
 
 #: The exit status that makes runserver's reloader restart the server.
 _RELOAD_STATUS = 3
@@ -57,20 +63,21 @@ class _Lifecycle:
         self._stopped = threading.Event()
         self._workers: Any = None
 
-    def start(self, is_ready: Callable[[], bool] = apps.ready_event.is_set) -> None:
+    def start(self, is_ready: Callable[[], bool] = apps.ready_event.is_set, *, is_known_server: bool = True) -> None:
         """Start once ``is_ready``. Not ``apps.ready``, which runserver also sets if the project failed to load."""
         with self._lock:
-            if self._is_started or _is_testing():
+            if self._is_started or are_tests_running():
                 return
             self._is_started = True
         _follow_uvicorn()
         _follow_sigterm()
+        remedy = _advise_on_sigterm(is_known_server=is_known_server)
         with suppress(RuntimeError):  # The process is already exiting.
             # Not atexit, whose functions can't start threads, and which runs after Python has waited for handlers.
             threading._register_atexit(_stop_at_exit)  # type: ignore[attr-defined]
-            threading.Thread(target=self._run, args=(is_ready,), name="pgbroker-in-process", daemon=True).start()
+            threading.Thread(target=self._run, args=(is_ready, remedy), name="pgbroker-in-process", daemon=True).start()
 
-    def _run(self, is_ready: Callable[[], bool]) -> None:
+    def _run(self, is_ready: Callable[[], bool], remedy: str | None) -> None:
         while not is_ready():
             time.sleep(0.05)
         try:
@@ -78,11 +85,15 @@ class _Lifecycle:
         except ConfigurationError as error:
             telemetry.error("worker.start_failed", str(error))
             return
-        _adapt_connections()
+        _add_network_timeouts()  # Requests share the settings and pools with jobs, so all processes get them alike.
+        _share_connections()
         with _elected(self._stopped):
             if not self._stopped.is_set():
                 self._workers = _make_workers()
             if not self._stopped.is_set():  # Importing the worker takes a while.
+                if remedy:
+                    message = f"On SIGTERM, this server may exit without requeuing the running jobs. {remedy}"
+                    telemetry.warning("worker.no_graceful_stop", message)
                 self._workers.run()
 
     def stop(self) -> bool:
@@ -107,22 +118,44 @@ def install() -> None:
     elif is_runserver or callers & {"gunicorn.workers.base", "daphne.cli"}:
         _refuse_in_web_server()
         _lifecycle.start()
-    elif hasattr(sys.modules.get("uwsgi"), "worker_id"):
+    elif uwsgi := _find_uwsgi():
         _refuse_in_web_server()
-        _follow_uwsgi(sys.modules["uwsgi"])
+        _follow_uwsgi(uwsgi)
     else:
         _follow_uvicorn()
+        if sys.modules.keys() & {"hypercorn", "waitress"}:
+            _follow_sigterm()  # Their requests run in other threads, which can't set a signal handler.
 
 
-def _is_testing() -> bool:
-    """Return whether a test runner has set up Django's test environment. ``LiveServerTestCase`` is a real server."""
-    return hasattr(getattr(sys.modules.get("django.test.utils"), "_TestState", None), "saved_data")
+def _refuse_in_web_server() -> None:
+    """Raise ``ConfigurationError`` if this web server can't run the threads of a worker."""
+    refuse_windows()
+    uwsgi = _find_uwsgi()
+    if library := find_green_threads() or (uwsgi and "gevent" in uwsgi.opt and "gevent"):
+        raise ConfigurationError(
+            f"PGBROKER['WORKER_IN_PROCESS'] doesn't work with {library}, because a busy job would block requests and "
+            "heartbeats. Use a server with threads, or remove the setting and run `manage.py pgbroker_worker`."
+        )
+    if not getattr(uwsgi, "has_threads", True):
+        raise ConfigurationError("PGBROKER['WORKER_IN_PROCESS'] needs threads. Start uWSGI with --enable-threads.")
+
+
+def _advise_on_sigterm(*, is_known_server: bool) -> str | None:
+    """Return what to do if SIGTERM might end this process before the worker has stopped."""
+    if uwsgi := _find_uwsgi():
+        if uwsgi.masterpid() and _UWSGI_HOOK in str(uwsgi.opt.values()) and "skip-atexit" not in uwsgi.opt:
+            return None
+        return f"Start uWSGI with --master --hook-master-start '{_UWSGI_HOOK}', and without --skip-atexit."
+    package = getattr(signal.getsignal(signal.SIGTERM), "__module__", "").partition(".")[0]
+    if is_known_server or package in _GRACEFUL_PACKAGES:
+        return None
+    return "Use gunicorn or uvicorn, or remove PGBROKER['WORKER_IN_PROCESS'] and run `manage.py pgbroker_worker`."
 
 
 def _on_request(sender: object, **_: object) -> None:
     # The test client, which also works in a shell, has other handlers.
     if isinstance(sender, type) and issubclass(sender, WSGIHandler | ASGIHandler):
-        _lifecycle.start()
+        _lifecycle.start(is_known_server=False)
 
 
 def _after_fork() -> None:
@@ -157,7 +190,7 @@ def _follow_sigterm() -> None:
 
 def _follow_uvicorn() -> None:
     """After a graceful stop, uvicorn ends the process with the signal that it received, so no exit hook runs."""
-    if module := sys.modules.get(_UVICORN):
+    if module := sys.modules.get("uvicorn.server"):
         _wrap_uvicorn(module.Server)
 
 
@@ -173,6 +206,11 @@ def _wrap_uvicorn(server_class: Any) -> None:
         await asyncio.gather(shutdown(*args, **kwargs), asyncio.to_thread(_lifecycle.stop))
 
     server_class.startup, server_class.shutdown = start, stop
+
+
+def _find_uwsgi() -> Any:
+    module = sys.modules.get("uwsgi")
+    return module if hasattr(module, "worker_id") else None
 
 
 def _follow_uwsgi(uwsgi: Any) -> None:

@@ -12,7 +12,7 @@ def refuse_green_threads() -> None:
     A busy handler would block heartbeats and timeouts, and Django would take every handler for async code while an
     async job runs. If threads are left unpatched, the worker hangs on the other patched modules.
     """
-    if library := _find_green_threads():
+    if library := find_green_threads():
         call = "patch_all()" if library == "gevent" else "monkey_patch()"
         raise ConfigurationError(
             f"Workers can't run after {library} has monkey-patched the standard library. Call {call} only in your web "
@@ -20,25 +20,11 @@ def refuse_green_threads() -> None:
         )
 
 
-def _find_green_threads() -> str | None:
+def find_green_threads() -> str | None:
     gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
     if gevent and gevent.is_anything_patched():
         return "gevent"
     return "eventlet" if eventlet and eventlet.already_patched else None
-
-
-def refuse_in_web_server() -> None:
-    """Raise ``ConfigurationError`` if this web server can't run the threads of a worker."""
-    refuse_windows()
-    uwsgi = sys.modules.get("uwsgi")
-    options = getattr(uwsgi, "opt", {})
-    if library := _find_green_threads() or ("gevent" in options and "gevent"):
-        raise ConfigurationError(
-            f"PGBROKER['WORKER_IN_PROCESS'] doesn't work with {library}, because a busy job would block requests and "
-            "heartbeats. Use a server with threads, or remove the setting and run `manage.py pgbroker_worker`."
-        )
-    if options and not getattr(uwsgi, "has_threads", True):
-        raise ConfigurationError("PGBROKER['WORKER_IN_PROCESS'] needs threads. Start uWSGI with --enable-threads.")
 
 
 def refuse_windows() -> None:

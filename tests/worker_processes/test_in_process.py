@@ -8,17 +8,13 @@ from contextlib import suppress
 from types import SimpleNamespace
 from urllib.request import ProxyHandler, build_opener
 
-import psycopg
 import pytest
-from django.db.backends.base.base import BaseDatabaseWrapper
 
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.in_process import connections
+from django_pgbroker.in_process import servers
 from django_pgbroker.models import Execution, Job, Worker
 from django_pgbroker.operations.actions.workers import drain_worker
-from django_pgbroker.runtime import notifier
-from django_pgbroker.worker.platforms import refuse_in_web_server
 from tests.maintenance.waiting import wait_until
 from tests.ports import reserved_port
 from tests.worker_processes import jobs
@@ -90,6 +86,7 @@ def test_worker_starts_with_the_server_and_a_stop_costs_no_attempt(site, tracker
     site.request()
     wait_until(lambda: tracker.count("done"), "a job of a new queue runs")
     assert Worker.objects.count() == 1
+    assert not server.has_logged("worker.no_graceful_stop")
 
     server.send(signal.SIGTERM)
     server.wait()
@@ -171,28 +168,57 @@ def test_unknown_server_starts_it_on_the_first_request_but_shells_and_tests_neve
     assert {"shell False", f"request {not is_test}"} <= set(shell.lines)
 
 
-def test_request_waits_for_a_free_connection_but_not_forever(monkeypatch):
-    errors, full = [], psycopg.OperationalError("FATAL:  sorry, too many clients already")
+SERVE_IN_A_THREAD = """
+import sys, threading, time, types
+from wsgiref.simple_server import make_server
+from django.core.wsgi import get_wsgi_application
 
-    def connect(wrapper):
-        if errors:
-            raise errors.pop()
+sys.modules["{name}"] = types.ModuleType("{name}")
+threading.Thread(target=make_server("127.0.0.1", {port}, get_wsgi_application()).serve_forever, daemon=True).start()
+time.sleep(120)
+"""
 
-    monkeypatch.setattr(BaseDatabaseWrapper, "connect", connect)
-    monkeypatch.setattr(notifier, "_shares_connections", False)
-    connections.adapt_connections.__wrapped__()
 
-    errors[:] = [full, full]
-    BaseDatabaseWrapper.connect(None)
-    assert not errors
+@pytest.mark.extended
+@pytest.mark.parametrize("name", ["waitress", "hypercorn", "unknown"])
+def test_server_that_leaves_sigterm_alone_requeues_jobs_or_warns_once(site, tracker, name):
+    handle = tracker.enqueue(jobs.stubborn.using(max_attempts=1))
+    server = site.start("-c", SERVE_IN_A_THREAD.format(name=name, port=site.port))
+    site.request()
+    site.request()
+    wait_until(lambda: tracker.count("begun"), "the job starts")
+    server.send(signal.SIGTERM)
+    assert server.wait() == -signal.SIGTERM
+    expected = ([], 1) if name == "unknown" else ([Outcome.INTERRUPTED], 0)
+    assert (outcomes(handle), server.output.count("worker.no_graceful_stop")) == expected
 
-    errors[:] = [full, psycopg.OperationalError("Connection refused")]
-    with pytest.raises(psycopg.OperationalError, match="refused"):
-        BaseDatabaseWrapper.connect(None)
 
-    monkeypatch.setattr(connections, "WAIT_SECONDS", 0)
-    with pytest.raises(psycopg.OperationalError, match="too many"):
-        BaseDatabaseWrapper.connect(None)
+HOOK = {"hook-master-start": [b"exec:true", b"unix_signal:15 gracefully_kill_them_all"]}
+
+
+def fake_uwsgi(options, master=7, **attributes):
+    return SimpleNamespace(opt=options, worker_id=lambda: 1, masterpid=lambda: master, **attributes)
+
+
+@pytest.mark.parametrize(
+    ("uwsgi", "warns"),
+    [
+        (fake_uwsgi({"die-on-term": True}), True),
+        (fake_uwsgi({}), True),
+        (fake_uwsgi(HOOK, master=0), True),
+        (fake_uwsgi({**HOOK, "skip-atexit": True}), True),
+        (fake_uwsgi({**HOOK, "die-on-term": True}), False),
+    ],
+)
+def test_uwsgi_gets_a_warning_unless_it_stops_gracefully(monkeypatch, uwsgi, warns):
+    monkeypatch.setitem(sys.modules, "uwsgi", uwsgi)
+    assert bool(servers._advise_on_sigterm(is_known_server=True)) is warns
+
+
+@pytest.mark.parametrize("handler", [signal.SIG_DFL, signal.SIG_IGN, None, lambda *_: os._exit(0)])
+def test_unknown_server_gets_a_warning_unless_its_sigterm_handler_is_known(monkeypatch, handler):
+    monkeypatch.setattr(signal, "getsignal", lambda _: handler)
+    assert servers._advise_on_sigterm(is_known_server=False)
 
 
 COMPETE = """
@@ -224,14 +250,14 @@ def test_only_one_process_of_a_server_is_elected_at_a_time(site):
     ("name", "module", "hint"),
     [
         ("gevent.monkey", SimpleNamespace(is_anything_patched=lambda: True), "gevent"),
-        ("uwsgi", SimpleNamespace(opt={"gevent": b"100"}), "gevent"),
-        ("uwsgi", SimpleNamespace(opt={"master": True}, has_threads=0), "--enable-threads"),
+        ("uwsgi", fake_uwsgi({"gevent": b"100"}), "gevent"),
+        ("uwsgi", fake_uwsgi({"master": True}, has_threads=0), "--enable-threads"),
     ],
 )
 def test_server_without_real_threads_is_refused(monkeypatch, name, module, hint):
     monkeypatch.setitem(sys.modules, name, module)
     with pytest.raises(ConfigurationError, match=f"WORKER_IN_PROCESS.*{hint}"):
-        refuse_in_web_server()
+        servers._refuse_in_web_server()
 
 
 @pytest.mark.extended(except_ids=["reload"])

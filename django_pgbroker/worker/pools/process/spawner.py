@@ -59,9 +59,9 @@ _CONNECTION_SETTINGS = ("NAME", "USER", "PASSWORD", "HOST", "PORT")
 
 
 def _find_python() -> str:
-    """uWSGI sets ``sys.executable`` to its own program."""
-    is_uwsgi = "uwsgi" in Path(sys.executable).name
-    return f"{sys.prefix}/bin/python{sys.version_info.major}.{sys.version_info.minor}" if is_uwsgi else sys.executable
+    """A web server that embeds Python can set ``sys.executable`` to its own program."""
+    python = Path(sys.prefix, "bin", f"python{sys.version_info.major}.{sys.version_info.minor}")
+    return str(python) if not Path(sys.executable).name.startswith("python") and python.exists() else sys.executable
 
 
 class ChildProcess:
