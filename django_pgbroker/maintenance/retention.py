@@ -1,11 +1,13 @@
 """Tasks that delete old history, audit entries and payload files, and the workflow rows of deleted jobs."""
 
+import logging
 from collections.abc import Callable
 from contextlib import closing
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from functools import partial
 
 import psycopg
+from django.db import connections
 from psycopg.errors import LockNotAvailable
 
 from django_pgbroker import telemetry
@@ -14,13 +16,13 @@ from django_pgbroker.domain.dbroles.declaration import MAINTENANCE
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.retention import RetentionPolicy
 from django_pgbroker.maintenance.base import MaintenanceTask, TickResult
-from django_pgbroker.maintenance.drop_hook import drop_after_hook
 from django_pgbroker.maintenance.tenant_retention import (
     BETWEEN_PASSES,
     HeldPartitionPruner,
     HistoryQuotaPruner,
     describe_work,
 )
+from django_pgbroker.plugins import load_drop_hook
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.runtime.payload_files import delete_file, list_files
 from django_pgbroker.store.database_roles import require_worker_access
@@ -42,6 +44,7 @@ from django_pgbroker.store.retention import (
     prune_default_rows,
     purge_batch,
     refresh_passes,
+    reserve_partition,
     save_pass,
 )
 from django_pgbroker.store.statistics import prune_stat_summary, prune_stats
@@ -68,6 +71,8 @@ _WORKFLOW_PRUNERS: tuple[Callable[[Gateway, int, int, int], PruneResult], ...] =
     prune_schedule_runs,
     prune_tags,
 )
+
+_EARLIEST = datetime.min.replace(tzinfo=UTC)
 
 
 class HistoryPruner(MaintenanceTask):
@@ -240,7 +245,7 @@ def _drop_partitions(
     for partition in partitions:
         try:
             if policy.before_drop:
-                is_dropped = drop_after_hook(gateway, partition, days, policy.before_drop)
+                is_dropped = _drop_after_hook(gateway, partition, days, policy.before_drop)
             else:
                 is_dropped = drop_partition(gateway, partition, days, detach=policy.detach)
             if is_dropped:
@@ -355,3 +360,40 @@ class WorkflowPruner(MaintenanceTask):
         if not has_more:
             self._is_done = [False] * len(_WORKFLOW_PRUNERS)
         return TickResult(rows, has_more=has_more)
+
+
+def _drop_after_hook(gateway: Gateway, partition: OldPartition, days: int, path: str) -> bool:
+    """Call ``RETENTION["before_drop"]``, and drop the partition if it returns. Return whether it was dropped.
+
+    The partition stays reserved until it is gone. Otherwise a second call could read an empty range and overwrite the
+    first call's copy.
+    """
+    with reserve_partition(gateway, partition, days) as is_reserved:
+        return is_reserved and _call_hook(path, gateway.alias, partition) and drop_partition(gateway, partition, days)
+
+
+def _call_hook(path: str, alias: str, partition: OldPartition) -> bool:
+    try:
+        load_drop_hook(path)(
+            database=alias,
+            table=f"pgbroker.{partition.parent}",
+            partition=partition.name,
+            start=partition.lower or _EARLIEST,
+            end=partition.upper or _EARLIEST,
+        )
+    except Exception as error:
+        # Raising would keep `pgbroker_reaper --once` from running the tasks after this one.
+        telemetry.emit(
+            logging.ERROR,
+            "retention.hook_failed",
+            f"The before_drop hook raised {type(error).__name__}. The partition is kept and will be retried.",
+            exc_info=error,
+            partition=partition.name,
+        )
+        return False
+    finally:
+        # An open cursor would block the drop, and an idle connection may be dead by the next call.
+        for connection in connections.all(initialized_only=True):
+            if not connection.in_atomic_block:
+                connection.close()
+    return True

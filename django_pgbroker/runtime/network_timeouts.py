@@ -3,17 +3,18 @@
 These are libpq options. A server's kernel answers keepalives, so they don't limit how long a query runs.
 """
 
-from collections.abc import Mapping
-from contextlib import suppress
+import socket
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from typing import Any
 
+import psycopg
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 from django.db.backends.signals import connection_created
 from psycopg import pq
 from psycopg.conninfo import make_conninfo
 
-from django_pgbroker.runtime.bulk_cursors import BulkCursor
 from django_pgbroker.runtime.django_connections import drain_pool, extend_cursors, has_open_transaction
 from django_pgbroker.runtime.django_internals import connection_pools
 
@@ -49,7 +50,7 @@ def add_network_timeouts() -> None:
 
 def _on_connect(connection: Any, **_: Any) -> None:
     if connection.vendor == "postgresql" and "tcp_user_timeout" in connection.settings_dict["OPTIONS"]:
-        extend_cursors(connection, BulkCursor)
+        extend_cursors(connection, _BulkCursor)
 
 
 def _add_to(wrapper: Any) -> None:
@@ -82,3 +83,39 @@ def _resolve(settings_dict: Mapping[str, Any]) -> dict[str, str]:
         return {each.keyword.decode(): each.val.decode(errors="replace") for each in attempt.info if each.val}
     finally:
         attempt.finish()
+
+
+class _BulkCursor:
+    """A mixin for psycopg's cursors that suspends ``tcp_user_timeout`` during ``executemany()`` and ``copy()``.
+
+    These keep sending while the server works. Linux would also apply the timeout to a healthy server that is too busy
+    to read. The server reads any other statement completely before it runs it.
+    """
+
+    def executemany(self: Any, *args: Any, **options: Any) -> Any:
+        with _without_timeout(self.connection):
+            return super().executemany(*args, **options)  # type: ignore[misc]
+
+    @contextmanager
+    def copy(self: Any, *args: Any, **options: Any) -> Iterator[Any]:
+        with _without_timeout(self.connection), super().copy(*args, **options) as copy:  # type: ignore[misc]
+            yield copy
+
+
+@contextmanager
+def _without_timeout(connection: psycopg.Connection[Any]) -> Iterator[None]:
+    previous = _replace_timeout(connection, 0)
+    try:
+        yield
+    finally:
+        _replace_timeout(connection, previous)
+
+
+def _replace_timeout(connection: psycopg.Connection[Any], milliseconds: int) -> int:
+    """Return the previous value. Other systems, Unix sockets and closed connections have none."""
+    if option := getattr(socket, "TCP_USER_TIMEOUT", None):
+        with suppress(OSError, psycopg.Error), socket.socket(fileno=socket.dup(connection.fileno())) as own:
+            previous = own.getsockopt(socket.IPPROTO_TCP, option)
+            own.setsockopt(socket.IPPROTO_TCP, option, milliseconds)
+            return previous
+    return 0

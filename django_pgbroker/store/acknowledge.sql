@@ -137,7 +137,7 @@ archive as (
             coalesce(cancel_reason, (%(reasons)s::text[])[position]) as reason,
             attempt - (outcome = {{ outcome.released }})::int as attempt,
             deaths + (outcome = {{ outcome.lost }} and is_charged)::int as deaths,
-            interruptions + (outcome = {{ outcome.interrupted }})::int as interruptions,
+            least(interruptions + (outcome = {{ outcome.interrupted }})::int, 32767) as interruptions,
             {{ archived_progress(next_state) }} as progress,
             (%(results)s::text[])[position]::jsonb as result,
             (error ->> 'fingerprint')::bigint as fingerprint,
@@ -176,7 +176,7 @@ returned as (
             when (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] in ({{ outcome.released }}, {{ outcome.interrupted }}) then suspicion
             else 0
         end,
-        interruptions = interruptions + ((%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.interrupted }})::int,
+        interruptions = least(interruptions + ((%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.interrupted }})::int, 32767),
         snoozes = snoozes + (
             (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.snoozed }}
             and (%(causes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])]

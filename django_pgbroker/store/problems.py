@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from django_pgbroker.domain.alerts.rules import NEW_FOR, REPEAT_AFTER, TOLERANCE, AlertKind
+from django_pgbroker.domain.alerts.rules import MANY_INTERRUPTIONS, NEW_FOR, REPEAT_AFTER, TOLERANCE, AlertKind
 from django_pgbroker.domain.worker_status import LOST_AFTER_HEARTBEATS
 from django_pgbroker.store.arrays import array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
@@ -107,6 +107,11 @@ def describe_error_group(gateway: Gateway, fingerprint: int, since: datetime) ->
 def describe_dead_letter(gateway: Gateway, job_id: int) -> Failure | None:
     rows = gateway.fetch("describe_dead_letter", {"id": job_id})
     return Failure(*rows[0]) if rows else None
+
+
+def find_interrupted_jobs(gateway: Gateway) -> list[tuple[str, int, int, datetime]]:
+    """Return the job type, ID, interruptions and creation time of each type's newest job with many interruptions."""
+    return gateway.fetch("find_interrupted_jobs", {"least": MANY_INTERRUPTIONS, "bound": MAX_DUE_JOBS})
 
 
 def find_opened_breakers(gateway: Gateway) -> list[tuple[int, str, datetime, str | None]]:

@@ -201,6 +201,27 @@ from pgbroker.archived_job as dead
 where id = %(id)s::bigint and state = {{ job.dead }};
 
 
+-- name: find_interrupted_jobs
+-- purpose: find the newest job of each type that worker shutdowns have interrupted many times
+-- params:  least int (interruptions), bound bigint (pending jobs scanned per queue)
+-- returns: job type name, id, interruptions, created_at
+-- moves:
+-- locks:   none
+-- index:   job_running, job_claim
+-- An interrupted job keeps its place at the head of its queue. The workers' slots limit the number of running jobs.
+select distinct on (1) (select name from pgbroker.job_type where id = job_type_id), id, interruptions, created_at
+from (
+    select id, job_type_id, interruptions, created_at from pgbroker.job where state = {{ job.running }}
+    union all
+    select head.* from pgbroker.queue cross join lateral (
+        select id, job_type_id, interruptions, created_at from pgbroker.job
+        where queue_id = queue.id and state = {{ job.pending }} order by claim_order, id limit %(bound)s::bigint
+    ) as head
+) as seen
+where interruptions >= %(least)s::int
+order by 1, id desc;
+
+
 -- name: find_opened_breakers
 -- purpose: list the circuit breakers that failures have opened recently, even if they have closed again
 -- params:  seconds float8

@@ -6,14 +6,18 @@ from datetime import timedelta
 
 import pytest
 
+from django_pgbroker.domain.alerts.rules import MANY_INTERRUPTIONS, AlertKind
+from django_pgbroker.domain.attempt_results import interrupt
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance.alerts import Alerter
-from django_pgbroker.operations.doctor.finding import Level
-from django_pgbroker.operations.doctor.runner import run_checks
+from django_pgbroker.operations.doctor.finding import CheckContext, Level
+from django_pgbroker.operations.doctor.runner import CHECKS, run_checks
 from django_pgbroker.operations.queries.overview import read_overview, unserved_queue_names
+from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.statistics import sample_queues
 from tests.factories import BreakerFactory
 from tests.messages import mentions
+from tests.store.jobs import JobRows
 
 pytestmark = pytest.mark.oldest
 
@@ -126,6 +130,44 @@ def test_a_job_type_that_arrives_with_a_rolling_deploy_raises_no_alert(site, row
     site.advance(minutes=3)
     site.add_worker(knows=["shop.export"])
     assert site.check() == []
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+def test_a_job_that_shutdowns_keep_interrupting_alerts_once_and_the_doctor_names_it(site, rows, gateway, is_running):
+    job_rows = JobRows(rows)
+    job_id = job_rows.job()
+    site.add_worker()
+
+    def restart_worker():
+        [claim] = job_rows.claim(gateway, 1)
+        assert not any(acknowledge_jobs(gateway, [interrupt(claim, "any reason")]))
+
+    for _ in range(MANY_INTERRUPTIONS):
+        assert site.check() == []
+        assert CHECKS["interrupted_jobs"](CheckContext("default", gateway)).level is Level.OK
+        restart_worker()
+    if is_running:
+        job_rows.claim(gateway, 1)
+
+    # A process that has only just started must report it, because it may be replaced within seconds.
+    alerter = Alerter()
+    alerter.grace.restart()
+    assert AlertKind.INTERRUPTED_JOBS in alerter.choose_kinds()
+    [email] = site.check()
+    assert mentions(email.body, "shop.send_receipt", f"pgbroker_jobs show {job_id}", "--max-requests")
+    finding = CHECKS["interrupted_jobs"](CheckContext("default", gateway))
+    assert (finding.level, finding.figures) == (Level.WARNING, {"job_types": ["shop.send_receipt"], "jobs": [job_id]})
+    site.advance(hours=2)
+    assert site.check() == []
+
+
+def test_the_count_of_interruptions_does_not_overflow(rows, gateway):
+    job_rows = JobRows(rows)
+    job_id = job_rows.job()
+    rows.run("update pgbroker.job set interruptions = 32767")
+    [claim] = job_rows.claim(gateway, 1)
+    assert not any(acknowledge_jobs(gateway, [interrupt(claim, "any reason")]))
+    assert rows.one("select state from pgbroker.job where id = %s", job_id) == 0
 
 
 def change_breaker(rows, breaker, from_state, to_state, actor=None):

@@ -8,7 +8,7 @@ from cryptography.fernet import Fernet
 
 import django_pgbroker as broker
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.operations.doctor import problems, runner
+from django_pgbroker.operations.doctor import runner, stuck_jobs
 from tests.alerts.project import FAULT
 from tests.maintenance.test_error_groups import aggregate, discard, redrive
 from tests.messages import mentions
@@ -164,7 +164,7 @@ def test_the_alert_table_has_no_error_text_and_is_pruned_with_the_group(site):
 
 
 def test_status_and_doctor_show_new_dead_letters_and_still_succeed(site, monkeypatch):
-    monkeypatch.setattr(runner, "CHECKS", {"dead_letters": problems.check_dead_letters})
+    monkeypatch.setattr(runner, "CHECKS", {"dead_letters": stuck_jobs.check_dead_letters})
     site.fail(3)
     assert json.loads(site.command("pgbroker_status", "--json"))["new_dead_letters"] == [
         {"fingerprint": FINGERPRINT, "error_class": "shop.Refused", "job_type": "shop.send_receipt", "count": 3}

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import django
 import pytest
+from django.core import mail
 from django.core.management import CommandError
 
 import django_pgbroker as broker
@@ -20,7 +21,10 @@ from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.maintenance.waiting_jobs import Expirer
 from django_pgbroker.operations.alerts import channels, formats
 from django_pgbroker.operations.alerts.descriptions import Page, Report, Section
+from django_pgbroker.runtime.connections import IDLE_SECONDS
+from django_pgbroker.runtime.notifier import find_idle_seconds
 from django_pgbroker.store.maintenance import try_task_lock
+from django_pgbroker.testing.database import is_test_database
 from tests.alerts.project import FAULT, Backend
 from tests.maintenance.test_error_groups import aggregate
 from tests.maintenance.waiting import wait_until
@@ -256,6 +260,17 @@ def test_alerts_are_on_in_production_only(settings, monkeypatch, *, is_test, deb
     if not is_test:
         monkeypatch.delattr("django.test.utils._TestState.saved_data")
     assert channels.are_alerts_enabled() is expected
+
+
+def test_alerts_continue_after_a_staging_site_has_used_the_locmem_backend(site, monkeypatch):
+    site.configure(enabled=None)
+    monkeypatch.delattr("django.test.utils._TestState.saved_data")
+    monkeypatch.delattr(mail, "outbox")
+    mail.send_mail("Receipt", "Thank you", "shop@example.com", ["ann@example.com"])
+    site.fail()
+    assert len(site.check()) == 1
+    assert find_idle_seconds() == IDLE_SECONDS
+    assert not is_test_database("default", "test_shop")
 
 
 @pytest.mark.parametrize("options", [{"enabled": False}, {"recipients": []}])

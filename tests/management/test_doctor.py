@@ -366,6 +366,7 @@ def test_unprivileged_role_reports_the_checks_it_cannot_run(subject, other_gatew
         "default_partitions",
         "deadlocks",
         "held_jobs",
+        "interrupted_jobs",
         "quarantine",
         "retention",
         "rights",

@@ -14,6 +14,13 @@ TOLERANCE = timedelta(minutes=2)
 #: A dead letter counts as new for this long.
 NEW_FOR = timedelta(hours=24)
 
+#: A job that shutdowns have interrupted this often probably takes longer than a worker's process lives.
+MANY_INTERRUPTIONS = 3
+INTERRUPTIONS_REMEDY = (
+    "Restart workers less often, raise DRAIN_SECONDS, or make the job resumable. With WORKER_IN_PROCESS, remove the "
+    "web server's --max-requests, or run `manage.py pgbroker_worker` instead."
+)
+
 
 class AlertKind(StrEnum):
     """The values are stored and used in the settings. A message lists its alerts in this order."""
@@ -22,6 +29,7 @@ class AlertKind(StrEnum):
     UNSERVED_QUEUE = "unserved_queue"
     UNKNOWN_TYPE = "unknown_type"
     DEAD_LETTERS = "dead_letters"
+    INTERRUPTED_JOBS = "interrupted_jobs"
     OPEN_BREAKER = "open_breaker"
     MISSED_SCHEDULE = "missed_schedule"
     SLOW_QUEUE = "slow_queue"

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.alerts.rules import CONDITIONS, Alert, AlertKind
+from django_pgbroker.domain.alerts.rules import CONDITIONS, INTERRUPTIONS_REMEDY, Alert, AlertKind
 from django_pgbroker.domain.formatting import counted, describe_seconds
 from django_pgbroker.domain.text import abridge
 from django_pgbroker.domain.validation import write_fingerprint
@@ -166,6 +166,16 @@ def _describe_failure(job_id: int, failure: problems.Failure) -> list[str]:
     return facts
 
 
+def _describe_interrupted_jobs(_gateway: Gateway, alert: Alert) -> Section:
+    job_id, times = alert.details["id"], alert.details["times"]
+    return Section(
+        f"Worker shutdowns keep interrupting {alert.subject}",
+        [f"Job {job_id} was interrupted and requeued {times:,} times.", INTERRUPTIONS_REMEDY],
+        Page("job", job_id),
+        [("Show its attempts", f"pgbroker_jobs show {job_id}")],
+    )
+
+
 def _describe_open_breaker(_gateway: Gateway, alert: Alert) -> Section:
     return Section(
         f"The circuit breaker {alert.subject} opened",
@@ -220,6 +230,7 @@ _DESCRIBERS: dict[AlertKind, Callable[[Gateway, Alert], Section | None]] = {
     AlertKind.UNSERVED_QUEUE: _describe_unserved_queue,
     AlertKind.UNKNOWN_TYPE: _describe_unknown_type,
     AlertKind.DEAD_LETTERS: _describe_dead_letters,
+    AlertKind.INTERRUPTED_JOBS: _describe_interrupted_jobs,
     AlertKind.OPEN_BREAKER: _describe_open_breaker,
     AlertKind.MISSED_SCHEDULE: _describe_missed_schedule,
     AlertKind.SLOW_QUEUE: _describe_slow_queue,

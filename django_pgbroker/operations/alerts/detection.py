@@ -64,6 +64,7 @@ class _Finder:
             AlertKind.UNSERVED_QUEUE: self._find_unserved_queues,
             AlertKind.UNKNOWN_TYPE: self._find_unknown_types,
             AlertKind.DEAD_LETTERS: self._find_dead_letters_without_error,
+            AlertKind.INTERRUPTED_JOBS: self._find_interrupted_jobs,
             AlertKind.OPEN_BREAKER: self._find_opened_breakers,
             AlertKind.MISSED_SCHEDULE: self._find_missed_schedules,
             AlertKind.SLOW_QUEUE: self._find_slow_queues,
@@ -92,6 +93,11 @@ class _Finder:
             if each.fingerprint is None:
                 details = {"job_type": each.job_type, "jobs": each.jobs, "id": each.last_job_id}
                 yield Alert(AlertKind.DEAD_LETTERS, f"type {each.job_type}", details, each.last_failed_at)
+
+    def _find_interrupted_jobs(self) -> Iterator[Alert]:
+        """These are events, because a process that is replaced soon after its start never checks for conditions."""
+        for name, job_id, times, created_at in problems.find_interrupted_jobs(self._gateway):
+            yield Alert(AlertKind.INTERRUPTED_JOBS, name, {"id": job_id, "times": times}, created_at)
 
     def _find_opened_breakers(self) -> Iterator[Alert]:
         for breaker_id, name, opened_at, reason in problems.find_opened_breakers(self._gateway):

@@ -1,17 +1,29 @@
 """Check for jobs that will not run until an operator intervenes."""
 
+from dataclasses import asdict
 from graphlib import CycleError, TopologicalSorter
 from shlex import quote
 
+from django_pgbroker.domain.alerts.rules import INTERRUPTIONS_REMEDY
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.limits.rules import LimitScope
 from django_pgbroker.models import JobType, Limit, Queue
 from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level
 from django_pgbroker.operations.limits.overview import read_usage
+from django_pgbroker.operations.queries.problems import (
+    advise_worker,
+    describe_new_dead_letters,
+    list_new_dead_letters,
+    list_unserved_queues,
+)
 from django_pgbroker.store.doctor import MAX_SESSIONS, find_held_dependents, find_quarantined_jobs, find_sequence_waits
+from django_pgbroker.store.problems import find_interrupted_jobs
 
 #: The maximum number of jobs to count.
 _MAX_JOBS = 10_000
+
+#: The maximum number of errors that a finding lists.
+_MAX_LISTED = 100
 
 
 def check_held_jobs(context: CheckContext, limit: int = _MAX_JOBS) -> Finding:
@@ -36,6 +48,15 @@ def check_held_jobs(context: CheckContext, limit: int = _MAX_JOBS) -> Finding:
             figures,
         )
     return Finding(Level.OK, "No jobs are held by a failed dependency.", figures=figures)
+
+
+def check_interrupted_jobs(context: CheckContext) -> Finding:
+    found = find_interrupted_jobs(context.gateway)
+    figures = {"job_types": [each[0] for each in found], "jobs": [each[1] for each in found]}
+    if not found:
+        return Finding(Level.OK, "Worker shutdowns don't keep interrupting any job.", figures=figures)
+    jobs = ", ".join(f"{name} (job {job_id}, {times:,} times)" for name, job_id, times, _ in found[:MAX_SESSIONS])
+    return Finding(Level.WARNING, f"Worker shutdowns keep interrupting {jobs}.", INTERRUPTIONS_REMEDY, figures)
 
 
 def check_deadlocks(context: CheckContext) -> Finding:
@@ -98,5 +119,35 @@ def check_limits(context: CheckContext) -> Finding:
         Level.WARNING,
         f"Jobs are waiting for {counted(len(names), 'concurrency limit')} of 0 (first: {names[0]}).",
         f"To let them start, run `manage.py pgbroker_limits reset {quote(names[0])} --kind concurrency`.",
+        figures,
+    )
+
+
+def check_unserved_queues(context: CheckContext) -> Finding:
+    queues = list_unserved_queues(context.database)
+    figures = {"queues": [asdict(each) for each in queues]}
+    if not queues:
+        return Finding(Level.OK, "No due jobs are in a queue without a worker.", figures=figures)
+    return Finding(
+        Level.WARNING,
+        f"{counted(len(queues), 'queue has', 'queues have')} due jobs and no worker: "
+        f"{', '.join(each.name for each in queues)}.",
+        advise_worker(queues),
+        figures,
+    )
+
+
+def check_dead_letters(context: CheckContext) -> Finding:
+    found = list_new_dead_letters(context.database)
+    figures = {"count": sum(each.count for each in found), "errors": [asdict(each) for each in found[:_MAX_LISTED]]}
+    if not found:
+        return Finding(Level.OK, "No dead letters in the last 24 hours, apart from any muted errors.", figures=figures)
+    first = found[0]
+    show = f"pgbroker_errors show {first.fingerprint}" if first.fingerprint else "pgbroker_jobs list --state dead"
+    return Finding(
+        Level.NOTICE,
+        f"{describe_new_dead_letters(found)}, including {first.count:,} of {first.job_type}"
+        + (f" with {first.error_class}." if first.error_class else "."),
+        f"Run `manage.py {show}`. Fix the cause and redrive the jobs, or discard them.",
         figures,
     )
