@@ -1,6 +1,5 @@
 """The detail page of a live or archived job, and the buttons that aren't plain actions."""
 
-from functools import partial
 from typing import Any, override
 
 from django.contrib import messages
@@ -74,15 +73,14 @@ def with_stack_button[S: type[ActionAdmin]](model_admin: S) -> S:
 
 
 def with_enqueue[S: type[ActionAdmin]](model_admin: S) -> S:
-    view = partial(_call_view, ENQUEUE_JOB)
-    add_button(model_admin, ENQUEUE_JOB, view, is_for_one=False, label=gettext_lazy("Enqueue a job"))
+    add_button(model_admin, ENQUEUE_JOB, _call_view, label=gettext_lazy("Enqueue a job"))
     return model_admin
 
 
 def with_argument_buttons[S: type[ActionAdmin]](model_admin: S) -> S:
     """Add the buttons that edit a job's arguments, clone it and reveal its sensitive arguments."""
     for action, is_offered in ((EDIT_JOB, None), (CLONE_JOB, None), (REVEAL_JOB, _is_reveal_offered)):
-        add_button(model_admin, action, partial(_call_view, action), is_for_one=True, is_offered=is_offered)
+        add_button(model_admin, action, _call_view, is_for_one=True, is_offered=is_offered)
     return model_admin
 
 
@@ -96,10 +94,10 @@ def _is_reveal_offered(model_admin: ActionAdmin, request: HttpRequest, job: Any)
     return bool(has_secrets) and model_admin.is_permitted(request, REVEAL_JOB, job)
 
 
-def _call_view(action: Action, *args: Any) -> HttpResponse:
+def _call_view(model_admin: ActionAdmin, request: HttpRequest, action: Action, *args: int) -> HttpResponse:
     from django_pgbroker.admin.job_views import VIEWS
 
-    return VIEWS[action.name](*args)
+    return VIEWS[action.name](model_admin, request, *args)
 
 
 class JobDetailAdmin(ActionAdmin):

@@ -116,11 +116,8 @@ def _arguments_view(  # noqa: PLR0917
     form_class: type[ArgumentsForm],
     perform: Callable[[ArgumentsForm, dict[str, Any]], HttpResponse],
 ) -> HttpResponse:
-    model_admin.require(request, action)
-    job = model_admin.get_object(request, str(pk))
-    if job is None:
+    if (job := model_admin.find_permitted(request, action, pk)) is None:
         return HttpResponseRedirect(model_admin.page_url(pk))
-    model_admin.require(request, action, job)
     try:
         job_type: JobType = registry.get(job.job_type.name)
     except UnknownJobType as error:
@@ -220,10 +217,8 @@ def _stored_arguments(job: Any) -> tuple[dict[str, Any], int | None]:
 
 @sensitive_variables()
 def _reveal(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpResponse:
-    model_admin.require(request, REVEAL_JOB)
-    if (job := model_admin.get_object(request, str(pk))) is None:
+    if (job := model_admin.find_permitted(request, REVEAL_JOB, pk)) is None:
         return HttpResponseRedirect(model_admin.page_url(pk))
-    model_admin.require(request, REVEAL_JOB, job)
     form = ReasonForm(request.POST if CONFIRMED in request.POST else None, action=REVEAL_JOB)
     context = {"form": form, "submit": _("Reveal"), "back_url": model_admin.page_url(pk)}
     if form.is_valid():

@@ -150,7 +150,6 @@ class LimitAdmin(ActionAdmin):
 add_button(
     LimitAdmin,
     SET_LIMIT,
-    lambda model_admin, request: model_admin.add_limit(request),
-    is_for_one=False,
+    lambda model_admin, request, _action: model_admin.add_limit(request),
     label=gettext_lazy("Add a limit"),
 )

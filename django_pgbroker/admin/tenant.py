@@ -187,7 +187,7 @@ def _hold_sections(request: HttpRequest, tenant: Tenant) -> list[Section]:
 add_button(
     TenantAdmin,
     SET_LIMIT,
-    lambda model_admin, request, pk: model_admin.object_action_view(request, SET_LIMIT, pk),
+    lambda own, *args: own.object_action_view(*args),
     is_for_one=True,
     label=gettext_lazy("Set limits"),
 )

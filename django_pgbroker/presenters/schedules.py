@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from datetime import datetime, timedelta
+from datetime import datetime
 from typing import Any
 
 from django.utils.text import capfirst
@@ -19,30 +19,26 @@ from django_pgbroker.domain.schedules.time_zones import UTC_NAME, find_zone
 from django_pgbroker.operations.schedules.history import MAX_HEATMAP_RUNS, RunOverview
 from django_pgbroker.operations.schedules.overview import ScheduleDetail, ScheduleOverview
 from django_pgbroker.operations.schedules.preview import SchedulePreview
-from django_pgbroker.presenters.text import format_count, pretty_json, run_group_label
+from django_pgbroker.presenters.text import format_count, pretty_json
 from django_pgbroker.presenters.values import (
-    Badge,
     ExactTime,
     Field,
     Label,
-    Link,
     ListLink,
     LocalTime,
     Section,
     Styled,
     Table,
-    job_link,
+    created_link,
+    creation_delay,
+    describe_missed_occurrences,
     name,
     operator_decision,
     optional,
+    schedule_badge,
 )
 from django_pgbroker.runtime.encryption import redact_arguments
 from django_pgbroker.runtime.schedule_secrets import redact_definition
-
-_TONES = {
-    "enabled": "active", "disabled": "paused", "late": "expired", "failing": "failed", "removed": "paused",
-    "missed": "expired", "skipped": "parked", "open": "running",
-}  # fmt: skip
 
 
 def schedule_sections(detail: ScheduleDetail) -> list[Section]:
@@ -84,26 +80,6 @@ def run_time_sections(
         Section(_("Upcoming runs"), table=_run_times(preview.upcoming, None), remark=remark),
         Section(_("Past run times"), table=_run_times(preview.past[::-1], runs)),
     ]
-
-
-def schedule_badge(label: str) -> Badge:
-    """Return the status of a schedule or the outcome of an occurrence."""
-    return Badge(label, _TONES.get(label, ""))
-
-
-def created_link(occurrence: RunOverview) -> Link | None:
-    """Return the job or run group that an occurrence created."""
-    if (group_id := occurrence.run.run_group_id) and not occurrence.run.job_id:
-        return Link("rungroup", group_id, run_group_label(group_id))
-    return job_link(occurrence.run.job_id)
-
-
-def creation_delay(occurrence: RunOverview) -> timedelta | None:
-    return occurrence.latency if created_link(occurrence) else None
-
-
-def describe_missed_occurrences(occurrence: RunOverview) -> str | None:
-    return None if occurrence.missed is None else str(occurrence.missed)
 
 
 def _notices(overview: ScheduleOverview) -> list[Section]:

@@ -5,13 +5,16 @@ Besides the classes here, a value can be a string, an integer (a count), a ``dat
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime, tzinfo
-from typing import Any, NamedTuple
+from datetime import datetime, timedelta, tzinfo
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from django.utils.translation import gettext as _
 
 from django_pgbroker.domain.workflows.group_counts import GroupCounts
-from django_pgbroker.presenters.text import job_label
+from django_pgbroker.presenters.text import job_label, run_group_label
+
+if TYPE_CHECKING:
+    from django_pgbroker.operations.schedules.history import RunOverview
 
 type Field = tuple[str, Any]
 
@@ -163,3 +166,29 @@ def operator_decision(
 def limit_remark(rows: Sequence[Any], limit: int) -> str:
     """Return the remark for a table that has reached its row limit, or an empty string."""
     return _("Showing the first %(count)s.") % {"count": limit} if len(rows) == limit else ""
+
+
+_SCHEDULE_TONES = {
+    "enabled": "active", "disabled": "paused", "late": "expired", "failing": "failed", "removed": "paused",
+    "missed": "expired", "skipped": "parked", "open": "running",
+}  # fmt: skip
+
+
+def schedule_badge(label: str) -> Badge:
+    """Return the status of a schedule or the outcome of an occurrence."""
+    return Badge(label, _SCHEDULE_TONES.get(label, ""))
+
+
+def created_link(occurrence: "RunOverview") -> Link | None:
+    """Return the job or run group that an occurrence created."""
+    if (group_id := occurrence.run.run_group_id) and not occurrence.run.job_id:
+        return Link("rungroup", group_id, run_group_label(group_id))
+    return job_link(occurrence.run.job_id)
+
+
+def creation_delay(occurrence: "RunOverview") -> timedelta | None:
+    return occurrence.latency if created_link(occurrence) else None
+
+
+def describe_missed_occurrences(occurrence: "RunOverview") -> str | None:
+    return None if occurrence.missed is None else str(occurrence.missed)

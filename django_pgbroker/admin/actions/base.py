@@ -104,6 +104,13 @@ class ActionAdmin(ExtraButtonsMixin, ReadOnlyAdmin):
         if not self.is_permitted(request, action, row):
             raise PermissionDenied
 
+    def find_permitted(self, request: HttpRequest, action: Action, pk: int) -> Any:
+        """Return the row, or ``None`` if it is gone. Raise ``PermissionDenied`` unless the user may act on it."""
+        self.require(request, action)
+        if (row := self.get_object(request, str(pk))) is not None:
+            self.require(request, action, row)
+        return row
+
     def listed_states(self, request: HttpRequest) -> frozenset[JobState]:
         """Return the job states that the list's filters select."""
         selected = request.GET.get("state", "")
@@ -183,11 +190,8 @@ class ActionAdmin(ExtraButtonsMixin, ReadOnlyAdmin):
         """Handle a button on a detail page. If the row is gone, redirect to that page, which reports it."""
         from django_pgbroker.admin.actions.confirmation import confirm_or_perform
 
-        self.require(request, action)
-        row = self.get_object(request, str(pk))
-        if row is None:
+        if (row := self.find_permitted(request, action, pk)) is None:
             return HttpResponseRedirect(self.page_url(pk))
-        self.require(request, action, row)
         next_url = request.GET.get("next")
         if not url_has_allowed_host_and_scheme(next_url, allowed_hosts=None):
             next_url = None
@@ -274,33 +278,12 @@ def with_actions[S: type[ActionAdmin]](subject: str) -> Callable[[S], S]:
         admin_class.bulk_actions = tuple(action for action in actions if action.is_bulk or admin_class.states)
         admin_class.actions = [_make_list_action(action) for action in admin_class.bulk_actions]  # type: ignore[assignment]
         for action in actions:
-            _add_button_for_one(admin_class, action)
-        for action in admin_class.bulk_actions:
-            if action.filter_states & admin_class.states:
-                _add_button_for_all(admin_class, action)
+            add_button(admin_class, action, lambda own, *args: own.object_action_view(*args), is_for_one=True)
+        for action in [each for each in admin_class.bulk_actions if each.filter_states & admin_class.states]:
+            add_button(admin_class, action, lambda own, *args: own.matching_action_view(*args), is_for_all=True)
         return admin_class
 
     return add
-
-
-def _add_button_for_one(admin_class: type[ActionAdmin], action: Action) -> None:
-    add_button(
-        admin_class,
-        action,
-        lambda model_admin, request, pk: model_admin.object_action_view(request, action, pk),
-        is_for_one=True,
-    )
-
-
-def _add_button_for_all(admin_class: type[ActionAdmin], action: Action) -> None:
-    add_button(
-        admin_class,
-        action,
-        lambda model_admin, request: model_admin.matching_action_view(request, action),
-        is_offered=lambda model_admin, request, _: model_admin.is_offered_for_all(request, action),
-        is_for_one=False,
-        is_for_all=True,
-    )
 
 
 def _make_list_action(action: Action) -> Callable[..., HttpResponse | None]:

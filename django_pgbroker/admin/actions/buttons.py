@@ -174,7 +174,7 @@ def add_button(
     action: Action,
     handle: View,
     *,
-    is_for_one: bool,
+    is_for_one: bool = False,
     is_offered: Callable[[Any, HttpRequest, Any], bool] | None = None,
     label: Text | None = None,
     is_for_all: bool = False,
@@ -184,7 +184,7 @@ def add_button(
     The URL is ``<id>/<action>/`` for one object, and ``<action>/`` for a list.
 
     Args:
-        handle: The view. It receives the admin, the request and, for one object, its primary key.
+        handle: The view. It receives the admin, the request, the action and, for one object, its primary key.
         is_for_one: Whether the button is on a detail page.
         is_offered: Returns whether to show the button, given the admin, the request and the object or ``None``. By
             default, it is shown if the user has permission and the action applies to the object.
@@ -195,12 +195,14 @@ def add_button(
     name = f"{slug}_one" if is_for_one else f"{slug}_matching"
 
     def on_page(model_admin: Any, request: HttpRequest, pk: int) -> HttpResponseBase:
-        return handle(model_admin, request, pk)
+        return handle(model_admin, request, action, pk)
 
     def on_list(model_admin: Any, request: HttpRequest) -> HttpResponseBase:
-        return handle(model_admin, request)
+        return handle(model_admin, request, action)
 
     def is_possible(model_admin: Any, request: HttpRequest, row: Any) -> bool:
+        if is_for_all:
+            return bool(model_admin.is_offered_for_all(request, action))
         check = model_admin.is_offered_for_one if is_for_one else model_admin.is_permitted
         return bool(check(request, action, row))
 

@@ -18,13 +18,7 @@ from django_pgbroker.admin.access import Viewer
 from django_pgbroker.admin.actions.base import ActionAdmin, with_actions
 from django_pgbroker.admin.audit_entry import audit_sections
 from django_pgbroker.admin.base import Rows
-from django_pgbroker.admin.display import (
-    NOTHING,
-    badge,
-    is_id,
-    relative_time,
-    shorten,
-)
+from django_pgbroker.admin.display import NOTHING, badge, is_id, relative_time, shorten
 from django_pgbroker.admin.failures.error_names import parse_fingerprint, with_job_types
 from django_pgbroker.admin.filters import BooleanFilter, JobTypeFilter, QueueFilter
 from django_pgbroker.admin.pagination import Key, KeysetChangeList

@@ -31,11 +31,7 @@ from django_pgbroker.domain.errors import (
 )
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.payload import read_json
-from django_pgbroker.domain.schedules.misfire import (
-    DEFAULT_CATCH_UP_COUNT,
-    DEFAULT_CATCH_UP_WINDOW,
-    DEFAULT_GRACE,
-)
+from django_pgbroker.domain.schedules.misfire import DEFAULT_CATCH_UP_COUNT, DEFAULT_CATCH_UP_WINDOW, DEFAULT_GRACE
 from django_pgbroker.domain.schedules.spec import SCHEDULE_OPTIONS, TIMING_OPTIONS, ScheduleSpec, read_schedule
 from django_pgbroker.domain.schedules.targets import JOB_OPTIONS
 from django_pgbroker.domain.schedules.time_zones import UTC_NAME, list_zones

@@ -1,7 +1,6 @@
 """The list and detail pages of schedules, with their status, timing and last run."""
 
 from datetime import UTC
-from functools import partial
 from typing import Any, ClassVar
 
 from django.contrib import admin
@@ -25,7 +24,7 @@ from django_pgbroker.domain.formatting import describe_seconds
 from django_pgbroker.domain.schedules.occurrence_states import Cause
 from django_pgbroker.domain.schedules.time_zones import UTC_NAME, find_zone
 from django_pgbroker.models import Schedule, ScheduleRun
-from django_pgbroker.presenters.values import Section
+from django_pgbroker.presenters.values import Section, created_link, schedule_badge
 
 
 class ScheduleChangeList(KeysetChangeList):
@@ -34,7 +33,6 @@ class ScheduleChangeList(KeysetChangeList):
     def get_results(self, request: HttpRequest) -> None:
         from django_pgbroker.admin.rendering import HtmlRenderer
         from django_pgbroker.operations.schedules.overview import describe_schedules
-        from django_pgbroker.presenters.schedules import created_link
 
         super().get_results(request)
         for overview in describe_schedules(self.result_list, self.queryset.db):
@@ -102,8 +100,6 @@ class ScheduleAdmin(RestrictedColumns, ActionAdmin):
 
     @admin.display(description=gettext_lazy("state"))
     def state(self, schedule: Any) -> SafeString:
-        from django_pgbroker.presenters.schedules import schedule_badge
-
         return badge(*schedule_badge(schedule.overview.status.value))
 
     @admin.display(description=gettext_lazy("timing"))
@@ -130,8 +126,6 @@ class ScheduleAdmin(RestrictedColumns, ActionAdmin):
 
     @admin.display(description=gettext_lazy("last run"))
     def last(self, schedule: Any) -> SafeString | str:
-        from django_pgbroker.presenters.schedules import schedule_badge
-
         last = schedule.overview.last
         if last is None:
             return NOTHING
@@ -151,26 +145,20 @@ class ScheduleAdmin(RestrictedColumns, ActionAdmin):
         return schedule_sections(read_schedule_detail(obj)) + audit_sections(request, schedule=obj.pk)
 
 
-def _call_view(action: Action, *args: Any) -> HttpResponse:
+def _call_view(model_admin: ActionAdmin, request: HttpRequest, action: Action, *args: int) -> HttpResponse:
     from django_pgbroker.admin.schedules.views import VIEWS
 
-    return VIEWS[action.name](*args)
+    return VIEWS[action.name](model_admin, request, *args)
 
 
-add_button(
-    ScheduleAdmin,
-    CREATE_SCHEDULE,
-    partial(_call_view, CREATE_SCHEDULE),
-    is_for_one=False,
-    label=gettext_lazy("Create a schedule"),
-)
+add_button(ScheduleAdmin, CREATE_SCHEDULE, _call_view, label=gettext_lazy("Create a schedule"))
 add_button(
     ScheduleAdmin,
     EDIT_SCHEDULE,
-    partial(_call_view, EDIT_SCHEDULE),
+    _call_view,
     is_for_one=True,
     is_offered=lambda model_admin, request, row: (
         model_admin.is_offered_for_one(request, EDIT_SCHEDULE, row) and row.owner is None
     ),
 )
-add_button(ScheduleAdmin, BACKFILL_SCHEDULE, partial(_call_view, BACKFILL_SCHEDULE), is_for_one=True)
+add_button(ScheduleAdmin, BACKFILL_SCHEDULE, _call_view, is_for_one=True)

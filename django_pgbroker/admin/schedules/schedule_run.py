@@ -16,7 +16,14 @@ from django_pgbroker.admin.pagination import Key, KeysetChangeList
 from django_pgbroker.admin.schedules.filters import CauseFilter, OccurrenceStateFilter, ScheduleFilter
 from django_pgbroker.models import Job, Schedule, ScheduleRun
 from django_pgbroker.models.state_labels import state_label
-from django_pgbroker.presenters.values import Section, named_link
+from django_pgbroker.presenters.values import (
+    Section,
+    created_link,
+    creation_delay,
+    describe_missed_occurrences,
+    named_link,
+    schedule_badge,
+)
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _TICK = timedelta(microseconds=1)
@@ -94,8 +101,6 @@ class ScheduleRunAdmin(RestrictedColumns, ReadOnlyAdmin):
 
     @admin.display(description=gettext_lazy("outcome"))
     def outcome(self, run: Any) -> SafeString | str:
-        from django_pgbroker.presenters.schedules import schedule_badge
-
         return self.html(run, schedule_badge(run.overview.outcome))
 
     @admin.display(description=gettext_lazy("cause"))
@@ -104,30 +109,18 @@ class ScheduleRunAdmin(RestrictedColumns, ReadOnlyAdmin):
 
     @admin.display(description=gettext_lazy("job or run group"))
     def made(self, run: Any) -> SafeString | str:
-        from django_pgbroker.presenters.schedules import created_link
-
         return self.html(run, created_link(run.overview))
 
     @admin.display(description=gettext_lazy("delay"))
     def lateness(self, run: Any) -> str:
-        from django_pgbroker.presenters.schedules import creation_delay
-
         return self.html(run, creation_delay(run.overview))
 
     @admin.display(description=gettext_lazy("missed"))
     def missed(self, run: Any) -> str:
-        from django_pgbroker.presenters.schedules import describe_missed_occurrences
-
         return self.html(run, describe_missed_occurrences(run.overview))
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
         from django_pgbroker.operations.schedules.history import describe_runs
-        from django_pgbroker.presenters.schedules import (
-            created_link,
-            creation_delay,
-            describe_missed_occurrences,
-            schedule_badge,
-        )
 
         [overview] = describe_runs([obj])
         facts = [

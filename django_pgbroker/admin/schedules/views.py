@@ -96,11 +96,8 @@ def _create(model_admin: ActionAdmin, request: HttpRequest) -> HttpResponse:
 
 
 def _edit(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpResponse:
-    model_admin.require(request, EDIT_SCHEDULE)
-    row = model_admin.get_object(request, str(pk))
-    if row is None:
+    if (row := model_admin.find_permitted(request, EDIT_SCHEDULE, pk)) is None:
         return HttpResponseRedirect(model_admin.page_url(pk))
-    model_admin.require(request, EDIT_SCHEDULE, row)
     if row.owner is not None:
         message = _(
             "Schedule %(name)s is declared in %(owner)s. You can disable it here, but you must edit it in the code."
@@ -157,11 +154,8 @@ def _render_form(model_admin: ActionAdmin, request: HttpRequest, title: str, con
 
 
 def _backfill(model_admin: ActionAdmin, request: HttpRequest, pk: int) -> HttpResponse:
-    model_admin.require(request, BACKFILL_SCHEDULE)
-    row = model_admin.get_object(request, str(pk))
-    if row is None:
+    if (row := model_admin.find_permitted(request, BACKFILL_SCHEDULE, pk)) is None:
         return HttpResponseRedirect(model_admin.page_url(pk))
-    model_admin.require(request, BACKFILL_SCHEDULE, row)
     is_submitted = CONFIRMED in request.POST or PREVIEW in request.POST
     form = BackfillForm(request.POST if is_submitted else None, action=BACKFILL_SCHEDULE, subject=row)
     context: dict[str, Any] = {"form": form, "back_url": model_admin.page_url(pk)}

@@ -106,7 +106,6 @@ class SignalAdmin(ActionAdmin):
 add_button(
     SignalAdmin,
     actions.SEND_SIGNAL,
-    lambda model_admin, request: model_admin.send_view(request),
-    is_for_one=False,
+    lambda model_admin, request, _action: model_admin.send_view(request),
     label=gettext_lazy("Send a signal"),
 )
