@@ -44,6 +44,8 @@ _EXIT_SECONDS = 10.0
 #: After the jobs are released, a handler that is still running can delay the exit by this long.
 _HANDLER_SECONDS = 2.0
 
+_UVICORN = "uvicorn.server"
+
 #: The packages whose SIGTERM handlers are known to let the worker stop. Hypercorn's belongs to asyncio.
 _GRACEFUL_PACKAGES = {"asyncio", "django_pgbroker", "granian", "gunicorn", "uvicorn"}
 
@@ -190,7 +192,7 @@ def _follow_sigterm() -> None:
 
 def _follow_uvicorn() -> None:
     """After a graceful stop, uvicorn ends the process with the signal that it received, so no exit hook runs."""
-    if module := sys.modules.get("uvicorn.server"):
+    if module := sys.modules.get(_UVICORN):
         _wrap_uvicorn(module.Server)
 
 

@@ -8,7 +8,7 @@ import os
 import sys
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from functools import cache, partial
 from queue import Empty, SimpleQueue
@@ -166,9 +166,9 @@ def _call_and_clean_up(function: Callable[..., Any], *args: Any, **kwargs: Any) 
     return value
 
 
-def assign_sync_thread(context: ThreadSensitiveContext, thread: ThreadPoolExecutor) -> Any:
+def assign_sync_thread(context: ThreadSensitiveContext, thread: Executor) -> Any:
     """Choose the thread in which ``sync_to_async()`` runs the calls of a context. Return the previous thread."""
-    threads = SyncToAsync.context_to_thread_executor
+    threads: Any = SyncToAsync.context_to_thread_executor
     previous, threads[context] = threads.get(context), thread
     return previous
 
