@@ -1,4 +1,4 @@
-"""Compare tasks, atomic jobs, tags, unique keys and typed arguments with plain jobs.
+"""Compare tasks, atomic jobs, tags, unique keys, typed arguments and jobs that log with plain jobs.
 
 Usage: python -m tools.bench_features
 
@@ -6,6 +6,7 @@ It uses a temporary database, on the bundled server or on the one in DATABASE_UR
 to run only those.
 """
 
+import logging
 import os
 import sys
 import time
@@ -25,7 +26,7 @@ django.setup()
 from django.tasks import task  # noqa: E402
 from django.test import override_settings  # noqa: E402
 
-from django_pgbroker import job  # noqa: E402
+from django_pgbroker import JobContext, job  # noqa: E402
 from django_pgbroker.backend.results import write_header  # noqa: E402
 from django_pgbroker.bench.baselines import seconds_of_drain  # noqa: E402
 from django_pgbroker.bench.drain import drain_with_workers  # noqa: E402
@@ -56,6 +57,30 @@ unique_job = job("features.unique", queue=QUEUE, unique=True)(do_nothing)
 @job("features.typed", queue=QUEUE)
 def typed_job(order_id: UUID, amount: Decimal) -> None:
     """Do nothing with two typed arguments."""
+
+
+quiet_logger, verbose_logger = logging.getLogger("features.quiet"), logging.getLogger("features.verbose")
+verbose_logger.setLevel(logging.INFO)
+
+
+def log_five_lines(logger: logging.Logger | logging.LoggerAdapter[logging.Logger], recipient: str) -> None:
+    for step in range(5):
+        logger.info("Step %d for %s", step, recipient)
+
+
+@job("features.ctx_logger", queue=QUEUE)
+def log_with_context(ctx: JobContext, recipient: str, note: str) -> None:
+    log_five_lines(ctx.logger, recipient)
+
+
+@job("features.logger_at_info", queue=QUEUE)
+def log_at_info(recipient: str, note: str) -> None:
+    log_five_lines(verbose_logger, recipient)
+
+
+@job("features.logger_off", queue=QUEUE)
+def log_turned_off(recipient: str, note: str) -> None:
+    log_five_lines(quiet_logger, recipient)
 
 
 def read_context(context: object, recipient: str, note: str) -> None:
@@ -134,6 +159,13 @@ def main(wanted: Sequence[str]) -> None:
         comparisons: dict[str, tuple[int, Measure, Measure]] = {
             "drain, task": (*drains, partial(drain, gateway, prepare_task(plain_task))),
             "drain, task with context": (*drains, partial(drain, gateway, prepare_task(context_task))),
+            **{
+                f"drain, {each.name}": (
+                    *drains,
+                    partial(drain, gateway, prepare_job(each, ARGUMENTS, NO_OPTIONS, None)),
+                )
+                for each in (log_with_context, log_at_info, log_turned_off)
+            },
             "drain, atomic": (DRAIN_PAIRS, partial(drain_orm, gateway, "orm"), partial(drain_orm, gateway, "atomic")),
             "single enqueue, task": (*single, partial(enqueue_singly, plain_task.enqueue)),
             "single enqueue, one tag": (*single, partial(enqueue_singly, enqueue_with_tag)),
