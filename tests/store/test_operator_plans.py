@@ -48,7 +48,7 @@ STATEMENTS = [
     ("find_job_status", {"id": ARCHIVED + 7}, 2),
     ("find_claims_of_worker", {"worker_id": 1, "registration": None}, 500),
     ("find_unserved_types", {"batch": BATCH, "lost_after": 5.0}, 2 * BATCH),
-    ("find_interrupted_jobs", {"least": 3, "bound": BATCH}, 500 + 2 * BATCH),
+    ("find_interrupted_jobs", {"least": 0, "bound": BATCH}, 500 + 2 * BATCH),
     ("find_live_members", {"group_id": 7, "after": 0, "batch": 5}, 5),
     ("find_first_members", {"group_id": 7, "most": 5}, 10),
     ("find_failed_members", {"group_id": 7, "after": 0, "rows": 5, "finished_before": None}, 5),
