@@ -14,6 +14,7 @@ from celery.worker.request import create_request_cls
 from django.db import connections
 from kombu.serialization import dumps, loads
 
+from django_pgbroker.contrib.celery import worker_signals
 from django_pgbroker.contrib.celery.app import list_all_apps
 from django_pgbroker.contrib.celery.connections import use_database
 from django_pgbroker.contrib.celery.consumer.delivery import Delivery
@@ -21,7 +22,7 @@ from django_pgbroker.contrib.celery.consumer.link import Deliver
 from django_pgbroker.contrib.celery.consumer.receivers import REPORT
 from django_pgbroker.contrib.celery.internals import list_receivers, list_task_names, without_django_fixups
 from django_pgbroker.contrib.celery.reporting import find_message
-from django_pgbroker.contrib.celery.worker_signals import Sender
+from django_pgbroker.runtime.lifecycle import WorkerEvent
 from django_pgbroker.testing import run_jobs
 from tests.celery_broker.conftest import app, echo
 from tests.celery_broker.helpers import declare, job_of
@@ -52,7 +53,7 @@ def test_the_django_fixup_can_be_suspended(app, monkeypatch):
     monkeypatch.setenv("CELERY_SKIP_CHECKS", "1")
     with Celery("with_fixup") as other:
         with without_django_fixups():
-            responses = signals.import_modules.send(other) + signals.worker_init.send(Sender(other))
+            responses = signals.import_modules.send(other) + signals.worker_init.send(worker_signals.Sender(other))
         assert {response for _, response in responses} == {None}
         assert (calls, signals.task_prerun.has_listeners()) == ([], False)
 
@@ -75,11 +76,20 @@ def test_receivers_are_listed():
 def test_the_tracer_keeps_the_request_of_a_task_that_overrides_call(app):
     class Wrapped(app.Task):
         def __call__(self, *args, **kwargs):
-            return super().__call__(*args, **kwargs)
+            return super().__call__(*args, **kwargs) is self.request
 
-    result = declare(app, name="shop.wrapped", base=Wrapped, bind=True)(lambda self: self.request.id).delay()
+    result = declare(app, name="shop.wrapped", base=Wrapped, bind=True)(lambda self: self.request).delay()
     run_jobs()
-    assert result.get(timeout=5) == result.id == job_of(result).wait(5).strip("'")
+    assert (result.get(timeout=5), job_of(result).wait(5)) == (True, "True")
+
+
+def test_a_child_process_refuses_to_wait_for_a_result(app, echo, monkeypatch):
+    monkeypatch.setattr(worker_signals, "_set_up_logging", lambda app: None)
+    monkeypatch.setattr(worker_signals, "_print_if_unhandled", lambda logger, formatter: None)
+    with worker_signals._until_exit:
+        worker_signals.send_worker_signals(event=WorkerEvent.CHILD_STARTED)
+        with pytest.raises(RuntimeError):
+            echo.delay().get(timeout=0.01)
 
 
 def test_async_code_reaches_the_thread_that_called_it(broker_database):

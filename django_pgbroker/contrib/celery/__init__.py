@@ -35,10 +35,10 @@ _add_step = lazy_function(f"{__name__}.consumer.step.add_step")
 _connect_receivers = lazy_function(f"{__name__}.consumer.receivers.connect_receivers")
 _check_celery = lazy_function(f"{__name__}.checks.check_celery")
 _guard_results = lazy_function(f"{__name__}.uncommitted.guard_results")
+_on_worker_event = lazy_function(f"{__name__}.worker_signals.send_worker_signals")
 _prepare_celery_worker = lazy_function(f"{__name__}.brokers.prepare_celery_worker")
 _register_tasks = lazy_function(f"{__name__}.job_types.register_tasks")
 _revoke_cancelled = lazy_function(f"{__name__}.revocations.revoke_cancelled")
-_send_worker_signals = lazy_function(f"{__name__}.worker_signals.send_worker_signals")
 
 
 def install() -> None:
@@ -94,7 +94,3 @@ def _on_worker_init(sender: Any, **_: Any) -> None:
         _add_step(sender)
     elif uses_pgbroker(sender.app):
         _prepare_celery_worker(sender)
-
-
-def _on_worker_event(**kwargs: Any) -> None:
-    _send_worker_signals(**kwargs)
