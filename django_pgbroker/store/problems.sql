@@ -207,8 +207,9 @@ where id = %(id)s::bigint and state = {{ job.dead }};
 -- returns: job type name, id, interruptions, created_at
 -- moves:
 -- locks:   none
--- index:   job_running, job_claim
+-- index:   job_running, job_claim, job_step_pkey, execution_pkey
 -- An interrupted job keeps its place at the head of its queue. The workers' slots limit the number of running jobs.
+-- A resumable job is making progress, so only the interruptions after its last step or cursor count.
 select distinct on (1) (select name from pgbroker.job_type where id = job_type_id), id, interruptions, created_at
 from (
     select id, job_type_id, interruptions, created_at from pgbroker.job where state = {{ job.running }}
@@ -218,7 +219,13 @@ from (
         where queue_id = queue.id and state = {{ job.pending }} order by claim_order, id limit %(bound)s::bigint
     ) as head
 ) as seen
-where interruptions >= %(least)s::int
+where interruptions >= %(least)s::int and coalesce((
+    select (
+        select count(*) >= %(least)s::int from pgbroker.execution
+        where job_id = seen.id and finished_at > step.finished_at and outcome = {{ outcome.interrupted }}
+    )
+    from pgbroker.job_step as step where step.job_id = seen.id order by step.finished_at desc limit 1
+), true)
 order by 1, id desc;
 
 

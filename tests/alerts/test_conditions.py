@@ -161,6 +161,22 @@ def test_a_job_that_shutdowns_keep_interrupting_alerts_once_and_the_doctor_names
     assert site.check() == []
 
 
+def test_a_resumable_job_is_only_reported_when_it_stops_making_progress(rows, gateway):
+    job_rows = JobRows(rows)
+    job_id = job_rows.job()
+
+    def restart_worker(*, saves_step):
+        [claim] = job_rows.claim(gateway, 1)
+        if saves_step:
+            step = "insert into pgbroker.job_step values (%s, %s, %s, 'null', pgbroker.clock())"
+            rows.run(step, job_id, f"step {claim.lease_token}", claim.lease_token)
+        acknowledge_jobs(gateway, [interrupt(claim, "any reason")])
+        return CHECKS["interrupted_jobs"](CheckContext("default", gateway)).figures["jobs"]
+
+    assert [restart_worker(saves_step=True) for _ in range(5)] == [[]] * 5
+    assert [restart_worker(saves_step=False) for _ in range(2)] == [[], [job_id]]
+
+
 def test_the_count_of_interruptions_does_not_overflow(rows, gateway):
     job_rows = JobRows(rows)
     job_id = job_rows.job()

@@ -104,7 +104,7 @@ TABLES = {
         policy(sees("job", "job_id")),
         producer="select delete",
         worker="insert update",
-        maintenance="select(job_id) delete",
+        maintenance="select(job_id, finished_at) delete",
     ),
     "job_tag": Access(
         policy(is_active(), check=all_of(is_active(), sees("job", "job_id"))),
