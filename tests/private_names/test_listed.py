@@ -56,7 +56,7 @@ def test_each_private_name_is_behind_one_function():
 
 def test_each_listed_name_is_still_used():
     for _, names, path, scope in read_rows():
-        source = ast.unparse(next(node for each, node in walk(read_sources()[path]) if each == scope))
+        source = ast.unparse(next((node for each, node in walk(read_sources()[path]) if each == scope), ast.Pass()))
         assert [name for name in names if name not in source] == [], (path, scope)
 
 

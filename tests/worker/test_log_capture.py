@@ -123,10 +123,10 @@ def test_python_still_prints_the_warnings_that_have_no_handler(logger, capsys):
 
 
 @pytest.mark.parametrize(("hide", "shown"), [(mask, ["*** sent"]), (mask_a_copy, ["*** sent"]), (drop, [])])
-@pytest.mark.parametrize("place", ["handler", "handler for warnings", "behind a queue", "logger"])
+@pytest.mark.parametrize("place", ["handler", "handler for errors", "behind a queue", "logger"])
 @pytest.mark.parametrize("method", ["ctx.info", "ctx.warning", "other.info", "other.warning"])
 def test_the_filters_of_the_project_apply(logger, monkeypatch, *, hide, shown, place, method):
-    handler = Output(hide, level=logging.WARNING if place == "handler for warnings" else logging.NOTSET)
+    handler = Output(hide, level=logging.ERROR if place == "handler for errors" else logging.NOTSET)
     if place == "behind a queue":
         listener = logging.handlers.QueueListener(queue.Queue(), handler)
         handler = logging.handlers.QueueHandler(listener.queue)

@@ -2,11 +2,13 @@
 
 import logging
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
 from copy import copy
 from typing import NamedTuple, cast
+
+from django.utils.log import AdminEmailHandler
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.failures.tracebacks import format_traceback
@@ -117,11 +119,12 @@ def _save(record: logging.LogRecord, *, was_dispatched: bool) -> None:
 
 
 def _apply_filters(
-    record: logging.LogRecord, handlers: Iterable[logging.Handler], was_dispatched: bool
+    record: logging.LogRecord, handlers: Sequence[logging.Handler], was_dispatched: bool
 ) -> logging.LogRecord | None:
     """Return the record as the filters of the project's handlers leave it, or ``None`` if they all reject it."""
     # The filters of a handler for errors, such as a limit on emails, aren't meant for other records.
-    handlers = [each for each in handlers if each.level <= max(record.levelno, logging.WARNING)]
+    ordinary = [each for each in handlers if each.level <= max(record.levelno, logging.WARNING)]
+    handlers = ordinary or [each for each in handlers if not isinstance(each, AdminEmailHandler)]
     filtered, is_accepted = record, not handlers
     for handler in handlers:
         last = handler.filters[-1] if handler.filters else None
