@@ -4,16 +4,19 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from time import perf_counter
 
-from django_pgbroker.bench.errors import BenchError
-from django_pgbroker.bench.report import Report, milliseconds, read_environment
-from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE, SMALL_QUEUE, add_jobs, empty_tables, scratch_database
+from django_pgbroker.bench.report import BenchError, Report, milliseconds
+from django_pgbroker.bench.scratch import (
+    QUEUE,
+    SMALL_QUEUE,
+    add_jobs,
+    empty_tables,
+    prepare_claim,
+)
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.names import find_job_type_ids, find_queue_ids
 
 BATCH = 100
 
@@ -46,7 +49,7 @@ class BacklogReport(Report):
 
 
 def measure_backlog(
-    alias: str, *, pending: int, small_pending: int, claims: int, log: Callable[[str], None] = lambda _: None
+    gateway: Gateway, *, pending: int, small_pending: int, claims: int, log: Callable[[str], None]
 ) -> BacklogReport:
     """Claim 100 jobs alternately from a large and a small queue, ``claims`` times each, with the workers' statement.
 
@@ -56,22 +59,19 @@ def measure_backlog(
         BenchError: A claim returned too few jobs.
     """
     timed: dict[str, list[float]] = {QUEUE: [], SMALL_QUEUE: []}
-    with scratch_database(alias) as gateway:
-        empty_tables(gateway)
-        add_jobs(gateway, pending, log=log)
-        add_jobs(gateway, small_pending, SMALL_QUEUE)
-        gateway.connection.execute("vacuum (analyze) pgbroker.job, pgbroker.job_payload", prepare=False)
-        log(f"created queues of {pending:,} and {small_pending:,} jobs")
-        for number in range(claims + _WARM_UP):
-            for queue, seconds in timed.items():
-                seconds.append(_time_claim(gateway, queue))
-            if number and number % _PROGRESS_CLAIMS == 0:
-                log(f"{number:,} of {claims:,} claims: p50 {milliseconds(timed[QUEUE][_WARM_UP:], 50):.2f} ms")
-        environment = read_environment(gateway)
+    empty_tables(gateway)
+    add_jobs(gateway, pending, log=log)
+    add_jobs(gateway, small_pending, SMALL_QUEUE)
+    gateway.connection.execute("vacuum (analyze) pgbroker.job, pgbroker.job_payload", prepare=False)
+    log(f"created queues of {pending:,} and {small_pending:,} jobs")
+    for number in range(claims + _WARM_UP):
+        for queue, seconds in timed.items():
+            seconds.append(_time_claim(gateway, queue))
+        if number and number % _PROGRESS_CLAIMS == 0:
+            log(f"{number:,} of {claims:,} claims: p50 {milliseconds(timed[QUEUE][_WARM_UP:], 50):.2f} ms")
     large, small = (seconds[_WARM_UP:] for seconds in timed.values())
     p99_ms, small_p99_ms = milliseconds(large, 99), milliseconds(small, 99)
     return BacklogReport(
-        **environment,
         pending=pending,
         small_pending=small_pending,
         claims=claims,
@@ -86,13 +86,10 @@ def measure_backlog(
 
 def _time_claim(gateway: Gateway, queue: str) -> float:
     """Return the seconds that one claim takes on the client, and restore the queue's length."""
-    queue_id = find_queue_ids(gateway, [queue])[queue]
-    job_type_ids = find_job_type_ids(gateway, [JOB_TYPE]).values()
+    claim = prepare_claim(gateway, queue, batch=BATCH)
     with gateway.transaction():
         started = perf_counter()
-        claimed = claim_jobs(
-            gateway, queue_id=queue_id, job_type_ids=job_type_ids, batch=BATCH, lease_seconds=60.0, worker_id=0
-        )
+        claimed = claim()
         seconds = perf_counter() - started
     if len(claimed) != BATCH:
         raise BenchError(

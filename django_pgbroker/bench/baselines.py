@@ -8,8 +8,8 @@ from typing import Any
 
 from django.db import connections
 
-from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.handlers import ARGUMENTS, Handler
+from django_pgbroker.bench.report import BenchError
 from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE, seed
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.claim import claim_params

@@ -2,19 +2,17 @@
 
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from django_pgbroker.bench.report import Report, milliseconds, read_environment
+from django_pgbroker.bench.report import Report, milliseconds
 from django_pgbroker.bench.resource_usage import read_dead_rows, read_sizes, size_of_job
-from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE, add_jobs, open_bench_gateway, scratch_database
+from django_pgbroker.bench.scratch import QUEUE, add_jobs, open_bench_gateway, prepare_claim
 from django_pgbroker.bench.worker_process import WorkerConfig
 from django_pgbroker.bench.workers import WorkerProcess, count_completed, read_pipe, start_workers
 from django_pgbroker.domain.formatting import counted
-from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.names import find_job_type_ids, find_queue_ids
 
 #: When the backlog falls below the minimum, it is refilled in batches up to the maximum.
 _MIN_JOBS = 20_000
@@ -75,7 +73,7 @@ class ChurnReport(Report):
 
 
 def measure_churn(
-    alias: str, *, seconds: float, old_snapshot_seconds: float = 0, log: Callable[[str], None] = lambda _: None
+    gateway: Gateway, *, seconds: float, old_snapshot_seconds: float = 0, log: Callable[[str], None]
 ) -> ChurnReport:
     """Run no-op jobs for ``seconds`` in one worker process with maintenance tasks, and keep its queue filled.
 
@@ -85,28 +83,25 @@ def measure_churn(
     Raises:
         BenchError: The worker exited, or a job failed.
     """
-    with scratch_database(alias) as gateway, ExitStack() as stack:
-        add_jobs(gateway, _MAX_JOBS)
-        config = WorkerConfig(alias, gateway.connection.info.dbname, runs_maintenance=True, reports_claims=True)
-        [worker] = stack.enter_context(start_workers(gateway, config))
-        churn = _Churn(alias, gateway, worker, log)
+    add_jobs(gateway, _MAX_JOBS)
+    config = WorkerConfig(gateway.alias, gateway.connection.info.dbname, runs_maintenance=True, reports_claims=True)
+    with start_workers(gateway, config) as [worker]:
+        churn = _Churn(gateway, worker, log)
         first = min(_FIRST_SECONDS, seconds / 4)
         churn.run_until(first)
         sizes_before, jobs_before = read_sizes(gateway), count_completed(gateway)
         middle = (max((seconds - old_snapshot_seconds) / 2, first), (seconds + old_snapshot_seconds) / 2)
         churn.run_until(middle[0])
         if old_snapshot_seconds:
-            with _old_snapshot(alias):
+            with _old_snapshot(gateway.alias):
                 churn.run_until(middle[1])
         churn.run_until(seconds)
         jobs, sizes, elapsed = count_completed(gateway), read_sizes(gateway), churn.seconds
-        environment = read_environment(gateway)
     claims = _between(churn.claims, first, seconds)
     before = milliseconds(_between(churn.claims, first, middle[0]), 99) if old_snapshot_seconds else None
     during = milliseconds(_between(churn.claims, *middle), 99) if old_snapshot_seconds else None
     probe = milliseconds(_between(churn.probes, *middle), 99) if old_snapshot_seconds else None
     return ChurnReport(
-        **environment,
         seconds=seconds,
         old_snapshot_seconds=old_snapshot_seconds,
         jobs=jobs,
@@ -131,7 +126,6 @@ def measure_churn(
 class _Churn:
     """One run, which fills and probes the queue and collects the worker's claim times."""
 
-    alias: str
     gateway: Gateway
     worker: WorkerProcess
     log: Callable[[str], None]
@@ -145,8 +139,7 @@ class _Churn:
         self._is_filling = False
         self._sampled_at = 0.0
         self._sampled_jobs = 0
-        self._queue_id = find_queue_ids(self.gateway, [QUEUE])[QUEUE]
-        self._job_type_ids = list(find_job_type_ids(self.gateway, [JOB_TYPE]).values())
+        self._claim = prepare_claim(self.gateway, QUEUE, batch=1)
 
     @property
     def seconds(self) -> float:
@@ -176,16 +169,8 @@ class _Churn:
 
     def _probe(self) -> None:
         """Claim one job from the head of the queue, and roll back."""
-        connection = self.gateway.connection
-        with connection.transaction(force_rollback=True):
-            claimed = claim_jobs(
-                self.gateway,
-                queue_id=self._queue_id,
-                job_type_ids=self._job_type_ids,
-                batch=1,
-                lease_seconds=60.0,
-                worker_id=0,
-            )
+        with self.gateway.connection.transaction(force_rollback=True):
+            claimed = self._claim()
         if claimed:
             self.probes.append(ClaimTime(self.seconds, claimed[0].claim_seconds))
 

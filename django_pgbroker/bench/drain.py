@@ -3,12 +3,13 @@
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from typing import Any
 
 from django_pgbroker.bench.baselines import drain_by_statements, run_in_plain_threads, seconds_of_drain
 from django_pgbroker.bench.handlers import FAILS_EVERY, LAST_FAILURE, make_atomic_handler, make_orm_handler, make_rows
-from django_pgbroker.bench.report import Report, median_of, read_environment, rounded
+from django_pgbroker.bench.report import Report, median_of, rounded
 from django_pgbroker.bench.resource_usage import resident_mb
-from django_pgbroker.bench.scratch import QUEUE, add_suspended_jobs, add_tenants, reset_limits, scratch_database, seed
+from django_pgbroker.bench.scratch import QUEUE, add_suspended_jobs, add_tenants, reset_limits, seed
 from django_pgbroker.bench.worker_process import WorkerConfig
 from django_pgbroker.bench.workers import start_workers, wait_until_completed
 from django_pgbroker.domain.formatting import counted
@@ -59,7 +60,7 @@ class DrainReport(Report):
 
 
 def measure_drain(
-    alias: str, *, jobs: int, concurrency: int, runs: int, handler: str, log: Callable[[str], None] = lambda _: None
+    gateway: Gateway, *, jobs: int, concurrency: int, runs: int, handler: str, log: Callable[[str], None]
 ) -> DrainReport:
     """Drain ``jobs`` jobs alternately with a worker process and a baseline, ``runs`` times each.
 
@@ -75,18 +76,15 @@ def measure_drain(
         BenchError: Not every job completed.
     """
     pairs: list[dict[str, float]] = []
-    with scratch_database(alias) as gateway:
-        config = WorkerConfig(alias, gateway.connection.info.dbname, handler, concurrency)
-        make_rows(gateway)
-        for number in range(1, runs + 1):
-            baseline = _measure_baseline(gateway, config, jobs, log)
-            drained = drain_with_workers(gateway, config, 1, jobs, log)
-            ratio = drained["jobs_per_second"] / baseline
-            pairs.append({**drained, "floor_jobs_per_second": baseline, "ratio": ratio})
-            log(f"run {number}: {drained['jobs_per_second']:,.0f} jobs/s, baseline {baseline:,.0f}, ratio {ratio:.2f}")
-        environment = read_environment(gateway)
+    config = WorkerConfig(gateway.alias, gateway.connection.info.dbname, handler, concurrency)
+    make_rows(gateway)
+    for number in range(1, runs + 1):
+        baseline = _measure_baseline(gateway, config, jobs, log)
+        drained = drain_with_workers(gateway, config, 1, jobs, log)
+        ratio = drained["jobs_per_second"] / baseline
+        pairs.append({**drained, "floor_jobs_per_second": baseline, "ratio": ratio})
+        log(f"run {number}: {drained['jobs_per_second']:,.0f} jobs/s, baseline {baseline:,.0f}, ratio {ratio:.2f}")
     return DrainReport(
-        **environment,
         jobs=jobs,
         concurrency=concurrency,
         handler=handler,
@@ -187,14 +185,14 @@ class ProcessesReport(Report):
 
 
 def measure_processes(
-    alias: str,
+    gateway: Gateway,
     *,
     jobs: int,
     processes: int,
     concurrency: int,
     runs: int,
     handler: str,
-    log: Callable[[str], None] = lambda _: None,
+    log: Callable[[str], None],
 ) -> ProcessesReport:
     """Drain ``jobs`` jobs alternately with one worker process and with ``processes``, ``runs`` times each.
 
@@ -204,21 +202,15 @@ def measure_processes(
         BenchError: Not every job completed.
     """
     pairs: list[dict[str, float]] = []
-    with scratch_database(alias) as gateway:
-        config = WorkerConfig(alias, gateway.connection.info.dbname, handler, concurrency)
-        make_rows(gateway)
-        for number in range(1, runs + 1):
-            one = drain_with_workers(gateway, config, 1, jobs, log)["jobs_per_second"]
-            together = drain_with_workers(gateway, config, processes, jobs, log)
-            rate = together["jobs_per_second"]
-            pairs.append({**together, "one_process_jobs_per_second": one, "ratio": rate / one})
-            log(
-                f"run {number}: {rate:,.0f} jobs/s with {processes} processes, "
-                f"{one:,.0f} with one, ratio {rate / one:.2f}"
-            )
-        environment = read_environment(gateway)
+    config = WorkerConfig(gateway.alias, gateway.connection.info.dbname, handler, concurrency)
+    make_rows(gateway)
+    for number in range(1, runs + 1):
+        one = drain_with_workers(gateway, config, 1, jobs, log)["jobs_per_second"]
+        together = drain_with_workers(gateway, config, processes, jobs, log)
+        rate = together["jobs_per_second"]
+        pairs.append({**together, "one_process_jobs_per_second": one, "ratio": rate / one})
+        log(f"run {number}: {rate:,.0f} jobs/s with {processes} processes, {one:,.0f} with one, ratio {rate / one:.2f}")
     return ProcessesReport(
-        **environment,
         jobs=jobs,
         processes=processes,
         concurrency=concurrency,
@@ -230,3 +222,9 @@ def measure_processes(
         rss_mb=pairs[-1].get("rss_mb"),
         runs=[rounded(pair) for pair in pairs],
     )
+
+
+def measure_workers(gateway: Gateway, *, processes: int, **options: Any) -> Report:
+    if processes > 1:
+        return measure_processes(gateway, processes=processes, **options)
+    return measure_drain(gateway, **options)

@@ -11,13 +11,14 @@ from django.db import connections, transaction
 
 from django_pgbroker.bench.baselines import record_statements
 from django_pgbroker.bench.handlers import ARGUMENTS, do_nothing, make_arguments
-from django_pgbroker.bench.report import Report, median_of, read_environment, rounded
-from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE, scratch_database
+from django_pgbroker.bench.report import Report, median_of, rounded
+from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.operations.enqueue.api import enqueue
 from django_pgbroker.operations.job_types import Producer
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.names import declare_names
+from django_pgbroker.store.gateway import Gateway
 
 _UNIQUE_TYPE = "pgbroker_bench.unique"
 
@@ -42,14 +43,14 @@ class EnqueueReport(Report):
 
 
 def measure_enqueue(
-    alias: str,
+    gateway: Gateway,
     *,
     jobs: int,
     runs: int,
     batch: int = 100,
     many: bool = False,
     unique: bool = False,
-    log: Callable[[str], None] = lambda _: None,
+    log: Callable[[str], None],
 ) -> EnqueueReport:
     """Enqueue jobs and send the recorded SQL as often, alternating after each commit so that noise affects both.
 
@@ -60,18 +61,15 @@ def measure_enqueue(
         unique: Measure unique jobs, with plain jobs as the baseline.
     """
     pairs: list[dict[str, float]] = []
-    with scratch_database(alias) as gateway:
-        enqueue(JOB_TYPE, ARGUMENTS, using=alias)
-        for number in range(1, runs + 1):
-            baseline_seconds, measured_seconds = (_compare_unique if unique else _compare_with_sql)(
-                alias, jobs, batch, many
-            )
-            baseline, rate = jobs / baseline_seconds, jobs / measured_seconds
-            pairs.append({"jobs_per_second": rate, "floor_jobs_per_second": baseline, "ratio": rate / baseline})
-            log(f"run {number}: {rate:,.0f} jobs/s, baseline {baseline:,.0f}, ratio {rate / baseline:.2f}")
-        environment = read_environment(gateway)
+    enqueue(JOB_TYPE, ARGUMENTS, using=gateway.alias)
+    for number in range(1, runs + 1):
+        baseline_seconds, measured_seconds = (_compare_unique if unique else _compare_with_sql)(
+            gateway.alias, jobs, batch, many
+        )
+        baseline, rate = jobs / baseline_seconds, jobs / measured_seconds
+        pairs.append({"jobs_per_second": rate, "floor_jobs_per_second": baseline, "ratio": rate / baseline})
+        log(f"run {number}: {rate:,.0f} jobs/s, baseline {baseline:,.0f}, ratio {rate / baseline:.2f}")
     return EnqueueReport(
-        **environment,
         jobs=jobs,
         jobs_per_second=round(median_of(pairs, "jobs_per_second")),
         floor_jobs_per_second=round(median_of(pairs, "floor_jobs_per_second")),

@@ -4,10 +4,8 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from django_pgbroker.bench.errors import BenchError
-from django_pgbroker.bench.report import Report, read_environment
+from django_pgbroker.bench.report import BenchError, Report
 from django_pgbroker.bench.resource_usage import cpu_seconds, resident_mb
-from django_pgbroker.bench.scratch import scratch_database
 from django_pgbroker.bench.worker_process import WorkerConfig
 from django_pgbroker.bench.workers import WorkerProcess, start_workers
 from django_pgbroker.store.gateway import Gateway
@@ -41,27 +39,24 @@ class IdleReport(Report):
         )
 
 
-def measure_idle(alias: str, *, seconds: float, log: Callable[[str], None] = lambda _: None) -> IdleReport:
+def measure_idle(gateway: Gateway, *, seconds: float, log: Callable[[str], None]) -> IdleReport:
     """Watch a worker with default options and maintenance tasks on an empty queue, after 12 seconds of warm-up.
 
     Raises:
         BenchError: The system has no /proc, or the worker exited.
     """
-    with scratch_database(alias) as gateway:
-        # Leave no work for autovacuum, whose transactions would be counted too.
-        gateway.connection.execute("vacuum (analyze)", prepare=False)
-        config = WorkerConfig(alias, gateway.connection.info.dbname, runs_maintenance=True)
-        with start_workers(gateway, config) as [worker]:
-            _watch(worker, _WARM_UP_SECONDS, lambda _: None)
-            cpu, transactions, started = _cpu_seconds(worker), _transactions(gateway), time.monotonic()
-            _watch(worker, seconds, log)
-            transactions = _transactions(gateway) - transactions - _OWN_TRANSACTIONS
-            cpu = _cpu_seconds(worker) - cpu
-            elapsed = time.monotonic() - started
-            rss_mb = resident_mb(worker.process_id) or 0.0
-        environment = read_environment(gateway)
+    # Leave no work for autovacuum, whose transactions would be counted too.
+    gateway.connection.execute("vacuum (analyze)", prepare=False)
+    config = WorkerConfig(gateway.alias, gateway.connection.info.dbname, runs_maintenance=True)
+    with start_workers(gateway, config) as [worker]:
+        _watch(worker, _WARM_UP_SECONDS, lambda _: None)
+        cpu, transactions, started = _cpu_seconds(worker), _transactions(gateway), time.monotonic()
+        _watch(worker, seconds, log)
+        transactions = _transactions(gateway) - transactions - _OWN_TRANSACTIONS
+        cpu = _cpu_seconds(worker) - cpu
+        elapsed = time.monotonic() - started
+        rss_mb = resident_mb(worker.process_id) or 0.0
     return IdleReport(
-        **environment,
         seconds=seconds,
         rss_mb=rss_mb,
         cpu_percent=round(100 * cpu / elapsed, 3),

@@ -8,9 +8,8 @@ from typing import Any
 
 from django.db import transaction
 
-from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.handlers import make_arguments
-from django_pgbroker.bench.report import Report, median_of, milliseconds, read_environment, rounded
+from django_pgbroker.bench.report import BenchError, Report, median_of, milliseconds, rounded
 from django_pgbroker.bench.scratch import (
     HELD_TYPE,
     JOB_TYPE,
@@ -19,7 +18,6 @@ from django_pgbroker.bench.scratch import (
     add_tenants,
     empty_tables,
     reset_limits,
-    scratch_database,
 )
 from django_pgbroker.bench.worker_process import WorkerConfig
 from django_pgbroker.bench.workers import WorkerProcess, read_pipe, start_workers
@@ -62,7 +60,7 @@ class IsolationReport(Report):
 
 
 def measure_isolation(
-    alias: str, *, shape: str, pending: int, jobs: int, runs: int, log: Callable[[str], None] = lambda _: None
+    gateway: Gateway, *, shape: str, pending: int, jobs: int, runs: int, log: Callable[[str], None]
 ) -> IsolationReport:
     """Time ``jobs`` jobs without a backlog, then beside ``pending`` jobs of one of the ``BACKLOGS``.
 
@@ -70,34 +68,30 @@ def measure_isolation(
         BenchError: The backlog ran out, or the worker made no progress.
     """
     pairs: list[dict[str, float]] = []
-    with scratch_database(alias) as gateway:
-        config = WorkerConfig(alias, gateway.connection.info.dbname, shape, runs_maintenance=True)
-        tenants = add_tenants(gateway, _TENANTS)
-        for number in range(1, runs + 1):
-            empty_tables(gateway)
-            reset_limits(gateway, is_fair=shape == "tenant")
-            with start_workers(gateway, config) as [worker]:
-                _time_jobs(alias, worker, tenants, _WARM_UP)
-                plain = _time_jobs(alias, worker, tenants, jobs)
-                _add_backlog(alias, gateway, worker, shape, pending)
-                waits = _time_jobs(alias, worker, tenants, jobs)
-                if not _has_jobs(gateway, JobState.PENDING, JobState.PARKED):
-                    raise BenchError("The backlog ran out during the measurement. Increase --pending.")
-            pair = {f"p{percent}_ms": milliseconds(waits, percent) for percent in (50, 99)}
-            pair |= {f"plain_p{percent}_ms": milliseconds(plain, percent) for percent in (50, 99)}
-            pairs.append({**pair, "ratio": pair["p99_ms"] / pair["plain_p99_ms"]})
-            log(f"run {number}: p99 {pair['p99_ms']:.1f} ms, baseline {pair['plain_p99_ms']:.1f} ms")
-        environment = read_environment(gateway)
+    config = WorkerConfig(gateway.alias, gateway.connection.info.dbname, shape, runs_maintenance=True)
+    tenants = add_tenants(gateway, _TENANTS)
+    for number in range(1, runs + 1):
+        empty_tables(gateway)
+        reset_limits(gateway, is_fair=shape == "tenant")
+        with start_workers(gateway, config) as [worker]:
+            _time_jobs(gateway.alias, worker, tenants, _WARM_UP)
+            plain = _time_jobs(gateway.alias, worker, tenants, jobs)
+            _add_backlog(gateway, worker, shape, pending)
+            waits = _time_jobs(gateway.alias, worker, tenants, jobs)
+            if not _has_jobs(gateway, JobState.PENDING, JobState.PARKED):
+                raise BenchError("The backlog ran out during the measurement. Increase --pending.")
+        pair = {f"p{percent}_ms": milliseconds(waits, percent) for percent in (50, 99)}
+        pair |= {f"plain_p{percent}_ms": milliseconds(plain, percent) for percent in (50, 99)}
+        pairs.append({**pair, "ratio": pair["p99_ms"] / pair["plain_p99_ms"]})
+        log(f"run {number}: p99 {pair['p99_ms']:.1f} ms, baseline {pair['plain_p99_ms']:.1f} ms")
     medians: dict[str, Any] = rounded({key: median_of(pairs, key) for key in pairs[0]})
-    return IsolationReport(
-        **environment, **medians, shape=shape, pending=pending, jobs=jobs, runs=list(map(rounded, pairs))
-    )
+    return IsolationReport(**medians, shape=shape, pending=pending, jobs=jobs, runs=list(map(rounded, pairs)))
 
 
-def _add_backlog(alias: str, gateway: Gateway, worker: WorkerProcess, shape: str, pending: int) -> None:
+def _add_backlog(gateway: Gateway, worker: WorkerProcess, shape: str, pending: int) -> None:
     with gateway.transaction():
         add_jobs(gateway, pending, job_type=HELD_TYPE)
-    notify_workers(alias, QUEUE)
+    notify_workers(gateway.alias, QUEUE)
     if shape == "parked":
         _wait_until(worker, lambda: not _has_jobs(gateway, JobState.PENDING))
 

@@ -7,10 +7,9 @@ from dataclasses import dataclass
 
 from django.db import connections, transaction
 
-from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.handlers import ARGUMENTS
-from django_pgbroker.bench.report import Report, milliseconds, read_environment
-from django_pgbroker.bench.scratch import JOB_TYPE, scratch_database
+from django_pgbroker.bench.report import BenchError, Report, milliseconds
+from django_pgbroker.bench.scratch import JOB_TYPE
 from django_pgbroker.bench.worker_process import WorkerConfig
 from django_pgbroker.bench.workers import WorkerProcess, read_pipe, start_workers
 from django_pgbroker.domain.formatting import counted
@@ -78,7 +77,7 @@ class LatencyReport(Report):
 
 
 def measure_latency(
-    alias: str, *, jobs: int, gap_seconds: float, listens: bool, log: Callable[[str], None] = lambda _: None
+    gateway: Gateway, *, jobs: int, gap_seconds: float, listens: bool, log: Callable[[str], None]
 ) -> LatencyReport:
     """Enqueue one job at a time for an idle worker with maintenance tasks.
 
@@ -91,20 +90,19 @@ def measure_latency(
     Raises:
         BenchError: A job didn't start within a minute.
     """
-    with scratch_database(alias) as gateway:
-        config = WorkerConfig(alias, gateway.connection.info.dbname, "clock", listens=listens, runs_maintenance=True)
-        with start_workers(gateway, config) as [worker]:
-            time.sleep(_STARTUP_SECONDS)
-            _time_jobs(alias, worker, _WARM_UP, gap_seconds, lambda _: None)
-            commits_before = _count_commits(gateway)
-            timed = _time_jobs(alias, worker, jobs, gap_seconds, log)
-        _end_sessions(alias, gateway)
-        commits = _count_commits(gateway) - commits_before
-        latencies = list(timed.values())
-        claimed_after = _read_claims(gateway, list(timed))
-        environment = read_environment(gateway)
+    config = WorkerConfig(
+        gateway.alias, gateway.connection.info.dbname, "clock", listens=listens, runs_maintenance=True
+    )
+    with start_workers(gateway, config) as [worker]:
+        time.sleep(_STARTUP_SECONDS)
+        _time_jobs(gateway.alias, worker, _WARM_UP, gap_seconds, lambda _: None)
+        commits_before = _count_commits(gateway)
+        timed = _time_jobs(gateway.alias, worker, jobs, gap_seconds, log)
+    _end_sessions(gateway)
+    commits = _count_commits(gateway) - commits_before
+    latencies = list(timed.values())
+    claimed_after = _read_claims(gateway, list(timed))
     return LatencyReport(
-        **environment,
         jobs=jobs,
         listens=listens,
         gap_seconds=gap_seconds,
@@ -151,10 +149,10 @@ def _enqueue_one(alias: str) -> tuple[int, int]:
     return handle.id, committed_at[0]
 
 
-def _end_sessions(alias: str, gateway: Gateway) -> None:
+def _end_sessions(gateway: Gateway) -> None:
     """Disconnect and wait for all other sessions to end. A listening session reports its commits only then."""
     close_notifier(_TIMEOUT_SECONDS)
-    connections[alias].close()
+    connections[gateway.alias].close()
     deadline = time.monotonic() + _TIMEOUT_SECONDS
     while gateway.connection.execute(_OTHER_SESSIONS).fetchall() and time.monotonic() < deadline:
         time.sleep(0.1)

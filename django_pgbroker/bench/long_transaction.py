@@ -7,8 +7,8 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from django_pgbroker.bench.handlers import make_timed_arguments
-from django_pgbroker.bench.report import Report, milliseconds, read_environment
-from django_pgbroker.bench.scratch import JOB_TYPE, add_tenants, open_bench_gateway, reset_limits, scratch_database
+from django_pgbroker.bench.report import Report, milliseconds
+from django_pgbroker.bench.scratch import JOB_TYPE, add_tenants, open_bench_gateway, reset_limits
 from django_pgbroker.bench.worker_process import STEADY_KEYS, STEADY_OPTIONS, WorkerConfig
 from django_pgbroker.bench.workers import WorkerProcess, read_pipe, start_workers
 from django_pgbroker.domain.names import DEFAULT_TENANT
@@ -16,6 +16,7 @@ from django_pgbroker.domain.options import JobOptions
 from django_pgbroker.operations.enqueue.api import enqueue_jobs
 from django_pgbroker.operations.enqueue.prepare import prepare_job
 from django_pgbroker.registry import registry
+from django_pgbroker.store.gateway import Gateway
 
 _TENANTS = 17
 
@@ -53,17 +54,19 @@ class LongTransactionReport(Report):
 
 
 def measure_long_transaction(
-    alias: str, *, shape: str, seconds: float, rate: int, log: Callable[[str], None] = lambda _: None
+    gateway: Gateway, *, shape: str, seconds: float, rate: int, log: Callable[[str], None]
 ) -> LongTransactionReport:
     """Enqueue ``rate`` jobs per second of one of the ``STEADY_OPTIONS``, before and during a transaction.
 
     Raises:
         BenchError: The worker exited, or completed no job in a period.
     """
-    with scratch_database(alias) as gateway, closing(open_bench_gateway(alias).connection) as holder:
+    with closing(open_bench_gateway(gateway.alias).connection) as holder:
         reset_limits(gateway, is_fair=shape == "fair")
-        producer = Producer(alias, shape, rate, add_tenants(gateway, _TENANTS) if shape == "fair" else [DEFAULT_TENANT])
-        config = WorkerConfig(alias, gateway.connection.info.dbname, shape, runs_maintenance=True, rate=rate)
+        producer = Producer(
+            gateway.alias, shape, rate, add_tenants(gateway, _TENANTS) if shape == "fair" else [DEFAULT_TENANT]
+        )
+        config = WorkerConfig(gateway.alias, gateway.connection.info.dbname, shape, runs_maintenance=True, rate=rate)
         with start_workers(gateway, config) as [worker]:
             before = producer.run(worker, min(seconds / _PERIODS, _BASELINE_SECONDS))
             periods: list[dict[str, Any]] = []
@@ -75,9 +78,7 @@ def measure_long_transaction(
                         f"{seconds * number / _PERIODS:g} s: {period['jobs_per_second']:,.0f} jobs/s, "
                         f"wait p50 {period['p50_ms']:.1f} ms, p99 {period['p99_ms']:.1f} ms"
                     )
-        environment = read_environment(gateway)
     return LongTransactionReport(
-        **environment,
         **periods[-1],
         shape=shape,
         seconds=seconds,

@@ -1,4 +1,4 @@
-"""The base class of benchmark reports, and statistics for their samples."""
+"""The base class of benchmark reports, statistics for their samples, and the error for a run without a result."""
 
 import math
 import os
@@ -8,16 +8,17 @@ from dataclasses import dataclass
 from statistics import median
 from typing import Any
 
-from django_pgbroker.bench.errors import BenchError
+from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.store.gateway import Gateway
+
+
+class BenchError(PgbrokerError):
+    """The benchmark can't run here, or its result is invalid."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Report(ABC):
-    """The environment of a benchmark. Subclasses add the results as fields."""
-
-    server_version: str
-    cpus: int
+    """The results of a benchmark. Subclasses add them as fields."""
 
     @abstractmethod
     def summary(self) -> str:
@@ -25,7 +26,7 @@ class Report(ABC):
 
 
 def read_environment(gateway: Gateway) -> dict[str, Any]:
-    """Return the server's version and this machine's CPU count, as arguments for a ``Report``."""
+    """Return the server's version and this machine's CPU count, which are printed with each ``Report``."""
     [(version,)] = gateway.connection.execute("show server_version", prepare=False).fetchall()
     return {"server_version": str(version).split()[0], "cpus": os.cpu_count() or 0}
 

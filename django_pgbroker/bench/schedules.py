@@ -10,10 +10,9 @@ from time import perf_counter
 from django.db import connections, transaction
 
 from django_pgbroker.bench.baselines import record_statements
-from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.handlers import ARGUMENTS
-from django_pgbroker.bench.report import Report, median_of, milliseconds, read_environment, rounded
-from django_pgbroker.bench.scratch import JOB_TYPE, scratch_database
+from django_pgbroker.bench.report import BenchError, Report, median_of, milliseconds, rounded
+from django_pgbroker.bench.scratch import JOB_TYPE
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.schedules.spec import read_schedule
 from django_pgbroker.operations.schedules.scheduler import create_due_occurrences
@@ -72,7 +71,7 @@ class ScheduleReport(Report):
 
 
 def measure_schedules(
-    alias: str, *, schedules: int, planned: int, runs: int, log: Callable[[str], None] = lambda _: None
+    gateway: Gateway, *, schedules: int, planned: int, runs: int, log: Callable[[str], None]
 ) -> ScheduleReport:
     """Time a tick that creates one occurrence per schedule, then replay its SQL as the baseline.
 
@@ -84,20 +83,17 @@ def measure_schedules(
         BenchError: A tick failed or created too few jobs.
     """
     pairs: list[dict[str, float]] = []
-    with scratch_database(alias) as gateway:
-        _add_schedules(gateway, max(schedules, planned))
-        _tick(alias, gateway, schedules)  # Warm up query plans, imports and name caches.
-        for number in range(1, runs + 1):
-            statements = record_statements(alias, partial(_tick, alias, gateway, schedules))
-            own, bare = _tick(alias, gateway, schedules), _send_bare(alias, gateway, schedules, statements)
-            pairs.append({"tick_ms": own * 1000, "floor_ms": bare * 1000, "ratio": bare / own})
-            log(f"run {number}: {own * 1000:,.0f} ms, baseline {bare * 1000:,.0f} ms, ratio {bare / own:.2f}")
-        plan_seconds = _plan(planned, _now(gateway))
-        log(f"{counted(planned, 'next run time')} calculated in {plan_seconds:.2f} s")
-        idle = _time_idle_ticks(gateway)
-        environment = read_environment(gateway)
+    _add_schedules(gateway, max(schedules, planned))
+    _tick(gateway, schedules)  # Warm up query plans, imports and name caches.
+    for number in range(1, runs + 1):
+        statements = record_statements(gateway.alias, partial(_tick, gateway, schedules))
+        own, bare = _tick(gateway, schedules), _send_bare(gateway, schedules, statements)
+        pairs.append({"tick_ms": own * 1000, "floor_ms": bare * 1000, "ratio": bare / own})
+        log(f"run {number}: {own * 1000:,.0f} ms, baseline {bare * 1000:,.0f} ms, ratio {bare / own:.2f}")
+    plan_seconds = _plan(planned, _now(gateway))
+    log(f"{counted(planned, 'next run time')} calculated in {plan_seconds:.2f} s")
+    idle = _time_idle_ticks(gateway)
     return ScheduleReport(
-        **environment,
         schedules=schedules,
         tick_ms=round(median_of(pairs, "tick_ms"), 1),
         floor_ms=round(median_of(pairs, "floor_ms"), 1),
@@ -123,11 +119,11 @@ def _make_due(gateway: Gateway, schedules: int) -> None:
     gateway.connection.execute(_MAKE_DUE, {"schedules": schedules}, prepare=False)
 
 
-def _tick(alias: str, gateway: Gateway, schedules: int) -> float:
+def _tick(gateway: Gateway, schedules: int) -> float:
     """Return the seconds that one tick takes."""
     _make_due(gateway, schedules)
     started = perf_counter()
-    tick = create_due_occurrences(alias, MAX_PLAIN_OCCURRENCES)
+    tick = create_due_occurrences(gateway.alias, MAX_PLAIN_OCCURRENCES)
     seconds = perf_counter() - started
     if tick is None or tick.failed or tick.made < schedules:
         raise BenchError(
@@ -137,11 +133,11 @@ def _tick(alias: str, gateway: Gateway, schedules: int) -> float:
     return seconds
 
 
-def _send_bare(alias: str, gateway: Gateway, schedules: int, statements: list[str]) -> float:
+def _send_bare(gateway: Gateway, schedules: int, statements: list[str]) -> float:
     """Return the seconds that a tick's recorded statements take."""
     _make_due(gateway, schedules)
     started = perf_counter()
-    with transaction.atomic(alias), connections[alias].cursor() as cursor:
+    with transaction.atomic(gateway.alias), connections[gateway.alias].cursor() as cursor:
         for text in statements:
             cursor.execute(text)
             if cursor.description:

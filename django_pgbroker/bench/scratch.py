@@ -4,6 +4,7 @@ import json
 import os
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
+from functools import partial
 from typing import Any
 
 from django.conf import settings
@@ -11,14 +12,16 @@ from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.test.utils import override_settings
 
-from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.handlers import do_nothing, make_arguments
 from django_pgbroker.bench.interrupts import no_interrupts
+from django_pgbroker.bench.report import BenchError
 from django_pgbroker.domain.names import DEFAULT_TENANT
+from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.runtime.names import declare_names
 from django_pgbroker.runtime.notifier import close_notifier
+from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.names import find_job_type_ids, find_queue_ids
 from django_pgbroker.worker.platforms import refuse_windows
@@ -224,6 +227,14 @@ def seed(gateway: Gateway, jobs: int, log: Callable[[str], None] = lambda _: Non
     empty_tables(gateway)
     add_jobs(gateway, jobs, log=log, **spread)
     gateway.connection.execute("analyze pgbroker.job, pgbroker.job_payload", prepare=False)
+
+
+def prepare_claim(gateway: Gateway, queue: str, *, batch: int) -> Callable[[], list[ClaimedJob]]:
+    """Return a function that claims jobs from the head of a queue, with the workers' statement."""
+    queue_id, type_ids = find_queue_ids(gateway, [queue])[queue], find_job_type_ids(gateway, [JOB_TYPE]).values()
+    return partial(
+        claim_jobs, gateway, queue_id=queue_id, job_type_ids=type_ids, batch=batch, lease_seconds=60.0, worker_id=0
+    )
 
 
 def open_bench_gateway(alias: str) -> Gateway:

@@ -9,8 +9,8 @@ from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
 from typing import Any
 
-from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.interrupts import deferring_interrupts, no_interrupts
+from django_pgbroker.bench.report import BenchError
 from django_pgbroker.bench.worker_process import WorkerConfig, run_worker
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.states import Outcome

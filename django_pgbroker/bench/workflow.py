@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from django_pgbroker.bench.baselines import seconds_of_drain
-from django_pgbroker.bench.report import Report, median_of, read_environment, rounded
-from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE, add_jobs, scratch_database, seed
+from django_pgbroker.bench.report import Report, median_of, rounded
+from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE, add_jobs, seed
 from django_pgbroker.bench.worker_process import WorkerConfig
 from django_pgbroker.bench.workers import start_workers, wait_until_completed
 from django_pgbroker.domain.formatting import counted
@@ -91,16 +91,9 @@ where depends_on_group_id is not null
 """
 
 
-def delete_workflows(gateway: Gateway) -> None:
-    """Empty the tables of dependencies and run groups."""
-    _run(gateway, _DELETE_WORKFLOWS)
-
-
 def make_chains(gateway: Gateway, _jobs: int, length: int = CHAIN_LENGTH) -> None:
     """Link the pending jobs into chains."""
-    link, block = _CHAIN
-    _run(gateway, (link,), {"length": length})
-    _run(gateway, (block,))
+    _run(gateway, _CHAIN, {"length": length})
 
 
 def make_sequence(gateway: Gateway, _jobs: int) -> None:
@@ -178,14 +171,14 @@ class WorkflowReport(Report):
 
 
 def measure_workflow(
-    alias: str,
+    gateway: Gateway,
     *,
     shape: str,
     jobs: int,
     concurrency: int,
     processes: int,
     runs: int,
-    log: Callable[[str], None] = lambda _: None,
+    log: Callable[[str], None],
 ) -> WorkflowReport:
     """Drain ``jobs`` no-op jobs alternately without and with a workflow, ``runs`` times each.
 
@@ -197,17 +190,14 @@ def measure_workflow(
         BenchError: Not every job completed.
     """
     pairs: list[dict[str, float]] = []
-    with scratch_database(alias) as gateway:
-        config = WorkerConfig(alias, gateway.connection.info.dbname, "noop", concurrency)
-        for number in range(1, runs + 1):
-            plain = _drain(gateway, config, processes, jobs, None)["jobs_per_second"]
-            drained = _drain(gateway, config, processes, jobs // 10 if shape in _SERIAL_SHAPES else jobs, shape)
-            ratio = drained["jobs_per_second"] / plain
-            pairs.append({**drained, "plain_jobs_per_second": plain, "ratio": ratio})
-            log(f"run {number}: {drained['jobs_per_second']:,.0f} jobs/s, baseline {plain:,.0f}, ratio {ratio:.2f}")
-        environment = read_environment(gateway)
+    config = WorkerConfig(gateway.alias, gateway.connection.info.dbname, "noop", concurrency)
+    for number in range(1, runs + 1):
+        plain = _drain(gateway, config, processes, jobs, None)["jobs_per_second"]
+        drained = _drain(gateway, config, processes, jobs // 10 if shape in _SERIAL_SHAPES else jobs, shape)
+        ratio = drained["jobs_per_second"] / plain
+        pairs.append({**drained, "plain_jobs_per_second": plain, "ratio": ratio})
+        log(f"run {number}: {drained['jobs_per_second']:,.0f} jobs/s, baseline {plain:,.0f}, ratio {ratio:.2f}")
     return WorkflowReport(
-        **environment,
         shape=shape,
         jobs=jobs,
         concurrency=concurrency,
@@ -222,7 +212,7 @@ def measure_workflow(
 
 def _drain(gateway: Gateway, config: WorkerConfig, processes: int, jobs: int, shape: str | None) -> dict[str, Any]:
     pause_queue(QUEUE, actor=_ACTOR, using=config.alias)
-    delete_workflows(gateway)
+    _run(gateway, _DELETE_WORKFLOWS)
     seed(gateway, jobs)
     if shape is not None:
         make_shape(gateway, shape, jobs)

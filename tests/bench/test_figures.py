@@ -5,9 +5,8 @@ import os
 import pytest
 from django.apps import apps
 
-from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.handlers import make_orm_handler
-from django_pgbroker.bench.report import milliseconds, percentile
+from django_pgbroker.bench.report import BenchError, milliseconds, percentile
 from django_pgbroker.bench.resource_usage import cpu_seconds, resident_mb
 
 

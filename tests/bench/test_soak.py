@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from django_pgbroker.bench.errors import BenchError
+from django_pgbroker.bench.report import BenchError
 from django_pgbroker.domain.states import JobState, Outcome
 from tests.bench.processes import PROJECT
 from tools.soak.database import check_server

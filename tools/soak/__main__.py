@@ -15,9 +15,8 @@ import django
 from django.conf import settings
 from django.db import Error
 
-from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.interrupts import sigterm_interrupts
-from django_pgbroker.bench.report import read_environment
+from django_pgbroker.bench.report import BenchError, read_environment
 from django_pgbroker.bench.scratch import scratch_database
 from example_project.settings import DATABASES
 from tools.soak.controller import Controller

@@ -11,8 +11,8 @@ from pathlib import Path
 
 from django.db import connection
 
-from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.interrupts import no_interrupts
+from django_pgbroker.bench.report import BenchError
 from django_pgbroker.bench.resource_usage import resident_mb
 from django_pgbroker.bench.scratch import open_bench_gateway
 from django_pgbroker.runtime.connections import open_gateway

@@ -1,6 +1,6 @@
 """The queries with which the controller observes the scratch database."""
 
-from django_pgbroker.bench.errors import BenchError
+from django_pgbroker.bench.report import BenchError
 from django_pgbroker.bench.resource_usage import read_dead_rows, read_sizes
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.store.gateway import Gateway

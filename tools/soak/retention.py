@@ -11,7 +11,7 @@ from unittest.mock import patch
 
 from psycopg.sql import SQL, Identifier
 
-from django_pgbroker.bench.errors import BenchError
+from django_pgbroker.bench.report import BenchError
 from django_pgbroker.maintenance.retention import PartitionPruner
 from django_pgbroker.maintenance.tables import Partitioner
 from django_pgbroker.store.gateway import Gateway

@@ -14,15 +14,16 @@ from django.db import Error, connections
 from django_pgbroker.bench.backlog import BATCH, measure_backlog
 from django_pgbroker.bench.baselines import baseline_statements
 from django_pgbroker.bench.churn import measure_churn
-from django_pgbroker.bench.drain import HANDLERS, measure_drain, measure_processes
+from django_pgbroker.bench.drain import HANDLERS, measure_workers
 from django_pgbroker.bench.enqueue import measure_enqueue
 from django_pgbroker.bench.idle import measure_idle
 from django_pgbroker.bench.interrupts import sigterm_interrupts
 from django_pgbroker.bench.isolation import BACKLOGS, measure_isolation
 from django_pgbroker.bench.latency import measure_latency
 from django_pgbroker.bench.long_transaction import measure_long_transaction
-from django_pgbroker.bench.report import Report
+from django_pgbroker.bench.report import Report, read_environment
 from django_pgbroker.bench.schedules import measure_schedules
+from django_pgbroker.bench.scratch import scratch_database
 from django_pgbroker.bench.worker_process import STEADY_OPTIONS
 from django_pgbroker.bench.workflow import SHAPES, measure_workflow
 from django_pgbroker.conf import current_database
@@ -57,12 +58,6 @@ _JOBS = Option(20_000, 100, 10_000_000, "Use this many jobs per run.")
 _RUNS = Option(3, 1, 100, "Repeat the comparison this many times and report the medians.")
 
 
-def _drain(alias: str, *, processes: int, **options: Any) -> Report:
-    if processes > 1:
-        return measure_processes(alias, processes=processes, **options)
-    return measure_drain(alias, **options)
-
-
 BENCHMARKS = {
     "enqueue": Benchmark(
         "Measure enqueueing against the equivalent raw SQL.",
@@ -84,7 +79,7 @@ BENCHMARKS = {
                 "Run this many worker processes. Multiple processes are compared with one process instead of raw SQL.",
             ),
         },
-        _drain,
+        measure_workers,
     ),
     "latency": Benchmark(
         "Measure the time from committing an enqueue to the start of its handler in an idle worker.",
@@ -264,8 +259,9 @@ class Command(PrintableCommand):
 
         write_progress(f"{what}: creating a temporary database, which takes a few seconds")
         try:
-            with sigterm_interrupts():
-                report = BENCHMARKS[what].run(alias, **values, log=write_progress)
+            with sigterm_interrupts(), scratch_database(alias) as gateway:
+                report = BENCHMARKS[what].run(gateway, **values, log=write_progress)
+                environment = read_environment(gateway)
         except PgbrokerError as error:
             raise CommandError(str(error)) from error
         except (Error, psycopg.Error) as error:
@@ -274,11 +270,10 @@ class Command(PrintableCommand):
             write_progress("Interrupted. The temporary database was dropped.")
             sys.exit(INTERRUPTED)
         if options["json"]:
-            self.stdout.write(json.dumps({"measurement": what, **asdict(report)}))
+            self.stdout.write(json.dumps({"measurement": what, **environment, **asdict(report)}))
             return
-        self.stdout.write(
-            f"{what}: {report.summary()}; PostgreSQL {report.server_version}, {counted(report.cpus, 'CPU')}"
-        )
+        version, cpus = environment["server_version"], counted(environment["cpus"], "CPU")
+        self.stdout.write(f"{what}: {report.summary()}; PostgreSQL {version}, {cpus}")
 
 
 def _number(option: Option) -> Callable[[str], float]:
