@@ -29,6 +29,7 @@ from django_pgbroker.domain.errors import (
     InvalidArguments,
     InvalidName,
     UnknownJobType,
+    prefixing_errors,
     show_value,
     warn_caller,
 )
@@ -47,7 +48,6 @@ from django_pgbroker.domain.limits.declared import (
 )
 from django_pgbroker.domain.limits.deduplication import Debounce, Deduplication, Unique, read_deduplication
 from django_pgbroker.domain.limits.key_template import KeyTemplate
-from django_pgbroker.domain.limits.rules import prefixing_errors
 from django_pgbroker.domain.names import check_job_type_name, is_built_in, suggest
 from django_pgbroker.domain.sensitive import hiding_invalid, read_encrypted, read_sensitive
 from django_pgbroker.domain.text import abridge, bounded_str
@@ -157,34 +157,31 @@ class JobType:
     error_rules: ErrorRules = field(init=False)
 
     def __post_init__(self) -> None:
-        for name in (self.name, *self.aliases):
+        for name in self.names:
             try:
                 check_job_type_name(name)
             except InvalidName as error:
                 raise ConfigurationError(str(error)) from None
-        if type(self.version) is not int or not 1 <= self.version <= 32_767:
-            raise ConfigurationError(
-                f"Job type {self.name!r}: version must be an integer between 1 and 32,767, got "
-                f"{show_value(self.version)}."
-            )
-        if inspect.isgeneratorfunction(self.handler) or inspect.isasyncgenfunction(self.handler):
-            raise ConfigurationError(
-                f"Job type {self.name!r}: {self.place} is a generator function, so calling it would not run its code. "
-                "Remove the yield or iterate over it in a regular function."
-            )
-        object.__setattr__(self, "is_async", _is_async(self.handler))
-        self._check_chunk()
-        object.__setattr__(
-            self,
-            "signature",
-            ANY_ARGUMENTS if self.arguments is dict else read_signature(self.arguments or self.handler),
-        )
-        object.__setattr__(self, "session_limits", self._read_session_limits())
-        self._check_executor()
-        self._check_keep()
-        self._check_retry_options()
-        self._read_failure_options()
         with prefixing_errors(f"Job type {self.name!r}"):
+            if type(self.version) is not int or not 1 <= self.version <= 32_767:
+                raise ConfigurationError(
+                    f"version must be an integer between 1 and 32,767, got {show_value(self.version)}."
+                )
+            if inspect.isgeneratorfunction(self.handler) or inspect.isasyncgenfunction(self.handler):
+                raise ConfigurationError(
+                    f"{self.place} is a generator function, so calling it would not run its code. "
+                    "Remove the yield or iterate over it in a regular function."
+                )
+            object.__setattr__(self, "is_async", _is_async(self.handler))
+            self._check_chunk()
+        signature = ANY_ARGUMENTS if self.arguments is dict else read_signature(self.arguments or self.handler)
+        object.__setattr__(self, "signature", signature)
+        object.__setattr__(self, "session_limits", self._read_session_limits())
+        with prefixing_errors(f"Job type {self.name!r}"):
+            self._check_executor()
+            self._check_keep()
+            self._check_retry_options()
+            self._read_failure_options()
             types = HandlerTypes(self.arguments or self.handler, self.signature, self.version, self.upcasters)
             object.__setattr__(self, "types", types)
             self._read_limits()
@@ -226,13 +223,9 @@ class JobType:
                 )
 
     def _read_failure_options(self) -> None:
-        try:
-            rules = read_error_rules("the job type", self.retry_on, self.no_retry_on)
-        except ConfigurationError as error:
-            raise ConfigurationError(f"Job type {self.name!r}: {error}") from None
-        object.__setattr__(self, "error_rules", rules)
+        object.__setattr__(self, "error_rules", read_error_rules("the job type", self.retry_on, self.no_retry_on))
         for option in HOOKS:
-            _check_hook(self.name, option, getattr(self, option))
+            _check_hook(option, getattr(self, option))
 
     def _read_session_limits(self) -> dict[str, float]:
         limits = {"statement_timeout": self.statement_timeout_seconds, "lock_timeout": self.lock_timeout_seconds}
@@ -242,37 +235,32 @@ class JobType:
         on_loop = self.is_async and self.executor in (None, ExecutorKind.ASYNC)
         if on_loop and self.session_limits:
             raise ConfigurationError(
-                f"Job type {self.name!r}: {next(iter(self.session_limits))} requires a dedicated database connection, "
+                f"{next(iter(self.session_limits))} requires a dedicated database connection, "
                 "but async jobs share connections. Add executor='thread'."
             )
         if self.is_atomic and self.is_async:
             raise ConfigurationError(
-                f"Job type {self.name!r}: atomic=True requires a sync handler because Django does not support "
+                "atomic=True requires a sync handler because Django does not support "
                 f"transactions in async code, but {self.place} is async def."
             )
         if self.executor is ExecutorKind.ASYNC and not self.is_async:
             raise ConfigurationError(
-                f"Job type {self.name!r}: executor='async' requires an async def handler. {self.place} is sync and "
-                "would block the event loop."
+                f"executor='async' requires an async def handler. {self.place} is sync and would block the event loop."
             )
 
     def _check_keep(self) -> None:
         if self.keep not in ("all", "failures", "none"):
-            raise ConfigurationError(
-                f"Job type {self.name!r}: keep must be 'all', 'failures' or 'none', got {show_value(self.keep)}."
-            )
+            raise ConfigurationError(f"keep must be 'all', 'failures' or 'none', got {show_value(self.keep)}.")
         if self.keep != "all" and self.is_atomic:
             raise ConfigurationError(
-                f"Job type {self.name!r}: keep={self.keep!r} cannot be used with atomic=True, because the history is "
+                f"keep={self.keep!r} cannot be used with atomic=True, because the history is "
                 "the record that the transaction committed. Use a short period in PGBROKER['RETENTION'] instead."
             )
 
     def _check_retry_options(self) -> None:
         for option in ("at_most_once", "retry_on_timeout"):
             if not isinstance(value := getattr(self, option), bool):
-                raise ConfigurationError(
-                    f"Job type {self.name!r}: {option} must be True or False, got {show_value(value)}."
-                )
+                raise ConfigurationError(f"{option} must be True or False, got {show_value(value)}.")
         for is_set, option, reason in (
             (self.is_atomic, "atomic=True", "an atomic job already commits its writes exactly once"),
             (self.max_interruptions is not None, "max_interruptions", "the first interruption is final"),
@@ -280,26 +268,23 @@ class JobType:
         ):
             if is_set and self.at_most_once:
                 raise ConfigurationError(
-                    f"Job type {self.name!r}: at_most_once=True cannot be combined with {option}, because {reason}. "
-                    "Remove one of them."
+                    f"at_most_once=True cannot be combined with {option}, because {reason}. Remove one of them."
                 )
 
     def _check_chunk(self) -> None:
         if self.chunk is None:
             if self.arguments is not None:
                 raise ConfigurationError(
-                    f"Job type {self.name!r}: arguments= only applies to chunked handlers. Remove it or set chunk, "
-                    "such as chunk=100."
+                    "arguments= only applies to chunked handlers. Remove it or set chunk, such as chunk=100."
                 )
             return
         if type(self.chunk) is not int or not 2 <= self.chunk <= MAX_CHUNK:
             raise ConfigurationError(
-                f"Job type {self.name!r}: chunk must be an integer between 2 and {MAX_CHUNK:,}, got "
-                f"{show_value(self.chunk)}."
+                f"chunk must be an integer between 2 and {MAX_CHUNK:,}, got {show_value(self.chunk)}."
             )
         if not callable(self.arguments):
             raise ConfigurationError(
-                f"Job type {self.name!r}: chunk= requires arguments= to describe the arguments of one job. Pass a "
+                "chunk= requires arguments= to describe the arguments of one job. Pass a "
                 "dataclass, a function with those parameters, or dict to accept any arguments."
             )
         for is_set, option in (
@@ -310,12 +295,12 @@ class JobType:
         ):
             if is_set:
                 raise ConfigurationError(
-                    f"Job type {self.name!r}: chunk= cannot be combined with {option}. A chunked handler must be a "
+                    f"chunk= cannot be combined with {option}. A chunked handler must be a "
                     "regular function that runs in a thread."
                 )
         if not _takes_one_argument(self.handler, without=CONTEXT_ARGUMENT):
             raise ConfigurationError(
-                f"Job type {self.name!r}: The chunked handler {self.place} must accept a single argument (jobs). Each "
+                f"The chunked handler {self.place} must accept a single argument (jobs). Each "
                 "job in the list has its own .ctx and .arguments."
             )
         object.__setattr__(self, "executor", ExecutorKind.THREAD)
@@ -430,7 +415,7 @@ class Registry:
             DuplicateJobType: Its name or an alias is already taken.
             ConfigurationError: Its circuit breaker or a shared limit conflicts with that of another job type.
         """
-        names = (job_type.name, *job_type.aliases)
+        names = job_type.names
         for name in names:
             if taken := self._by_name.get(name):
                 raise DuplicateJobType(
@@ -537,13 +522,13 @@ def choose_retry_policy(job_type: JobType | None, headers: str | None) -> RetryP
         return FallbackPolicy(policy, f"using the job type's retry policy ({str(error).removesuffix('.')})")
 
 
-def _check_hook(name: str, option: str, hook: object) -> None:
+def _check_hook(option: str, hook: object) -> None:
     if hook is None:
         return
     if not callable(hook) or _is_async(hook):
-        raise ConfigurationError(f"Job type {name!r}: {option} must be a sync function, got {show_value(hook)}.")
+        raise ConfigurationError(f"{option} must be a sync function, got {show_value(hook)}.")
     if not _takes_one_argument(hook):
-        raise ConfigurationError(f"Job type {name!r}: {option} must accept one argument, a JobFailure.")
+        raise ConfigurationError(f"{option} must accept one argument, a JobFailure.")
 
 
 def _takes_one_argument(function: Callable[..., Any], without: str | None = None) -> bool:

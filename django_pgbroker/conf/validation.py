@@ -9,7 +9,7 @@ from django.conf import settings as django_settings
 from django.views.decorators.debug import sensitive_variables
 
 from django_pgbroker.conf.declarations import LOG_MODES, MAX_PARTITIONS, PARTITION_PERIODS, HttpSettings, Settings
-from django_pgbroker.domain.errors import ConfigurationError, InvalidName, InvalidOption, show_value
+from django_pgbroker.domain.errors import ConfigurationError, prefixing_errors, show_value
 from django_pgbroker.domain.failures.classification import ErrorName, read_error_names, read_error_rules
 from django_pgbroker.domain.failures.retry_by_error import read_policy
 from django_pgbroker.domain.limits.tenant_settings import read_tenants
@@ -96,10 +96,8 @@ def _read_routes(value: Any, _: int) -> Mapping[str, str]:
 def _read_levels(value: Any, _: int) -> Mapping[str, int]:
     if not isinstance(value, Mapping) or not all(isinstance(name, str) and name for name in value):
         raise _invalid("PRIORITY_LEVELS", value, "must be a dict that maps names to integers")
-    try:
+    with prefixing_errors("PGBROKER['PRIORITY_LEVELS']"):
         return MappingProxyType({plain(name): resolve_priority(number, {}) for name, number in value.items()})
-    except InvalidOption as error:
-        raise ConfigurationError(f"PGBROKER['PRIORITY_LEVELS']: {error}") from None
 
 
 def _read_middleware(value: Any, _: int) -> tuple[str, ...]:
@@ -143,10 +141,8 @@ def _read_no_retry_on(value: Any, _: int) -> tuple[ErrorName, ...]:
 
 
 def _queue(key: str, name: object) -> str:
-    try:
+    with prefixing_errors(f"PGBROKER[{key!r}]"):
         return check_queue_name(name)
-    except InvalidName as error:
-        raise ConfigurationError(f"PGBROKER[{key!r}]: {error}") from None
 
 
 def _check_aliases(values: Settings, databases: Iterable[str]) -> None:

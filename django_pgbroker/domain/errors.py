@@ -2,6 +2,8 @@
 
 import os
 import warnings
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from django_pgbroker.domain.formatting import counted
@@ -465,3 +467,12 @@ def warn_caller(message: str, category: type[Warning] = RuntimeWarning) -> None:
     Python shows a warning once for each text and calling line, so ``message`` should not contain an ID.
     """
     warnings.warn(message, category, skip_file_prefixes=_OWN_FILES)
+
+
+@contextmanager
+def prefixing_errors(owner: str) -> Iterator[None]:
+    """Report an invalid value in the block as a ``ConfigurationError`` that starts with ``owner``."""
+    try:
+        yield
+    except (ConfigurationError, InvalidName, InvalidOption) as error:
+        raise ConfigurationError(f"{owner}: {error}") from None

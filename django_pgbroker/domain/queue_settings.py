@@ -6,10 +6,10 @@ from types import MappingProxyType
 from typing import Any
 from zlib import crc32
 
-from django_pgbroker.domain.errors import ConfigurationError, InvalidName, show_value
+from django_pgbroker.domain.errors import ConfigurationError, InvalidName, prefixing_errors, show_value
 from django_pgbroker.domain.executor_kinds import ExecutorKind, read_executor
 from django_pgbroker.domain.failures.breakers import CircuitBreaker, read_breaker
-from django_pgbroker.domain.limits.rules import MAX_RUNNING, RateLimit, prefixing_errors, read_count, read_plain_rate
+from django_pgbroker.domain.limits.rules import MAX_RUNNING, RateLimit, read_count, read_plain_rate
 from django_pgbroker.domain.names import FORWARD_PREFIX, OUTBOX_QUEUE, check_job_type_name, check_queue_name
 from django_pgbroker.domain.validation import MAX_ID, plain
 
@@ -96,10 +96,8 @@ def _read_queue(name: str, options: Any, ageing: int) -> QueueSettings:
 
 
 def _check_name(name: object) -> str:
-    try:
+    with prefixing_errors("PGBROKER['QUEUES']"):
         return check_queue_name(name)
-    except InvalidName as error:
-        raise ConfigurationError(f"PGBROKER['QUEUES']: {error}") from None
 
 
 def _invalid(value: object, rule: str) -> ConfigurationError:
@@ -122,11 +120,9 @@ def read_queue_databases(value: Any) -> Mapping[str, str]:
         )
     if OUTBOX_QUEUE in value:
         raise ConfigurationError(f"{_SETTING} cannot contain {OUTBOX_QUEUE!r}. Every database has that queue.")
-    try:
+    with prefixing_errors(_SETTING):
         for pattern in value:
             check_queue_name(pattern.replace("*", "_"))
-    except InvalidName as error:
-        raise ConfigurationError(f"{_SETTING}: {error}") from None
     return MappingProxyType({plain(pattern): plain(alias) for pattern, alias in value.items()})
 
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Self
 
 from django_pgbroker.domain.activity import RANGES
-from django_pgbroker.domain.errors import ConfigurationError, InvalidName, show_value
+from django_pgbroker.domain.errors import ConfigurationError, InvalidName, prefixing_errors, show_value
 from django_pgbroker.domain.names import check_job_type_name, check_queue_name, check_tenant_name, suggest
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.validation import plain
@@ -211,10 +211,8 @@ def _read_names[T](where: str, value: Any, read: Callable[[object], T]) -> froze
     names = value if isinstance(value, list | tuple) else [value]
     if not names or "*" in names:
         raise _invalid(where, "a name or a list of names (leave the key out to match all)", value)
-    try:
+    with prefixing_errors(where):
         return frozenset(map(read, names))
-    except InvalidName as error:
-        raise ConfigurationError(f"{where}: {error}") from None
 
 
 def _read_outcome(name: object) -> JobState:

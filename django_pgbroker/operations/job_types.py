@@ -20,13 +20,13 @@ from django_pgbroker.domain.errors import (
     InvalidName,
     InvalidOption,
     InvalidPayload,
+    prefixing_errors,
 )
 from django_pgbroker.domain.executor_kinds import ExecutorKind, read_executor
 from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.failures.breakers import CircuitBreaker, read_breaker
 from django_pgbroker.domain.limits.declared import ConcurrencyOption, RateLimitOption
 from django_pgbroker.domain.limits.deduplication import Debounce, Unique
-from django_pgbroker.domain.limits.rules import prefixing_errors
 from django_pgbroker.domain.names import check_queue_name
 from django_pgbroker.domain.options import Tag, describe_unknown, read_tags, resolve_priority
 from django_pgbroker.domain.typed.handler_types import Upcaster

@@ -14,6 +14,7 @@ from django_pgbroker.domain.errors import (
     InvalidOption,
     InvalidPayload,
     MessageRejected,
+    prefixing_errors,
     show_value,
 )
 from django_pgbroker.domain.failures.classification import name_class
@@ -67,19 +68,15 @@ class CircuitBreaker:
 
     def __post_init__(self) -> None:
         make_fields_plain(self)
-        try:
+        with prefixing_errors("CircuitBreaker"):
             read_integer("failures", self.failures, 1, MAX_FAILURES)
             read_integer("probes", self.probes, 1, MAX_PROBES)
             _read_period("open_for", self.open_for)
             _read_period("window", self.window)
             _check_resource(self.resource)
-        except InvalidOption as error:
-            raise ConfigurationError(f"CircuitBreaker: {error}") from None
-        is_number = isinstance(self.share, int | float) and not isinstance(self.share, bool)
-        if not is_number or not 0 < self.share <= 1:
-            raise ConfigurationError(
-                f"CircuitBreaker: share must be greater than 0 and at most 1, got {show_value(self.share)}."
-            )
+            is_number = isinstance(self.share, int | float) and not isinstance(self.share, bool)
+            if not is_number or not 0 < self.share <= 1:
+                raise InvalidOption(f"share must be greater than 0 and at most 1, got {show_value(self.share)}.")
 
     @property
     def open_seconds(self) -> float:
@@ -138,10 +135,8 @@ def read_breaker(owner: str, value: Any) -> CircuitBreaker | None:
             raise ConfigurationError(
                 f"{owner}: Unknown circuit breaker option {key!r}. {suggest(str(key), known)}".rstrip()
             )
-    try:
+    with prefixing_errors(owner):
         return CircuitBreaker(**value)
-    except ConfigurationError as error:
-        raise ConfigurationError(f"{owner}: {error}") from None
 
 
 def collect_breakers(

@@ -10,9 +10,8 @@ from typing import Any, Literal, NamedTuple, get_args
 from uuid import UUID
 
 from django_pgbroker.domain.arguments import HandlerSignature
-from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, show_value
+from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, prefixing_errors, show_value
 from django_pgbroker.domain.limits.key_template import KeyTemplate
-from django_pgbroker.domain.limits.rules import prefixing_errors
 from django_pgbroker.domain.typed.handler_types import HandlerTypes
 from django_pgbroker.domain.typed.identity import Distinguish, identify, write_flat_identity, write_identity
 from django_pgbroker.domain.typed.serialization import without_types

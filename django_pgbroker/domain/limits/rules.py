@@ -1,11 +1,9 @@
 """``Concurrency`` and ``RateLimit``, as declared in ``@job`` and the settings."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import KW_ONLY, dataclass
 from enum import IntEnum
 
-from django_pgbroker.domain.errors import ConfigurationError, InvalidName, InvalidOption, show_value
+from django_pgbroker.domain.errors import InvalidName, InvalidOption, prefixing_errors, show_value
 from django_pgbroker.domain.limits.key_template import KeyTemplate
 from django_pgbroker.domain.names import check_job_type_name
 from django_pgbroker.domain.validation import Duration, make_fields_plain, read_duration, read_integer
@@ -149,12 +147,3 @@ def read_plain_rate(option: str, value: object) -> RateLimit | None:
 def read_count(option: str, value: object, maximum: int) -> int | None:
     """Return a positive integer, or ``None`` for no limit."""
     return None if value is None else read_integer(option, value, 1, maximum)
-
-
-@contextmanager
-def prefixing_errors(owner: str) -> Iterator[None]:
-    """Report an invalid value in the block as a ``ConfigurationError`` that starts with ``owner``."""
-    try:
-        yield
-    except (ConfigurationError, InvalidName, InvalidOption) as error:
-        raise ConfigurationError(f"{owner}: {error}") from None

@@ -4,15 +4,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace
 from types import MappingProxyType
 
-from django_pgbroker.domain.errors import ConfigurationError, show_value
-from django_pgbroker.domain.limits.rules import (
-    MAX_RUNNING,
-    MAX_WEIGHT,
-    RateLimit,
-    prefixing_errors,
-    read_count,
-    read_plain_rate,
-)
+from django_pgbroker.domain.errors import ConfigurationError, prefixing_errors, show_value
+from django_pgbroker.domain.limits.rules import MAX_RUNNING, MAX_WEIGHT, RateLimit, read_count, read_plain_rate
 from django_pgbroker.domain.names import check_queue_name, check_tenant_name
 from django_pgbroker.domain.options import describe_unknown
 from django_pgbroker.domain.validation import MAX_ID, plain
