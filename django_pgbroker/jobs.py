@@ -10,7 +10,8 @@ from typing import Any
 from django.core.signals import setting_changed
 from django.utils.module_loading import import_string
 
-from django_pgbroker.conf import MAX_TIMEOUT_SECONDS, get_settings
+from django_pgbroker.conf import get_settings
+from django_pgbroker.conf.declarations import MAX_TIMEOUT_SECONDS
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.internal_headers import SCOPE_HEADER
 from django_pgbroker.domain.names import BULK_JOB_TYPE, GROUP_JOB_TYPE, RELEASE_JOB_TYPE, REORDER_JOB_TYPE

@@ -5,7 +5,8 @@ from dataclasses import FrozenInstanceError
 import pytest
 from django.test import override_settings
 
-from django_pgbroker.conf import Settings, describe_settings, get_settings, read_settings
+from django_pgbroker.conf import Settings, get_settings, read_settings
+from django_pgbroker.conf.declarations import describe_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from tests.messages import mentioning
 

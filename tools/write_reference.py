@@ -17,7 +17,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 import django
 from django.core.management import BaseCommand, get_commands, load_command_class
 
-from django_pgbroker.conf import describe_settings
+from django_pgbroker.conf.declarations import describe_settings
 from django_pgbroker.domain.actions import ACTIONS
 from django_pgbroker.domain.states import LIVE_STATES, UNCOUNTED_OUTCOMES, JobState, Outcome, ParkedReason
 from django_pgbroker.management.base import EVERYDAY_COMMANDS, SIMILAR_COMMANDS, contrast

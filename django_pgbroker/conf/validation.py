@@ -10,7 +10,7 @@ from django.views.decorators.debug import sensitive_variables
 
 from django_pgbroker.conf.declarations import LOG_MODES, MAX_PARTITIONS, PARTITION_PERIODS, HttpSettings, Settings
 from django_pgbroker.domain.errors import ConfigurationError, prefixing_errors, show_value
-from django_pgbroker.domain.failures.classification import ErrorName, read_error_names, read_error_rules
+from django_pgbroker.domain.failures.classification import read_error_names, read_error_rules
 from django_pgbroker.domain.failures.retry_by_error import read_policy
 from django_pgbroker.domain.limits.tenant_settings import read_tenants
 from django_pgbroker.domain.names import OUTBOX_QUEUE, check_queue_name, is_built_in, suggest
@@ -44,9 +44,11 @@ def read_settings(given: Any, databases: Iterable[str]) -> Settings:
             raise ConfigurationError(f"Unknown key {key!r} in PGBROKER. {suggest(str(key), known)}".rstrip())
     checked = {known[key].name: _check_value(key, known[key], plain(value)) for key, value in given.items()}
     ageing = checked.get("ageing_seconds", Settings.ageing_seconds)
+    if "QUEUES" in given:
+        checked["queues"] = read_queues(given["QUEUES"], ageing)
     for key, read in _READERS.items():
         if key in given:
-            checked[key.lower()] = read(given[key], ageing)
+            checked[key.lower()] = read(given[key])
     if "CELERY_BROKERS" in given:
         checked["celery_brokers"] = _read_celery_brokers(given["CELERY_BROKERS"], checked.get("outbox", {}))
     heartbeat = checked.get("heartbeat_seconds", Settings.heartbeat_seconds)
@@ -87,20 +89,20 @@ def _invalid(key: str, value: object, rule: str) -> ConfigurationError:
     return ConfigurationError(f"PGBROKER[{key!r}] {rule}, got {show_value(value)}.")
 
 
-def _read_routes(value: Any, _: int) -> Mapping[str, str]:
+def _read_routes(value: Any) -> Mapping[str, str]:
     if not isinstance(value, Mapping) or not all(isinstance(pattern, str) and pattern for pattern in value):
         raise _invalid("ROUTES", value, "must be a dict that maps job types or patterns to queues")
     return MappingProxyType({plain(pattern): _queue("ROUTES", queue) for pattern, queue in value.items()})
 
 
-def _read_levels(value: Any, _: int) -> Mapping[str, int]:
+def _read_levels(value: Any) -> Mapping[str, int]:
     if not isinstance(value, Mapping) or not all(isinstance(name, str) and name for name in value):
         raise _invalid("PRIORITY_LEVELS", value, "must be a dict that maps names to integers")
     with prefixing_errors("PGBROKER['PRIORITY_LEVELS']"):
         return MappingProxyType({plain(name): resolve_priority(number, {}) for name, number in value.items()})
 
 
-def _read_middleware(value: Any, _: int) -> tuple[str, ...]:
+def _read_middleware(value: Any) -> tuple[str, ...]:
     if not isinstance(value, list | tuple) or not all(isinstance(path, str) and "." in path for path in value):
         raise _invalid("MIDDLEWARE", value, "must be a list of dotted paths to classes or functions")
     if repeated := {path for path in value if value.count(path) > 1}:
@@ -110,7 +112,7 @@ def _read_middleware(value: Any, _: int) -> tuple[str, ...]:
     return tuple(value)
 
 
-def _read_job_modules(value: Any, _: int) -> tuple[str, ...]:
+def _read_job_modules(value: Any) -> tuple[str, ...]:
     if not isinstance(value, list | tuple) or not all(
         isinstance(name, str) and all(map(str.isidentifier, name.split("."))) and not name.endswith(".py")
         for name in value
@@ -121,7 +123,7 @@ def _read_job_modules(value: Any, _: int) -> tuple[str, ...]:
     return tuple(map(plain, value))
 
 
-def _read_http(value: Any, _: int) -> HttpSettings | None:
+def _read_http(value: Any) -> HttpSettings | None:
     if value is None:
         return None
     match value:
@@ -130,14 +132,6 @@ def _read_http(value: Any, _: int) -> HttpSettings | None:
                 raise ConfigurationError(f"PGBROKER['HTTP'] lists the internal job type {built_in[0]!r}. Remove it.")
             return HttpSettings(hook, frozenset(map(plain, names)))
     raise _invalid("HTTP", value, "must be a dict such as {'hook': 'shop.api.authorize', 'job_types': ['shop.export']}")
-
-
-def _read_retry_on(value: Any, _: int) -> tuple[ErrorName, ...]:
-    return read_error_names("PGBROKER['RETRY_ON']", value)
-
-
-def _read_no_retry_on(value: Any, _: int) -> tuple[ErrorName, ...]:
-    return read_error_names("PGBROKER['NO_RETRY_ON']", value)
 
 
 def _queue(key: str, name: object) -> str:
@@ -225,21 +219,20 @@ def _check_combinations(values: Settings, databases: Iterable[str]) -> None:
                 )
 
 
-_READERS: dict[str, Callable[[Any, int], Any]] = {
-    "QUEUES": read_queues,
-    "QUEUE_DATABASES": lambda value, _: read_queue_databases(value),
-    "OUTBOX": lambda value, _: _read_destinations(value),
-    "ALERTS": lambda value, _: _read_alerts(value),
+_READERS: dict[str, Callable[[Any], Any]] = {
+    "QUEUE_DATABASES": read_queue_databases,
+    "OUTBOX": _read_destinations,
+    "ALERTS": _read_alerts,
     "HTTP": _read_http,
-    "TENANTS": lambda value, _: read_tenants(value),
-    "ENCRYPTION_KEYS": lambda value, _: read_keys_setting(value),
-    "RETENTION": lambda value, _: read_retention(value),
+    "TENANTS": read_tenants,
+    "ENCRYPTION_KEYS": read_keys_setting,
+    "RETENTION": read_retention,
     "JOB_MODULES": _read_job_modules,
     "ROUTES": _read_routes,
     "PRIORITY_LEVELS": _read_levels,
     "MIDDLEWARE": _read_middleware,
-    "DEFAULT_RETRY": lambda value, _: read_policy(value, "PGBROKER['DEFAULT_RETRY']"),
-    "RETRY_ON": _read_retry_on,
-    "NO_RETRY_ON": _read_no_retry_on,
-    "SCHEDULES": lambda value, _: _read_schedules(value),
+    "DEFAULT_RETRY": lambda value: read_policy(value, "PGBROKER['DEFAULT_RETRY']"),
+    "RETRY_ON": lambda value: read_error_names("PGBROKER['RETRY_ON']", value),
+    "NO_RETRY_ON": lambda value: read_error_names("PGBROKER['NO_RETRY_ON']", value),
+    "SCHEDULES": _read_schedules,
 }

@@ -7,7 +7,7 @@ from datetime import timedelta
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Literal, Never, cast
 
-from django_pgbroker.conf import (
+from django_pgbroker.conf.declarations import (
     MAX_ATOMIC_SECONDS,
     MAX_ATTEMPTS,
     MAX_INTERRUPTIONS,

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from contextlib import ExitStack, suppress
 from functools import partial
 
-from django_pgbroker.conf import MAX_ATTEMPTS, MAX_SNOOZES
+from django_pgbroker.conf.declarations import MAX_ATTEMPTS, MAX_SNOOZES
 from django_pgbroker.domain.destinations import MAX_TIMEOUT_SECONDS, Destination, read_destinations
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.failures.backoff import Exponential

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Any
 from celery.app.task import Task
 from celery.utils.time import rate
 
-from django_pgbroker.conf import MAX_ATTEMPTS, MAX_SNOOZES, MAX_TIMEOUT_SECONDS, get_settings
+from django_pgbroker.conf import get_settings
+from django_pgbroker.conf.declarations import MAX_ATTEMPTS, MAX_SNOOZES, MAX_TIMEOUT_SECONDS
 from django_pgbroker.contrib.celery.app import get_app
 from django_pgbroker.contrib.celery.internals import without_django_fixups
 from django_pgbroker.contrib.celery.names import job_type_name

@@ -7,7 +7,8 @@ from typing import Any
 
 from django.db import InterfaceError, OperationalError
 
-from django_pgbroker.conf import MAX_ATTEMPTS, MAX_SNOOZES, get_settings
+from django_pgbroker.conf import get_settings
+from django_pgbroker.conf.declarations import MAX_ATTEMPTS, MAX_SNOOZES
 from django_pgbroker.domain.directives import Snooze
 from django_pgbroker.domain.errors import (
     DuplicateJob,

@@ -8,7 +8,8 @@ from typing import Any
 
 from django.core.signals import setting_changed
 
-from django_pgbroker.conf import MAX_ATOMIC_SECONDS, MAX_ATTEMPTS, MAX_TIMEOUT_SECONDS, Settings, get_settings
+from django_pgbroker.conf import Settings, get_settings
+from django_pgbroker.conf.declarations import MAX_ATOMIC_SECONDS, MAX_ATTEMPTS, MAX_TIMEOUT_SECONDS
 from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, UnknownQueue
 from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.failures.stored_policy import write_retry

@@ -10,7 +10,8 @@ from celery import states
 from celery.exceptions import Ignore, Reject, TimeLimitExceeded, WorkerLostError
 from celery.worker import state as worker_state
 
-from django_pgbroker.conf import MAX_SNOOZES, get_settings
+from django_pgbroker.conf import get_settings
+from django_pgbroker.conf.declarations import MAX_SNOOZES
 from django_pgbroker.contrib.celery.consumer.link import Deliver, Finished, Link, Terminate
 from django_pgbroker.contrib.celery.consumer.receivers import JOB_PROPERTY, REPORT, decide_failure
 from django_pgbroker.contrib.celery.job_types import has_own_strategy

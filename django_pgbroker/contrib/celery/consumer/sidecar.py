@@ -18,7 +18,8 @@ from typing import Any, ClassVar
 from django.db import Error, connections
 
 from django_pgbroker import telemetry
-from django_pgbroker.conf import MAX_TIMEOUT_SECONDS, get_settings
+from django_pgbroker.conf import get_settings
+from django_pgbroker.conf.declarations import MAX_TIMEOUT_SECONDS
 from django_pgbroker.contrib import celery as adapter
 from django_pgbroker.contrib.celery import beat
 from django_pgbroker.contrib.celery.connections import BrokerConnectionError
