@@ -191,9 +191,7 @@ def decide_after_loss(job: ExpiredLease, delay_seconds: float, quarantine_after:
     return _quarantine(lost, job.deaths + 1, quarantine_after) or _with_delay(lost, delay_seconds)
 
 
-def decide_overdue(
-    job: OverdueJob, retry_policy: RetryPolicy, draw: Callable[[], float] = random.random
-) -> AttemptResult:
+def decide_overdue(job: OverdueJob, retry_policy: RetryPolicy) -> AttemptResult:
     """Return the result for a job that is past its timeout while its worker keeps renewing the lease."""
     reason = "timeout exceeded and the worker did not stop the job"
     timed_out = AttemptResult(
@@ -202,7 +200,7 @@ def decide_overdue(
     )  # fmt: skip
     if job.attempt >= job.max_attempts:
         return timed_out
-    return _with_policy_delay(timed_out, job.attempt, retry_policy, draw)
+    return _with_policy_delay(timed_out, job.attempt, retry_policy, random.random)
 
 
 def decide_after_child_death(
@@ -210,7 +208,6 @@ def decide_after_child_death(
     cause: str,
     run_microseconds: int,
     retry_policy: RetryPolicy,
-    draw: Callable[[], float] = random.random,
     *,
     job_type: str = "",
     quarantine_after: int | None = None,
@@ -230,7 +227,7 @@ def decide_after_child_death(
         return lost
     if parked := _quarantine(lost, claim.deaths + 1, quarantine_after):
         return parked
-    return _with_policy_delay(lost, claim.attempt, retry_policy, draw)
+    return _with_policy_delay(lost, claim.attempt, retry_policy, random.random)
 
 
 def release(claim: ClaimedJob, cause: OutcomeCause = OutcomeCause.OTHER) -> AttemptResult:

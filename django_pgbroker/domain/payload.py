@@ -64,12 +64,7 @@ def encode_arguments(arguments: Mapping[str, object], limit: int = DEFAULT_LIMIT
         InvalidPayload: A value is not strict JSON. The path starts with ``arguments``.
         PayloadTooLarge: The text exceeds ``limit`` bytes in UTF-8.
     """
-    return _encode_within(arguments if type(arguments) is dict else dict(arguments), "arguments", limit)
-
-
-def encode_saved_value(value: object, path: str, limit: int = DEFAULT_LIMIT_BYTES) -> str:
-    """Like ``encode_arguments()``, for a step's result or a cursor. ``path`` names the value in errors."""
-    return _encode_within(value, path, limit)
+    return encode_saved_value(arguments if type(arguments) is dict else dict(arguments), "arguments", limit)
 
 
 def read_json(text: str, **options: Any) -> Any:
@@ -93,12 +88,15 @@ def sanitise_text(text: str, limit: int) -> str:
     return clean[: max(limit - len(mark), 0)] + mark[:limit]
 
 
-def _encode_within(value: object, root: str, limit: int) -> str:
-    """Encode a value. Both passes stop at the limit, so a huge value takes no longer than one of the maximum size."""
+def encode_saved_value(value: object, path: str, limit: int = DEFAULT_LIMIT_BYTES) -> str:
+    """Like ``encode_arguments()``, for any value, such as a step's result or a cursor. ``path`` names it in errors.
+
+    Both passes stop at the limit, so a huge value takes no longer than one of the maximum size.
+    """
     if (text := encode_plain(value, limit)) is not None:
         return text
-    encoder = Encoder(root, limit)
-    encoder.add(value, root, ())
+    encoder = Encoder(path, limit)
+    encoder.add(value, path, ())
     return "".join(encoder.pieces)
 
 

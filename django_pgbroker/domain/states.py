@@ -3,6 +3,14 @@
 from enum import IntEnum
 
 
+class LabelledEnum(IntEnum):
+    """Integers that are stored in the database and shown by name."""
+
+    @property
+    def label(self) -> str:
+        return self.name.lower()
+
+
 class JobState(IntEnum):
     """The state of a job.
 
@@ -43,7 +51,7 @@ class JobState(IntEnum):
         return self >= JobState.COMPLETED
 
 
-class Outcome(IntEnum):
+class Outcome(LabelledEnum):
     """The outcome of an execution. ``RELEASED`` means that the job never started, and records no execution."""
 
     RELEASED = 0
@@ -54,10 +62,6 @@ class Outcome(IntEnum):
     CANCELLED = 5
     LOST = 6
     INTERRUPTED = 7
-
-    @property
-    def label(self) -> str:
-        return self.name.lower()
 
     def __str__(self) -> str:
         return self.label

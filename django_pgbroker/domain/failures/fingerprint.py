@@ -5,11 +5,12 @@ import re
 import sys
 from collections.abc import Callable, Iterable
 from functools import lru_cache
+from itertools import islice
 from types import CodeType, TracebackType
 from urllib.parse import urlsplit
 
 from django_pgbroker.domain.failures.reworded import original_text
-from django_pgbroker.domain.failures.tracebacks import StackCache
+from django_pgbroker.domain.failures.tracebacks import StackCache, follow_causes
 from django_pgbroker.domain.text import bounded_str
 
 #: Only the start of a message is read, which bounds the cost of a huge one.
@@ -139,7 +140,7 @@ def _digest(pieces: Iterable[str]) -> int:
 
 
 def _describe(error: BaseException) -> list[str]:
-    causes = _find_causes(error)
+    causes = [cause for cause, _ in islice(follow_causes(error), 1, _MAX_CAUSES + 1)]
     pieces = [
         _name_class(error),
         normalize_message(_text_of(error)),
@@ -160,23 +161,6 @@ def _describe_group(group: BaseExceptionGroup[BaseException]) -> list[str]:
             elif id(each) not in leaves:
                 leaves[id(each)] = fingerprint_error(each)
     return [_name_class(group), normalize_message(bounded_str(group.message)), *map(str, sorted(set(leaves.values())))]
-
-
-def _find_causes(error: BaseException) -> list[BaseException]:
-    """Return the causes, nearest first. Stop at a cycle."""
-    found: list[BaseException] = []
-    known, cause = {id(error)}, _cause_of(error)
-    while cause is not None and id(cause) not in known and len(found) < _MAX_CAUSES:
-        found.append(cause)
-        known.add(id(cause))
-        cause = _cause_of(cause)
-    return found
-
-
-def _cause_of(error: BaseException) -> BaseException | None:
-    if error.__cause__ is not None:
-        return error.__cause__
-    return None if error.__suppress_context__ else error.__context__
 
 
 def _name_class(error: BaseException) -> str:

@@ -91,7 +91,7 @@ def format_traceback(error: BaseException) -> str:
     """
     if is_oversized(error):
         return summarize_traceback(error)
-    chain = list(islice(_follow_causes(error), _MAX_CHAIN_LENGTH + 1))
+    chain = list(islice(follow_causes(error), _MAX_CHAIN_LENGTH + 1))
     if len(chain) > _MAX_CHAIN_LENGTH or any(isinstance(link, BaseExceptionGroup) for link, _ in chain):
         return redact("".join(format_exception(error)))
     parts = []
@@ -142,7 +142,7 @@ def quote_error(error: BaseException, message: str | None = None) -> str:
 
 def _summarize_chain(error: BaseException, allowance: Iterator[int]) -> list[str]:
     """Keep the latest exceptions and the root cause. Each one that is shown takes an item from ``allowance``."""
-    chain = list(islice(_follow_causes(error), _FOLLOWED_CAUSES))
+    chain = list(islice(follow_causes(error), _FOLLOWED_CAUSES))
     if (omitted := len(chain) - _SHOWN_PER_LIST) > 0:
         root, separator = chain[-1]
         chain[_SHOWN_PER_LIST - 1 :] = [(root, f"\n[{omitted:,} more chained exceptions omitted]\n{separator}")]
@@ -214,7 +214,7 @@ def _read_text(value: object) -> str:
 
 def _walk(error: BaseException, groups: tuple[int, ...] = ()) -> Iterator[object]:
     """Yield each exception and note that a traceback shows. A member that groups share is yielded every time."""
-    for link, _ in _follow_causes(error):
+    for link, _ in follow_causes(error):
         yield link
         yield from _list_notes(link)
         if isinstance(link, SyntaxError) and isinstance(link.text, str):
@@ -229,7 +229,7 @@ def _list_notes(error: BaseException) -> list[object] | tuple[object, ...]:
     return notes if isinstance(notes, list | tuple) else [notes]
 
 
-def _follow_causes(error: BaseException) -> Iterator[tuple[BaseException, str]]:
+def follow_causes(error: BaseException) -> Iterator[tuple[BaseException, str]]:
     """Yield the error and then its causes, each with the sentence that follows it in a traceback."""
     seen: set[int] = set()
     link: BaseException | None = error

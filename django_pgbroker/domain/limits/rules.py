@@ -6,6 +6,7 @@ from enum import IntEnum
 from django_pgbroker.domain.errors import InvalidName, InvalidOption, prefixing_errors, show_value
 from django_pgbroker.domain.limits.key_template import KeyTemplate
 from django_pgbroker.domain.names import check_job_type_name
+from django_pgbroker.domain.states import LabelledEnum
 from django_pgbroker.domain.validation import Duration, make_fields_plain, read_duration, read_integer
 
 #: A key's row lists its running jobs, and each claim for the key checks all of them.
@@ -18,16 +19,12 @@ _MIN_PERIOD_SECONDS = 0.01
 _MAX_PERIOD_SECONDS = 366 * 86_400
 
 
-class LimitKind(IntEnum):
+class LimitKind(LabelledEnum):
     """The meaning of a stored limit's ``maximum``."""
 
     CONCURRENCY = 1
     RATE = 2
     WEIGHT = 3
-
-    @property
-    def label(self) -> str:
-        return self.name.lower()
 
 
 class LimitScope(IntEnum):

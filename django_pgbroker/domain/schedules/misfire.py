@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from django_pgbroker.domain.errors import InvalidSchedule, show_value
 from django_pgbroker.domain.schedules.occurrence_header import Missed
-from django_pgbroker.domain.schedules.recurrence import MAX_LISTED, Recurrence
+from django_pgbroker.domain.schedules.recurrence import MAX_LISTED, Recurrence, check_duration
 from django_pgbroker.domain.validation import read_schedule_choice
 
 DEFAULT_GRACE = timedelta(minutes=1)
@@ -52,8 +52,8 @@ class MisfireRule:
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "policy", read_schedule_choice("misfire", self.policy, MisfirePolicy))
-        _check_duration("grace", self.grace, MAX_GRACE)
-        _check_duration("window", self.window, MAX_WINDOW)
+        check_duration("grace", self.grace, MIN_GRACE, MAX_GRACE)
+        check_duration("window", self.window, MIN_GRACE, MAX_WINDOW)
         if type(self.count) is not int or not 1 <= self.count <= MAX_LISTED:
             raise InvalidSchedule(
                 "count", f"Expected an integer between 1 and {MAX_LISTED:,}, got {show_value(self.count)}."
@@ -153,10 +153,3 @@ def _catch_up(
     if last_dropped is None or last_dropped < missed.first:
         return kept, None
     return kept, Missed(*recurrence.count_between(missed.first, last_dropped), missed.first, last_dropped)
-
-
-def _check_duration(name: str, value: object, maximum: timedelta) -> None:
-    if not isinstance(value, timedelta) or not MIN_GRACE <= value <= maximum:
-        raise InvalidSchedule(
-            name, f"Expected a duration between 1 second and {maximum.days} days, got {show_value(value)}."
-        )

@@ -1,9 +1,9 @@
 """The stored states and causes of schedule occurrences."""
 
-from enum import IntEnum
+from django_pgbroker.domain.states import LabelledEnum
 
 
-class OccurrenceState(IntEnum):
+class OccurrenceState(LabelledEnum):
     """The state of an occurrence.
 
     ``MADE``: its job or run group was created. ``MISSED``: it was too late and the misfire policy dropped it; one row
@@ -14,19 +14,11 @@ class OccurrenceState(IntEnum):
     MISSED = 1
     SKIPPED = 2
 
-    @property
-    def label(self) -> str:
-        return self.name.lower()
 
-
-class Cause(IntEnum):
+class Cause(LabelledEnum):
     """Why an occurrence was created. ``MISFIRE`` means that the misfire policy created it late."""
 
     DUE = 0
     MISFIRE = 1
     MANUAL = 2
     BACKFILL = 3
-
-    @property
-    def label(self) -> str:
-        return self.name.lower()

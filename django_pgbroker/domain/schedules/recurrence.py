@@ -4,7 +4,7 @@ import hashlib
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from itertools import islice
+from itertools import islice, takewhile
 from typing import NamedTuple
 
 from django_pgbroker.domain.errors import InvalidSchedule, show_value
@@ -83,7 +83,7 @@ class Recurrence:
             object.__setattr__(self, name, _check_time(name, getattr(self, name), self.zone))
         if self.start is not None and self.end is not None and self.end <= self.start:
             raise InvalidSchedule("end", f"The end ({self.end}) must be later than the start ({self.start}).")
-        _check_duration("jitter", self.jitter, timedelta(0), MAX_JITTER)
+        check_duration("jitter", self.jitter, timedelta(0), MAX_JITTER)
         object.__setattr__(self, "_pattern", self._make_pattern())
 
     def next_after(self, when: datetime) -> datetime | None:
@@ -130,12 +130,8 @@ class Recurrence:
 
     def list_between(self, first: datetime, last: datetime, limit: int = MAX_LISTED) -> list[datetime]:
         """Return the first ``limit`` occurrences, at most 1,000, from ``first`` up to but not including ``last``."""
-        found = []
-        for each in islice(self.walk_from(first - _TICK), min(limit, MAX_LISTED)):
-            if each >= last:
-                break
-            found.append(each)
-        return found
+        following = islice(self.walk_from(first - _TICK), min(limit, MAX_LISTED))
+        return list(takewhile(lambda each: each < last, following))
 
     def count_between(self, first: datetime, last: datetime, limit: int = MAX_LISTED) -> tuple[int, bool]:
         """Return the number of occurrences from ``first`` to ``last``, inclusive, and whether it is exact.
@@ -194,7 +190,7 @@ class Recurrence:
         if self.anchor is not None and self.every is None:
             raise InvalidSchedule("anchor", "An anchor only applies to an interval. Remove it or set 'every'.")
         if self.every is not None:
-            _check_duration("every", self.every, MIN_INTERVAL, MAX_INTERVAL)
+            check_duration("every", self.every, MIN_INTERVAL, MAX_INTERVAL)
             return IntervalPattern(self.every, self.anchor or self.start or _EPOCH)
         if self.at is not None:
             if self.start is not None or self.end is not None:
@@ -226,7 +222,8 @@ def _check_time(name: str, value: object, zone: str) -> datetime | None:
     return value.astimezone(UTC)
 
 
-def _check_duration(name: str, value: object, minimum: timedelta, maximum: timedelta) -> None:
+def check_duration(name: str, value: object, minimum: timedelta, maximum: timedelta) -> None:
+    """Raise ``InvalidSchedule`` unless the option ``name`` is a timedelta within these bounds."""
     if not isinstance(value, timedelta) or not minimum <= value <= maximum:
         raise InvalidSchedule(
             name,

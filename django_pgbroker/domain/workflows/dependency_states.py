@@ -2,17 +2,15 @@
 
 from enum import IntEnum
 
+from django_pgbroker.domain.states import LabelledEnum
 
-class OnFailure(IntEnum):
+
+class OnFailure(LabelledEnum):
     """What happens to a job when its dependency finishes without completing, or misses its deadline."""
 
     CANCEL = 0
     RELEASE = 1
     HOLD = 2
-
-    @property
-    def label(self) -> str:
-        return self.name.lower()
 
 
 class Callback(IntEnum):
@@ -64,12 +62,8 @@ class CompletionPolicy(IntEnum):
         return self.name.lower().replace("_", " ")
 
 
-class AtDeadline(IntEnum):
+class AtDeadline(LabelledEnum):
     """What happens to a run group that is not sealed by its deadline."""
 
     CANCEL = 0
     SEAL = 1
-
-    @property
-    def label(self) -> str:
-        return self.name.lower()
