@@ -92,12 +92,9 @@ class LogBuffer:
         find_claim: Returns the in-flight claim of a job ID.
     """
 
-    def __init__(
-        self, find_claim: Callable[[int], ClaimedJob | None], clock: Callable[[], float] = time.monotonic
-    ) -> None:
+    def __init__(self, find_claim: Callable[[int], ClaimedJob | None]) -> None:
         self._keeps_all = get_settings().job_logs == "all"
         self._find_claim = find_claim
-        self._clock = clock
         #: By fencing token and ``is_stack``.
         self._logs: dict[tuple[int, bool], _Log] = {}
         self._is_urgent = False
@@ -109,7 +106,7 @@ class LogBuffer:
         if (log := self._logs.get(key)) is None:
             if not self._is_in_flight(claim):
                 return
-            log = self._logs.setdefault(key, _Log(claim, is_stack, self._clock()))
+            log = self._logs.setdefault(key, _Log(claim, is_stack, time.monotonic()))
         if not log.is_finished:
             log.add(line)
         if is_stack:
@@ -132,7 +129,7 @@ class LogBuffer:
         """
         if not self._logs:
             return
-        now = self._clock()
+        now = time.monotonic()
         is_due = is_last or now >= self._next_save_at
         if not (is_due or self._is_urgent):
             return
@@ -142,7 +139,7 @@ class LogBuffer:
             if now >= self._paused_until:
                 self._save_batch(gateway, batch)
         if is_due:
-            self._next_save_at = self._clock() + _INTERVAL_SECONDS
+            self._next_save_at = time.monotonic() + _INTERVAL_SECONDS
         for log in logs:
             if not self._is_in_flight(log.claim):
                 log.tries_left -= is_due
@@ -155,7 +152,7 @@ class LogBuffer:
         except psycopg.Error as error:
             if gateway.connection.closed:
                 raise
-            self._paused_until = self._clock() + _PAUSE_SECONDS
+            self._paused_until = time.monotonic() + _PAUSE_SECONDS
             # The error's details can quote a record.
             message = f"Could not save job logs. Dropping them for {_PAUSE_SECONDS:g}s. Error: "
             telemetry.warning("logs.not_saved", message + (error.diag.message_primary or type(error).__name__))
@@ -166,7 +163,7 @@ class LogBuffer:
 
     def _is_kept(self, log: _Log) -> bool:
         if not log.is_kept and self._is_in_flight(log.claim):
-            log.is_kept = self._keeps_all or self._clock() - log.created_at >= LONG_SECONDS
+            log.is_kept = self._keeps_all or time.monotonic() - log.created_at >= LONG_SECONDS
         return log.is_kept
 
     def _is_in_flight(self, claim: ClaimedJob) -> bool:

@@ -257,5 +257,4 @@ def choose_names(types: Sequence[str], exclude_types: Sequence[str]) -> list[str
 
 
 def _matches(job_type: JobType, *patterns: str) -> bool:
-    names = (job_type.name, *job_type.aliases)
-    return any(fnmatchcase(name, pattern) for name in names for pattern in patterns)
+    return any(fnmatchcase(name, pattern) for name in job_type.names for pattern in patterns)

@@ -195,7 +195,7 @@ class SingleRun:
         if not self._state.stopping.drain.is_set():
             self._state.stopping.drain.set()
             self._write("ctx.should_stop() now returns True. Press Ctrl-C again to interrupt the job.")
-        elif self._region.is_entered:
+        elif self._region.thread_id is not None:
             raise JobStopped(_ABORTED)
 
     # -------------------------------------------------------------------------------------------- the outcome

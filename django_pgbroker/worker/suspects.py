@@ -5,7 +5,7 @@ A suspect is a job that was running when its worker crashed, and its suspicion i
 
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from itertools import accumulate
 
 from django_pgbroker import telemetry
@@ -41,14 +41,11 @@ def group_sizes(capacity: int) -> list[int]:
 class Suspects:
     """Limit how many suspects a worker holds, and decide when they start. Main thread only."""
 
-    def __init__(
-        self, session: Session, state: WorkerState, pools: Pools, clock: Callable[[], float] = time.monotonic
-    ) -> None:
+    def __init__(self, session: Session, state: WorkerState, pools: Pools) -> None:
         self._session = session
         self._in_flight = state.in_flight
         self._stops = state.stops
         self._pools = pools
-        self._clock = clock
         #: The pool and chunk size of each suspect in flight, by fencing token.
         self._held: dict[int, tuple[ExecutorKind, int]] = {}
         #: The suspects that have not started, in one list per poll.
@@ -120,7 +117,7 @@ class Suspects:
         return [claim for claim in claims if not claim.suspicion]
 
     def _isolate(self, claim: ClaimedJob) -> None:
-        self._isolated, self._isolated_at = claim, self._clock()
+        self._isolated, self._isolated_at = claim, time.monotonic()
         message = "This job was running during several worker crashes. It will run alone in this worker."
         about = self._session.directory.identify(claim)
         telemetry.warning("job.isolated", message, about=about, crashes=claim.suspicion)
@@ -145,7 +142,7 @@ class Suspects:
     def _limit_wait(self, claim: ClaimedJob) -> None:
         if self._stops.find(claim.lease_token) or self._in_flight.is_lost(claim.lease_token):
             self.release_waiting()
-        elif self._clock() - self._isolated_at > self._wait_seconds:
+        elif time.monotonic() - self._isolated_at > self._wait_seconds:
             self._wait_seconds *= 2
             self._long_jobs = [each for each in self._in_flight.claims if each is not claim]
             self.release_waiting()

@@ -37,13 +37,8 @@ class Interruptible:
         self._is_thrown = False
 
     @property
-    def is_entered(self) -> bool:
-        """Whether a handler is running. Takes no lock, so a signal handler can use it."""
-        return self._thread_id is not None
-
-    @property
     def thread_id(self) -> int | None:
-        """The ID of the thread, while a handler is running."""
+        """The ID of the thread, while a handler is running. Takes no lock, so a signal handler can use it."""
         return self._thread_id
 
     def enter(self) -> None:

@@ -57,13 +57,10 @@ class StopRequests:
     def find(self, lease_token: int) -> Stop | None:
         return self._stops.get(lease_token)
 
-    def forget(self, lease_token: int) -> None:
-        self._stops.pop(lease_token, None)
-
     def forget_all(self, lease_tokens: Iterable[int]) -> None:
         if self._stops:
             for token in lease_tokens:
-                self.forget(token)
+                self._stops.pop(token, None)
 
 
 class _Watch(NamedTuple):

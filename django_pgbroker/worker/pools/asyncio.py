@@ -59,10 +59,6 @@ class LoopThread:
     def thread_id(self) -> int | None:
         return self._thread.ident
 
-    @property
-    def current_task(self) -> asyncio.Task[Any] | None:
-        return asyncio.current_task(self.loop)
-
     def call(self, callback: Callable[..., object], *args: Any) -> None:
         """Schedule a callback from any thread. Does nothing if the loop is closed."""
         with suppress(RuntimeError):
@@ -228,7 +224,7 @@ class AsyncioPool:
         if seconds < _BLOCKED_SECONDS or is_paused():
             self._has_logged_block = False
             return
-        task = loop_thread.current_task
+        task = asyncio.current_task(loop_thread.loop)
         entries = [*self._running.copy().values(), *self._hung.copy().values()]
         if (entry := next((each for each in entries if each.task is task), None)) is None:
             return

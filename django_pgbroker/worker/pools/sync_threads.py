@@ -146,9 +146,9 @@ class SyncThreads:
         self._pinned: dict[int, _SyncThread] = {}
         self._callers: set[int] = set()
         #: For thread-sensitive calls.
-        self.sensitive: Executor = _ThreadSensitiveExecutor(self)
+        self.sensitive: Executor = _Executor(self.call_in_pinned_thread)
         #: For all other calls.
-        self.default_executor: ThreadPoolExecutor = _DefaultExecutor(self)
+        self.default_executor: ThreadPoolExecutor = _Executor(self.call_in_any_thread)
 
     def call_in_pinned_thread(self, function: Callable[[], Any]) -> Future[Any]:
         """Run a function in the current job's thread, which is assigned on its first call."""
@@ -230,22 +230,12 @@ class SyncThreads:
             thread.join(max(until - time.monotonic(), 0.0))
 
 
-class _ThreadSensitiveExecutor(Executor):
-    """The executor for asgiref's thread-sensitive calls."""
+class _Executor(ThreadPoolExecutor):
+    """Passes each call to one of our daemon threads. A loop's default executor must be a ``ThreadPoolExecutor``."""
 
-    def __init__(self, threads: SyncThreads) -> None:
-        self._threads = threads
-
-    def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
-        return self._threads.call_in_pinned_thread(partial(fn, *args, **kwargs))
-
-
-class _DefaultExecutor(ThreadPoolExecutor):
-    """The loop's default executor, which must be a ``ThreadPoolExecutor``. It uses our daemon threads instead."""
-
-    def __init__(self, threads: SyncThreads) -> None:
+    def __init__(self, call: Callable[[Callable[[], Any]], Future[Any]]) -> None:
         super().__init__(max_workers=1)
-        self._pgbroker_threads = threads
+        self._pgbroker_call = call
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
-        return self._pgbroker_threads.call_in_any_thread(partial(fn, *args, **kwargs))
+        return self._pgbroker_call(partial(fn, *args, **kwargs))

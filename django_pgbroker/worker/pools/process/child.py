@@ -393,17 +393,9 @@ def _limit_memory(limit_mb: int) -> None:
         telemetry.warning("child.memory_not_limited", message, pid=os.getpid())
         return
     try:
-        _require_room(limit_mb)
-    except ConfigurationError:
-        resource.setrlimit(resource.RLIMIT_DATA, (soft, hard))  # Reporting the error needs memory too.
-        raise
-
-
-def _require_room(limit_mb: int) -> None:
-    """Raise ``ConfigurationError`` if the memory limit leaves no room for a job."""
-    try:
-        bytearray(_MIN_FREE_BYTES)
+        bytearray(_MIN_FREE_BYTES)  # The limit must leave room for a job.
     except MemoryError:
+        resource.setrlimit(resource.RLIMIT_DATA, (soft, hard))  # Reporting the error needs memory too.
         raise ConfigurationError(
             f"PGBROKER['CHILD_MEMORY_LIMIT_MB'] is {limit_mb}, which is too low for a child process to start. "
             "Raise the limit."

@@ -360,7 +360,7 @@ def make_child_config(
         python_path=os.environ.get("PYTHONPATH"),
         databases={
             alias: {key: options[key] for key in _CONNECTION_SETTINGS if key in options}
-            for alias, options in ((alias, connections.settings[alias]) for alias in connections.settings)
+            for alias, options in connections.settings.items()
         },
         job_types={
             type_id: (job_type.name, job_type.handler.__module__) for type_id, job_type in directory.job_types.items()
