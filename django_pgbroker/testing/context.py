@@ -1,22 +1,51 @@
-"""A job context for calling a handler directly, without a database."""
+"""A job context for calling a handler without a database, and the stand-in for its ``JobLink`` to a worker."""
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
 from itertools import count
 from typing import Any, Self
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.names import DEFAULT_TENANT
+from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.schedules.occurrence_header import JobOccurrence
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.domain.workflows.parent_results import ParentResult, ParentResults
 from django_pgbroker.store.progress import CURSOR
-from django_pgbroker.testing.link import RecordingLink
 from django_pgbroker.worker.handlers.context import JobContext, running_job
+from django_pgbroker.worker.handlers.link import find_deadline
+from django_pgbroker.worker.handlers.progress import ProgressBuffer
 from django_pgbroker.worker.handlers.steps import StepStore
 
 _ids = count(1)
+
+
+class RecordingLink:
+    """Records a handler's reports in a test. ``now`` returns the database's time in epoch seconds."""
+
+    def __init__(self, now: Callable[[], float | None]) -> None:
+        self._now = now
+        self.stop: Stop | None = None
+        self.buffer = ProgressBuffer()
+        self.reports: list[Progress] = []
+
+    def find_stop(self, lease_token: int) -> Stop | None:
+        return self.stop
+
+    def deadline_of(self, claim: ClaimedJob, elapsed_seconds: float) -> datetime | None:
+        return find_deadline(claim, elapsed_seconds, self._now())
+
+    def beat(self, lease_token: int) -> None:
+        """Do nothing, because leases don't expire in a test."""
+
+    def report_progress(self, job_id: int, lease_token: int, progress: Progress) -> None:
+        self.reports.append(progress)
+        self.buffer.report(job_id, lease_token, progress)
+
+    def mark_has_steps(self, job_id: int, lease_token: int) -> None:
+        self.buffer.mark(job_id, lease_token)
 
 
 class _Memory(StepStore):

@@ -18,8 +18,8 @@ from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.claim import lease_again
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.names import find_job_type_ids
+from django_pgbroker.testing.context import RecordingLink
 from django_pgbroker.testing.isolation import worker_environment
-from django_pgbroker.testing.link import RecordingLink
 from django_pgbroker.testing.maintenance import run_maintenance
 from django_pgbroker.worker.cycle import run_cycle, run_cycle_safely
 from django_pgbroker.worker.fetching.bounds import Start
