@@ -4,7 +4,7 @@ Declared names are created after ``migrate`` and when a worker starts. Others ar
 """
 
 import threading
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
@@ -61,6 +61,19 @@ def create_missing_names(gateway: CallerGateway, specs: Collection[JobSpec]) -> 
 def create_missing_tenant(gateway: CallerGateway, tenant: str) -> None:
     """Like ``create_missing_names()``, for one tenant."""
     _add(gateway, Names(tenants=(tenant,)))
+
+
+def insert_for_tenant[T](gateway: CallerGateway, tenant: str, insert: Callable[[], T | None]) -> T:
+    """Return ``insert()``. If that is ``None``, the tenant is missing, so create it and insert again."""
+    if (inserted := insert()) is None:
+        create_missing_tenant(gateway, tenant)
+        inserted = insert()
+    if inserted is None:
+        raise EnqueueConflict(
+            f"Tenant {tenant!r} was created after this transaction took its snapshot. Roll back and retry the "
+            "transaction."
+        )
+    return inserted
 
 
 def declare_names(alias: str, queues: Iterable[str] = ()) -> None:

@@ -11,7 +11,7 @@ import atexit
 import os
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -27,7 +27,7 @@ from django_pgbroker.runtime.connections import IDLE_SECONDS, open_gateway
 from django_pgbroker.runtime.django_connections import transaction_status
 from django_pgbroker.runtime.django_internals import are_tests_running, commit_callbacks, savepoint_ids
 from django_pgbroker.runtime.listener import BREAKERS_CHANGED, CHANNEL, Listener
-from django_pgbroker.store.gateway import Gateway, read_results
+from django_pgbroker.store.gateway import CallerGateway, Gateway, read_results
 from django_pgbroker.store.queues import send_notifications
 
 #: A queue is notified immediately up to ``BURST`` times in a row, and on average at most once per window. The last job
@@ -234,6 +234,13 @@ def notify_on_commit(alias: str, queue: str, connection: BaseDatabaseWrapper | N
         notify_workers(alias, queue, connection)
 
 
+def notify_each_on_commit(gateway: CallerGateway, payloads: Iterable[str]) -> None:
+    """Call ``notify_on_commit()`` for each queue name or other payload, unless ``LISTEN`` is off."""
+    if get_settings().listen:
+        for payload in payloads:
+            notify_on_commit(gateway.alias, payload, gateway.connection)
+
+
 @dataclass(frozen=True)
 class _CommitCallback:
     """An ``on_commit()`` callback that compares equal to others for the same queue."""
@@ -330,7 +337,6 @@ def notify_breakers(alias: str) -> None:
         notify_workers(alias, BREAKERS_CHANGED)
 
 
-def notify_breakers_on_commit(alias: str, connection: BaseDatabaseWrapper | None = None) -> None:
+def notify_breakers_on_commit(gateway: CallerGateway) -> None:
     """Like ``notify_breakers()``, but wait until the caller's transaction commits."""
-    if get_settings().listen:
-        notify_on_commit(alias, BREAKERS_CHANGED, connection)
+    notify_each_on_commit(gateway, [BREAKERS_CHANGED])

@@ -1,5 +1,7 @@
 """Exceptions that wrap database errors. They subclass Django's, so ``except DatabaseError`` still catches them."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Self
 
 import psycopg
@@ -116,3 +118,14 @@ def wrap_database_error(error: DatabaseError | InterfaceError, purpose: str) -> 
     if isinstance(error, OperationalError | InterfaceError):
         return BrokerUnavailable.of(error, text)
     return BrokerDatabaseError.of(error, text)
+
+
+@contextmanager
+def wrapping_database_errors(purpose: str) -> Iterator[None]:
+    """Apply ``wrap_database_error()`` to the errors of the block."""
+    try:
+        yield
+    except BrokerDatabaseError:
+        raise
+    except (DatabaseError, InterfaceError) as error:
+        raise wrap_database_error(error, purpose) from error

@@ -129,7 +129,7 @@ def test_the_permission_hook_gets_the_queue_or_tenant(settings):
 
 def test_the_workers_of_a_queue_are_notified(monkeypatch):
     notified = []
-    monkeypatch.setattr(actions, "notify_on_commit", lambda alias, queue, connection: notified.append(queue))
+    monkeypatch.setattr(actions, "notify_each_on_commit", lambda gateway, queues: notified.extend(queues))
     set_limit("queue:mail", concurrency=1, actor="ada")
     reset_limit("queue:mail", actor="ada")
     assert notified == ["mail", "mail"]

@@ -13,7 +13,7 @@ from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
-from django_pgbroker.store.errors import wrap_database_error
+from django_pgbroker.store.errors import wrapping_database_errors
 from django_pgbroker.store.limits.deduplication import Holder, lock_keys, release_key, take_keys
 from django_pgbroker.tenancy import all_tenants
 
@@ -80,12 +80,13 @@ class Submission:
 
     def _reserve(self) -> Holder | None:
         key = self._key(_IN_PROGRESS)
-        try:
-            with all_tenants(), self._gateway.all_or_nothing(read_committed=True):
-                if (holder := lock_keys(self._gateway, [key.id]).get(key.id)) is None:
-                    take_keys(self._gateway, [(key, 0, DEFAULT_TENANT)])
-        except (DatabaseError, InterfaceError) as error:
-            raise wrap_database_error(error, "check whether the form was already submitted") from error
+        with (
+            wrapping_database_errors("check whether the form was already submitted"),
+            all_tenants(),
+            self._gateway.all_or_nothing(read_committed=True),
+        ):
+            if (holder := lock_keys(self._gateway, [key.id]).get(key.id)) is None:
+                take_keys(self._gateway, [(key, 0, DEFAULT_TENANT)])
         return holder
 
     def _key(self, status: str) -> JobKey:

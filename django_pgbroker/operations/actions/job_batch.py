@@ -30,7 +30,7 @@ from django_pgbroker.operations.actions.runner import ActionRun
 from django_pgbroker.operations.actors import Actor
 from django_pgbroker.runtime.lifecycle import waiting_jobs_cancelled
 from django_pgbroker.runtime.listener import cancel_payload
-from django_pgbroker.runtime.notifier import notify_on_commit
+from django_pgbroker.runtime.notifier import notify_each_on_commit
 from django_pgbroker.store.errors import is_transient
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.job_locks import LockedJob, find_existing, lock_jobs
@@ -114,7 +114,8 @@ class JobChange:
             for job in eligible
             if job.id not in handled
         ]
-        self._notify(result)
+        notify_each_on_commit(self.gateway, sorted(result.woken) if result.changed else ())
+        notify_each_on_commit(self.gateway, map(cancel_payload, result.requested[:_MAX_NOTIFIED]))
         if self.action == CANCEL_JOB and (ids := {*result.changed} - {*result.requested}):
             waiting_jobs_cancelled.send(None, jobs=[job for job in eligible if job.id in ids], using=self.gateway.alias)
         return ActionReport(
@@ -217,14 +218,6 @@ class JobChange:
             count=len(changed),
             tenant=changed[0].tenant if len({job.tenant for job in changed}) == 1 else None,
         )
-
-    def _notify(self, result: BatchResult) -> None:
-        if not get_settings().listen:
-            return
-        for queue in sorted(result.woken) if result.changed else ():
-            notify_on_commit(self.gateway.alias, queue, self.gateway.connection)
-        for job_id in result.requested[:_MAX_NOTIFIED]:
-            notify_on_commit(self.gateway.alias, cancel_payload(job_id), self.gateway.connection)
 
 
 def _split_by_tenant(jobs: list[LockedJob]) -> list[list[LockedJob]]:

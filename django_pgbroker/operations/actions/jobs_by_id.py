@@ -1,12 +1,10 @@
 """Apply an action to jobs that are selected by ID, in whichever databases they are. Includes ``cancel_job()``."""
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import AbstractContextManager
 from enum import Enum
 from itertools import batched, islice
-
-from django.db import DatabaseError, InterfaceError
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
@@ -30,7 +28,7 @@ from django_pgbroker.operations.actors import ActorLike, read_actor
 from django_pgbroker.operations.databases import alias_for_id, open_caller_gateway
 from django_pgbroker.operations.enqueue.forwarded_jobs import find_forwarding_job
 from django_pgbroker.operations.enqueue.pipeline import store_as_tenants
-from django_pgbroker.store.errors import wrap_database_error
+from django_pgbroker.store.errors import wrapping_database_errors
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.job_queries import find_job_summaries
 
@@ -138,13 +136,9 @@ def read_job_id(job_id: object) -> int:
     return read_integer("job_id", job_id, 1, MAX_ID)
 
 
-@contextmanager
-def wrapping_errors(action: Action) -> Iterator[None]:
+def wrapping_errors(action: Action) -> AbstractContextManager[None]:
     """Convert database errors to a ``BrokerDatabaseError`` that names the action."""
-    try:
-        yield
-    except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"perform the action {action.name}") from error
+    return wrapping_database_errors(f"perform the action {action.name}")
 
 
 class CancelResult(Enum):

@@ -8,9 +8,6 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
-from django.db import DatabaseError, InterfaceError
-
-from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action_report import ActionReport
 from django_pgbroker.domain.action_types import Action
@@ -24,9 +21,9 @@ from django_pgbroker.operations.actions.background import run_in_background
 from django_pgbroker.operations.actions.runner import ActionRun, performing
 from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
 from django_pgbroker.operations.databases import alias_for_queue, committing, open_caller_gateway
-from django_pgbroker.runtime.notifier import notify_on_commit
+from django_pgbroker.runtime.notifier import notify_each_on_commit
 from django_pgbroker.store import queues
-from django_pgbroker.store.errors import wrap_database_error
+from django_pgbroker.store.errors import wrapping_database_errors
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.names import find_queue_names
 from django_pgbroker.store.queues import find_job_writers, reorder_jobs, set_queue_ageing
@@ -169,7 +166,7 @@ def resume_queue(
 
     is_changed = _change(actions.RESUME_QUEUE, change, queue, read_actor(actor, source, reason), using)
     if is_changed:
-        _notify_workers(queue, using)
+        notify_each_on_commit(open_caller_gateway(alias_for_queue(queue, using)), [queue])
     return is_changed
 
 
@@ -223,15 +220,13 @@ def apply_ageing(
 ) -> Reordering:
     """Reorder the existing jobs by the stored setting. ``seconds`` is only for the audit log."""
     gateway = open_caller_gateway(alias_for_queue(queue, using))
-    try:
+    with wrapping_database_errors(f"reorder the jobs in queue {queue!r}"):
         moved, is_complete = reorder_queue(gateway, queue, on_batch)
         if moved:
             after = {"ageing_seconds": seconds, "reordered": moved}
             ActionRun(actions.SET_QUEUE, requester, gateway).audit({"queue": queue}, after=after, count=moved)
-    except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"reorder the jobs in queue {queue!r}") from error
     if moved:
-        _notify_workers(queue, using)
+        notify_each_on_commit(gateway, [queue])
     return Reordering(moved, is_complete)
 
 
@@ -256,12 +251,6 @@ def _read_end(until: TimeOrDuration | None) -> TimeSpec:
     if end.seconds == 0 or (end.at is not None and end.at <= datetime.now(UTC)):
         raise InvalidOption(f"until must be in the future, got {until}. Omit it to pause indefinitely.")
     return end
-
-
-def _notify_workers(queue: str, using: str | None) -> None:
-    settings = get_settings()
-    if settings.listen:
-        notify_on_commit(alias_for_queue(queue, using), queue)
 
 
 def set_queue_in_background(

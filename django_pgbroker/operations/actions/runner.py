@@ -5,14 +5,12 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from django.db import DatabaseError, InterfaceError
-
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.operations.actions.permissions import require
 from django_pgbroker.operations.actors import Actor
 from django_pgbroker.operations.databases import alias_for_queue, open_caller_gateway
 from django_pgbroker.store.audit import write_audit
-from django_pgbroker.store.errors import wrap_database_error
+from django_pgbroker.store.errors import wrapping_database_errors
 from django_pgbroker.store.gateway import CallerGateway
 
 
@@ -74,8 +72,5 @@ def performing(
     """
     require(actor, action, queue=queue, tenant=tenant)
     gateway = open_caller_gateway(alias_for_queue(queue, using))
-    try:
-        with gateway.all_or_nothing(read_committed=True):
-            yield ActionRun(action, actor, gateway)
-    except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, purpose) from error
+    with wrapping_database_errors(purpose), gateway.all_or_nothing(read_committed=True):
+        yield ActionRun(action, actor, gateway)

@@ -3,22 +3,20 @@
 from collections.abc import Mapping
 from typing import Any
 
-from django.db import DatabaseError, InterfaceError
-
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.actions import ENQUEUE_JOB
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.names import is_built_in
 from django_pgbroker.domain.options import OPTION_NAMES, JobOptions, describe_unknown
 from django_pgbroker.operations.actions.permissions import require
+from django_pgbroker.operations.actions.runner import ActionRun
 from django_pgbroker.operations.actors import ActorLike, read_actor
 from django_pgbroker.operations.databases import alias_for_queue, open_caller_gateway
 from django_pgbroker.operations.enqueue.api import enqueue_jobs, require_dict
 from django_pgbroker.operations.enqueue.prepare import prepare_job, resolve_options
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.registry import JobType, registry
-from django_pgbroker.store.audit import write_audit
-from django_pgbroker.store.errors import wrap_database_error
+from django_pgbroker.store.errors import wrapping_database_errors
 
 #: The options that an operator can set. ``created_by`` is always the actor.
 MANUAL_OPTIONS = tuple(name for name in OPTION_NAMES if name not in ("created_by", "using"))
@@ -58,29 +56,19 @@ def enqueue_manually(
     require(requester, ENQUEUE_JOB, queue=spec.queue, tenant=spec.tenant)
     bound = declared.bind_stored(arguments)
     gateway = open_caller_gateway(alias_for_queue(spec.queue, using))
-    try:
-        with gateway.all_or_nothing():
-            [handle] = enqueue_jobs(
-                [prepare_job(declared, bound, job_options, gateway.alias)._replace(is_audited=True)]
-            )
-            write_audit(
-                gateway,
-                actor=requester.name,
-                source=requester.source,
-                action=ENQUEUE_JOB.name,
-                target={"jobs": [handle.id], "queues": [spec.queue]},
-                reason=requester.reason,
-                tenant=spec.tenant,
-                after={
-                    "job_type": spec.job_type,
-                    "queue": spec.queue,
-                    "tenant": spec.tenant,
-                    "priority": spec.priority,
-                    **({"is_duplicate": True} if handle.is_duplicate else {}),
-                },
-            )
-    except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"enqueue a job of type {spec.job_type!r}") from error
+    with wrapping_database_errors(f"enqueue a job of type {spec.job_type!r}"), gateway.all_or_nothing():
+        [handle] = enqueue_jobs([prepare_job(declared, bound, job_options, gateway.alias)._replace(is_audited=True)])
+        ActionRun(ENQUEUE_JOB, requester, gateway).audit(
+            {"jobs": [handle.id], "queues": [spec.queue]},
+            tenant=spec.tenant,
+            after={
+                "job_type": spec.job_type,
+                "queue": spec.queue,
+                "tenant": spec.tenant,
+                "priority": spec.priority,
+                **({"is_duplicate": True} if handle.is_duplicate else {}),
+            },
+        )
     return handle
 
 

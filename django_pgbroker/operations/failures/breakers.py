@@ -2,7 +2,6 @@
 
 from collections.abc import Iterable
 
-from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.errors import InvalidOption, UnknownBreaker, show_value
@@ -12,7 +11,7 @@ from django_pgbroker.domain.validation import plain
 from django_pgbroker.operations.actions.runner import ActionRun, performing
 from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.notifier import notify_breakers_on_commit, notify_on_commit
+from django_pgbroker.runtime.notifier import notify_breakers_on_commit, notify_each_on_commit
 from django_pgbroker.store.failures.breakers import LockedBreaker, change_breaker, find_breaker_names, lock_breaker
 from django_pgbroker.store.failures.suspended_jobs import wake_suspended_jobs
 from django_pgbroker.store.gateway import CallerGateway
@@ -94,15 +93,13 @@ def _change(run: ActionRun, name: str, locked: LockedBreaker, queue: str | None)
     run.audit({"breaker": name}, {"state": locked.state.label}, {"state": target.label})
     if target is BreakerState.CLOSED:
         _wake(gateway, locked, queue)
-    notify_breakers_on_commit(gateway.alias, gateway.connection)
+    notify_breakers_on_commit(gateway)
     return True
 
 
 def _wake(gateway: CallerGateway, locked: LockedBreaker, queue: str | None) -> None:
     woken = wake_suspended_jobs(gateway, [-type_id for type_id in locked.job_type_ids], _BATCH)
-    if get_settings().listen:
-        for name in [each.queue for each in woken] + ([queue] if queue else []):
-            notify_on_commit(gateway.alias, name, gateway.connection)
+    notify_each_on_commit(gateway, [each.queue for each in woken] + ([queue] if queue else []))
 
 
 def describe_unknown_breaker(name: str, known: Iterable[str]) -> str:

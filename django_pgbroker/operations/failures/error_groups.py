@@ -158,7 +158,7 @@ def mute_error(
 
     def change(gateway: CallerGateway, number: int, requester: Actor) -> bool:
         is_changed = error_groups.mute_error(gateway, number, requester.name, requester.source, requester.reason)
-        notify_breakers_on_commit(gateway.alias, gateway.connection)
+        notify_breakers_on_commit(gateway)
         return is_changed
 
     return _change(actions.MUTE_ERROR, change, fingerprint, read_actor(actor, source, reason), using)
@@ -179,7 +179,7 @@ def unmute_error(
 
     def change(gateway: CallerGateway, number: int, requester: Actor) -> bool:
         is_changed = error_groups.unmute_error(gateway, number, requester.name, requester.source, requester.reason)
-        notify_breakers_on_commit(gateway.alias, gateway.connection)
+        notify_breakers_on_commit(gateway)
         return is_changed
 
     return _change(actions.UNMUTE_ERROR, change, fingerprint, read_actor(actor, source, reason), using)

@@ -3,7 +3,6 @@
 from functools import partial
 from typing import Any
 
-from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action_report import ActionReport
 from django_pgbroker.domain.action_types import Action
@@ -15,7 +14,7 @@ from django_pgbroker.operations.actions.runner import ActionRun, performing
 from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
 from django_pgbroker.operations.databases import committing, on_each_database, open_caller_gateway
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.notifier import notify_breakers_on_commit, notify_on_commit
+from django_pgbroker.runtime.notifier import notify_breakers_on_commit, notify_each_on_commit
 from django_pgbroker.store.failures.quarantine import (
     LockedJobType,
     find_type_names,
@@ -218,9 +217,7 @@ def _wake(gateway: CallerGateway, key: int, limit: int) -> int:
     total = 0
     while total < limit:
         woken = wake_suspended_jobs(gateway, [key], _BATCH)
-        if get_settings().listen:
-            for each in woken:
-                notify_on_commit(gateway.alias, each.queue, gateway.connection)
+        notify_each_on_commit(gateway, (each.queue for each in woken))
         count = sum(each.jobs for each in woken)
         total += count
         if count < _BATCH:
@@ -234,4 +231,4 @@ def _audit_and_notify(run: ActionRun, target: dict[str, Any], former_reason: str
     else:
         after: dict[str, Any] = {"is_quarantined": False, **({"jobs": woken} if woken else {})}
         run.audit(target, {"is_quarantined": True, "quarantine_reason": former_reason}, after)
-    notify_breakers_on_commit(run.gateway.alias, run.gateway.connection)
+    notify_breakers_on_commit(run.gateway)

@@ -4,7 +4,6 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
-from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, UnknownLimit, show_value
@@ -25,7 +24,7 @@ from django_pgbroker.domain.validation import Duration, plain, read_integer
 from django_pgbroker.operations.actions.runner import ActionRun, performing
 from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.notifier import notify_on_commit
+from django_pgbroker.runtime.notifier import notify_each_on_commit
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits import definitions
 from django_pgbroker.store.limits.usage import StoredLimit, find_limit_targets, find_limits
@@ -226,8 +225,8 @@ def _record(run: ActionRun, name: str, before: _Stored, kinds: list[LimitKind]) 
         {"limit": name, **scope_names}, _encode(before, kinds), _encode(after, kinds), tenant_id=tenant_id or None
     )
     # Jobs waiting for a queue's own limit are pending. Maintenance wakes the jobs that other limits have parked.
-    if "queue" in scope_names and get_settings().listen:
-        notify_on_commit(run.gateway.alias, scope_names["queue"], run.gateway.connection)
+    if "queue" in scope_names:
+        notify_each_on_commit(run.gateway, [scope_names["queue"]])
     return True
 
 

@@ -4,18 +4,16 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from django.db import DatabaseError, InterfaceError
 from django.db.models import Q, QuerySet
 
-from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ActionRefused
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Job, JobLog
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.runtime.listener import cancel_payload
-from django_pgbroker.runtime.notifier import notify_on_commit
+from django_pgbroker.runtime.notifier import notify_each_on_commit
 from django_pgbroker.store import job_logs
-from django_pgbroker.store.errors import wrap_database_error
+from django_pgbroker.store.errors import wrapping_database_errors
 
 _PAGE_SIZE = 500
 _FOLLOW_SECONDS = 0.5
@@ -70,13 +68,9 @@ def request_stack(job: Any) -> None:
     if not is_running(job):
         raise ActionRefused(f"Job {job.pk} is {JobState(job.state).label}. Only a running job has a stack.")
     gateway = open_caller_gateway(job._state.db)
-    try:
-        with gateway.all_or_nothing(read_committed=True):
-            job_logs.request_stack(gateway, job.worker_id, job.lease_token)
-            if get_settings().listen:
-                notify_on_commit(gateway.alias, cancel_payload(job.pk), gateway.connection)
-    except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"request the stack of job {job.pk}") from error
+    with wrapping_database_errors(f"request the stack of job {job.pk}"), gateway.all_or_nothing(read_committed=True):
+        job_logs.request_stack(gateway, job.worker_id, job.lease_token)
+        notify_each_on_commit(gateway, [cancel_payload(job.pk)])
 
 
 def fetch_stack(job: Any) -> JobLog:

@@ -1,7 +1,6 @@
 """Find jobs by tag."""
 
 from asgiref.sync import sync_to_async
-from django.db import DatabaseError, InterfaceError
 
 from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.domain.forwarding import forwarding_target
@@ -11,7 +10,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.validation import MAX_ID, read_integer
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.handles import JobHandle
-from django_pgbroker.store.errors import wrap_database_error
+from django_pgbroker.store.errors import wrapping_database_errors
 from django_pgbroker.store.job_queries import find_job_summaries
 from django_pgbroker.store.tags import find_tagged_jobs
 from django_pgbroker.tenancy import current_tenant
@@ -43,13 +42,11 @@ def jobs_for(
     text = read_tag(tag)
     limit = None if limit is None else read_integer("limit", limit, 0, MAX_ID)
     tenant = current_tenant() if tenant is None else check_tenant_name(tenant)
-    try:
+    with wrapping_database_errors(f"find the jobs tagged {text!r}"):
         if get_settings().has_several_databases and not using:
             return _find_in_all_databases(text, tenant, limit)
         gateway = open_caller_gateway(using or current_database())
         return [JobHandle(job_id, gateway.alias) for job_id in find_tagged_jobs(gateway, text, tenant, limit)]
-    except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"find the jobs tagged {text!r}") from error
 
 
 def _find_in_all_databases(tag: str, tenant: str | None, limit: int | None) -> list[JobHandle]:

@@ -18,9 +18,9 @@ from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.schedules.lookup import alias_for_schedule, resolve_schedule
 from django_pgbroker.operations.schedules.occurrences import find_queues
-from django_pgbroker.runtime.names import create_missing_tenant
+from django_pgbroker.runtime.names import insert_for_tenant
 from django_pgbroker.runtime.schedule_secrets import encrypt_definition, is_same_definition, redact_definition
-from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict, find_constraint, wrap_database_error
+from django_pgbroker.store.errors import BrokerDatabaseError, find_constraint, wrap_database_error
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.schedules import definitions as store
 from django_pgbroker.store.schedules.definitions import FoundSchedule, NewSchedule
@@ -163,16 +163,7 @@ def add_schedule(gateway: CallerGateway, new: NewSchedule, requester: Actor, act
     Raises:
         EnqueueConflict: The tenant was created after this transaction took its snapshot.
     """
-    stored = store.create_schedule(gateway, new)
-    if stored is None:
-        create_missing_tenant(gateway, new.tenant)
-        stored = store.create_schedule(gateway, new)
-    if stored is None:
-        raise EnqueueConflict(
-            f"Tenant {new.tenant!r} was created after this transaction took its snapshot. Roll back and retry the "
-            "transaction."
-        )
-    schedule_id, tenant_id = stored
+    schedule_id, tenant_id = insert_for_tenant(gateway, new.tenant, lambda: store.create_schedule(gateway, new))
     after = {"definition": redact_definition(json.loads(new.definition)), "is_enabled": new.is_enabled}
     ActionRun(action, requester, gateway).audit(
         {"schedule": schedule_id, "name": new.name}, after=after, tenant_id=tenant_id

@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from asgiref.sync import sync_to_async
-from django.db import DatabaseError, InterfaceError
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.celery_hints import GROUP_HANDLE_ATTRIBUTE_HINTS, make_getattr
@@ -26,7 +25,7 @@ from django_pgbroker.operations.enqueue.prepare import NO_ARGUMENTS
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.signatures import Signature, show_step
 from django_pgbroker.registry import JobType, registry
-from django_pgbroker.store.errors import wrap_database_error
+from django_pgbroker.store.errors import wrapping_database_errors
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.queries import count_group_members, find_parent_results, find_run_groups
 from django_pgbroker.store.workflows.run_groups import begin_seal, find_run_group, seal_run_groups
@@ -182,15 +181,13 @@ class RunGroupHandle:
                 stops accepting members, and a maintenance task seals it later.
         """
         gateway = open_caller_gateway(self.using)
-        try:
+        with wrapping_database_errors(f"seal run group {self.name!r}"):
             if not gateway.is_in_transaction:
                 begin_seal(gateway, [self._row_id])
             with gateway.all_or_nothing(SEAL_TIMEOUT_MILLISECONDS):
                 is_sealed = bool(seal_run_groups(gateway, [self._row_id]))
                 if not is_sealed and find_run_group(gateway, group_id=self._row_id) is None:
                     raise self._describe_missing()
-        except (DatabaseError, InterfaceError) as error:
-            raise wrap_database_error(error, f"seal run group {self.name!r}") from error
         return is_sealed
 
     async def aseal(self) -> bool:
@@ -199,10 +196,8 @@ class RunGroupHandle:
 
     @contextmanager
     def _reading(self) -> Iterator[CallerGateway]:
-        try:
+        with wrapping_database_errors(f"look up run group {self.name!r}"):
             yield open_caller_gateway(self.using)
-        except (DatabaseError, InterfaceError) as error:
-            raise wrap_database_error(error, f"look up run group {self.name!r}") from error
 
     @property
     def _row_id(self) -> int:

@@ -31,9 +31,14 @@ from django_pgbroker.operations.enqueue.prepare import NO_ARGUMENTS, prepare_job
 from django_pgbroker.operations.enqueue.routing import choose_workflow_connection
 from django_pgbroker.operations.signatures import Signature, reject_deduplication, show_step
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
-from django_pgbroker.runtime.names import create_missing_tenant
+from django_pgbroker.runtime.names import insert_for_tenant
 from django_pgbroker.runtime.running_job import resolve_created_by
-from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict, find_constraint, wrap_database_error
+from django_pgbroker.store.errors import (
+    BrokerDatabaseError,
+    find_constraint,
+    wrap_database_error,
+    wrapping_database_errors,
+)
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.dependencies import lock_parents
 from django_pgbroker.store.workflows.run_groups import GroupSpec, create_run_group, find_run_group
@@ -164,10 +169,8 @@ def find_group(name: str, *, tenant: str | None = None, using: str | None = None
     checked_name = read_required_text("The run group name", name)
     owner = require_tenant(tenant)
     gateway = open_caller_gateway(using or alias_for_tenant(owner))
-    try:
+    with wrapping_database_errors(f"look up run group {checked_name!r}"):
         found = find_run_group(gateway, tenant=owner, name=checked_name)
-    except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"look up run group {checked_name!r}") from error
     if found is None:
         raise GroupNotFound(
             f"Run group {checked_name!r} does not exist in tenant {owner!r}. It was never committed or has been "
@@ -245,10 +248,7 @@ def _create(gateway: CallerGateway, spec: GroupSpec, callbacks: Mapping[Callback
     try:
         if spec.parent_id is not None:
             _lock_parent(gateway, spec, spec.parent_id)
-        group_id = create_run_group(gateway, spec)
-        if group_id is None:
-            create_missing_tenant(gateway, spec.tenant)
-            group_id = create_run_group(gateway, spec)
+        group_id = insert_for_tenant(gateway, spec.tenant, lambda: create_run_group(gateway, spec))
     except BrokerDatabaseError:
         raise
     except (DatabaseError, InterfaceError) as error:
@@ -258,11 +258,6 @@ def _create(gateway: CallerGateway, spec: GroupSpec, callbacks: Mapping[Callback
                 "example by adding the date, or get the existing group with find_group()."
             ) from error
         raise wrap_database_error(error, f"store run group {spec.name!r}") from error
-    if group_id is None:
-        raise EnqueueConflict(
-            f"Tenant {spec.tenant!r} was created after this transaction took its snapshot. Roll back and retry the "
-            "transaction."
-        )
     group = RunGroupHandle(group_id, spec.name, spec.tenant, gateway.alias)
     for outcome, signature in callbacks.items():
         store_callback(group, outcome, signature)

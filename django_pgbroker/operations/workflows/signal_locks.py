@@ -7,9 +7,8 @@ from itertools import batched
 
 from django.db import Error, transaction
 
-from django_pgbroker.conf import get_settings
 from django_pgbroker.runtime.django_internals import commit_callbacks
-from django_pgbroker.runtime.notifier import notify_on_commit
+from django_pgbroker.runtime.notifier import notify_each_on_commit
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.signals import (
     find_edges_of_sent_signals,
@@ -51,7 +50,5 @@ class _Recheck:
                     self._unblock(find_edges_of_sent_signals(self._gateway, tenant, batch, _RECHECK_BATCH))
 
     def _unblock(self, edge_ids: list[int]) -> None:
-        queues = satisfy_edges(self._gateway, edge_ids).queues if edge_ids else ()
-        if get_settings().listen:
-            for queue in queues:
-                notify_on_commit(self._gateway.alias, queue, self._gateway.connection)
+        if edge_ids:
+            notify_each_on_commit(self._gateway, satisfy_edges(self._gateway, edge_ids).queues)

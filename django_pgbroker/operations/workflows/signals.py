@@ -1,7 +1,6 @@
 """Send workflow signals, which unblock the jobs that wait for them."""
 
 from asgiref.sync import sync_to_async
-from django.db import DatabaseError, InterfaceError
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
@@ -13,9 +12,9 @@ from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
 from django_pgbroker.operations.databases import alias_for_tenant, open_caller_gateway
 from django_pgbroker.operations.enqueue.routing import choose_workflow_connection
 from django_pgbroker.operations.workflows.signal_locks import lock_signals
-from django_pgbroker.runtime.names import create_missing_tenant
-from django_pgbroker.runtime.notifier import notify_on_commit
-from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict, wrap_database_error
+from django_pgbroker.runtime.names import insert_for_tenant
+from django_pgbroker.runtime.notifier import notify_each_on_commit
+from django_pgbroker.store.errors import wrapping_database_errors
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.signals import (
     add_signal,
@@ -81,18 +80,11 @@ def send_signal(
         require(requester, actions.SEND_SIGNAL, tenant=owner)
     text = None if payload is None else encode_saved_value(payload, "payload", settings.payload_limit_bytes)
     gateway = open_caller_gateway(using or choose_workflow_connection(alias_for_tenant(owner), "A signal"))
-    try:
-        with gateway.all_or_nothing():
-            woken = _send(gateway, owner, checked_name, text, requester)
-    except BrokerDatabaseError:
-        raise
-    except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"send signal {checked_name!r}") from error
+    with wrapping_database_errors(f"send signal {checked_name!r}"), gateway.all_or_nothing():
+        woken = _send(gateway, owner, checked_name, text, requester)
     if woken is None:
         return False
-    if settings.listen:
-        for queue in woken:
-            notify_on_commit(gateway.alias, queue, gateway.connection)
+    notify_each_on_commit(gateway, woken)
     return True
 
 
@@ -118,16 +110,7 @@ def _send(
     """Return the queues that have new pending jobs, or ``None`` if the signal was already sent."""
     sent_by = requester.name if requester else None
     lock_signals(gateway, tenant, [name], is_sending=True)
-    added = add_signal(gateway, tenant, name, payload, sent_by)
-    if added is None:
-        create_missing_tenant(gateway, tenant)
-        added = add_signal(gateway, tenant, name, payload, sent_by)
-    if added is None:
-        raise EnqueueConflict(
-            f"Tenant {tenant!r} was created after this transaction took its snapshot. Roll back and retry the "
-            "transaction."
-        )
-    tenant_id, is_new = added
+    tenant_id, is_new = insert_for_tenant(gateway, tenant, lambda: add_signal(gateway, tenant, name, payload, sent_by))
     if not is_new:
         return None
     satisfied = satisfy_edges(gateway, find_signal_edges(gateway, tenant_id, name, _BATCH))
