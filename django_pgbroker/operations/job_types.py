@@ -14,14 +14,7 @@ from django_pgbroker.conf.declarations import (
     MAX_SNOOZES,
     MAX_TIMEOUT_SECONDS,
 )
-from django_pgbroker.domain.errors import (
-    ConfigurationError,
-    InvalidArguments,
-    InvalidName,
-    InvalidOption,
-    InvalidPayload,
-    prefixing_errors,
-)
+from django_pgbroker.domain.errors import ConfigurationError, InvalidArguments, InvalidPayload, prefixing_errors
 from django_pgbroker.domain.executor_kinds import ExecutorKind, read_executor
 from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.failures.breakers import CircuitBreaker, read_breaker
@@ -201,27 +194,24 @@ def job(
         )
     for unknown_option in unknown:
         raise ConfigurationError(f"Job type {name!r}: {describe_unknown(unknown_option, DECLARED_OPTIONS)}")
-    _check_defaults(name, queue, priority)
-    for option, value, low, high in (
-        ("max_attempts", max_attempts, 1, MAX_ATTEMPTS),
-        ("max_interruptions", max_interruptions, 0, MAX_INTERRUPTIONS),
-        ("max_snoozes", max_snoozes, 1, MAX_SNOOZES),
-    ):
-        _check_count(name, option, value, low, high)
+    owner = f"Job type {name!r}"
+    with prefixing_errors(owner):
+        _check_defaults(queue, priority)
+        _read_count("max_attempts", max_attempts, 1, MAX_ATTEMPTS)
+        _read_count("max_interruptions", max_interruptions, 0, MAX_INTERRUPTIONS)
+        _read_count("max_snoozes", max_snoozes, 1, MAX_SNOOZES)
     schedules = () if schedule is None else _read_schedules(name, schedule)
-    breaker_rules, max_crashes = (
-        read_breaker(f"Job type {name!r}", breaker),
-        _read_quarantine_after(name, quarantine_after),
-    )
-    timeout_seconds = _read_duration(name, "timeout", timeout)
-    heartbeat_timeout_seconds = _read_duration(name, "heartbeat_timeout", heartbeat_timeout)
-    statement_timeout_seconds = _read_sql_timeout(name, "statement_timeout", statement_timeout)
-    lock_timeout_seconds = _read_sql_timeout(name, "lock_timeout", lock_timeout)
-    executor_kind = _read_executor(name, executor)
-    former_names = tuple(map(plain, islice(aliases, _MAX_ALIASES + 1)))
-    if len(former_names) > _MAX_ALIASES:
-        raise ConfigurationError(f"Job type {name!r}: aliases accepts at most {_MAX_ALIASES:,} names.")
-    with prefixing_errors(f"Job type {name!r}"):
+    breaker_rules = read_breaker(owner, breaker)
+    with prefixing_errors(owner):
+        max_crashes = _read_count("quarantine_after", quarantine_after, 1, MAX_ATTEMPTS)
+        timeout_seconds = _read_duration("timeout", timeout)
+        heartbeat_timeout_seconds = _read_duration("heartbeat_timeout", heartbeat_timeout)
+        statement_timeout_seconds = _read_sql_timeout("statement_timeout", statement_timeout)
+        lock_timeout_seconds = _read_sql_timeout("lock_timeout", lock_timeout)
+        executor_kind = read_executor(executor)
+        former_names = tuple(map(plain, islice(aliases, _MAX_ALIASES + 1)))
+        if len(former_names) > _MAX_ALIASES:
+            raise ConfigurationError(f"aliases accepts at most {_MAX_ALIASES:,} names.")
         fixed_tags = () if tags is None else read_tags(tags)
 
     def declare[**P, R](handler: Callable[P, R]) -> DeclaredJob[P, R]:
@@ -297,23 +287,16 @@ def _copy_metadata(declared: JobType, handler: Callable[..., Any]) -> None:
     object.__setattr__(declared, "__wrapped__", handler)
 
 
-def _check_defaults(name: str, queue: object, priority: object) -> None:
-    try:
-        if queue is not None:
-            check_queue_name(queue)
-        # Named levels come from the settings, which are read when a job is enqueued.
-        if priority is not None and not isinstance(priority, str):
-            resolve_priority(priority, {})  # type: ignore[arg-type]
-    except (InvalidName, InvalidOption) as error:
-        raise ConfigurationError(f"Job type {name!r}: {error}") from None
+def _check_defaults(queue: object, priority: object) -> None:
+    if queue is not None:
+        check_queue_name(queue)
+    # Named levels come from the settings, which are read when a job is enqueued.
+    if priority is not None and not isinstance(priority, str):
+        resolve_priority(priority, {})  # type: ignore[arg-type]
 
 
-def _check_count(name: str, option: str, value: int | None, low: int, high: int) -> None:
-    try:
-        if value is not None:
-            read_integer(option, value, low, high)
-    except InvalidOption as error:
-        raise ConfigurationError(f"Job type {name!r}: {error}") from None
+def _read_count(option: str, value: int | None, low: int, high: int) -> int | None:
+    return None if value is None else read_integer(option, value, low, high)
 
 
 def _read_atomic(name: str, value: object, timeout_seconds: int | None) -> bool:
@@ -328,21 +311,7 @@ def _read_atomic(name: str, value: object, timeout_seconds: int | None) -> bool:
     return value
 
 
-def _read_quarantine_after(name: str, value: int | None) -> int | None:
-    try:
-        return None if value is None else read_integer("quarantine_after", value, 1, MAX_ATTEMPTS)
-    except InvalidOption as error:
-        raise ConfigurationError(f"Job type {name!r}: {error}") from None
-
-
-def _read_executor(name: str, value: object) -> ExecutorKind | None:
-    try:
-        return read_executor(value)
-    except InvalidOption as error:
-        raise ConfigurationError(f"Job type {name!r}: {error}") from None
-
-
-def _read_sql_timeout(name: str, option: str, value: Duration | None) -> float | None:
+def _read_sql_timeout(option: str, value: Duration | None) -> float | None:
     """Validate a PostgreSQL timeout. The server counts in milliseconds, and 0 would disable the timeout."""
     seconds = value.total_seconds() if isinstance(value, timedelta) else value
     if seconds is None:
@@ -350,14 +319,11 @@ def _read_sql_timeout(name: str, option: str, value: Duration | None) -> float |
     is_number = isinstance(seconds, int | float) and not isinstance(seconds, bool)
     if not is_number or not _MIN_SQL_TIMEOUT_SECONDS <= seconds <= MAX_TIMEOUT_SECONDS:
         raise ConfigurationError(
-            f"Job type {name!r}: {option} must be a timedelta or a number of seconds between "
+            f"{option} must be a timedelta or a number of seconds between "
             f"{_MIN_SQL_TIMEOUT_SECONDS} and {MAX_TIMEOUT_SECONDS:,}, got {value!r}."
         )
     return seconds
 
 
-def _read_duration(name: str, option: str, value: Duration | None) -> int | None:
-    try:
-        return None if value is None else read_seconds(option, value, 1, MAX_TIMEOUT_SECONDS)
-    except InvalidOption as error:
-        raise ConfigurationError(f"Job type {name!r}: {error}") from None
+def _read_duration(option: str, value: Duration | None) -> int | None:
+    return None if value is None else read_seconds(option, value, 1, MAX_TIMEOUT_SECONDS)
