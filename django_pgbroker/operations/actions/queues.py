@@ -146,8 +146,8 @@ def pause_queue(
     """
     queue, end = plain(queue), _read_end(until)
 
-    def change(gateway: CallerGateway, requester: Actor) -> bool:
-        return queues.pause_queue(gateway, queue, requester.name, requester.source, requester.reason, end)
+    def change(run: ActionRun) -> bool:
+        return queues.pause_queue(run.gateway, queue, run.actor.name, run.actor.source, run.actor.reason, end)
 
     return _change(actions.PAUSE_QUEUE, change, queue, read_actor(actor, source, reason), using)
 
@@ -161,8 +161,8 @@ def resume_queue(
     """
     queue = plain(queue)
 
-    def change(gateway: CallerGateway, requester: Actor) -> bool:
-        return queues.resume_queue(gateway, queue, requester.name, requester.source, requester.reason)
+    def change(run: ActionRun) -> bool:
+        return queues.resume_queue(run.gateway, queue, run.actor.name, run.actor.source, run.actor.reason)
 
     is_changed = _change(actions.RESUME_QUEUE, change, queue, read_actor(actor, source, reason), using)
     if is_changed:
@@ -209,8 +209,8 @@ def set_queue(
 def store_ageing(queue: str, seconds: int, requester: Actor, using: str | None) -> bool:
     """Change the setting for new jobs, and return whether it was different."""
 
-    def change(gateway: CallerGateway, requester: Actor) -> bool:
-        return set_queue_ageing(gateway, queue, seconds, requester.name, requester.source, requester.reason)
+    def change(run: ActionRun) -> bool:
+        return set_queue_ageing(run.gateway, queue, seconds, run.actor.name, run.actor.source, run.actor.reason)
 
     return _change(actions.SET_QUEUE, change, queue, requester, using)
 
@@ -236,11 +236,11 @@ def read_ageing(value: object) -> int:
 
 
 def _change(
-    action: Action, change: Callable[[CallerGateway, Actor], bool], queue: str, requester: Actor, using: str | None
+    action: Action, change: Callable[[ActionRun], bool], queue: str, requester: Actor, using: str | None
 ) -> bool:
     queue = check_queue_name(queue)
     with performing(action, requester, using, f"change queue {queue!r}", queue=queue) as run:
-        is_changed = change(run.gateway, requester)
+        is_changed = change(run)
         if not is_changed and queue not in (names := find_queue_names(run.gateway)):
             raise UnknownQueue(f"Unknown queue {queue!r}. {suggest(queue, names)}".rstrip())
     return is_changed

@@ -10,6 +10,7 @@ from django_pgbroker.domain import actions
 from django_pgbroker.domain.errors import ActionRefused, InvalidOption, ScheduleExists, show_value
 from django_pgbroker.domain.schedules.descriptions import describe_owner
 from django_pgbroker.domain.schedules.spec import read_schedule, read_schedule_name, read_stored
+from django_pgbroker.operations.actions.runner import ActionRun
 from django_pgbroker.operations.actors import ActorLike, read_actor
 from django_pgbroker.operations.databases import alias_for_queue, open_caller_gateway
 from django_pgbroker.operations.schedules.changes import (
@@ -88,7 +89,7 @@ def create_schedule(
             new = NewSchedule(
                 owner, checked_name, write_definition(spec, owner), is_enabled, None, requester.name, now, first
             )
-            return add_schedule(gateway, new, requester, actions.CREATE_SCHEDULE)
+            return add_schedule(ActionRun(actions.CREATE_SCHEDULE, requester, gateway), new)
     except IntegrityError as error:
         raise ScheduleExists(
             f"Tenant {owner!r} already has a schedule named {checked_name!r}. Choose another name or edit the existing "
@@ -129,7 +130,7 @@ def edit_schedule(
     """
     spec = read_schedule(definition)
     action = actions.EDIT_SCHEDULE
-    with locking_schedule(action, schedule, actor, reason, source, tenant, using) as (gateway, requester, locked):
+    with locking_schedule(action, schedule, actor, reason, source, tenant, using) as (run, locked):
         if locked.owner is not None:
             raise ActionRefused(
                 f"Schedule {locked.name!r} is declared in {describe_owner(locked.owner)} and must be edited there. You "
@@ -137,9 +138,9 @@ def edit_schedule(
             )
         spec = read_schedule(keep_definition_secrets(spec.as_json(), json.loads(locked.definition)))
         queues = check_entered_target(spec, locked.tenant, locked.name)
-        require_for_queues(requester, action, locked.tenant, queues)
-        require_local_queues(queues, gateway.alias)
-        return replace_definition(gateway, locked, spec, requester, action)
+        require_for_queues(run.actor, action, locked.tenant, queues)
+        require_local_queues(queues, run.gateway.alias)
+        return replace_definition(run, locked, spec)
 
 
 def enable_schedule(
@@ -162,11 +163,7 @@ def enable_schedule(
         InvalidSchedule: The schedule would never run.
         NotPermitted: The user does not have permission for this action.
     """
-    with locking_schedule(actions.ENABLE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (
-        gateway,
-        requester,
-        locked,
-    ):
+    with locking_schedule(actions.ENABLE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (run, locked):
         if locked.removed_at is not None:
             raise ActionRefused(
                 f"Schedule {locked.name!r} is no longer declared in the code of {locked.owner!r}. Declare it "
@@ -175,8 +172,8 @@ def enable_schedule(
         if locked.is_enabled:
             return False
         next_run_at = require_next_run(read_stored(locked.definition), locked.now)
-        store.enable_schedule(gateway, locked.id, locked.now, next_run_at)
-        audit_change(gateway, actions.ENABLE_SCHEDULE, locked, requester, {"is_enabled": False}, {"is_enabled": True})
+        store.enable_schedule(run.gateway, locked.id, locked.now, next_run_at)
+        audit_change(run, locked, {"is_enabled": False}, {"is_enabled": True})
         return True
 
 
@@ -198,15 +195,11 @@ def disable_schedule(
         ScheduleNotFound: The schedule does not exist.
         NotPermitted: The user does not have permission for this action.
     """
-    with locking_schedule(actions.DISABLE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (
-        gateway,
-        requester,
-        locked,
-    ):
+    with locking_schedule(actions.DISABLE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (run, locked):
         if not locked.is_enabled:
             return False
-        store.disable_schedule(gateway, locked.id, requester.name, requester.reason)
-        audit_change(gateway, actions.DISABLE_SCHEDULE, locked, requester, {"is_enabled": True}, {"is_enabled": False})
+        store.disable_schedule(run.gateway, locked.id, run.actor.name, run.actor.reason)
+        audit_change(run, locked, {"is_enabled": True}, {"is_enabled": False})
         return True
 
 
@@ -229,17 +222,11 @@ def delete_schedule(
         ActionRefused: The schedule is declared in code. Remove it there first, or disable it.
         NotPermitted: The user does not have permission for this action.
     """
-    with locking_schedule(actions.DELETE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (
-        gateway,
-        requester,
-        locked,
-    ):
+    with locking_schedule(actions.DELETE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (run, locked):
         if locked.owner is not None and locked.removed_at is None:
             raise ActionRefused(
                 f"Schedule {locked.name!r} is declared in {describe_owner(locked.owner)}. Remove it from the code "
                 "first, or disable it instead."
             )
-        store.delete_schedule(gateway, locked.id)
-        audit_change(
-            gateway, actions.DELETE_SCHEDULE, locked, requester, {"definition": json.loads(locked.definition)}, {}
-        )
+        store.delete_schedule(run.gateway, locked.id)
+        audit_change(run, locked, {"definition": json.loads(locked.definition)}, {})

@@ -38,7 +38,7 @@ def locking_schedule(  # noqa: PLR0917
     source: str,
     tenant: str | None,
     using: str | None,
-) -> Iterator[tuple[CallerGateway, Actor, FoundSchedule]]:
+) -> Iterator[tuple[ActionRun, FoundSchedule]]:
     """Find a schedule, check the permission, and lock it for the block in a transaction or savepoint.
 
     Arguments and exceptions are the same as for ``edit_schedule()``.
@@ -53,7 +53,7 @@ def locking_schedule(  # noqa: PLR0917
         locked = store.lock_schedule(gateway, found.id)
         if locked is None:
             raise ScheduleNotFound(f"Schedule {found.name!r} was deleted by another transaction.")
-        yield gateway, requester, locked
+        yield ActionRun(action, requester, gateway), locked
 
 
 @contextmanager
@@ -98,12 +98,10 @@ def find_queues_of(found: FoundSchedule) -> frozenset[str]:
         return frozenset()
 
 
-def replace_definition(  # noqa: PLR0917
-    gateway: CallerGateway,
+def replace_definition(
+    run: ActionRun,
     locked: FoundSchedule,
     spec: ScheduleSpec,
-    requester: Actor,
-    action: Action,
     plan: Callable[[ScheduleSpec, datetime], datetime | None] = require_next_run,
 ) -> bool:
     """Replace the definition of a locked schedule, and return whether it differed.
@@ -117,19 +115,13 @@ def replace_definition(  # noqa: PLR0917
     counts_from, next_run_at = locked.counts_from, locked.next_run_at
     if not _has_same_times(locked, spec):
         counts_from, next_run_at = locked.now, plan(spec, locked.now)
-    store.change_schedule(gateway, locked.id, write_definition(spec, locked.tenant), counts_from, next_run_at)
-    audit_change(gateway, action, locked, requester, {"definition": former}, {"definition": new_definition})
+    store.change_schedule(run.gateway, locked.id, write_definition(spec, locked.tenant), counts_from, next_run_at)
+    audit_change(run, locked, {"definition": former}, {"definition": new_definition})
     return True
 
 
-def audit_change(  # noqa: PLR0917
-    gateway: CallerGateway,
-    action: Action,
-    schedule: FoundSchedule,
-    requester: Actor,
-    before: Mapping[str, Any],
-    after: Mapping[str, Any],
-    count: int = 1,
+def audit_change(
+    run: ActionRun, schedule: FoundSchedule, before: Mapping[str, Any], after: Mapping[str, Any], count: int = 1
 ) -> None:
     """Write an audit entry for a schedule, with its sensitive arguments redacted."""
     target = {"schedule": schedule.id, "name": schedule.name}
@@ -137,7 +129,7 @@ def audit_change(  # noqa: PLR0917
         {key: redact_definition(value) if key == "definition" else value for key, value in each.items()}
         for each in (before, after)
     )
-    ActionRun(action, requester, gateway).audit(target, before, after, count=count, tenant_id=schedule.tenant_id)
+    run.audit(target, before, after, count=count, tenant_id=schedule.tenant_id)
 
 
 def _has_same_times(locked: FoundSchedule, spec: ScheduleSpec) -> bool:
@@ -157,17 +149,15 @@ def require_for_queues(requester: Actor, action: Action, tenant: str, queues: fr
         require(requester, action, queue=queue, tenant=tenant)
 
 
-def add_schedule(gateway: CallerGateway, new: NewSchedule, requester: Actor, action: Action) -> int:
+def add_schedule(run: ActionRun, new: NewSchedule) -> int:
     """Store a schedule with its audit entry, and return its ID.
 
     Raises:
         EnqueueConflict: The tenant was created after this transaction took its snapshot.
     """
-    schedule_id, tenant_id = insert_for_tenant(gateway, new.tenant, lambda: store.create_schedule(gateway, new))
+    schedule_id, tenant_id = insert_for_tenant(run.gateway, new.tenant, lambda: store.create_schedule(run.gateway, new))
     after = {"definition": redact_definition(json.loads(new.definition)), "is_enabled": new.is_enabled}
-    ActionRun(action, requester, gateway).audit(
-        {"schedule": schedule_id, "name": new.name}, after=after, tenant_id=tenant_id
-    )
+    run.audit({"schedule": schedule_id, "name": new.name}, after=after, tenant_id=tenant_id)
     return schedule_id
 
 

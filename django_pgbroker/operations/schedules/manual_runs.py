@@ -91,22 +91,16 @@ def run_schedule_now(
         NotPermitted: The user does not have permission for this action.
         PgbrokerError: The jobs cannot be enqueued. See `enqueue()` for the specific exceptions.
     """
-    with locking_schedule(actions.RUN_SCHEDULE, schedule, actor, reason, source, tenant, using) as (
-        gateway,
-        requester,
-        locked,
-    ):
+    with locking_schedule(actions.RUN_SCHEDULE, schedule, actor, reason, source, tenant, using) as (run, locked):
         spec = read_stored(locked.definition)
         due = _as_due(locked)
-        _refuse_overlap(gateway, locked, spec)
+        _refuse_overlap(run.gateway, locked, spec)
         # A whole second could be the time of a regular occurrence, which this run must not displace.
         now = locked.now if locked.now.microsecond else locked.now + _MICROSECOND
-        handle = _create(gateway, due, spec, PlannedOccurrence(now, cause=Cause.MANUAL))
-        count_extra_occurrences(gateway, locked.id, 1)
+        handle = _create(run.gateway, due, spec, PlannedOccurrence(now, cause=Cause.MANUAL))
+        count_extra_occurrences(run.gateway, locked.id, 1)
         created = {"job" if isinstance(handle, JobHandle) else "run_group": handle.id}
-        audit_change(
-            gateway, actions.RUN_SCHEDULE, locked, requester, {}, {**created, "scheduled_for": now.isoformat()}
-        )
+        audit_change(run, locked, {}, {**created, "scheduled_for": now.isoformat()})
     return handle
 
 
@@ -156,22 +150,18 @@ def backfill_schedule(
         )
     if begin.year < FIRST_YEAR:
         raise InvalidOption(f"first must be in {FIRST_YEAR} or later, got {begin.isoformat()}.")
-    with locking_schedule(actions.BACKFILL_SCHEDULE, schedule, actor, reason, source, tenant, using) as (
-        gateway,
-        requester,
-        locked,
-    ):
+    with locking_schedule(actions.BACKFILL_SCHEDULE, schedule, actor, reason, source, tenant, using) as (run, locked):
         spec = replace(read_stored(locked.definition), overlap=Overlap.ALLOW)
         check_target(spec, locked.tenant, locked.name)
         times = _list_past(locked, spec, begin, end, maximum)
-        existing = find_occurrences(gateway, locked.id, times) if times else frozenset()
+        existing = find_occurrences(run.gateway, locked.id, times) if times else frozenset()
         missing = tuple(each for each in times if each not in existing)
         _refuse_too_many_jobs(spec, missing)
         if missing and not dry_run:
-            _create_all(gateway, _as_due(locked), spec, missing)
-            count_extra_occurrences(gateway, locked.id, len(missing))
+            _create_all(run.gateway, _as_due(locked), spec, missing)
+            count_extra_occurrences(run.gateway, locked.id, len(missing))
             after = {"first": missing[0].isoformat(), "last": missing[-1].isoformat(), "made": len(missing)}
-            audit_change(gateway, actions.BACKFILL_SCHEDULE, locked, requester, {}, after, len(missing))
+            audit_change(run, locked, {}, after, len(missing))
     return Backfill(times, missing, len(times) - len(missing))
 
 

@@ -14,6 +14,7 @@ from django_pgbroker.domain import actions
 from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
 from django_pgbroker.domain.schedules.declared import DeclaredSchedule
 from django_pgbroker.domain.schedules.spec import ScheduleSpec
+from django_pgbroker.operations.actions.runner import ActionRun
 from django_pgbroker.operations.actors import Actor, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.schedules.changes import (
@@ -28,7 +29,6 @@ from django_pgbroker.operations.schedules.changes import (
 from django_pgbroker.operations.schedules.occurrences import check_target, find_queues, require_local_queues
 from django_pgbroker.registry import registry
 from django_pgbroker.store.errors import EnqueueConflict, is_lock_timeout
-from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.schedules.definitions import (
     FoundSchedule,
     NewSchedule,
@@ -124,7 +124,8 @@ def sync_schedules(*, using: str | None = None, source: str = "code") -> SyncRep
 
 def _sync_database(alias: str, requester: Actor) -> SyncReport:
     declared, gateway = list_declared(alias), open_caller_gateway(alias)
-    report = _sync_skipping_locked(gateway, declared, requester) or _sync_skipping_locked(gateway, declared, requester)
+    run = ActionRun(actions.SYNC_SCHEDULE, requester, gateway)
+    report = _sync_skipping_locked(run, declared) or _sync_skipping_locked(run, declared)
     if report is None:
         raise EnqueueConflict(
             "A schedule with the same name was created after this transaction took its snapshot. Roll back and retry "
@@ -143,28 +144,24 @@ def _sync_database(alias: str, requester: Actor) -> SyncReport:
     return report
 
 
-def _sync_skipping_locked(
-    gateway: CallerGateway, declared: Sequence[DeclaredSchedule], requester: Actor
-) -> SyncReport | None:
+def _sync_skipping_locked(run: ActionRun, declared: Sequence[DeclaredSchedule]) -> SyncReport | None:
     """Sync all schedules. If a lock times out, try again and skip the locked ones."""
     try:
-        return _sync_all(gateway, declared, requester, waits=True)
+        return _sync_all(run, declared, waits=True)
     except EnqueueConflict as error:
         if not is_lock_timeout(error):
             raise
-    return _sync_all(gateway, declared, requester, waits=False)
+    return _sync_all(run, declared, waits=False)
 
 
-def _sync_all(
-    gateway: CallerGateway, declared: Sequence[DeclaredSchedule], requester: Actor, *, waits: bool
-) -> SyncReport | None:
+def _sync_all(run: ActionRun, declared: Sequence[DeclaredSchedule], *, waits: bool) -> SyncReport | None:
     """Sync in one transaction. Roll back and return ``None`` if another transaction has just taken one of the names."""
     report = SyncReport()
     timeout = LOCK_TIMEOUT_MILLISECONDS if waits else _SHORT_LOCK_TIMEOUT_MILLISECONDS
     try:
-        with wrapping_errors(actions.SYNC_SCHEDULE), gateway.all_or_nothing(timeout):
+        with wrapping_errors(run.action), run.gateway.all_or_nothing(timeout):
             names = {(each.tenant, each.name) for each in declared}
-            found, busy = lock_declared_schedules(gateway, requester.name, names, waits=waits)
+            found, busy = lock_declared_schedules(run.gateway, run.actor.name, names, waits=waits)
             by_key = {(each.tenant, each.name): each for each in found}
             report.held += sorted(name for _, name in busy)
             for each in declared:
@@ -173,9 +170,9 @@ def _sync_all(
                 if any(other in busy for other in (key, *former)):
                     continue
                 if key not in by_key and (old := next((other for other in former if other in by_key), None)):
-                    by_key[key] = _rename(gateway, by_key.pop(old), each.name, requester)
-                _sync(gateway, each, by_key.get(key), requester, report, waits=waits)
-            _remove(gateway, [found for key, found in by_key.items() if key not in names], requester, report)
+                    by_key[key] = _rename(run, by_key.pop(old), each.name)
+                _sync(run, each, by_key.get(key), report, waits=waits)
+            _remove(run, [found for key, found in by_key.items() if key not in names], report)
     except IntegrityError:
         return None
     return report
@@ -188,32 +185,26 @@ def _list_former_keys(declared: DeclaredSchedule) -> list[tuple[str, str]]:
     return [(declared.tenant, name) for name in registry.names_of(declared.name)] if is_named_after else []
 
 
-def _rename(gateway: CallerGateway, found: FoundSchedule, name: str, requester: Actor) -> FoundSchedule:
-    rename_schedule(gateway, found.id, name)
-    audit_change(gateway, actions.SYNC_SCHEDULE, found, requester, {"name": found.name}, {"name": name})
+def _rename(run: ActionRun, found: FoundSchedule, name: str) -> FoundSchedule:
+    rename_schedule(run.gateway, found.id, name)
+    audit_change(run, found, {"name": found.name}, {"name": name})
     return found._replace(name=name)
 
 
 def _sync(
-    gateway: CallerGateway,
-    declared: DeclaredSchedule,
-    found: FoundSchedule | None,
-    requester: Actor,
-    report: SyncReport,
-    *,
-    waits: bool,
+    run: ActionRun, declared: DeclaredSchedule, found: FoundSchedule | None, report: SyncReport, *, waits: bool
 ) -> None:
     try:
-        _check(declared, found, requester, gateway.alias)
+        _check(declared, found, run.actor, run.gateway.alias)
         if found is None:
             # Use a savepoint only when a lock timeout is likely. A first sync can create hundreds of schedules.
-            with nullcontext() if waits else gateway.all_or_nothing():
-                _create(gateway, declared, requester)
+            with nullcontext() if waits else run.gateway.all_or_nothing():
+                _create(run, declared)
             report.created.append(declared.name)
         elif found.removed_at is not None:
-            _restore(gateway, declared, found, requester)
+            _restore(run, declared, found)
             report.restored.append(declared.name)
-        elif replace_definition(gateway, found, declared.spec, requester, actions.SYNC_SCHEDULE, _find_next):
+        elif replace_definition(run, found, declared.spec, _find_next):
             report.changed.append(declared.name)
         else:
             report.unchanged.append(declared.name)
@@ -231,20 +222,20 @@ def _find_next(spec: ScheduleSpec, now: datetime) -> datetime | None:
     return spec.recurrence.next_after(now)
 
 
-def _create(gateway: CallerGateway, declared: DeclaredSchedule, requester: Actor) -> None:
-    now = read_clock(gateway)
+def _create(run: ActionRun, declared: DeclaredSchedule) -> None:
+    now = read_clock(run.gateway)
     definition, next_run_at = write_definition(declared.spec, declared.tenant), _find_next(declared.spec, now)
-    owner = requester.name
+    owner = run.actor.name
     new = NewSchedule(declared.tenant, declared.name, definition, True, owner, owner, now, next_run_at)
-    add_schedule(gateway, new, requester, actions.SYNC_SCHEDULE)
+    add_schedule(run, new)
 
 
-def _restore(gateway: CallerGateway, declared: DeclaredSchedule, found: FoundSchedule, requester: Actor) -> None:
+def _restore(run: ActionRun, declared: DeclaredSchedule, found: FoundSchedule) -> None:
     next_run_at = _find_next(declared.spec, found.now)
-    restore_schedule(gateway, found.id, write_definition(declared.spec, declared.tenant), found.now, next_run_at)
+    restore_schedule(run.gateway, found.id, write_definition(declared.spec, declared.tenant), found.now, next_run_at)
     before = {"is_removed": True, "definition": json.loads(found.definition)}
     after = {"is_removed": False, "definition": declared.spec.as_json()}
-    audit_change(gateway, actions.SYNC_SCHEDULE, found, requester, before, after)
+    audit_change(run, found, before, after)
 
 
 def _check(declared: DeclaredSchedule, found: FoundSchedule | None, requester: Actor, alias: str) -> None:
@@ -257,9 +248,9 @@ def _check(declared: DeclaredSchedule, found: FoundSchedule | None, requester: A
     require_local_queues(check_target(declared.spec, declared.tenant, declared.name), alias)
 
 
-def _remove(gateway: CallerGateway, undeclared: Iterable[FoundSchedule], requester: Actor, report: SyncReport) -> None:
+def _remove(run: ActionRun, undeclared: Iterable[FoundSchedule], report: SyncReport) -> None:
     for each in undeclared:
         if each.removed_at is None:
-            remove_schedule(gateway, each.id)
-            audit_change(gateway, actions.SYNC_SCHEDULE, each, requester, {"is_removed": False}, {"is_removed": True})
+            remove_schedule(run.gateway, each.id)
+            audit_change(run, each, {"is_removed": False}, {"is_removed": True})
             report.removed.append(each.name)

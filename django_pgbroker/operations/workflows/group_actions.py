@@ -13,7 +13,7 @@ from django_pgbroker.operations.actions.job_selection import MAX_FOREGROUND_JOBS
 from django_pgbroker.operations.actions.jobs_by_id import wrapping_errors
 from django_pgbroker.operations.actions.permissions import require
 from django_pgbroker.operations.actions.runner import ActionRun
-from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
+from django_pgbroker.operations.actors import ActorLike, read_actor
 from django_pgbroker.operations.databases import alias_for_id, open_caller_gateway
 from django_pgbroker.operations.workflows.group_lookup import resolve_group
 from django_pgbroker.operations.workflows.group_members import (
@@ -71,15 +71,12 @@ def cancel_group(
         BrokerDatabaseError: A database error occurred.
     """
     action = actions.CANCEL_GROUP
-    requester, gateway, group = _resolve_and_authorize(action, meant, actor, reason, source, using, tenant)
+    run, group = _resolve_and_authorize(action, meant, actor, reason, source, using, tenant)
     with wrapping_errors(action):
-        group_ids, is_changed = _cancel_groups(gateway, group, requester)
-        change = JobChange(
-            action, {}, requester, gateway, audit_target=_target(group), audit_action=MEMBER_ACTIONS[action.name]
-        )
-        report = _change(change, group, group_ids, in_background)
+        group_ids, is_changed = _cancel_groups(run, group)
+        report = _change(run, {}, group, group_ids, in_background)
         if not is_changed:
-            _audit_members(change, group, report)
+            _audit_members(run, group, report)
     if is_changed and not _has_effect(report):
         return ActionReport(action.name, changed=1)
     return _require_effect(report, f"Run group {group.name!r} is sealed and has no waiting or running members.")
@@ -115,14 +112,11 @@ def redrive_group(
         ActionRefused: No member is dead, cancelled or expired. See `cancel_group()` for other exceptions.
     """
     action = actions.REDRIVE_GROUP
-    requester, gateway, group = _resolve_and_authorize(action, meant, actor, reason, source, using, tenant)
+    run, group = _resolve_and_authorize(action, meant, actor, reason, source, using, tenant)
     with wrapping_errors(action):
         options = {"keep_attempts": keep_attempts}
-        change = JobChange(
-            action, options, requester, gateway, audit_target=_target(group), audit_action=MEMBER_ACTIONS[action.name]
-        )
-        report = _change(change, group, _find_group_ids(gateway, group.id), in_background)
-        _audit_members(change, group, report)
+        report = _change(run, options, group, _find_group_ids(run.gateway, group.id), in_background)
+        _audit_members(run, group, report)
     return _require_effect(report, f"Run group {group.name!r} has no dead, cancelled or expired members.")
 
 
@@ -149,14 +143,14 @@ def seal_group(
         BrokerDatabaseError: A database error occurred.
     """
     action = actions.SEAL_GROUP
-    requester, gateway, group = _resolve_and_authorize(action, meant, actor, reason, source, using, tenant)
+    run, group = _resolve_and_authorize(action, meant, actor, reason, source, using, tenant)
     with wrapping_errors(action):
-        if not gateway.is_in_transaction:
-            begin_seal(gateway, [group.id])
-        with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
-            if not seal_run_groups(gateway, [group.id]):
+        if not run.gateway.is_in_transaction:
+            begin_seal(run.gateway, [group.id])
+        with run.gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
+            if not seal_run_groups(run.gateway, [group.id]):
                 return False
-            _write_audit(gateway, action, group, requester, {"sealed": [group.id]})
+            _write_audit(run, group, {"sealed": [group.id]})
     return True
 
 
@@ -168,28 +162,29 @@ def _resolve_and_authorize(  # noqa: PLR0917
     source: str,
     using: str | None,
     tenant: str | None,
-) -> tuple[Actor, CallerGateway, FoundGroup]:
+) -> tuple[ActionRun, FoundGroup]:
     requester = read_actor(actor, source, reason)
     require(requester, action)
     gateway = open_caller_gateway(alias_for_id(reference, using))
     with wrapping_errors(action):
         group = resolve_group(gateway, reference, tenant)
     require(requester, action, tenant=group.tenant)
-    return requester, gateway, group
+    return ActionRun(action, requester, gateway), group
 
 
-def _cancel_groups(gateway: CallerGateway, group: FoundGroup, requester: Actor) -> tuple[list[int], bool]:
+def _cancel_groups(run: ActionRun, group: FoundGroup) -> tuple[list[int], bool]:
     """Cancel a group and its nested groups, but not their members. Return their IDs and whether any changed.
 
     The intent to seal is committed first, so that sealing only waits for transactions that are already adding members.
     That commit records the whole cancellation, because a producer or a maintenance task may seal first.
     """
-    reason = ": ".join(filter(None, (f"cancelled by {requester.name}", requester.reason)))
+    gateway = run.gateway
+    reason = ": ".join(filter(None, (f"cancelled by {run.actor.name}", run.actor.reason)))
 
     def record_cancellation(group_ids: list[int], closed: set[int]) -> bool:
         changes = {"sealed": sorted(closed), "need_all": require_all_members(gateway, group_ids)}
         if after := {change: ids for change, ids in changes.items() if ids}:
-            _write_audit(gateway, actions.CANCEL_GROUP, group, requester, after)
+            _write_audit(run, group, after)
         return bool(after)
 
     sealing, is_changed = set[int](), False
@@ -232,27 +227,30 @@ def _target(group: FoundGroup) -> dict[str, int | str]:
     return {"run_group": group.id, "name": group.name}
 
 
-def _write_audit(  # noqa: PLR0917
-    gateway: CallerGateway,
-    action: Action,
-    group: FoundGroup,
-    requester: Actor,
-    after: Mapping[str, Any],
-    count: int = 1,
-) -> None:
+def _write_audit(run: ActionRun, group: FoundGroup, after: Mapping[str, Any], count: int = 1) -> None:
     before = {"state": GroupState(group.state).label, "is_sealed": group.is_sealed}
-    ActionRun(action, requester, gateway).audit(_target(group), before, after, count=count, tenant=group.tenant)
+    run.audit(_target(group), before, after, count=count, tenant=group.tenant)
 
 
-def _audit_members(change: JobChange, group: FoundGroup, report: ActionReport) -> None:
+def _audit_members(run: ActionRun, group: FoundGroup, report: ActionReport) -> None:
     """Write the group's own audit entry. The batches before it are recorded as actions on jobs."""
     if not (report.changed or report.background_job_id):
         return
     after = {"background_job": report.background_job_id} if report.background_job_id else {"jobs": report.changed}
-    _write_audit(change.gateway, change.action, group, change.actor, after, max(report.changed, 1))
+    _write_audit(run, group, after, max(report.changed, 1))
 
 
-def _change(change: JobChange, group: FoundGroup, group_ids: Sequence[int], in_background: bool | None) -> ActionReport:
+def _change(
+    run: ActionRun, options: Mapping[str, Any], group: FoundGroup, group_ids: Sequence[int], in_background: bool | None
+) -> ActionReport:
+    change = JobChange(
+        run.action,
+        options,
+        run.actor,
+        run.gateway,
+        audit_target=_target(group),
+        audit_action=MEMBER_ACTIONS[run.action.name],
+    )
     if in_background is None:
         found, is_complete = estimate_members(change, group_ids)
         in_background = found > MAX_FOREGROUND_JOBS or not is_complete
