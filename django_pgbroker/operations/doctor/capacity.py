@@ -4,7 +4,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.formatting import counted, describe_bytes, describe_seconds
 from django_pgbroker.domain.worker_status import WorkerStatus
 from django_pgbroker.models import Worker
-from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level, level_for
+from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level, graded, level_for
 from django_pgbroker.operations.doctor.sessions import check_connections
 from django_pgbroker.operations.doctor.tables import is_vacuum_behind
 from django_pgbroker.operations.queries.overview import list_workers
@@ -36,7 +36,7 @@ def check_claim_latency(context: CheckContext) -> Finding:
         "CPU and disk."
     )
     summary = f"The highest p99 claim latency is {seconds * 1000:,.0f} ms, on worker {name}."
-    return Finding(level, summary, "" if level is Level.OK else remedy, figures)
+    return graded(level, summary, remedy, figures)
 
 
 def check_wal_rate(context: CheckContext) -> Finding:
@@ -67,7 +67,7 @@ def check_replication_lag(context: CheckContext) -> Finding:
         "A failover loses the jobs that the standby has not received."
     )
     summary = f"The slowest standby, {name}, is {describe_seconds(seconds)} and {describe_bytes(size)} behind."
-    return Finding(level, summary, "" if level is Level.OK else remedy, figures)
+    return graded(level, summary, remedy, figures)
 
 
 def check_payload_size(context: CheckContext) -> Finding:

@@ -53,3 +53,8 @@ def level_for(value: float, warning_from: float, alarm_from: float) -> Level:
     if value >= alarm_from:
         return Level.ALARM
     return Level.WARNING if value >= warning_from else Level.OK
+
+
+def graded(level: Level, summary: str, remedy: str, figures: Mapping[str, Any]) -> Finding:
+    """Return a finding that has the remedy unless its level is ``OK``."""
+    return Finding(level, summary, "" if level is Level.OK else remedy, figures)

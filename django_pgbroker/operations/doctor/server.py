@@ -2,7 +2,7 @@
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.formatting import counted, describe_bytes
-from django_pgbroker.operations.doctor.finding import SEVERITY, CheckContext, Finding, Level, level_for
+from django_pgbroker.operations.doctor.finding import SEVERITY, CheckContext, Finding, Level, graded, level_for
 from django_pgbroker.operations.setup.database_roles import compare_roles
 from django_pgbroker.store.database_roles import inspect_access
 from django_pgbroker.store.doctor import (
@@ -70,15 +70,11 @@ def check_notify_queue(context: CheckContext) -> Finding:
 def evaluate_notify_queue(server: ServerStats) -> Finding:
     usage = server.notify_queue_usage
     level = level_for(usage, 0.1, 0.5)
-    return Finding(
+    return graded(
         level,
         f"{usage:.1%} of the NOTIFY queue is in use.",
-        ""
-        if level is Level.OK
-        else (
-            "A listening session is in a long transaction. Find it with the `old_snapshots` check and terminate it. "
-            "Until then, you can set PGBROKER['LISTEN'] to False; workers still find jobs by polling."
-        ),
+        "A listening session is in a long transaction. Find it with the `old_snapshots` check and terminate it. "
+        "Until then, you can set PGBROKER['LISTEN'] to False; workers still find jobs by polling.",
         {"usage": usage},
     )
 
@@ -97,19 +93,15 @@ def check_replication_slots(context: CheckContext) -> Finding:
         key=SEVERITY.index,
     )
     use = "active" if largest.is_active else "inactive"
-    return Finding(
+    return graded(
         level,
         (
             f"{counted(len(slots), 'replication slot')}. {largest.name} ({use}) retains "
             f"{describe_bytes(largest.kept_bytes)} of WAL"
         )
         + (f". Required WAL is lost or about to be lost for: {', '.join(broken)}." if broken else "."),
-        ""
-        if level is Level.OK
-        else (
-            "Restart the slot's consumer. If you no longer need the slot, run `SELECT "
-            "pg_drop_replication_slot(name);`. Set max_slot_wal_keep_size to limit retained WAL."
-        ),
+        "Restart the slot's consumer. If you no longer need the slot, run `SELECT "
+        "pg_drop_replication_slot(name);`. Set max_slot_wal_keep_size to limit retained WAL.",
         figures,
     )
 

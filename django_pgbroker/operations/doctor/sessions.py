@@ -1,7 +1,7 @@
 """Check the database sessions: old snapshots, lock waits and the number of connections."""
 
 from django_pgbroker.domain.formatting import counted, describe_seconds
-from django_pgbroker.operations.doctor.finding import SEVERITY, CheckContext, Finding, Level, level_for
+from django_pgbroker.operations.doctor.finding import SEVERITY, CheckContext, Finding, Level, graded, level_for
 from django_pgbroker.store.doctor import HorizonHolder, inspect_connections, inspect_horizon, inspect_lock_waits
 
 #: A transaction that is open this long keeps dead rows that slow down every claim.
@@ -33,11 +33,11 @@ def check_old_snapshots(context: CheckContext) -> Finding:
     level = _level_of_holder(worst)
     since = "" if worst.open_seconds is None else f" open for {describe_seconds(worst.open_seconds)},"
     state = f", {worst.state}" if worst.state else ""
-    return Finding(
+    return graded(
         level,
         f"The oldest snapshot is held by {worst.kind} {worst.holder} ({worst.who}{state}),{since} "
         f"{counted(worst.transaction_age, 'transaction')} old.",
-        "" if level is Level.OK else _REMEDIES[worst.kind].format(holder=worst.holder),
+        _REMEDIES[worst.kind].format(holder=worst.holder),
         figures,
     )
 
@@ -50,17 +50,13 @@ def check_lock_waits(context: CheckContext) -> Finding:
         return Finding(Level.OK, "No sessions are waiting for locks on pgbroker tables.", figures=figures)
     longest = waits[0]
     level = level_for(longest.seconds, 1.0, 10.0)
-    return Finding(
+    return graded(
         level,
         f"{counted(len(waits), 'session is', 'sessions are')} waiting for locks. Session {longest.pid} "
         f"({longest.application or 'unnamed'}) has waited {describe_seconds(longest.seconds)} for a lock on "
         f"{longest.relation or longest.kind}, blocked by {', '.join(longest.blockers) or 'a prepared transaction'}.",
-        ""
-        if level is Level.OK
-        else (
-            "Wait for the blocking session, or terminate it with `SELECT pg_terminate_backend(pid);`. Set "
-            "lock_timeout in migrations and scripts that lock pgbroker tables."
-        ),
+        "Wait for the blocking session, or terminate it with `SELECT pg_terminate_backend(pid);`. Set "
+        "lock_timeout in migrations and scripts that lock pgbroker tables.",
         figures,
     )
 
@@ -74,15 +70,11 @@ def check_connections(context: CheckContext) -> Finding:
         shares.append(found.used_here / found.allowed_here)
     level = level_for(max(shares), 0.8, 0.95)
     here = f" ({found.used_here} of {found.allowed_here} in this database)" if found.allowed_here else ""
-    return Finding(
+    return graded(
         level,
         f"{found.used} of {usable} connections are in use{here}, {found.of_broker} by pgbroker.",
-        ""
-        if level is Level.OK
-        else (
-            "Each worker needs three connections plus one per slot. Lower --concurrency, run fewer workers, close "
-            "idle connections (CONN_MAX_AGE) or raise max_connections."
-        ),
+        "Each worker needs three connections plus one per slot. Lower --concurrency, run fewer workers, close "
+        "idle connections (CONN_MAX_AGE) or raise max_connections.",
         found._asdict(),
     )
 

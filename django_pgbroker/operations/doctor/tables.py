@@ -3,7 +3,7 @@
 from typing import Any
 
 from django_pgbroker.domain.formatting import counted, describe_age, describe_bytes, describe_seconds
-from django_pgbroker.operations.doctor.finding import SEVERITY, CheckContext, Finding, Level, level_for
+from django_pgbroker.operations.doctor.finding import SEVERITY, CheckContext, Finding, Level, graded, level_for
 from django_pgbroker.store.database_health import BLOATED_RATIO, read_hot_indexes, read_tables, read_vacuums
 from django_pgbroker.store.doctor import ServerStats, TableStats, inspect_server, inspect_tables
 from django_pgbroker.store.reindex import find_leftover_indexes
@@ -44,18 +44,14 @@ def check_dead_rows(context: CheckContext) -> Finding:
         )
     worst = max(hot, key=lambda table: (SEVERITY.index(_level_of_dead_rows(table)), table.dead))
     level = _level_of_dead_rows(worst)
-    return Finding(
+    return graded(
         level,
         f"Table {worst.name} has the most dead rows: {worst.dead:,} dead, {worst.live:,} live. Last vacuum: "
         f"{_ago(worst.vacuumed_seconds_ago)}.",
-        ""
-        if level is Level.OK
-        else (
-            "See the `old_snapshots` check first: vacuum cannot remove rows that an old transaction can still see. "
-            f"Then run `VACUUM (ANALYZE) pgbroker.{worst.name};` as the owner. "
-            "If the problem returns, raise autovacuum_max_workers or "
-            "lower autovacuum_naptime."
-        ),
+        "See the `old_snapshots` check first: vacuum cannot remove rows that an old transaction can still see. "
+        f"Then run `VACUUM (ANALYZE) pgbroker.{worst.name};` as the owner. "
+        "If the problem returns, raise autovacuum_max_workers or "
+        "lower autovacuum_naptime.",
         figures,
     )
 
@@ -126,10 +122,10 @@ def check_vacuums(context: CheckContext) -> Finding:
         summary = f"This role cannot see how long the vacuum of {longest.table} has been running."
         return Finding(Level.UNSEEN, summary, "Grant it pg_read_all_stats.", figures)
     level = level_for(longest.seconds, _VACUUM_WARNING_SECONDS, _VACUUM_ALARM_SECONDS)
-    return Finding(
+    return graded(
         level,
         f"The vacuum of {longest.table} has been running for {describe_seconds(longest.seconds)} ({longest.phase}).",
-        "" if level is Level.OK else "Let it finish. Raise autovacuum_vacuum_cost_limit and autovacuum_work_mem.",
+        "Let it finish. Raise autovacuum_vacuum_cost_limit and autovacuum_work_mem.",
         figures,
     )
 
@@ -156,18 +152,14 @@ def evaluate_wraparound(server: ServerStats, oldest: TableStats) -> Finding:
         level_for(server.multixact_age, server.forced_multixact_age * 1.5, 1_000_000_000),
         key=SEVERITY.index,
     )
-    return Finding(
+    return graded(
         level,
         f"The transaction ID age is {server.transaction_age:,} (vacuum is forced at "
         f"{server.forced_transaction_age:,}). The oldest pgbroker table is {oldest.name}, at "
         f"{oldest.transaction_age:,}.",
-        ""
-        if level is Level.OK
-        else (
-            "The anti-wraparound vacuum is not completing. Use the `old_snapshots` check to find and end the blocking "
-            "transaction, then run VACUUM (FREEZE) on the oldest tables. To list them, run `SELECT oid::regclass, "
-            "age(relfrozenxid) FROM pg_class WHERE relkind IN ('r', 't', 'm') ORDER BY 2 DESC LIMIT 10;`."
-        ),
+        "The anti-wraparound vacuum is not completing. Use the `old_snapshots` check to find and end the blocking "
+        "transaction, then run VACUUM (FREEZE) on the oldest tables. To list them, run `SELECT oid::regclass, "
+        "age(relfrozenxid) FROM pg_class WHERE relkind IN ('r', 't', 'm') ORDER BY 2 DESC LIMIT 10;`.",
         {
             "transaction_age": server.transaction_age,
             "multixact_age": server.multixact_age,

@@ -11,7 +11,7 @@ from django_pgbroker.domain.options import NO_OPTIONS
 from django_pgbroker.domain.worker_status import WorkerStatus
 from django_pgbroker.models import Queue, Worker
 from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level, level_for
+from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level, graded, level_for
 from django_pgbroker.operations.enqueue.prepare import resolve_options
 from django_pgbroker.operations.queries.overview import (
     UNKNOWN_TYPES_BATCH,
@@ -163,15 +163,11 @@ def check_clocks(context: CheckContext) -> Finding:
         return Finding(Level.OK, "No live worker has reported its clock.", figures={})
     worst = max(skews, key=lambda name: abs(skews[name]))
     level = level_for(abs(skews[worst]), _SKEW_WARNING_SECONDS, _SKEW_ALARM_SECONDS)
-    return Finding(
+    return graded(
         level,
         f"The largest clock skew is {skews[worst]:+.2f} s, on worker {worst}.",
-        ""
-        if level is Level.OK
-        else (
-            "Enable time synchronization (chrony or ntpd) on that host. Jobs use the database clock, but timestamps "
-            "that your handlers generate will be wrong."
-        ),
+        "Enable time synchronization (chrony or ntpd) on that host. Jobs use the database clock, but timestamps "
+        "that your handlers generate will be wrong.",
         dict(skews),
     )
 
