@@ -24,7 +24,10 @@ def send_promote_jobs(
     *,
     claim_lower_bound: float = NO_LOWER_BOUND,
 ) -> psycopg.Cursor[Any]:
-    """Send ``promote_jobs`` without waiting. Read the result with ``read_promotion()``."""
+    """Send ``promote_jobs`` without waiting. Read the result with ``read_promotion()``.
+
+    ``lower_bound`` is the lowest ``available_at`` to scan, in epoch seconds.
+    """
     params = {"queue_id": queue_id, "batch": batch, "floor": lower_bound, "retry_share": retry_share}
     return gateway.send("promote_jobs", {**params, "claim_floor": claim_lower_bound})
 
@@ -34,17 +37,14 @@ def read_promotion(cursor: psycopg.Cursor[Any]) -> Promotion:
     return Promotion._make(row) if row else Promotion(0, None, None)
 
 
-def promote_jobs(
-    gateway: Gateway, queue_id: int, batch: int, lower_bound: float = NO_LOWER_BOUND, retry_share: float = NO_BUDGET
-) -> Promotion:
+def promote_jobs(gateway: Gateway, queue_id: int, batch: int, retry_share: float = NO_BUDGET) -> Promotion:
     """Move up to ``batch`` due jobs of one queue from scheduled to pending.
 
     Args:
-        lower_bound: The lowest ``available_at`` to scan, in epoch seconds.
         retry_share: The share of the batch, from 0 to 1, that can be retries while new jobs are waiting. The other
             retries are postponed by up to 15 seconds.
     """
-    return read_promotion(send_promote_jobs(gateway, queue_id, batch, lower_bound, retry_share))
+    return read_promotion(send_promote_jobs(gateway, queue_id, batch, retry_share=retry_share))
 
 
 class DueQueue(NamedTuple):

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 from django_pgbroker.domain.action_report import ActionReport
 from django_pgbroker.domain.job_filter import JobFilter
-from django_pgbroker.domain.states import LIVE_STATES, JobState
+from django_pgbroker.domain.states import LIVE_STATES
 from django_pgbroker.operations.actions.job_batch import BATCH, JobChange
 from django_pgbroker.store.job_locks import Cutoff, LockedJob, find_window, lock_matching_jobs
 
@@ -54,7 +54,7 @@ class BulkChange:
         job_filter, until = self._apply_cutoff()
         while (
             window_end := find_window(
-                self.change.gateway, job_filter, self._states, after=after, until=until, rows=_WINDOW
+                self.change.gateway, job_filter, self.change.source_states, after=after, until=until, rows=_WINDOW
             )
         ) is not None:
             while after < window_end:
@@ -67,12 +67,8 @@ class BulkChange:
                 self.throttle.wait_after(batch_report.changed, began_at)
         return report
 
-    @property
-    def _states(self) -> frozenset[JobState]:
-        return self.change.source_states
-
     def _apply_cutoff(self) -> tuple[JobFilter, int | None]:
-        if self._states <= LIVE_STATES:
+        if self.change.source_states <= LIVE_STATES:
             return self.job_filter, self.cutoff.job_id
         before = self.job_filter.finished_before
         return replace(self.job_filter, finished_before=min(before, self.cutoff.at) if before else self.cutoff.at), None

@@ -24,7 +24,7 @@ from django_pgbroker.domain.actions import (
 from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.names import INTERNAL_JOB_TYPES, OUTBOX_QUEUE, is_delivery
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.operations.actions.job_transitions import BatchResult, find_transition
+from django_pgbroker.operations.actions.job_transitions import TRANSITIONS, BatchResult
 from django_pgbroker.operations.actions.permissions import is_allowed
 from django_pgbroker.operations.actions.runner import ActionRun
 from django_pgbroker.operations.actors import Actor
@@ -133,7 +133,7 @@ class JobChange:
     ) -> tuple[list[LockedJob], list[Refusal], BatchResult]:
         eligible, refusals = self._split_eligible(locked, requested_ids())
         result = (
-            find_transition(self.action)(self.gateway, eligible, self.options, self.actor)
+            TRANSITIONS[self.action](self.gateway, eligible, self.options, self.actor)
             if eligible
             else BatchResult([], {})
         )

@@ -84,11 +84,6 @@ type Options = Mapping[str, Any]
 type Transition = Callable[[CallerGateway, Sequence[LockedJob], Options, Actor], BatchResult]
 
 
-def find_transition(action: Action) -> Transition:
-    """Return the function that applies an action to one batch of locked jobs."""
-    return _TRANSITIONS[action]
-
-
 def _cancel(gateway: CallerGateway, jobs: Sequence[LockedJob], _options: Options, actor: Actor) -> BatchResult:
     running = [job for job in jobs if job.state is JobState.RUNNING]
     waiting = [job for job in jobs if job.state is not JobState.RUNNING]
@@ -288,7 +283,8 @@ def _queues_of(jobs: Sequence[LockedJob]) -> frozenset[str]:
     return frozenset(job.queue for job in jobs)
 
 
-_TRANSITIONS: dict[Action, Transition] = {
+#: The function that applies each action to one batch of locked jobs.
+TRANSITIONS: dict[Action, Transition] = {
     actions.CANCEL_JOB: _cancel,
     actions.RUN_JOB_NOW: _run_now,
     actions.RETRY_JOB: _retry,

@@ -7,7 +7,6 @@ from enum import Enum
 from itertools import batched, islice
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain import actions
 from django_pgbroker.domain.action_report import ActionReport, RefusalKind
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.actions import CANCEL_JOB
@@ -80,21 +79,6 @@ def _cancel_in_transit(gateway: CallerGateway, job_id: int, cancel: Perform) -> 
             job = forwarding.unwrap()
             [real_id] = store_as_tenants([job._replace(keys=job.keys[:1], ignores_quotas=True)]).ids
         return report if real_id is None else cancel(target, [real_id])
-
-
-def change_job(
-    action: Action, job_id: int, *, actor: ActorLike, reason: str | None, source: str, using: str | None
-) -> ActionReport:
-    """Apply an action without options to one job. See ``cancel_jobs()`` for the arguments and exceptions."""
-    requester = read_actor(actor, source, reason)
-    require(requester, action)
-    with wrapping_errors(action):
-        return perform_by_id(
-            action,
-            [read_job_id(job_id)],
-            using,
-            lambda gateway, ids: change_in_batches(JobChange(action, {}, requester, gateway), ids),
-        )
 
 
 def raise_refusal(report: ActionReport) -> None:
@@ -185,6 +169,13 @@ def cancel_job(
         cancel_job(job_id, actor=request.user, reason="Order withdrawn")
         ```
     """
-    report = change_job(actions.CANCEL_JOB, job_id, actor=actor, reason=reason, source=source, using=using)
+    requester = read_actor(actor, source, reason)
+    require(requester, CANCEL_JOB)
+
+    def cancel(gateway: CallerGateway, ids: list[int]) -> ActionReport:
+        return change_in_batches(JobChange(CANCEL_JOB, {}, requester, gateway), ids)
+
+    with wrapping_errors(CANCEL_JOB):
+        report = perform_by_id(CANCEL_JOB, [read_job_id(job_id)], using, cancel)
     raise_refusal(report)
     return CancelResult.REQUESTED if report.requested else CancelResult.CANCELLED

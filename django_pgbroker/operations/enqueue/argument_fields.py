@@ -108,7 +108,7 @@ def read_arguments(fields: tuple[ArgumentField, ...], texts: Mapping[str, str]) 
 def read_argument(field: ArgumentField, text: str) -> Any:
     """Convert the non-empty text of one field to a value, or raise ``InvalidArguments``."""
     try:
-        value = _READERS[field.kind](field, text)
+        value = _parse(field, text)
     except InvalidPayload as error:
         raise InvalidArguments(
             field.job_type, field.name, "Enter a valid value." if field.is_sensitive else error.hint
@@ -234,28 +234,20 @@ def _write_json(value: Any) -> str:
     return json.dumps(value, ensure_ascii=False, indent=2 if isinstance(value, dict | list) and value else None)
 
 
-def _read_text(_: ArgumentField, text: str) -> str:
-    return text
-
-
-def _read_integer(_: ArgumentField, text: str) -> int:
-    return int(text)
-
-
-def _read_number(_: ArgumentField, text: str) -> float:
-    return float(text)
-
-
-def _read_flag(_: ArgumentField, text: str) -> bool:
-    return {"true": True, "false": False}[text]
-
-
-def _read_choice(field: ArgumentField, text: str) -> Any:
-    return {choice_text(choice): choice for choice in field.choices}[text]
-
-
-def _read_json(field: ArgumentField, text: str) -> Any:
-    return decode(json.loads(text), "value", field.classes)
+def _parse(field: ArgumentField, text: str) -> Any:
+    match field.kind:
+        case FieldKind.TEXT:
+            return text
+        case FieldKind.INTEGER:
+            return int(text)
+        case FieldKind.NUMBER:
+            return float(text)
+        case FieldKind.FLAG:
+            return {"true": True, "false": False}[text]
+        case FieldKind.CHOICE:
+            return {choice_text(choice): choice for choice in field.choices}[text]
+        case FieldKind.JSON:
+            return decode(json.loads(text), "value", field.classes)
 
 
 _INVALID = {
@@ -265,14 +257,6 @@ _INVALID = {
     FieldKind.FLAG: "Select yes or no.",
     FieldKind.CHOICE: "Select a valid choice.",
     FieldKind.JSON: "Enter valid JSON.",
-}
-_READERS = {
-    FieldKind.TEXT: _read_text,
-    FieldKind.INTEGER: _read_integer,
-    FieldKind.NUMBER: _read_number,
-    FieldKind.FLAG: _read_flag,
-    FieldKind.CHOICE: _read_choice,
-    FieldKind.JSON: _read_json,
 }
 
 _BY_ANNOTATION: dict[Any, tuple[FieldKind, str]] = {

@@ -160,18 +160,13 @@ def release_in_background(*, fingerprint: str, using: str, ctx: Any) -> dict[str
 def _perform_on_type(action: Action, name: str, requester: Actor, using: str | None) -> bool:
     name = check_job_type_name(name)
     with performing(action, requester, using, f"change the quarantine of job type {name!r}") as run:
-        rows = {each: lock_job_type(run.gateway, each) for each in _list_names(name)}
+        # Jobs stored under an alias run the same handler.
+        rows = {each: lock_job_type(run.gateway, each) for each in sorted(registry.names_of(name))}
         if rows[name] is None:
             known = find_type_names(run.gateway)
             raise UnknownJobType(f"Job type {name!r} does not exist in the database. {suggest(name, known)}".rstrip())
         changes = [_change_type(run, each, locked) for each, locked in rows.items() if locked is not None]
         return any(changes)
-
-
-def _list_names(name: str) -> list[str]:
-    """Return a job type's name and aliases, because jobs stored under an alias run the same handler."""
-    job_type = registry.find(name)
-    return sorted({name} if job_type is None else {name, job_type.name, *job_type.aliases})
 
 
 def _change_type(run: ActionRun, name: str, locked: LockedJobType) -> bool:

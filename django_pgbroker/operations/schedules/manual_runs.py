@@ -196,15 +196,14 @@ def _refuse_too_many_jobs(spec: ScheduleSpec, missing: Sequence[datetime]) -> No
 def _create(
     gateway: CallerGateway, due: DueSchedule, spec: ScheduleSpec, planned: PlannedOccurrence
 ) -> JobHandle | RunGroupHandle:
-    if not is_plain(spec):
+    created: JobHandle | RunGroupHandle | None
+    if is_plain(spec):
+        created = next(iter(_create_plain(gateway, due, spec, [planned])), None)
+    else:
         created = create_linked(gateway, due, spec, planned)
-        if created is None:
-            raise ActionRefused(f"Schedule {due.name!r} already has an occurrence at this exact time. Try again.")
-        return created
-    jobs = _create_plain(gateway, due, spec, [planned])
-    if not jobs:
+    if created is None:
         raise ActionRefused(f"Schedule {due.name!r} already has an occurrence at this exact time. Try again.")
-    return jobs[0]
+    return created
 
 
 def _create_plain(

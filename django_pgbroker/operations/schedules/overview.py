@@ -31,7 +31,7 @@ from django_pgbroker.operations.schedules.history import (
     read_last_outcomes,
 )
 from django_pgbroker.operations.schedules.lookup import resolve_schedule
-from django_pgbroker.operations.schedules.preview import SHOWN_TIMES, SchedulePreview, preview_spec
+from django_pgbroker.operations.schedules.preview import SchedulePreview, preview_spec
 
 #: A running scheduler creates an occurrence within half a second, unless its thread is busy with other tasks.
 LATE_AFTER = timedelta(seconds=15)
@@ -103,11 +103,6 @@ class ScheduleOverview:
         late: timedelta = row.read_at - row.next_run_at
         return max(late, timedelta(0))
 
-    @property
-    def is_owned(self) -> bool:
-        """Whether the schedule is declared in code, and therefore cannot be edited."""
-        return self.schedule.owner is not None
-
 
 @dataclass(frozen=True)
 class ScheduleDetail:
@@ -156,14 +151,14 @@ def find_schedule(reference: int | str, *, tenant: str | None = None, using: str
     return read_schedule_detail(with_overview_fields(Schedule.objects.using(database)).get(pk=found.id), database)
 
 
-def read_schedule_detail(schedule: Any, using: str | None = None, count: int = SHOWN_TIMES) -> ScheduleDetail:
+def read_schedule_detail(schedule: Any, using: str | None = None) -> ScheduleDetail:
     """Return the details of a schedule that was read through ``with_overview_fields()``."""
     database = using or current_database()
     runs = tuple(list_runs(schedule.pk, using=database).rows)
     overview = ScheduleOverview(schedule, runs[0] if runs else None)
     if overview.spec is None:
         return ScheduleDetail(overview, None, runs, {}, None)
-    preview = preview_spec(overview.spec, schedule.read_at, count)
+    preview = preview_spec(overview.spec, schedule.read_at)
     times = [each.instant for each in preview.past]
     past = ScheduleRun.objects.using(database).filter(schedule_id=schedule.pk, scheduled_for__in=times)
     past_runs = {each.run.scheduled_for: each for each in describe_runs(past, database)}
