@@ -24,10 +24,9 @@ from django_pgbroker.maintenance.tenant_retention import (
 )
 from django_pgbroker.plugins import load_drop_hook
 from django_pgbroker.runtime.connections import open_gateway
-from django_pgbroker.runtime.payload_files import delete_file, list_files
+from django_pgbroker.runtime.payloads import delete_file, list_files
 from django_pgbroker.store.database_roles import require_worker_access
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.held_partitions import split_by_hold
 from django_pgbroker.store.job_locks import find_existing
 from django_pgbroker.store.job_logs import prune_logs
 from django_pgbroker.store.partitions import OldPartition
@@ -48,6 +47,7 @@ from django_pgbroker.store.retention import (
     save_pass,
 )
 from django_pgbroker.store.statistics import prune_stat_summary, prune_stats
+from django_pgbroker.store.tenant_retention import split_by_hold
 from django_pgbroker.store.workers import prune_workers
 from django_pgbroker.store.workflows.pruning import (
     PruneResult,

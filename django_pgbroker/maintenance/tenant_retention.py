@@ -11,11 +11,16 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.maintenance.base import MaintenanceTask, TickResult
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.held_partitions import delete_unheld_rows, split_by_hold
-from django_pgbroker.store.history_quotas import QuotaScan, delete_over_quota, find_next_quota
 from django_pgbroker.store.partitions import OldPartition
 from django_pgbroker.store.personal_data.holds import Hold, lock_holds
 from django_pgbroker.store.retention import find_old_partitions, resume_task_pass, save_task_pass
+from django_pgbroker.store.tenant_retention import (
+    QuotaScan,
+    delete_over_quota,
+    delete_unheld_rows,
+    find_next_quota,
+    split_by_hold,
+)
 
 BETWEEN_PASSES = timedelta(days=1)
 

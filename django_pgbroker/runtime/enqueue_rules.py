@@ -17,7 +17,7 @@ from django_pgbroker.domain.names import INTERNAL_JOB_TYPES
 from django_pgbroker.domain.typed.identity import allows_scalar
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.limits.enqueue_rules import store_enqueue_rules
+from django_pgbroker.store.limits.definitions import store_enqueue_rules
 
 
 def sync_enqueue_rules(gateway: CallerGateway) -> None:

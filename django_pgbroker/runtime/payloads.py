@@ -1,11 +1,11 @@
-"""Write and read a job's arguments, which are in the database or, if they are too large, in ``PAYLOAD_STORAGE``."""
+"""Write and read job arguments, and manage the files of those that are large enough to go to ``PAYLOAD_STORAGE``."""
 
 import json
 import re
 import traceback
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 from django.core.files.storage import Storage, storages
 
@@ -231,3 +231,31 @@ def get_storage() -> Storage:
     if alias is None:
         raise ConfigurationError("The job's arguments are in a file. Set PGBROKER['PAYLOAD_STORAGE'] to read them.")
     return storages[alias]
+
+
+class PayloadFile(NamedTuple):
+    """A file's name, with the IDs of its job and of the transaction that stored it."""
+
+    name: str
+    job_id: int
+    transaction: int
+
+
+def list_files(folder: str) -> Iterator[PayloadFile]:
+    with using_storage() as storage:
+        try:
+            _, names = storage.listdir(folder)
+        except FileNotFoundError:
+            names = []
+    # AzureStorage lists whole paths, which start with its location.
+    found = (FILE_NAME.fullmatch(f"{folder}/{name.rpartition('/')[2]}") for name in names)
+    return (PayloadFile(each[0], int(each["job"]), int(each["transaction"])) for each in found if each)
+
+
+def delete_file(name: str) -> None:
+    """Delete a file and check the result, because some storages, such as SFTPStorage, ignore errors."""
+    with using_storage() as storage:
+        storage.delete(name)
+        is_left = storage.exists(name)
+    if is_left:
+        raise ConfigurationError(f"PAYLOAD_STORAGE did not delete {name!r}. Check its permissions.")

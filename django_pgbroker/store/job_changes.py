@@ -78,9 +78,3 @@ def lock_keys_of_job(gateway: CallerGateway, job_id: int) -> list[str] | None:
     """Lock and return a job's unique and debounce keys. Return ``None`` if another transaction has locked one."""
     keys: dict[str, bool] = dict(gateway.fetch("lock_keys_of_job", {"id": job_id}))
     return list(keys) if all(keys.values()) else None
-
-
-def release_keys(gateway: CallerGateway, job_id: int, keys: Iterable[str]) -> None:
-    """Remove locked keys from a job."""
-    for key in keys:
-        gateway.execute("release_job_key", {"key": key, "job_id": job_id})

@@ -5,12 +5,12 @@ from hashlib import blake2b
 from typing import NamedTuple
 
 from django_pgbroker.store import sessions
-from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 
-def try_task_lock(gateway: Gateway, name: str) -> bool:
+def try_task_lock(gateway: Gateway | CallerGateway, name: str) -> bool:
     """Try to take a maintenance task's lock until the transaction ends. Return whether it was free."""
-    (is_locked,) = gateway.fetch_one("try_task_lock", {"key": advisory_lock_key(name)})
+    [(is_locked,)] = gateway.fetch("try_task_lock", {"key": advisory_lock_key(name)})
     return bool(is_locked)
 
 

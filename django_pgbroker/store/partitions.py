@@ -31,7 +31,7 @@ class Partition(NamedTuple):
 
 
 class OldPartition(NamedTuple):
-    """A partition that is entirely past the retention period. ``rows`` is the server's estimate."""
+    """A partition that is entirely past retention. ``rows`` is an estimate, and ``bytes`` includes the indexes."""
 
     parent: str
     name: str
@@ -51,7 +51,7 @@ class _Gap(NamedTuple):
 def list_partitions(gateway: Gateway) -> list[Partition]:
     """Return the partitions of ``archived_job_finished`` and ``execution``: for each, the default, then by age."""
     return [
-        Partition(parent, name, _in_utc(lower), _in_utc(upper), is_default)
+        Partition(parent, name, in_utc(lower), in_utc(upper), is_default)
         for parent, name, lower, upper, is_default in gateway.fetch("list_partitions")
     ]
 
@@ -80,7 +80,7 @@ def ensure_partitions(gateway: Gateway, period: str, days_ahead: int = 7, move_l
     return created
 
 
-def _in_utc(value: datetime | None) -> datetime | None:
+def in_utc(value: datetime | None) -> datetime | None:
     return value and value.astimezone(UTC)
 
 

@@ -55,8 +55,7 @@ def set_queue_ageing(  # noqa: PLR0917
 
 def reorder_jobs(gateway: CallerGateway | Gateway, queue: str, after: int, batch: int) -> ReorderResult:
     """Recalculate the claim order of a queue's jobs, among the next ``batch`` jobs after the ID ``after``."""
-    fetch = gateway.fetch_guarded if isinstance(gateway, CallerGateway) else gateway.fetch
-    [row] = fetch("reorder_jobs", {"queue": queue, "after": after, "batch": batch})
+    [row] = gateway.fetch_guarded("reorder_jobs", {"queue": queue, "after": after, "batch": batch})
     return ReorderResult(*row)
 
 

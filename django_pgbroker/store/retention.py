@@ -3,7 +3,7 @@
 import json
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from typing import LiteralString, NamedTuple
 
 from django_pgbroker.domain.dbroles.declaration import MAINTENANCE
@@ -14,11 +14,11 @@ from django_pgbroker.registry import registry
 from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.database_roles import require_worker_access
 from django_pgbroker.store.gateway import CallerGateway, Gateway
-from django_pgbroker.store.held_partitions import split_by_hold
 from django_pgbroker.store.maintenance import try_task_lock
-from django_pgbroker.store.partitions import OldPartition, list_partitions
+from django_pgbroker.store.partitions import OldPartition, in_utc, list_partitions
 from django_pgbroker.store.personal_data.holds import lock_holds
 from django_pgbroker.store.statistics import SUMMARY_PARAMS
+from django_pgbroker.store.tenant_retention import split_by_hold
 from django_pgbroker.store.workflows.pruning import KEPT_OCCURRENCES
 
 #: A waiting DETACH blocks every acknowledgement, so this is the longest delay that it can cause.
@@ -87,7 +87,7 @@ def count_history(
         gateway.run_sql("select set_config('statement_timeout', '0', true), set_config('jit', 'off', true)")
         counts = [*gateway.fetch("count_history", params), *gateway.fetch("count_other_records", other_params)]
     for kind, rows, oldest, rows_left, oldest_left in counts:
-        before[kind], after[kind] = RecordCount(rows, _in_utc(oldest)), RecordCount(rows_left, _in_utc(oldest_left))
+        before[kind], after[kind] = RecordCount(rows, in_utc(oldest)), RecordCount(rows_left, in_utc(oldest_left))
     return before, after
 
 
@@ -102,7 +102,7 @@ def find_old_partitions(gateway: Gateway | CallerGateway, days: int) -> list[Old
     The partition for dead letters isn't time-based, so it is never included.
     """
     return [
-        OldPartition(parent, name, _in_utc(lower), _in_utc(upper), rows, size)
+        OldPartition(parent, name, in_utc(lower), in_utc(upper), rows, size)
         for parent, name, lower, upper, rows, size in gateway.fetch("find_old_partitions", {"days": days})
     ]
 
@@ -167,10 +167,6 @@ def drop_partition(gateway: Gateway, partition: OldPartition, days: int, *, deta
         require_worker_access(gateway, MAINTENANCE)
         gateway.execute("detach_partition" if detach else "drop_partition", {"name": partition.name})
     return True
-
-
-def _in_utc(value: datetime | None) -> datetime | None:
-    return value and value.astimezone(UTC)
 
 
 class JobPartition(NamedTuple):

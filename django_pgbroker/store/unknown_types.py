@@ -34,7 +34,10 @@ def wake_known_jobs(gateway: Gateway, batch: int) -> list[MovedJobs]:
 
 
 class UnknownTypeRow(NamedTuple):
-    """A job type and its number of waiting jobs among the rows that were scanned."""
+    """A job type that has waiting jobs, but that every live worker either excludes or doesn't know.
+
+    ``waiting`` is a lower bound, because it only counts the rows that were scanned.
+    """
 
     name: str
     waiting: int

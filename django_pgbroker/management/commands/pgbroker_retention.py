@@ -3,7 +3,6 @@
 import json
 import threading
 from argparse import RawDescriptionHelpFormatter
-from dataclasses import asdict
 from typing import Any
 
 import psycopg
@@ -11,6 +10,7 @@ from django.core.management.base import CommandError, CommandParser
 from django.db import DatabaseError
 from psycopg.errors import LockNotAvailable
 
+from django_pgbroker.domain.dbroles.declaration import MAINTENANCE
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.formatting import counted, describe_bytes
 from django_pgbroker.maintenance.retention import PartitionPruner, apply_rules_now
@@ -19,14 +19,13 @@ from django_pgbroker.management.base import DatabaseCommand, add_database_option
 from django_pgbroker.management.errors import describe_database_error
 from django_pgbroker.management.output.text import align_columns
 from django_pgbroker.operations.queries.retention import (
-    DuePartition,
     Records,
     RetentionPlan,
     count_records,
     plan_retention,
     preview_records,
-    require_retention_access,
 )
+from django_pgbroker.operations.setup.database_roles import require_worker_login
 from django_pgbroker.tenancy import all_tenants
 
 JSON_HELP = """
@@ -94,7 +93,7 @@ class Command(DatabaseCommand):
 
 
 def _apply(alias: str, plan: RetentionPlan) -> tuple[Records, Records]:
-    require_retention_access(alias)
+    require_worker_login(alias, MAINTENANCE)  # Another login can't run maintenance, or may not see legal holds.
     before = count_records(alias)
     if not plan.is_empty:
         _drop(alias)
@@ -131,7 +130,7 @@ def _as_json(before: RetentionPlan, after: RetentionPlan, *, is_dry_run: bool) -
     return {
         "retention_days": before.days,
         "is_dry_run": is_dry_run,
-        "partitions": [asdict(each) for each in gone],
+        "partitions": [each._asdict() for each in gone],
         "default_rows": before.default_rows if is_dry_run else before.default_rows - after.default_rows,
         "left": sorted(left),
         "held_tenants": list(before.held_tenants or after.held_tenants),
@@ -168,7 +167,7 @@ def _describe_partitions(outcome: dict[str, Any]) -> list[str]:
     if outcome["partition_days"] is None:
         return ["PGBROKER['RETENTION_DAYS'] is None, so partitions are kept forever."]
     age = counted(outcome["partition_days"], "day")
-    partitions = [DuePartition(**each) for each in outcome["partitions"]]
+    partitions = outcome["partitions"]
     if not partitions and not outcome["default_rows"]:
         return [] if outcome["held_partitions"] else [f"No partition is entirely older than {age}."]
     planned, done = ("Would detach", "Detached") if outcome["is_detaching"] else ("Would delete", "Deleted")
@@ -177,13 +176,13 @@ def _describe_partitions(outcome: dict[str, Any]) -> list[str]:
         lines += align_columns(("partition", "from", "until", "rows (estimate)", "size"), [_row(p) for p in partitions])
     lines.append(
         f"{planned if outcome['is_dry_run'] else done} history older than {age}: "
-        f"{counted(len(partitions), 'partition')} (about {counted(sum(p.rows for p in partitions), 'row')}, "
-        f"{describe_bytes(sum(p.bytes for p in partitions))}) and {counted(outcome['default_rows'], 'row')} in "
+        f"{counted(len(partitions), 'partition')} (about {counted(sum(p['rows'] for p in partitions), 'row')}, "
+        f"{describe_bytes(sum(p['bytes'] for p in partitions))}) and {counted(outcome['default_rows'], 'row')} in "
         "default partitions."
     )
     return lines
 
 
-def _row(partition: DuePartition) -> tuple[str, ...]:
-    lower, upper = (f"{bound:%Y-%m-%d}" if bound else "-" for bound in (partition.lower, partition.upper))
-    return partition.name, lower, upper, f"{partition.rows:,}", describe_bytes(partition.bytes)
+def _row(partition: dict[str, Any]) -> tuple[str, ...]:
+    lower, upper = (f"{bound:%Y-%m-%d}" if bound else "-" for bound in (partition["lower"], partition["upper"]))
+    return partition["name"], lower, upper, f"{partition['rows']:,}", describe_bytes(partition["bytes"])

@@ -162,7 +162,7 @@ def _as_json(overview: Overview) -> dict[str, Any]:
     return {
         "queues": [asdict(queue) | _queue_flags(queue) for queue in overview.queues],
         "workers": [asdict(worker) for worker in overview.workers],
-        "unknown_types": [asdict(unknown) for unknown in overview.unknown_types],
+        "unknown_types": [unknown._asdict() for unknown in overview.unknown_types],
         "tripped_breakers": list(overview.tripped_breakers),
         "quarantined_types": list(overview.quarantined_types),
         "quarantined_errors": list(overview.quarantined_errors),

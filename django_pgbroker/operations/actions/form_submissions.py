@@ -61,7 +61,7 @@ class Submission:
         finally:
             if not (self.is_repeat or self._is_recorded):
                 with all_tenants(), suppress(DatabaseError, InterfaceError):  # Don't hide the action's own error.
-                    release_key(self._gateway, self._key(_IN_PROGRESS), 0)
+                    release_key(self._gateway, self._key(_IN_PROGRESS).id, 0)
 
     def record(self, result: object) -> None:
         """Remember the return value of the action, unless it changed nothing."""

@@ -22,8 +22,7 @@ from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.enqueue.forwarded_jobs import find_real_type
 from django_pgbroker.operations.enqueue.offload import offload
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.payload_files import delete_file
-from django_pgbroker.runtime.payloads import encrypt_payload, read_payload
+from django_pgbroker.runtime.payloads import delete_file, encrypt_payload, read_payload
 from django_pgbroker.runtime.schedule_secrets import encrypt_definition, redact_definition
 from django_pgbroker.store.job_changes import find_job_to_clone
 from django_pgbroker.store.job_locks import LockedJob, find_existing, lock_jobs

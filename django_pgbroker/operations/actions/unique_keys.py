@@ -6,9 +6,9 @@ from django_pgbroker.domain.limits.deduplication import JobKey
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.key_holders import compute_key, lock_and_find_holders
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.job_changes import lock_keys_of_job, release_keys
+from django_pgbroker.store.job_changes import lock_keys_of_job
 from django_pgbroker.store.job_locks import LockedJob
-from django_pgbroker.store.limits.deduplication import find_archived_arguments, take_keys
+from django_pgbroker.store.limits.deduplication import find_archived_arguments, release_key, take_keys
 
 
 def find_key(job: LockedJob, arguments: str, version: int) -> JobKey:
@@ -67,7 +67,8 @@ def exchange_key(gateway: CallerGateway, job: LockedJob, old: tuple[str, int], n
         return "another transaction is enqueueing a duplicate, try again"
     if not job.state.is_finished and (holder_id := _lock(gateway, [(key, job.tenant)]).get(key.id, job.id)) != job.id:
         return None if is_same else describe_held_key(holder_id)
-    release_keys(gateway, job.id, owned)
+    for key_id in owned:
+        release_key(gateway, key_id, job.id)
     if not job.state.is_finished:
         take_keys(gateway, [(key, job.id, job.tenant)])
     return None

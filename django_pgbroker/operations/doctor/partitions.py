@@ -10,7 +10,6 @@ from django_pgbroker.models import AuditEntry, JobType, Queue, Tenant
 from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level
 from django_pgbroker.operations.queries.lookups import read_clock
 from django_pgbroker.store.doctor import inspect_server
-from django_pgbroker.store.held_partitions import split_by_hold
 from django_pgbroker.store.partitions import Partition, list_partitions
 from django_pgbroker.store.personal_data.holds import find_holds
 from django_pgbroker.store.retention import (
@@ -19,6 +18,7 @@ from django_pgbroker.store.retention import (
     find_detached_partitions,
     find_old_partitions,
 )
+from django_pgbroker.store.tenant_retention import split_by_hold
 
 _PARENTS = ("archived_job_finished", "execution")
 

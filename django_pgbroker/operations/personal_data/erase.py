@@ -26,7 +26,7 @@ from django_pgbroker.operations.personal_data.arguments import Problems
 from django_pgbroker.operations.personal_data.files import find_files, report_foreign_files
 from django_pgbroker.operations.personal_data.request import Request, RequestReader, find_tenant_id, require_autocommit
 from django_pgbroker.operations.personal_data.selection import UNKNOWN_TENANT, Batch, Selection
-from django_pgbroker.runtime.payload_files import delete_file
+from django_pgbroker.runtime.payloads import delete_file
 from django_pgbroker.store import job_changes
 from django_pgbroker.store.errors import is_lock_timeout, is_transient
 from django_pgbroker.store.failures.error_groups import aggregate_error_deltas

@@ -8,8 +8,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.payload import FILE_KEY
 from django_pgbroker.operations.personal_data.arguments import Problems
 from django_pgbroker.operations.personal_data.selection import BATCH, Selection, in_batches
-from django_pgbroker.runtime.payload_files import PayloadFile, list_files
-from django_pgbroker.runtime.payloads import get_storage
+from django_pgbroker.runtime.payloads import PayloadFile, get_storage, list_files
 from django_pgbroker.store.payloads import find_folder
 from django_pgbroker.store.personal_data.lookup import StoredJob, find_finished_transactions, find_jobs
 

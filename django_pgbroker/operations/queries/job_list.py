@@ -16,7 +16,6 @@ from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.domain.errors import InvalidOption, PgbrokerError, UnknownJobType, UnknownQueue, show_value
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.job_search import MAX_SEARCH_LENGTH, MAX_TERMS, SEARCH_DAYS, parse_search
-from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, JobState
 from django_pgbroker.domain.validation import read_fingerprint
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobType, Queue, Tenant
@@ -32,7 +31,7 @@ from django_pgbroker.operations.queries.job_search import (
     last_error,
     scan_tag,
 )
-from django_pgbroker.operations.queries.lookups import read_clock
+from django_pgbroker.operations.queries.lookups import find_id, find_tenant, read_clock
 from django_pgbroker.operations.workflows.group_lookup import resolve_group
 from django_pgbroker.store.leases import find_overdue_jobs
 
@@ -181,7 +180,7 @@ class _SearchScanner:
         self._condition = _build_condition(job_filter, database) & Q(state__in=states)
         if group_id is not None:
             self._condition &= Q(run_group_id=group_id)
-        self._tenant_id = job_filter.tenant and _find_name(Tenant, job_filter.tenant, InvalidOption, "tenant", database)
+        self._tenant_id = job_filter.tenant and find_tenant(job_filter.tenant, database)
         live, archive = Job.objects.using(database), ArchivedJob.objects.using(database)
         # Live jobs come first, so that a job that finishes during the search is still found.
         tables = [
@@ -308,7 +307,7 @@ def _build_condition(job_filter: JobFilter, database: str) -> Q:
     for attribute, model, error, noun in _NAMES:
         name = getattr(job_filter, attribute)
         if name is not None:
-            condition &= Q(**{f"{attribute}_id": _find_name(model, name, error, noun, database)})
+            condition &= Q(**{f"{attribute}_id": find_id(model, name, error, noun, database)})
     lookups = {
         "created_at__gte": job_filter.created_after,
         "created_at__lt": job_filter.created_before,
@@ -319,14 +318,6 @@ def _build_condition(job_filter: JobFilter, database: str) -> Q:
         "fingerprint": None if job_filter.fingerprint is None else read_fingerprint(job_filter.fingerprint),
     }
     return condition & Q(**{name: value for name, value in lookups.items() if value is not None})
-
-
-def _find_name(model: type[Model], name: str, error: type[PgbrokerError], noun: str, database: str) -> int:
-    names = model._default_manager.using(database)
-    found: int | None = names.filter(name=name).values_list("pk", flat=True).first()
-    if found is None:
-        raise error(f"Unknown {noun} {name!r}. {suggest(name, names.values_list('name', flat=True))}".rstrip())
-    return found
 
 
 def estimate_job_counts(using: str) -> dict[int, int]:

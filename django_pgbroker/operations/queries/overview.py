@@ -14,7 +14,7 @@ from django_pgbroker.models import Breaker, ErrorGroup, JobType, Queue, Worker
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.store.statistics import COUNT_BOUND
-from django_pgbroker.store.unknown_types import find_unknown_types
+from django_pgbroker.store.unknown_types import UnknownTypeRow, find_unknown_types
 
 #: The sampler writes every few seconds, so older samples are stale.
 STALE_AFTER_SECONDS = 30.0
@@ -80,23 +80,12 @@ class WorkerOverview:
 
 
 @dataclass(frozen=True, slots=True)
-class UnknownType:
-    """A job type that has waiting jobs, but that every live worker either excludes or doesn't know.
-
-    ``waiting`` is a lower bound, because only ``UNKNOWN_TYPES_BATCH`` jobs per queue are searched.
-    """
-
-    name: str
-    waiting: int
-
-
-@dataclass(frozen=True, slots=True)
 class Overview:
     """The status of one database. Queues are ordered by longest wait, and breakers and quarantines by name."""
 
     queues: tuple[QueueOverview, ...]
     workers: tuple[WorkerOverview, ...]
-    unknown_types: tuple[UnknownType, ...]
+    unknown_types: tuple[UnknownTypeRow, ...]
     tripped_breakers: tuple[str, ...] = ()
     quarantined_types: tuple[str, ...] = ()
     quarantined_errors: tuple[str, ...] = ()
@@ -134,10 +123,9 @@ def read_overview(using: str | None = None) -> Overview:
     )
 
 
-def list_unknown_types(database: str, batch: int, *, only_parked: bool = False) -> tuple[UnknownType, ...]:
+def list_unknown_types(database: str, batch: int, *, only_parked: bool = False) -> tuple[UnknownTypeRow, ...]:
     """Return the job types that no live worker accepts, among parked jobs and the first ``batch`` of each queue."""
-    rows = find_unknown_types(open_caller_gateway(database), batch, only_parked=only_parked)
-    return tuple(UnknownType(*row) for row in rows)
+    return tuple(find_unknown_types(open_caller_gateway(database), batch, only_parked=only_parked))
 
 
 def _list_quarantined_errors(database: str) -> tuple[str, ...]:

@@ -1,14 +1,11 @@
 """Preview the history that retention would delete now."""
 
 from dataclasses import dataclass, field
-from datetime import datetime
 
 from django_pgbroker.conf import current_database, get_settings
-from django_pgbroker.domain.dbroles.declaration import MAINTENANCE
 from django_pgbroker.domain.retention import RetentionPolicy
 from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.store.database_roles import require_worker_access
-from django_pgbroker.store.held_partitions import split_by_hold
+from django_pgbroker.store.partitions import OldPartition
 from django_pgbroker.store.personal_data.holds import find_holds
 from django_pgbroker.store.retention import (
     RecordCount,
@@ -17,18 +14,7 @@ from django_pgbroker.store.retention import (
     count_history,
     find_old_partitions,
 )
-
-
-@dataclass(frozen=True, slots=True)
-class DuePartition:
-    """A partition that is entirely past retention. ``rows`` is an estimate, and ``bytes`` includes the indexes."""
-
-    parent: str
-    name: str
-    lower: datetime | None
-    upper: datetime | None
-    rows: int
-    bytes: int
+from django_pgbroker.store.tenant_retention import split_by_hold
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +22,7 @@ class RetentionPlan:
     """The partitions to drop, and the old rows in default partitions (counted up to 100,001)."""
 
     days: int | None
-    partitions: tuple[DuePartition, ...] = ()
+    partitions: tuple[OldPartition, ...] = ()
     default_rows: int = 0
     held_tenants: tuple[str, ...] = ()
     policy: RetentionPolicy = field(default_factory=RetentionPolicy)
@@ -58,7 +44,7 @@ def plan_retention(using: str | None = None, days: int | None = None) -> Retenti
     free, held = split_by_hold(gateway, old)
     return RetentionPlan(
         policy.days,
-        tuple(DuePartition(*partition) for partition in free),
+        tuple(free),
         sum(each.old for each in count_default_rows(gateway, policy.default_partition_days)),
         tuple(hold.tenant for hold in find_holds(gateway)),
         policy,
@@ -79,8 +65,3 @@ def preview_records(using: str, plan: RetentionPlan) -> tuple[Records, Records]:
 
 def count_records(using: str) -> Records:
     return count_history(open_caller_gateway(using), RetentionPolicy(), [], [], None)[0]
-
-
-def require_retention_access(using: str) -> None:
-    """Raise ``ConfigurationError`` for a login that can't run maintenance, or from which legal holds are hidden."""
-    require_worker_access(open_caller_gateway(using), MAINTENANCE)

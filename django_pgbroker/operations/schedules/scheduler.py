@@ -18,11 +18,11 @@ from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.schedules.tick_transaction import ScheduleTick, TickTransaction
 from django_pgbroker.store.errors import is_lock_timeout
 from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.maintenance import try_task_lock
 from django_pgbroker.store.schedules.occurrences import (
     DueSchedules,
     find_due_schedules,
     lock_schedules_if_due,
-    try_scheduler_lock,
     wake_failed_schedules,
 )
 from django_pgbroker.store.sessions import limit_scheduler_transaction
@@ -93,7 +93,7 @@ class _Tick:
         work = TickTransaction(self._gateway)
         try:
             with self._transaction():
-                if not try_scheduler_lock(self._gateway):
+                if not try_task_lock(self._gateway, "scheduler"):
                     return None
                 due = find_due_schedules(self._gateway, batch)
                 linked = work.add_all(due.plain)

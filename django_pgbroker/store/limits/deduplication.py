@@ -92,9 +92,9 @@ def insert_keys(gateway: CallerGateway, jobs: Sequence[NewJob], job_ids: Sequenc
     gateway.execute("insert_job_keys", _write_keys(taken))
 
 
-def release_key(gateway: CallerGateway, key: JobKey, job_id: int) -> None:
+def release_key(gateway: CallerGateway, key_id: str, job_id: int) -> None:
     """Remove a key from a job, if the job still has it."""
-    gateway.execute("release_job_key", {"key": key.id, "job_id": job_id})
+    gateway.execute("release_job_key", {"key": key_id, "job_id": job_id})
 
 
 def find_archived_arguments(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, tuple[str, int]]:

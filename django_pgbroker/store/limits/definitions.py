@@ -1,11 +1,13 @@
-"""Store the limits that the code declares and those that operators set.
+"""Store the limits that the code declares or operators set, and the quotas and rules that ``pgbroker.enqueue`` reads.
 
-The job types, queues and tenants that they apply to must have rows already.
+The job types, queues and tenants that limits apply to must have rows already.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any
 
 from django_pgbroker.domain.limits.declared import Limit, LimitValue
+from django_pgbroker.domain.limits.quotas import Quota, is_large_quota
 from django_pgbroker.domain.limits.renames import NamedLimit, list_renames
 from django_pgbroker.domain.limits.rules import LimitKind, LimitScope
 from django_pgbroker.registry import registry
@@ -85,3 +87,16 @@ def _limits_as_json(limits: Iterable[Limit]) -> str:
 def _list_targets(limit: Limit) -> tuple[str, ...]:
     """A job type's limits also apply to the jobs that are stored under its aliases."""
     return registry.names_of(limit.target) if limit.scope is LimitScope.JOB_TYPES else (limit.target,)
+
+
+def store_enqueue_rules(
+    gateway: CallerGateway, owner: str, quotas: Iterable[Quota], rules: Mapping[str, Mapping[str, Any] | None]
+) -> None:
+    """Replace the quotas of ``owner`` and the rules of these job types. Nothing is locked unless they have changed."""
+    rows = [each._asdict() | {"is_large": is_large_quota(each.kind, each.maximum)} for each in quotas]
+    params = {"owner": owner, "quotas": write_json(rows), "rules": write_json(rules)}
+    with gateway.all_or_nothing(read_committed=True):
+        if gateway.fetch("has_changed_enqueue_rules", params)[0][0]:
+            lock_limits(gateway)
+            for name in ("delete_enqueue_quotas", "insert_enqueue_quotas", "set_enqueue_rules"):
+                gateway.execute(name, params)

@@ -9,7 +9,6 @@ from django_pgbroker.domain.schedules.planning import DueSchedule
 from django_pgbroker.store.arrays import array_of_datetimes, array_of_integers, array_of_numbers, array_of_texts
 from django_pgbroker.store.encoding import storable_text
 from django_pgbroker.store.gateway import CallerGateway, Gateway
-from django_pgbroker.store.maintenance import advisory_lock_key
 
 
 class DueSchedules(NamedTuple):
@@ -58,11 +57,6 @@ def has_due_schedules(gateway: Gateway, since: datetime | None) -> tuple[bool, d
     """Return whether a schedule is due, and the database's time. Schedules that wake up to ``since`` are ignored."""
     is_due, now = gateway.fetch_one("has_due_schedules", {"since": since})
     return bool(is_due), now
-
-
-def try_scheduler_lock(gateway: CallerGateway) -> bool:
-    """Try to take the scheduler's lock until the transaction ends. Return whether it was free."""
-    return bool(gateway.fetch("try_task_lock", {"key": advisory_lock_key("scheduler")})[0][0])
 
 
 def find_due_schedules(gateway: CallerGateway, batch: int) -> DueSchedules:
