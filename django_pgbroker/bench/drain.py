@@ -8,7 +8,7 @@ from typing import Any
 from django_pgbroker.bench.baselines import drain_by_statements, run_in_plain_threads, seconds_of_drain
 from django_pgbroker.bench.handlers import FAILS_EVERY, LAST_FAILURE, make_atomic_handler, make_orm_handler, make_rows
 from django_pgbroker.bench.report import Report, median_of, rounded
-from django_pgbroker.bench.resource_usage import resident_mb
+from django_pgbroker.bench.resource_usage import fetch_value, resident_mb
 from django_pgbroker.bench.scratch import QUEUE, add_suspended_jobs, add_tenants, reset_limits, seed
 from django_pgbroker.bench.worker_process import WorkerConfig
 from django_pgbroker.bench.workers import start_workers, wait_until_completed
@@ -19,6 +19,7 @@ from django_pgbroker.runtime.notifier import notify_workers
 from django_pgbroker.store.gateway import Gateway
 
 _ACTOR = "pgbroker_bench"
+_WAL_POSITION = "select pg_wal_lsn_diff(pg_current_wal_insert_lsn(), '0/0')::float8"
 
 #: The handlers whose baseline is the same worker with a no-op handler in threads.
 _COMPARED_WITH_THREADS = (
@@ -127,7 +128,7 @@ def drain_with_workers(
     with start_workers(gateway, config, processes) as workers:
         process_ids = [worker.process_id for worker in workers]
         memory_before = _memory(process_ids)
-        wal_before = _wal_position(gateway)
+        wal_before = fetch_value(gateway, _WAL_POSITION)
         resume_queue(QUEUE, actor=_ACTOR, using=config.alias)
         notify_workers(config.alias, QUEUE)
 
@@ -137,7 +138,7 @@ def drain_with_workers(
 
         failures = math.ceil(min(jobs, LAST_FAILURE) / FAILS_EVERY) if config.handler == "failing" else 0
         wait_until_completed(gateway, jobs, workers, log_progress, failures=failures)
-        wal = (_wal_position(gateway) - wal_before) / jobs
+        wal = (fetch_value(gateway, _WAL_POSITION) - wal_before) / jobs
         memory = _memory(process_ids)
     before = {"rss_before_mb": memory_before["rss_mb"]} if memory_before else {}
     rate = jobs / seconds_of_drain(gateway, jobs)
@@ -148,12 +149,6 @@ def _memory(process_ids: list[int]) -> dict[str, float]:
     sizes = [resident_mb(process_id) for process_id in process_ids]
     known = [size for size in sizes if size is not None]
     return {"rss_mb": round(sum(known), 1)} if len(known) == len(sizes) else {}
-
-
-def _wal_position(gateway: Gateway) -> float:
-    query = "select pg_wal_lsn_diff(pg_current_wal_insert_lsn(), '0/0')::float8"
-    [(position,)] = gateway.connection.execute(query, prepare=False).fetchall()
-    return float(position)
 
 
 @dataclass(frozen=True, kw_only=True)

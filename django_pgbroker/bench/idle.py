@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from django_pgbroker.bench.report import BenchError, Report
-from django_pgbroker.bench.resource_usage import cpu_seconds, resident_mb
+from django_pgbroker.bench.resource_usage import count_transactions, cpu_seconds, resident_mb
 from django_pgbroker.bench.worker_process import WorkerConfig
 from django_pgbroker.bench.workers import WorkerProcess, start_workers
 from django_pgbroker.store.gateway import Gateway
@@ -15,7 +15,6 @@ _WARM_UP_SECONDS = 12.0
 
 _PROGRESS_SECONDS = 10.0
 
-_FLUSH = "select pg_stat_force_next_flush()"
 
 #: Two of our own statements are counted between the readings: the first read and the second flush.
 _OWN_TRANSACTIONS = 2
@@ -50,9 +49,9 @@ def measure_idle(gateway: Gateway, *, seconds: float, log: Callable[[str], None]
     config = WorkerConfig(gateway.alias, gateway.connection.info.dbname, runs_maintenance=True)
     with start_workers(gateway, config) as [worker]:
         _watch(worker, _WARM_UP_SECONDS, lambda _: None)
-        cpu, transactions, started = _cpu_seconds(worker), _transactions(gateway), time.monotonic()
+        cpu, transactions, started = _cpu_seconds(worker), count_transactions(gateway, _TRANSACTIONS), time.monotonic()
         _watch(worker, seconds, log)
-        transactions = _transactions(gateway) - transactions - _OWN_TRANSACTIONS
+        transactions = count_transactions(gateway, _TRANSACTIONS) - transactions - _OWN_TRANSACTIONS
         cpu = _cpu_seconds(worker) - cpu
         elapsed = time.monotonic() - started
         rss_mb = resident_mb(worker.process_id) or 0.0
@@ -79,9 +78,3 @@ def _cpu_seconds(worker: WorkerProcess) -> float:
     if seconds is None:
         raise BenchError("The idle benchmark requires Linux, because it reads memory and CPU time from /proc.")
     return seconds
-
-
-def _transactions(gateway: Gateway) -> int:
-    gateway.connection.execute(_FLUSH, prepare=False)
-    [(count,)] = gateway.connection.execute(_TRANSACTIONS, prepare=False).fetchall()
-    return int(count)

@@ -9,6 +9,7 @@ from django.db import connections, transaction
 
 from django_pgbroker.bench.handlers import ARGUMENTS
 from django_pgbroker.bench.report import BenchError, Report, milliseconds
+from django_pgbroker.bench.resource_usage import count_transactions
 from django_pgbroker.bench.scratch import JOB_TYPE
 from django_pgbroker.bench.worker_process import WorkerConfig
 from django_pgbroker.bench.workers import WorkerProcess, read_pipe, start_workers
@@ -96,10 +97,10 @@ def measure_latency(
     with start_workers(gateway, config) as [worker]:
         time.sleep(_STARTUP_SECONDS)
         _time_jobs(gateway.alias, worker, _WARM_UP, gap_seconds, lambda _: None)
-        commits_before = _count_commits(gateway)
+        commits_before = count_transactions(gateway, _COMMITS)
         timed = _time_jobs(gateway.alias, worker, jobs, gap_seconds, log)
     _end_sessions(gateway)
-    commits = _count_commits(gateway) - commits_before
+    commits = count_transactions(gateway, _COMMITS) - commits_before
     latencies = list(timed.values())
     claimed_after = _read_claims(gateway, list(timed))
     return LatencyReport(
@@ -156,12 +157,6 @@ def _end_sessions(gateway: Gateway) -> None:
     deadline = time.monotonic() + _TIMEOUT_SECONDS
     while gateway.connection.execute(_OTHER_SESSIONS).fetchall() and time.monotonic() < deadline:
         time.sleep(0.1)
-
-
-def _count_commits(gateway: Gateway) -> int:
-    gateway.connection.execute("select pg_stat_force_next_flush()", prepare=False)
-    [(commits,)] = gateway.connection.execute(_COMMITS, prepare=False).fetchall()
-    return int(commits)
 
 
 def _read_claims(gateway: Gateway, job_ids: list[int]) -> list[float]:

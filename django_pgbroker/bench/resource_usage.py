@@ -1,7 +1,8 @@
-"""Read the memory and CPU time of a process from /proc (Linux only), and the sizes of the job tables."""
+"""Read the memory and CPU time of a process from /proc (Linux only), and the server's sizes and counters."""
 
 import os
 from pathlib import Path
+from typing import Any
 
 from django_pgbroker.store.gateway import Gateway
 
@@ -44,10 +45,21 @@ def read_sizes(gateway: Gateway) -> dict[str, int]:
 
 def read_dead_rows(gateway: Gateway) -> int:
     """Return the number of dead rows in ``job``, according to the server's statistics."""
-    [(dead,)] = gateway.connection.execute(_DEAD, prepare=False).fetchall()
-    return int(dead)
+    return int(fetch_value(gateway, _DEAD))
 
 
 def size_of_job(sizes: dict[str, int]) -> int:
     """Return the size in bytes of ``job`` and its indexes."""
     return sum(size for name, size in sizes.items() if not name.startswith("job_payload"))
+
+
+def count_transactions(gateway: Gateway, query: str) -> int:
+    """Flush this session's statistics, and return the counter that ``query`` reads."""
+    gateway.connection.execute("select pg_stat_force_next_flush()", prepare=False)
+    return int(fetch_value(gateway, query))
+
+
+def fetch_value(gateway: Gateway, query: str) -> Any:
+    """Run a query that returns one row with one column."""
+    [(value,)] = gateway.connection.execute(query, prepare=False).fetchall()
+    return value

@@ -12,6 +12,7 @@ from django.db import connections, transaction
 from django_pgbroker.bench.baselines import record_statements
 from django_pgbroker.bench.handlers import ARGUMENTS
 from django_pgbroker.bench.report import BenchError, Report, median_of, milliseconds, rounded
+from django_pgbroker.bench.resource_usage import fetch_value
 from django_pgbroker.bench.scratch import JOB_TYPE
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.schedules.spec import read_schedule
@@ -90,7 +91,7 @@ def measure_schedules(
         own, bare = _tick(gateway, schedules), _send_bare(gateway, schedules, statements)
         pairs.append({"tick_ms": own * 1000, "floor_ms": bare * 1000, "ratio": bare / own})
         log(f"run {number}: {own * 1000:,.0f} ms, baseline {bare * 1000:,.0f} ms, ratio {bare / own:.2f}")
-    plan_seconds = _plan(planned, _now(gateway))
+    plan_seconds = _plan(planned, fetch_value(gateway, "select pgbroker.clock()"))
     log(f"{counted(planned, 'next run time')} calculated in {plan_seconds:.2f} s")
     idle = _time_idle_ticks(gateway)
     return ScheduleReport(
@@ -157,12 +158,6 @@ def _plan(planned: int, now: datetime) -> float:
     for recurrence in recurrences:
         recurrence.next_after(now)
     return perf_counter() - started
-
-
-def _now(gateway: Gateway) -> datetime:
-    [(now,)] = gateway.connection.execute("select pgbroker.clock()", prepare=False).fetchall()
-    found: datetime = now
-    return found
 
 
 def _time_idle_ticks(gateway: Gateway) -> list[float]:

@@ -6,6 +6,7 @@ from typing import Any
 
 from django_pgbroker.bench.baselines import seconds_of_drain
 from django_pgbroker.bench.report import Report, median_of, rounded
+from django_pgbroker.bench.resource_usage import fetch_value
 from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE, add_jobs, seed
 from django_pgbroker.bench.worker_process import WorkerConfig
 from django_pgbroker.bench.workers import start_workers, wait_until_completed
@@ -132,12 +133,6 @@ SHAPES: dict[str, Callable[[Gateway, int], None]] = {
 _SERIAL_SHAPES = ("one-chain", "one-sequence")
 
 
-def make_shape(gateway: Gateway, shape: str, jobs: int) -> None:
-    """Turn seeded jobs into one of ``SHAPES`` with SQL. Enqueueing a workflow would take longer than draining it."""
-    SHAPES[shape](gateway, jobs)
-    gateway.connection.execute(_ANALYZE, prepare=False)
-
-
 def _run(gateway: Gateway, commands: tuple[str, ...], params: dict[str, object] | None = None) -> None:
     for command in commands:
         gateway.connection.execute(command, params, prepare=False)
@@ -215,7 +210,9 @@ def _drain(gateway: Gateway, config: WorkerConfig, processes: int, jobs: int, sh
     _run(gateway, _DELETE_WORKFLOWS)
     seed(gateway, jobs)
     if shape is not None:
-        make_shape(gateway, shape, jobs)
+        # Enqueueing a workflow would take longer than draining it, so the seeded jobs are linked with SQL.
+        SHAPES[shape](gateway, jobs)
+        gateway.connection.execute(_ANALYZE, prepare=False)
     expected = jobs + (shape == "fan-in")
     with start_workers(gateway, config, processes) as workers:
         resume_queue(QUEUE, actor=_ACTOR, using=config.alias)
@@ -223,6 +220,5 @@ def _drain(gateway: Gateway, config: WorkerConfig, processes: int, jobs: int, sh
         wait_until_completed(gateway, expected, workers)
     figures = {"jobs_per_second": expected / seconds_of_drain(gateway, expected)}
     if shape == "fan-in":
-        [(seconds,)] = gateway.connection.execute(_FAN_IN_DELAY, prepare=False).fetchall()
-        figures["fire_ms"] = float(seconds) * 1000
+        figures["fire_ms"] = fetch_value(gateway, _FAN_IN_DELAY) * 1000
     return figures
