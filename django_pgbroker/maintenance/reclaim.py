@@ -29,13 +29,7 @@ from django_pgbroker.worker.handlers.debugger import is_debugging_allowed
 class RevokedClaim(NamedTuple):
     """A job that was taken from its worker because of an expired lease or a timeout, and its new state."""
 
-    id: int
-    job_type: str
-    queue: str
-    tenant: str
-    attempt: int
-    worker_id: int | None
-    correlation_id: str | None
+    job: ReclaimedJob | OverdueJob
     outcome: Outcome
     next_state: JobState
     reason: str
@@ -44,79 +38,83 @@ class RevokedClaim(NamedTuple):
     is_charged: bool = True
 
 
-def identify(job: RevokedClaim | ReclaimedJob | OverdueJob) -> JobIdentity:
+def identify(job: ReclaimedJob | OverdueJob) -> JobIdentity:
     return JobIdentity(job.id, job.job_type, job.queue, job.tenant, job.attempt, job.worker_id, job.correlation_id)
 
 
-def report_revoked_claim(job: RevokedClaim) -> list[Callable[[], None]]:
+def report_revoked_claim(claim: RevokedClaim) -> list[Callable[[], None]]:
     """Return the callbacks to run after the commit. They send signals, call hooks and log a dead or parked job."""
-    reports: list[Callable[[], None]] = [partial(_send_signals_and_hooks, job)]
-    if job.is_charged or job.next_state is JobState.DEAD:
-        reports.append(partial(report_revoked, identify(job), _describe_result(job)))
-    if job.next_state is JobState.DEAD:
-        message = f"{job.job_type} is now a dead letter: {job.reason}."
-        reports.append(partial(telemetry.error, "job.dead", message, about=identify(job)))
-    elif job.next_state is JobState.PARKED:
-        reports.append(partial(log_quarantined, job.reason, about=identify(job)))
+    reports: list[Callable[[], None]] = [partial(_send_signals_and_hooks, claim)]
+    if claim.is_charged or claim.next_state is JobState.DEAD:
+        reports.append(partial(report_revoked, identify(claim.job), _describe_result(claim)))
+    if claim.next_state is JobState.DEAD:
+        message = f"{claim.job.job_type} is now a dead letter: {claim.reason}."
+        reports.append(partial(telemetry.error, "job.dead", message, about=identify(claim.job)))
+    elif claim.next_state is JobState.PARKED:
+        reports.append(partial(log_quarantined, claim.reason, about=identify(claim.job)))
     return reports
 
 
-def _describe_result(job: RevokedClaim) -> AttemptResult:
+def _describe_result(claim: RevokedClaim) -> AttemptResult:
     error = record_without_exception(
-        WORKER_LOST if job.outcome is Outcome.LOST else TIMED_OUT, job.job_type, job.reason
+        WORKER_LOST if claim.outcome is Outcome.LOST else TIMED_OUT, claim.job.job_type, claim.reason
     )
-    return AttemptResult(job.id, 0, job.outcome, job.next_state, error=error, reason=job.reason)
+    return AttemptResult(claim.job.id, 0, claim.outcome, claim.next_state, error=error, reason=claim.reason)
 
 
-def _send_signals_and_hooks(job: RevokedClaim) -> None:
-    job_type = registry.find(job.job_type)
-    send_later([*_choose_signals(job, job_type), *_choose_hooks(job, job_type)])
+def _send_signals_and_hooks(claim: RevokedClaim) -> None:
+    job_type = registry.find(claim.job.job_type)
+    send_later([*_choose_signals(claim, job_type), *_choose_hooks(claim, job_type)])
 
 
-def _choose_signals(job: RevokedClaim, job_type: JobType | None) -> list[SignalCall]:
+def _choose_signals(claim: RevokedClaim, job_type: JobType | None) -> list[SignalCall]:
     common = {
-        "job_id": job.id,
-        "job_type": job.job_type,
-        "queue": job.queue,
-        "tenant": job.tenant,
-        "attempt": job.attempt,
+        "job_id": claim.job.id,
+        "job_type": claim.job.job_type,
+        "queue": claim.job.queue,
+        "tenant": claim.job.tenant,
+        "attempt": claim.job.attempt,
     }
-    finished = {**common, "outcome": job.outcome, "reason": job.reason, "error": None, "run_seconds": None}
+    finished = {**common, "outcome": claim.outcome, "reason": claim.reason, "error": None, "run_seconds": None}
     signals: list[tuple[Signal, dict[str, object]]] = []
-    if job.outcome is Outcome.LOST:
-        signals.append((job_lost, {**common, "next_state": job.next_state, "worker_id": job.worker_id}))
+    if claim.outcome is Outcome.LOST:
+        signals.append((job_lost, {**common, "next_state": claim.next_state, "worker_id": claim.job.worker_id}))
     else:
         signals.append((job_failed, finished))
-    if job.next_state is JobState.DEAD:
+    if claim.next_state is JobState.DEAD:
         signals.append((job_dead, finished))
-    elif job.next_state is JobState.CANCELLED:
+    elif claim.next_state is JobState.CANCELLED:
         signals.append((job_cancelled, {**finished, "by_handler": False}))
-    elif job.next_state is not JobState.PARKED and job.outcome is not Outcome.LOST:
-        signals.append((job_retried, {**finished, "delay_seconds": job.delay_seconds}))
+    elif claim.next_state is not JobState.PARKED and claim.outcome is not Outcome.LOST:
+        signals.append((job_retried, {**finished, "delay_seconds": claim.delay_seconds}))
     return [SignalCall(signal, job_type, kwargs) for signal, kwargs in signals if signal.receivers]
 
 
-def _choose_hooks(job: RevokedClaim, job_type: JobType | None) -> list[HookCall]:
+def _choose_hooks(claim: RevokedClaim, job_type: JobType | None) -> list[HookCall]:
     if job_type is None:
         return []
-    on_failure = None if job.outcome is Outcome.LOST else job_type.on_failure
-    on_dead = job_type.on_dead if job.next_state is JobState.DEAD else None
+    on_failure = None if claim.outcome is Outcome.LOST else job_type.on_failure
+    on_dead = job_type.on_dead if claim.next_state is JobState.DEAD else None
     hooks = (("on_failure", on_failure), ("on_dead", on_dead))
-    return [HookCall(option, hook, _describe_failure(job), identify(job)) for option, hook in hooks if hook is not None]
+    return [
+        HookCall(option, hook, _describe_failure(claim), identify(claim.job))
+        for option, hook in hooks
+        if hook is not None
+    ]
 
 
-def _describe_failure(job: RevokedClaim) -> JobFailure:
+def _describe_failure(claim: RevokedClaim) -> JobFailure:
     return JobFailure(
-        job_id=job.id,
-        job_type=job.job_type,
-        queue=job.queue,
-        tenant=job.tenant,
-        attempt=job.attempt,
-        outcome=job.outcome,
-        next_state=job.next_state,
-        reason=job.reason,
+        job_id=claim.job.id,
+        job_type=claim.job.job_type,
+        queue=claim.job.queue,
+        tenant=claim.job.tenant,
+        attempt=claim.job.attempt,
+        outcome=claim.outcome,
+        next_state=claim.next_state,
+        reason=claim.reason,
         error=None,
-        delay_seconds=job.delay_seconds,
+        delay_seconds=claim.delay_seconds,
         run_seconds=None,
         arguments=None,
     )
@@ -184,19 +182,7 @@ def _report_expired(job: ReclaimedJob) -> list[Callable[[], None]]:
 
 
 def _describe_expired(job: ReclaimedJob) -> RevokedClaim:
-    return RevokedClaim(
-        job.id,
-        job.job_type,
-        job.queue,
-        job.tenant,
-        job.attempt,
-        job.worker_id,
-        job.correlation_id,
-        Outcome.LOST,
-        job.next_state,
-        job.dead_reason or "worker lost",
-        is_charged=job.is_charged,
-    )
+    return RevokedClaim(job, Outcome.LOST, job.next_state, job.dead_reason or "worker lost", is_charged=job.is_charged)
 
 
 def _report_quarantine(quarantined: QuarantinedType) -> partial[None]:
@@ -261,16 +247,4 @@ def _report_overdue(job: OverdueJob, *, is_reclaimed: bool) -> partial[None]:
 
 
 def _describe_overdue(job: OverdueJob, result: AttemptResult) -> RevokedClaim:
-    return RevokedClaim(
-        job.id,
-        job.job_type,
-        job.queue,
-        job.tenant,
-        job.attempt,
-        job.worker_id,
-        job.correlation_id,
-        result.outcome,
-        result.next_state,
-        result.reason or "",
-        result.delay_seconds,
-    )
+    return RevokedClaim(job, result.outcome, result.next_state, result.reason or "", result.delay_seconds)

@@ -1,6 +1,7 @@
 """The list of the doctor's checks, and the function that runs them."""
 
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import dataclass
 
 import psycopg
@@ -109,11 +110,9 @@ def run_checks(using: str | None = None) -> Diagnosis:
     database = using or current_database()
     require_installed(database)
     gateway = open_gateway(database, "doctor", **_TIMEOUTS)
-    try:
+    with closing(gateway.connection):
         context = CheckContext(database, gateway)
         return Diagnosis({topic: _run_check(check, context) for topic, check in CHECKS.items()})
-    finally:
-        gateway.connection.close()
 
 
 def _run_check(check: Callable[[CheckContext], Finding], context: CheckContext) -> Finding:
