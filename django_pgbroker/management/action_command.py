@@ -42,6 +42,8 @@ except ImportError:  # Windows
     pwd = None  # type: ignore[assignment]
 
 _IDS_IN_SUMMARY = 10
+#: The number of audit entries that ``show`` prints.
+SHOWN_ENTRIES = 20
 #: An action's function with its parameters and actor bound. It takes the target.
 type Call = Callable[..., Any]
 #: A dry run counts this many matching jobs at most, and reads this many rows to find them.
@@ -169,7 +171,7 @@ class ActionCommand(BrokerCommand):
 
     def add_show(self, parser: CommandParser, run: Run, purpose: str, example: str) -> None:
         """Add the ``show`` subcommand."""
-        show = self.add_subcommand(parser, "show", run, purpose, self._examples("show", f"{example}\n{example} --json"))
+        show = self.add_subcommand(parser, "show", run, purpose, [example, f"{example} --json"])
         self.add_target(show, None)
         self.add_read_options(show)
 
@@ -178,9 +180,7 @@ class ActionCommand(BrokerCommand):
         for action in actions_on(self.subject):
             if action.help:
                 name = action.command or action.slug.replace("_", "-")
-                subparser = self.add_subcommand(
-                    parser, name, self.run, action.help, self._examples(name, action.examples)
-                )
+                subparser = self.add_subcommand(parser, name, self.run, action.help, action.examples.splitlines())
                 self.add_action_arguments(subparser, action)
 
     def add_parameters(self, parser: CommandParser, action: Action) -> None:
@@ -329,10 +329,6 @@ class ActionCommand(BrokerCommand):
             write_rows(self.stdout, ("refused", "reason"), refused, full_width=True)
         if code is not ExitCode.DONE:
             raise CommandError(summary, returncode=code)
-
-    def _examples(self, subcommand: str, arguments: str) -> str:
-        command = self.__module__.rpartition(".")[2]
-        return "\n".join(f"manage.py {command} {subcommand} {line}" for line in arguments.splitlines())
 
 
 def require_terminal() -> None:

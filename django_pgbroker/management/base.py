@@ -297,12 +297,13 @@ class BrokerCommand(DatabaseCommand):
         return parser
 
     def add_subcommand(
-        self, parser: CommandParser, name: str, run: Run, purpose: str, examples: str = ""
+        self, parser: CommandParser, name: str, run: Run, purpose: str, examples: Sequence[str] = ("",)
     ) -> CommandParser:
         """Add a subcommand that calls ``run`` with the parsed options, and return its parser.
 
-        ``purpose`` is one sentence for ``--help``, and ``examples`` has one command per line.
+        ``purpose`` is one sentence for ``--help``, and ``examples`` has the arguments of each example.
         """
+        command = f"manage.py {self.__module__.rpartition('.')[2]} {name}"
         if not hasattr(parser, "pgbroker_subcommands"):
             parser.pgbroker_subcommands = parser.add_subparsers(  # type: ignore[attr-defined]
                 title="subcommands", metavar="SUBCOMMAND", required=True, parser_class=PrintableParser
@@ -311,7 +312,7 @@ class BrokerCommand(DatabaseCommand):
             name,
             help=purpose,
             description=fill(purpose),
-            epilog=_write_epilog(examples),
+            epilog=_write_epilog("\n".join(f"{command} {each}".rstrip() for each in examples)),
             formatter_class=RawDescriptionHelpFormatter,
         )
         subparser.set_defaults(run=run)

@@ -37,11 +37,11 @@ class Command(BrokerCommand):
 
     def add_arguments(self, parser: CommandParser) -> None:
         purpose = "Check for problems once and send the alerts that are due. Run this from cron."
-        check = self.add_subcommand(parser, "check", self._check, purpose, "manage.py pgbroker_alerts check")
+        check = self.add_subcommand(parser, "check", self._check, purpose)
         check.set_defaults(covers_all_databases=True)
         add_database_option(check)
         purpose = "Send a test alert to the recipients and to each webhook."
-        self.add_subcommand(parser, "test", self._test, purpose, "manage.py pgbroker_alerts test")
+        self.add_subcommand(parser, "test", self._test, purpose)
 
     def handle_database(self, *args: Any, **options: Any) -> None:
         job_enqueued.connect(self._warn_about_job)

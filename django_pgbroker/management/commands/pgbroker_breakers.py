@@ -35,13 +35,8 @@ manage.py pgbroker_breakers close resource:stripe
 """
 
     def add_arguments(self, parser: CommandParser) -> None:
-        listing = self.add_subcommand(
-            parser,
-            "list",
-            self.list_all,
-            "List circuit breakers, tripped breakers first, with the counts for their current window.",
-            "manage.py pgbroker_breakers list\nmanage.py pgbroker_breakers list --json",
-        )
+        purpose = "List circuit breakers, tripped breakers first, with the counts for their current window."
+        listing = self.add_subcommand(parser, "list", self.list_all, purpose, ["", "--json"])
         self.add_read_options(listing)
         purpose = "Show a breaker's rules, job types and recent state changes."
         self.add_show(parser, self.show, purpose, "resource:stripe")

@@ -28,7 +28,7 @@ manage.py pgbroker_dbroles sql --prefix shop_jobs
             ("check", self._check, "List wrong owners, grants, policies and roles. Exit with 1 if there are any."),
             ("sql", self._print_sql, "Print the SQL that apply would run on this database."),
         ):
-            subparser = self.add_subcommand(parser, name, run, purpose, f"manage.py pgbroker_dbroles {name}")
+            subparser = self.add_subcommand(parser, name, run, purpose)
             subparser.set_defaults(covers_all_databases=name != "sql")
             subparser.add_argument(
                 "--prefix", help="Name the roles PREFIX_owner and so on. Defaults to the prefix in use, or pgbroker."

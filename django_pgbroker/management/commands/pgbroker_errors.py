@@ -6,7 +6,7 @@ from django.core.management.base import CommandParser
 
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.failures.error_filter import ErrorFilter
-from django_pgbroker.management.action_command import ActionCommand
+from django_pgbroker.management.action_command import SHOWN_ENTRIES, ActionCommand
 from django_pgbroker.management.options.common import (
     TIME_HELP,
     add_limit_option,
@@ -27,9 +27,6 @@ from django_pgbroker.management.output.text import write_json, write_rows
 from django_pgbroker.operations.failures import error_groups
 from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
 
-#: The number of audit entries that ``show`` prints.
-_SHOWN_ENTRIES = 20
-
 
 class Command(ActionCommand):
     subject = "error"
@@ -42,15 +39,9 @@ manage.py pgbroker_errors redrive 1f2c41d06b7e5a38 --dry-run
 """
 
     def add_arguments(self, parser: CommandParser) -> None:
-        listing = self.add_subcommand(
-            parser,
-            "list",
-            self.list_matching,
-            "List errors, most recently seen first. Counts can be a few seconds old.",
-            "manage.py pgbroker_errors list --dead --since 24h\n"
-            "manage.py pgbroker_errors list --queue mail --text refused --json\n"
-            "manage.py pgbroker_errors list --no-muted --limit 20",
-        )
+        purpose = "List errors, most recently seen first. Counts can be a few seconds old."
+        examples = ["--dead --since 24h", "--queue mail --text refused --json", "--no-muted --limit 20"]
+        listing = self.add_subcommand(parser, "list", self.list_matching, purpose, examples)
         for name, noun in (("queue", "queue"), ("type", "job type"), ("tenant", "tenant")):
             listing.add_argument(f"--{name}", metavar="NAME", help=f"Show errors seen in this {noun}.")
         for name, noun in (
@@ -103,7 +94,7 @@ manage.py pgbroker_errors redrive 1f2c41d06b7e5a38 --dry-run
 
     def show(self, options: Namespace) -> None:
         detail = error_groups.find_error(options.target, using=options.database)
-        history = read_audit(AuditQuery(error=options.target), limit=_SHOWN_ENTRIES, using=options.database).rows
+        history = read_audit(AuditQuery(error=options.target), limit=SHOWN_ENTRIES, using=options.database).rows
         if options.json:
             write_json(self.stdout, encode_error_detail(detail, history))
         else:

@@ -9,7 +9,7 @@ from django_pgbroker.domain import actions
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.domain.workflows.group_filter import GroupFilter
-from django_pgbroker.management.action_command import ActionCommand, Call
+from django_pgbroker.management.action_command import SHOWN_ENTRIES, ActionCommand, Call
 from django_pgbroker.management.options.common import add_paging_options, parse_id, write_next_page_hint
 from django_pgbroker.management.output.graph import can_draw, draw_graph, encode_graph
 from django_pgbroker.management.output.run_groups import (
@@ -24,9 +24,6 @@ from django_pgbroker.operations.actions.job_selection import Matches
 from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
 from django_pgbroker.operations.workflows.dependency_graph import MAX_NODES, read_group_graph, read_job_graph
 from django_pgbroker.operations.workflows.group_overview import find_group, list_groups
-
-#: The number of audit entries that ``show`` prints.
-_SHOWN_ENTRIES = 20
 
 
 class Command(ActionCommand):
@@ -53,15 +50,9 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
         _add_tenant(parser)
 
     def _add_listing(self, parser: CommandParser) -> None:
-        listing = self.add_subcommand(
-            parser,
-            "list",
-            self.list_matching,
-            "List run groups, newest first.",
-            "manage.py pgbroker_groups list --state failed\n"
-            "manage.py pgbroker_groups list --overdue --json\n"
-            "manage.py pgbroker_groups list --text daily --limit 20",
-        )
+        purpose = "List run groups, newest first."
+        examples = ["--state failed", "--overdue --json", "--text daily --limit 20"]
+        listing = self.add_subcommand(parser, "list", self.list_matching, purpose, examples)
         states = [state.label for state in GroupState]
         listing.add_argument(
             "--state", choices=states, metavar="STATE", help=f"Show groups in this state: {', '.join(states)}."
@@ -78,15 +69,9 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
         self.add_read_options(listing)
 
     def _add_graph(self, parser: CommandParser) -> None:
-        graph = self.add_subcommand(
-            parser,
-            "graph",
-            self.graph,
-            f"Draw the dependency graph of a run group or a job, up to {MAX_NODES} jobs.",
-            "manage.py pgbroker_groups graph daily-2026-11-30\n"
-            "manage.py pgbroker_groups graph --job 4711\n"
-            "manage.py pgbroker_groups graph daily-2026-11-30 --ascii",
-        )
+        purpose = f"Draw the dependency graph of a run group or a job, up to {MAX_NODES} jobs."
+        examples = ["daily-2026-11-30", "--job 4711", "daily-2026-11-30 --ascii"]
+        graph = self.add_subcommand(parser, "graph", self.graph, purpose, examples)
         graph.add_argument(
             "group", nargs="?", metavar="GROUP", help="The group's name, ID or #ID. Omit it to use --job."
         )
@@ -116,7 +101,7 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
     def show(self, options: Namespace) -> None:
         detail = find_group(options.target, tenant=options.tenant, using=options.database)
         query = AuditQuery(run_group=detail.overview.pk)
-        history = read_audit(query, limit=_SHOWN_ENTRIES, using=options.database).rows
+        history = read_audit(query, limit=SHOWN_ENTRIES, using=options.database).rows
         if options.json:
             write_json(self.stdout, encode_group_detail(detail, history))
         else:

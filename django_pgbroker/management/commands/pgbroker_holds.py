@@ -20,15 +20,13 @@ class Command(BrokerCommand):
     examples = "manage.py pgbroker_holds place acme --reason 'case 2291'\nmanage.py pgbroker_holds list"
 
     def add_arguments(self, parser: CommandParser) -> None:
-        self.add_read_options(
-            self.add_subcommand(parser, "list", self._list, "List the legal holds.", "manage.py pgbroker_holds list")
-        )
+        self.add_read_options(self.add_subcommand(parser, "list", self._list, "List the legal holds."))
         for name, purpose in (
             ("place", "Place a legal hold on a tenant. This also pauses retention for its history."),
             ("release", "Release a tenant's legal hold."),
         ):
-            example = f"manage.py pgbroker_holds {name} acme --reason 'case 2291'"
-            subparser = self.add_subcommand(parser, name, self._change, purpose, example)
+            examples = ["acme --reason 'case 2291'"]
+            subparser = self.add_subcommand(parser, name, self._change, purpose, examples)
             subparser.set_defaults(is_held=name == "place")
             subparser.add_argument("tenant", metavar="TENANT", help="The tenant's name.")
             subparser.add_argument(

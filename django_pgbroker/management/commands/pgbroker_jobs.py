@@ -71,17 +71,15 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
 """
 
     def add_arguments(self, parser: CommandParser) -> None:
-        listing = self.add_subcommand(
-            parser,
-            "list",
-            self.list_matching,
-            "List jobs, newest first. By default, only unfinished jobs are listed.",
-            "manage.py pgbroker_jobs list --state running --state pending\n"
-            "manage.py pgbroker_jobs list --state dead --type shop.charge --finished-after 24h --json\n"
-            "manage.py pgbroker_jobs list --finished --limit 1000 --after 4711\n"
-            "manage.py pgbroker_jobs list --search 'charge order_id=42'\n"
-            "manage.py pgbroker_jobs list --group daily-2026-11-30",
-        )
+        purpose = "List jobs, newest first. By default, only unfinished jobs are listed."
+        examples = [
+            "--state running --state pending",
+            "--state dead --type shop.charge --finished-after 24h --json",
+            "--finished --limit 1000 --after 4711",
+            "--search 'charge order_id=42'",
+            "--group daily-2026-11-30",
+        ]
+        listing = self.add_subcommand(parser, "list", self.list_matching, purpose, examples)
         listing.add_argument(
             "--search",
             metavar="TEXT",
@@ -97,12 +95,10 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
         purpose = "Show a job's state, why it is waiting, its arguments, timeline and dependencies."
         self.add_show(parser, self.show, purpose, "4711")
         purpose = "Print what a job's attempts have logged."
-        logs = self.add_subcommand(
-            parser, "logs", self.print_log, purpose, self._examples("logs", "4711\n4711 --follow")
-        )
+        logs = self.add_subcommand(parser, "logs", self.print_log, purpose, ["4711", "4711 --follow"])
         logs.add_argument("-f", "--follow", action="store_true", help="Print new records until the job has finished.")
         purpose = "Print the stack of a running job's handler, or else the last stack that was saved."
-        stack = self.add_subcommand(parser, "stack", self.print_stack, purpose, self._examples("stack", "4711"))
+        stack = self.add_subcommand(parser, "stack", self.print_stack, purpose, ["4711"])
         for each in (logs, stack):
             self.add_target(each, None)
             self.add_read_options(each)

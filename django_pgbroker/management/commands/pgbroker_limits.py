@@ -9,7 +9,7 @@ from django.utils import translation
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.domain.limits.declared import LimitValue
 from django_pgbroker.domain.limits.rules import LimitKind
-from django_pgbroker.management.action_command import ActionCommand
+from django_pgbroker.management.action_command import SHOWN_ENTRIES, ActionCommand
 from django_pgbroker.management.output.audit import encode_entry
 from django_pgbroker.management.output.rendering import write_page
 from django_pgbroker.management.output.text import write_json, write_rows
@@ -19,7 +19,6 @@ from django_pgbroker.presenters.limits import describe_busiest, describe_count, 
 from django_pgbroker.presenters.text import describe_value
 
 _COLUMNS = ("limit", "kind", "value", "declared", "by", "usage", "parked")
-_SHOWN_ENTRIES = 20
 
 
 class Command(ActionCommand):
@@ -37,13 +36,8 @@ manage.py pgbroker_limits reset stripe
 """
 
     def add_arguments(self, parser: CommandParser) -> None:
-        listing = self.add_subcommand(
-            parser,
-            "list",
-            self.list_all,
-            "List limits, each with the usage of its busiest key and the number of jobs that it has parked.",
-            "manage.py pgbroker_limits list\nmanage.py pgbroker_limits list --json",
-        )
+        purpose = "List limits, each with the usage of its busiest key and the number of jobs that it has parked."
+        listing = self.add_subcommand(parser, "list", self.list_all, purpose, ["", "--json"])
         self.add_read_options(listing)
         self.add_show(parser, self.show, "Show a limit's values, its busiest keys and its history.", "stripe")
         self.add_actions(parser)
@@ -63,7 +57,7 @@ manage.py pgbroker_limits reset stripe
 
     def show(self, options: Namespace) -> None:
         overviews = find_limit(options.target, options.database)
-        history = read_audit(AuditQuery(limit=options.target), limit=_SHOWN_ENTRIES, using=options.database).rows
+        history = read_audit(AuditQuery(limit=options.target), limit=SHOWN_ENTRIES, using=options.database).rows
         if options.json:
             limits = [_encode(each) | {"job_types": [t.name for t in read_job_types(each.limit)]} for each in overviews]
             write_json(self.stdout, {"limits": limits, "audit": [encode_entry(entry) for entry in history]})

@@ -56,7 +56,7 @@ manage.py pgbroker_queues purge mail --dry-run
             "list",
             self.list_all,
             "List queues, longest wait first. Counts are sampled every few seconds; pgbroker_status shows their age.",
-            "manage.py pgbroker_queues list\nmanage.py pgbroker_queues list --json",
+            ["", "--json"],
         )
         listing.set_defaults(covers_all_databases=True)
         self.add_read_options(listing)

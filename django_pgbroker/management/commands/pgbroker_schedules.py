@@ -17,7 +17,7 @@ from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.schedules.spec import read_schedule
 from django_pgbroker.domain.schedules.status import ScheduleFilter, ScheduleStatus
-from django_pgbroker.management.action_command import ActionCommand, Call
+from django_pgbroker.management.action_command import SHOWN_ENTRIES, ActionCommand, Call
 from django_pgbroker.management.errors import ExitCode
 from django_pgbroker.management.options.common import (
     TIME_HELP,
@@ -59,9 +59,6 @@ from django_pgbroker.operations.schedules.sync import SyncReport, sync_schedules
 from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.runtime.schedule_secrets import redact_definition
 
-#: The number of audit entries that ``show`` prints.
-_SHOWN_ENTRIES = 20
-
 _EXAMPLE = "--job shop.report --cron '0 7 * * mon-fri' --tz Europe/Berlin"
 
 
@@ -81,13 +78,8 @@ manage.py pgbroker_schedules sync
         self._add_read_subcommands(parser)
         self._add_check(parser)
         self.add_actions(parser)
-        sync = self.add_subcommand(
-            parser,
-            "sync",
-            self.sync,
-            "Sync the schedules declared in code to the database, as migrate does.",
-            "manage.py pgbroker_schedules sync\nmanage.py pgbroker_schedules sync --json",
-        )
+        purpose = "Sync the schedules declared in code to the database, as migrate does."
+        sync = self.add_subcommand(parser, "sync", self.sync, purpose, ["", "--json"])
         self.add_read_options(sync)
         sync.set_defaults(covers_all_databases=True)
 
@@ -103,14 +95,9 @@ manage.py pgbroker_schedules sync
             raise CommandError(f"Could not search all databases. Pass --database. {describe_error(error)}") from error
 
     def _add_read_subcommands(self, parser: CommandParser) -> None:
-        listing = self.add_subcommand(
-            parser,
-            "list",
-            self.list_matching,
-            "List schedules by name.",
-            "manage.py pgbroker_schedules list --status failing\n"
-            "manage.py pgbroker_schedules list --type shop.report --json",
-        )
+        purpose = "List schedules by name."
+        examples = ["--status failing", "--type shop.report --json"]
+        listing = self.add_subcommand(parser, "list", self.list_matching, purpose, examples)
         statuses = [each.value for each in ScheduleStatus]
         listing.add_argument(
             "--status",
@@ -129,13 +116,8 @@ manage.py pgbroker_schedules sync
         self.add_read_options(listing)
         purpose = "Show a schedule's run times, policies and recent occurrences."
         self.add_show(parser, self.show, purpose, "nightly-report")
-        upcoming = self.add_subcommand(
-            parser,
-            "next",
-            self.upcoming,
-            "List the enabled schedules that are due next.",
-            "manage.py pgbroker_schedules next --within 2h",
-        )
+        purpose = "List the enabled schedules that are due next."
+        upcoming = self.add_subcommand(parser, "next", self.upcoming, purpose, ["--within 2h"])
         upcoming.add_argument(
             "--within",
             type=parse_duration,
@@ -153,8 +135,7 @@ manage.py pgbroker_schedules sync
             self.check_definition,
             "Validate a schedule definition and preview its run times, including daylight saving changes. Nothing is "
             "saved.",
-            f"manage.py pgbroker_schedules check {_EXAMPLE}\n"
-            "manage.py pgbroker_schedules check --cron '30 2 * * *' --tz America/New_York --as-of 2026-03-07T00:00Z",
+            [_EXAMPLE, "--cron '30 2 * * *' --tz America/New_York --as-of 2026-03-07T00:00Z"],
         )
         add_definition_options(check)
         check.add_argument(
@@ -201,7 +182,7 @@ manage.py pgbroker_schedules sync
 
     def show(self, options: Namespace) -> None:
         detail = find_schedule(options.target, tenant=options.tenant, using=options.database)
-        history = read_audit(AuditQuery(schedule=detail.overview.pk), limit=_SHOWN_ENTRIES, using=options.database).rows
+        history = read_audit(AuditQuery(schedule=detail.overview.pk), limit=SHOWN_ENTRIES, using=options.database).rows
         if options.json:
             write_json(self.stdout, encode_schedule_detail(detail, history))
         else:

@@ -35,13 +35,8 @@ manage.py pgbroker_signals send paid-order-7 --payload '{"by": "finance"}'
 """
 
     def add_arguments(self, parser: CommandParser) -> None:
-        listing = self.add_subcommand(
-            parser,
-            "list",
-            self.list_all,
-            f"List up to {MAX_AWAITED} signals that jobs are waiting for, then sent signals, newest first.",
-            "manage.py pgbroker_signals list\nmanage.py pgbroker_signals list --state awaited --json",
-        )
+        purpose = f"List up to {MAX_AWAITED} signals that jobs are waiting for, then sent signals, newest first."
+        listing = self.add_subcommand(parser, "list", self.list_all, purpose, ["", "--state awaited --json"])
         text = f"Show only signals in this state: {_AWAITED} or {_SENT}."
         listing.add_argument("--state", choices=(_AWAITED, _SENT), metavar="STATE", help=text)
         add_paging_options(listing)

@@ -24,13 +24,8 @@ manage.py pgbroker_types release shop.charge
 """
 
     def add_arguments(self, parser: CommandParser) -> None:
-        listing = self.add_subcommand(
-            parser,
-            "list",
-            self.list_all,
-            "List job types, quarantined types first.",
-            "manage.py pgbroker_types list\nmanage.py pgbroker_types list --quarantined --json",
-        )
+        purpose = "List job types, quarantined types first."
+        listing = self.add_subcommand(parser, "list", self.list_all, purpose, ["", "--quarantined --json"])
         listing.add_argument("--quarantined", action="store_true", help="Show only quarantined job types.")
         self.add_read_options(listing)
         self.add_show(parser, self.show, "Show a job type's quarantine status and circuit breakers.", "shop.charge")

@@ -47,13 +47,8 @@ manage.py pgbroker_workers pause-queue bulk 12
 """
 
     def add_arguments(self, parser: CommandParser) -> None:
-        listing = self.add_subcommand(
-            parser,
-            "list",
-            self.list_all,
-            "List running workers, and workers lost in the last hour.",
-            "manage.py pgbroker_workers list\nmanage.py pgbroker_workers list --json",
-        )
+        purpose = "List running workers, and workers lost in the last hour."
+        listing = self.add_subcommand(parser, "list", self.list_all, purpose, ["", "--json"])
         self.add_read_options(listing)
         self.add_actions(parser)
 
