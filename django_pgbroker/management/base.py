@@ -76,6 +76,9 @@ class PrintableCommand(BaseCommand):
     Errors quote arguments and stored names, which can be huge or contain escape sequences.
     """
 
+    #: The text that ``--help`` shows below the options, with its line breaks, such as the format of the JSON output.
+    epilog = ""
+
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
         """Django has no hook for the parser class, so its parser becomes the parent of ours."""
         parent = super().create_parser(prog_name, subcommand, **kwargs)
@@ -84,8 +87,8 @@ class PrintableCommand(BaseCommand):
             add_help=False,
             prog=parent.prog,
             description=parent.description,
-            formatter_class=parent.formatter_class,
-            epilog=parent.epilog,
+            formatter_class=RawDescriptionHelpFormatter if self.epilog else parent.formatter_class,
+            epilog=self.epilog or parent.epilog,
             missing_args_message=parent.missing_args_message,
             called_from_command_line=parent.called_from_command_line,
         )
@@ -200,6 +203,11 @@ class DatabaseCommand(PrintableCommand):
         ExitCode.USAGE,
         ExitCode.ERROR,
     )
+
+    def add_read_options(self, parser: CommandParser) -> None:
+        """Add ``--json`` and ``--database``."""
+        parser.add_argument("--json", action="store_true", help="Print one JSON object instead of text.")
+        add_database_option(parser)
 
     def handle_database(self, *args: Any, **options: Any) -> None:
         raise NotImplementedError
@@ -318,11 +326,6 @@ class BrokerCommand(DatabaseCommand):
         subparser.set_defaults(run=run)
         _add_common_options(subparser)
         return subparser
-
-    def add_read_options(self, parser: CommandParser) -> None:
-        """Add ``--json`` and ``--database``."""
-        parser.add_argument("--json", action="store_true", help="Print one JSON object instead of text.")
-        add_database_option(parser)
 
     def run(self, options: Namespace) -> None:
         """Run a command that has no subcommands."""

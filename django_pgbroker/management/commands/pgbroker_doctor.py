@@ -2,7 +2,6 @@
 
 import json
 import sys
-from argparse import RawDescriptionHelpFormatter
 from typing import Any
 
 import psycopg
@@ -12,7 +11,7 @@ from django.db import DatabaseError
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.text import make_printable
-from django_pgbroker.management.base import DatabaseCommand, add_database_option
+from django_pgbroker.management.base import DatabaseCommand
 from django_pgbroker.management.output.text import align_columns
 from django_pgbroker.operations.doctor.finding import Level
 from django_pgbroker.operations.doctor.runner import DISPLAY_NAMES, Diagnosis, run_checks
@@ -51,18 +50,12 @@ class Command(DatabaseCommand):
     covers_all_databases = True
     exit_statuses = (*_EXIT_STATUS.values(), _FAILED)
     help = "Check the database and workers for problems and suggest fixes. Changes nothing."
+    epilog = JSON_HELP
     # The doctor is needed when something is wrong, so a failing system check must not stop it.
     requires_system_checks = []
 
-    def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
-        """Add the exit statuses and the JSON format to ``--help``."""
-        parser = super().create_parser(prog_name, subcommand, epilog=JSON_HELP, **kwargs)
-        parser.formatter_class = RawDescriptionHelpFormatter
-        return parser
-
     def add_arguments(self, parser: CommandParser) -> None:
-        parser.add_argument("--json", action="store_true", help="Print one JSON object instead of text.")
-        add_database_option(parser)
+        self.add_read_options(parser)
 
     def handle_database(self, *, database: str, **options: Any) -> None:
         """Run the checks, print the findings, and exit with the status of the most severe one."""

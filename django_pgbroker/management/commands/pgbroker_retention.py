@@ -2,7 +2,6 @@
 
 import json
 import threading
-from argparse import RawDescriptionHelpFormatter
 from typing import Any
 
 import psycopg
@@ -15,7 +14,7 @@ from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.formatting import counted, describe_bytes
 from django_pgbroker.maintenance.retention import PartitionPruner, apply_rules_now
 from django_pgbroker.maintenance.runner import MaintenanceRunner
-from django_pgbroker.management.base import DatabaseCommand, add_database_option
+from django_pgbroker.management.base import DatabaseCommand
 from django_pgbroker.management.errors import describe_database_error
 from django_pgbroker.management.output.text import align_columns
 from django_pgbroker.operations.queries.retention import (
@@ -55,18 +54,12 @@ an acknowledgement by at most 200 ms.
 
 class Command(DatabaseCommand):
     help = "Delete old job history, as set by PGBROKER['RETENTION_DAYS'] and PGBROKER['RETENTION']."
-
-    def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
-        """Add the JSON format to ``--help``."""
-        parser = super().create_parser(prog_name, subcommand, epilog=JSON_HELP, **kwargs)
-        parser.formatter_class = RawDescriptionHelpFormatter
-        return parser
+    epilog = JSON_HELP
 
     def add_arguments(self, parser: CommandParser) -> None:
         parser.add_argument("--dry-run", action="store_true", help="Show what would be deleted without deleting it.")
         parser.add_argument("--days", type=int, help="Preview a different retention period. Requires --dry-run.")
-        parser.add_argument("--json", action="store_true", help="Print one JSON object instead of text.")
-        add_database_option(parser)
+        self.add_read_options(parser)
 
     def handle_database(self, *, dry_run: bool, days: int | None, database: str, **options: Any) -> None:
         if days is not None and not dry_run:

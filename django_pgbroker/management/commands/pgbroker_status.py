@@ -1,7 +1,7 @@
 """``manage.py pgbroker_status``: show the status of queues, workers and schedules, once or as a live dashboard."""
 
 import json
-from argparse import ArgumentTypeError, Namespace, RawDescriptionHelpFormatter
+from argparse import ArgumentTypeError, Namespace
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict
 from typing import Any
@@ -90,12 +90,7 @@ The exit status is 0 whenever the database can be queried.
 
 class Command(DatabaseCommand):
     help = "Show the status of queues, workers and schedules."
-
-    def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
-        """Add the JSON format to ``--help``."""
-        parser = super().create_parser(prog_name, subcommand, epilog=JSON_HELP, **kwargs)
-        parser.formatter_class = RawDescriptionHelpFormatter
-        return parser
+    epilog = JSON_HELP
 
     def add_arguments(self, parser: CommandParser) -> None:
         parser.add_argument("--json", action="store_true", help="Print one JSON object instead of text.")
