@@ -18,7 +18,10 @@ class BenchError(PgbrokerError):
 
 @dataclass(frozen=True, kw_only=True)
 class Report(ABC):
-    """The results of a benchmark. Subclasses add them as fields."""
+    """The environment of a benchmark, which the command fills in. Subclasses add the results as fields."""
+
+    server_version: str = ""
+    cpus: int = 0
 
     @abstractmethod
     def summary(self) -> str:
@@ -26,7 +29,7 @@ class Report(ABC):
 
 
 def read_environment(gateway: Gateway) -> dict[str, Any]:
-    """Return the server's version and this machine's CPU count, which are printed with each ``Report``."""
+    """Return the server's version and this machine's CPU count, as arguments for a ``Report``."""
     [(version,)] = gateway.connection.execute("show server_version", prepare=False).fetchall()
     return {"server_version": str(version).split()[0], "cpus": os.cpu_count() or 0}
 

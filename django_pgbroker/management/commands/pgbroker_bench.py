@@ -4,7 +4,7 @@ import json
 import sys
 from argparse import SUPPRESS, ArgumentParser, ArgumentTypeError
 from collections.abc import Callable
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import Any, NamedTuple
 
 import psycopg
@@ -261,7 +261,7 @@ class Command(PrintableCommand):
         try:
             with sigterm_interrupts(), scratch_database(alias) as gateway:
                 report = BENCHMARKS[what].run(gateway, **values, log=write_progress)
-                environment = read_environment(gateway)
+                report = replace(report, **read_environment(gateway))
         except PgbrokerError as error:
             raise CommandError(str(error)) from error
         except (Error, psycopg.Error) as error:
@@ -270,10 +270,11 @@ class Command(PrintableCommand):
             write_progress("Interrupted. The temporary database was dropped.")
             sys.exit(INTERRUPTED)
         if options["json"]:
-            self.stdout.write(json.dumps({"measurement": what, **environment, **asdict(report)}))
+            self.stdout.write(json.dumps({"measurement": what, **asdict(report)}))
             return
-        version, cpus = environment["server_version"], counted(environment["cpus"], "CPU")
-        self.stdout.write(f"{what}: {report.summary()}; PostgreSQL {version}, {cpus}")
+        self.stdout.write(
+            f"{what}: {report.summary()}; PostgreSQL {report.server_version}, {counted(report.cpus, 'CPU')}"
+        )
 
 
 def _number(option: Option) -> Callable[[str], float]:
