@@ -6,11 +6,35 @@ from functools import cache
 from django.conf import settings as django_settings
 from django.core.signals import setting_changed
 
-from django_pgbroker.conf.declarations import Settings
+from django_pgbroker.conf.declarations import (
+    MAX_ATOMIC_SECONDS,
+    MAX_ATTEMPTS,
+    MAX_INTERRUPTIONS,
+    MAX_PARTITIONS,
+    MAX_SNOOZES,
+    MAX_TIMEOUT_SECONDS,
+    PARTITION_PERIODS,
+    Settings,
+    describe_settings,
+)
 from django_pgbroker.conf.validation import read_settings
 from django_pgbroker.domain.schedules.time_zones import DefaultZone
 
-__all__ = ["Settings", "current_database", "get_settings", "read_settings", "selected_database"]
+__all__ = [
+    "MAX_ATOMIC_SECONDS",
+    "MAX_ATTEMPTS",
+    "MAX_INTERRUPTIONS",
+    "MAX_PARTITIONS",
+    "MAX_SNOOZES",
+    "MAX_TIMEOUT_SECONDS",
+    "PARTITION_PERIODS",
+    "Settings",
+    "current_database",
+    "describe_settings",
+    "get_settings",
+    "read_settings",
+    "selected_database",
+]
 
 
 @cache

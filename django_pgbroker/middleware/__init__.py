@@ -3,7 +3,8 @@
 from django_pgbroker.middleware.around import AroundMiddleware
 from django_pgbroker.middleware.connection_hygiene import ConnectionHygieneMiddleware
 from django_pgbroker.middleware.locale import LocaleMiddleware
-from django_pgbroker.middleware.logging import ContextLogFilter, LoggingMiddleware
+from django_pgbroker.middleware.log_filter import ContextLogFilter
+from django_pgbroker.middleware.logging import LoggingMiddleware
 from django_pgbroker.middleware.tenant import TenantMiddleware
 
 __all__ = [

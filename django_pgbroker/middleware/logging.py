@@ -1,4 +1,4 @@
-"""Middleware that logs the start and end of each handler, and a filter that adds the running job to any record."""
+"""Middleware that logs the start and end of each handler."""
 
 import logging
 from collections.abc import Iterator
@@ -6,12 +6,9 @@ from contextlib import AbstractContextManager, contextmanager
 from functools import cache
 from time import perf_counter
 
-from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.middleware.around import NOTHING, AroundMiddleware
-from django_pgbroker.worker.handlers.context import JobContext, current_job
+from django_pgbroker.worker.handlers.context import JobContext
 from django_pgbroker.worker.handlers.log_capture import LOGGER_PREFIX
-
-_NAMES = {name: name for name in JobIdentity._fields} | {"job": "job_id"}
 
 
 class LoggingMiddleware(AroundMiddleware):
@@ -48,21 +45,3 @@ def _logging(ctx: JobContext) -> Iterator[None]:
             ctx.attempt,
             extra={"event": "handler.finished", "fields": {"seconds": round(seconds, 6), "how": how}},
         )
-
-
-class ContextLogFilter(logging.Filter):
-    """A logging filter that adds the running job to log records.
-
-    It sets `job_id`, `job_type`, `queue`, `tenant`, `attempt`, `worker` and `correlation_id`. Outside a job the values
-    are `"-"`. Existing attributes are kept. The values are also added to `record.fields`.
-    """
-
-    def filter(self, record: logging.LogRecord) -> bool:
-        ctx = current_job()
-        fields = ctx.log_fields if ctx else {}
-        for name, attribute in _NAMES.items():
-            if not hasattr(record, attribute):
-                setattr(record, attribute, fields.get(name, "-"))
-        if ctx:
-            record.fields = {**fields, **getattr(record, "fields", {})}
-        return True
