@@ -294,6 +294,10 @@ def current_job() -> JobContext | None:
     return get() if get else None
 
 
+def _bound(value: object) -> object:
+    return value if type(value) in (str, int, float) or is_cheap_to_print(value) else bounded_str(value)
+
+
 class JobLogger(logging.LoggerAdapter[logging.Logger]):
     """Add the job's IDs to ``record.fields``, and save records from INFO even if the project's levels turn them off."""
 
@@ -327,8 +331,7 @@ class JobLogger(logging.LoggerAdapter[logging.Logger]):
         logger, token = JobLogOnly(self.logger.name), _is_formatting.set(True)
         try:
             kwargs["stacklevel"] += 1
-            bounded = [each if is_cheap_to_print(each) else bounded_str(each) for each in (msg, *args)]
-            logger.log(level, *bounded, **self.process(msg, kwargs)[1])
+            logger.log(level, *map(_bound, (msg, *args)), **self.process(msg, kwargs)[1])
         except Exception as error:
             logger.log(level, "Could not log a message: %s", summarize_error(error))
         finally:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
 from copy import copy
-from typing import NamedTuple, cast
+from typing import Any, NamedTuple, cast
 
 from django.utils.log import AdminEmailHandler
 
@@ -110,7 +110,7 @@ def _save(record: logging.LogRecord, *, was_dispatched: bool) -> None:
     if (target := log_target.get()) is None:
         return
     try:
-        filtered = record if was_dispatched else _run_filters(logging.getLogger(record.name), record)
+        filtered: Any = record if was_dispatched else logging.getLogger(record.name).filter(record)
         filtered = filtered and _apply_filters(filtered, _find_handlers(record), was_dispatched)
     except Exception as error:
         filtered = _with_message(record, f"Could not filter a message: {type(error).__name__}")
@@ -142,12 +142,12 @@ def _apply_filters(
     return filtered if is_accepted else None
 
 
-def _run_filters(owner: logging.Filterer, record: logging.LogRecord) -> logging.LogRecord | None:
+def _run_filters(handler: logging.Handler, record: logging.LogRecord) -> logging.LogRecord | None:
     """Use copies, so that a filter doesn't count a record that its handler never received."""
-    if not owner.filters:
+    if not handler.filters:
         return record
     filterer = logging.Filterer()
-    filterer.filters = [copy(each) for each in owner.filters if not isinstance(each, _Passed)]
+    filterer.filters = [copy(each) for each in handler.filters if not isinstance(each, _Passed)]
     return cast("logging.LogRecord", filterer.filter(copy(record))) or None
 
 
