@@ -93,7 +93,8 @@ def test_every_recipe_works(settings, configure_logging, capsys):
             configure_logging(names["LOGGING"])
             telemetry.info("worker.started", "Worker started.")
             printed = capsys.readouterr().err
-            assert ("worker.started" in printed, "Logging error" in printed) == (True, False), page
+            has_handlers = "handlers" in names["LOGGING"]
+            assert ("worker.started" in printed, "Logging error" in printed) == (has_handlers, False), page
 
 
 def test_importing_the_package_in_the_settings_does_not_disable_its_logger(configure_logging):

@@ -100,8 +100,6 @@ def find_unsafe_code(text):
 ALLOWED_USES = {
     "lazy.py": {"import_module", "import_string"},  # a path in the package's own source
     "jobs.py": {"import_string"},  # the same
-    "admin/__init__.py": {"import_string"},  # the same
-    "admin/lazy.py": {"import_string"},  # the same
     "operations/declared_job.py": {"import_string"},  # the same
     "management/startup/checks.py": {"import_module"},  # the package itself
     "plugins.py": {"import_string"},  # middleware and functions in PGBROKER
