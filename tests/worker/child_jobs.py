@@ -2,7 +2,6 @@
 
 import ctypes
 import hashlib
-import logging
 import os
 import select
 import signal
@@ -199,7 +198,7 @@ def leave_a_fork_behind() -> int:
 @job("children.chatter", retry=Constant(0))
 def log_without_pause() -> None:
     while True:
-        logging.getLogger(__name__).info("x" * 5_000)
+        ctx.logger.info("x" * 5_000)
 
 
 @job("children.leave_thread", retry=Constant(0))

@@ -7,6 +7,7 @@ from pathlib import Path
 from .celery import app
 
 logger = logging.getLogger(__name__)
+logger.setLevel(logging.INFO)
 
 
 def record(label):
