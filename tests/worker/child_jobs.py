@@ -196,7 +196,7 @@ def leave_a_fork_behind() -> int:
 
 
 @job("children.chatter", retry=Constant(0))
-def log_without_pause() -> None:
+def log_without_pause(ctx) -> None:
     while True:
         ctx.logger.info("x" * 5_000)
 
