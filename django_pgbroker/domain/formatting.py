@@ -69,3 +69,8 @@ def describe_bytes(size: int) -> str:
 def gettext_noop(message: str) -> str:
     """Mark a string for ``makemessages``. The admin translates it when it is displayed."""
     return message
+
+
+def short_class_name(path: str | None) -> str:
+    """Return the display name of a stored exception class: ``KeyError`` for ``builtins.KeyError``."""
+    return (path or "").rpartition(".")[2]
