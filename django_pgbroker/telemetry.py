@@ -101,6 +101,11 @@ def end_error_loop(record: logging.LogRecord) -> bool:
     """A log filter that lowers an error to a warning if it is about the report of a failed report."""
     if record.levelno < logging.ERROR or not _is_about_last_report.get():
         return True
+    return lower_to_warning(record)
+
+
+def lower_to_warning(record: logging.LogRecord) -> bool:
+    """Make the record a warning, and return whether its logger takes warnings."""
     record.levelno, record.levelname = logging.WARNING, logging.getLevelName(logging.WARNING)
     return logging.getLogger(record.name).isEnabledFor(logging.WARNING)
 

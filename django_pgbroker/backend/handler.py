@@ -1,5 +1,6 @@
 """The job handler that runs a task, passes its context and sends its signals."""
 
+import logging
 from collections.abc import Callable
 from copy import deepcopy
 from dataclasses import replace
@@ -33,6 +34,7 @@ from django_pgbroker.domain.errors import JobFailed
 from django_pgbroker.domain.records import ErrorRecord
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.stops import JobStopped, StopKind
+from django_pgbroker.lazy import lazy_function
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.queries.job_history import derive_history
 from django_pgbroker.registry import registry
@@ -40,8 +42,24 @@ from django_pgbroker.signals import job_dead
 from django_pgbroker.worker.handlers.context import JobContext
 from django_pgbroker.worker.handlers.executor import take_value
 
+reports_dead_letters = lazy_function("django_pgbroker.operations.alerts.channels.reports_dead_letters")
+
+
+def _leave_to_alerts(record: logging.LogRecord) -> bool:
+    """Lower the framework's error about one of our tasks to a warning, or ``ADMINS`` get an email for each task."""
+    if (
+        record.levelno >= logging.ERROR
+        and record.exc_info
+        and record.exc_info[0] is JobFailed
+        and reports_dead_letters()
+    ):
+        return telemetry.lower_to_warning(record)
+    return True
+
+
 # The Tasks framework and its backport log each failed task as an error.
 for _logger in LOGGERS:
+    _logger.addFilter(_leave_to_alerts)
     _logger.addFilter(telemetry.end_error_loop)
 
 

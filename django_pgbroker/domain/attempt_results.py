@@ -10,6 +10,7 @@ from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.failures.classification import ErrorRules, explain_no_retry, name_class
 from django_pgbroker.domain.failures.fingerprint import fingerprint_error, fingerprint_without_exception
+from django_pgbroker.domain.failures.handler_frames import starting_at_handler
 from django_pgbroker.domain.failures.retry_after import apply_retry_after
 from django_pgbroker.domain.failures.retry_by_error import wait_after
 from django_pgbroker.domain.failures.tracebacks import TRACEBACK_LIMIT, format_traceback
@@ -303,7 +304,8 @@ def _text_of(error: object) -> str:
 
 def _traceback_of(error: BaseException) -> str:
     try:
-        return format_traceback(error)
+        with starting_at_handler(error):
+            return format_traceback(error)
     except BaseException as raised:
         return f"{_NO_TRACEBACK} {type(raised).__name__}>"
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Sequence
 from functools import partial
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.alerts.rules import CONDITIONS, Alert, AlertKind
+from django_pgbroker.domain.alerts.rules import ABOUT_WORKERS, Alert, AlertKind
 from django_pgbroker.maintenance.base import MaintenanceTask, TickResult
 from django_pgbroker.operations.alerts.channels import (
     Channel,
@@ -17,7 +17,7 @@ from django_pgbroker.operations.alerts.channels import (
 )
 from django_pgbroker.operations.alerts.descriptions import Report, describe_alerts
 from django_pgbroker.operations.alerts.detection import raise_alerts
-from django_pgbroker.store.alerts import list_unsent_alerts, mark_sent, pause_channel, prune_alerts
+from django_pgbroker.store.alerts import extend_pause, list_unsent_alerts, mark_sent, pause_channel, prune_alerts
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.maintenance import try_task_lock
 
@@ -64,9 +64,9 @@ class Alerter(MaintenanceTask):
         return TickResult(raised.alerts, has_more=bool(claimed))
 
     def choose_kinds(self) -> Collection[AlertKind]:
-        """Leave out the conditions until workers have had time to register, after a start or a database outage."""
+        """Leave out the alerts about workers until those have had time to register, also after a database outage."""
         kinds = get_alert_settings().kinds
-        return kinds - CONDITIONS if self.grace.seconds_left else kinds
+        return kinds - ABOUT_WORKERS if self.grace.seconds_left else kinds
 
     @staticmethod
     def _claim(gateway: Gateway, channel: Channel) -> tuple[Channel, Report, list[Alert]] | None:
@@ -83,6 +83,8 @@ class Alerter(MaintenanceTask):
         reports: list[Callable[[], None]] = []
         for delivery, alerts in list(self._deliveries.items()):
             if delivery.wait(0) and (delivery.error is not None or self._record(gateway, delivery.channel, alerts)):
+                if delivery.retry_after:
+                    extend_pause(gateway, delivery.channel.name, delivery.retry_after)
                 del self._deliveries[delivery]
                 reports.append(partial(self.report_delivery, delivery))
         if self._deliveries:

@@ -27,6 +27,7 @@ _LABELS = {
     "active": pgettext_lazy("state", "active"),
     "paused": pgettext_lazy("state", "paused"),
     "no_worker": pgettext_lazy("state", "no worker"),
+    "unused": pgettext_lazy("state", "unused"),
     "held_by_breaker": pgettext_lazy("state", "held by breaker"),
     "quarantined": pgettext_lazy("state", "quarantined"),
     "muted": pgettext_lazy("state", "muted"),

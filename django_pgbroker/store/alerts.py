@@ -15,6 +15,9 @@ KEPT_DAYS = 7
 SHORTEST_PAUSE_SECONDS = 60.0
 LONGEST_PAUSE_SECONDS = 900.0
 
+#: A wrong ``Retry-After`` must not silence a channel until its alerts are forgotten.
+_MAX_RETRY_AFTER_SECONDS = 86_400.0
+
 #: The maximum number of alerts in one message.
 _MAX_UNSENT = 10_000
 
@@ -40,6 +43,10 @@ def list_unsent_alerts(gateway: Gateway, channel: str, kinds: Iterable[str]) -> 
 def pause_channel(gateway: Gateway, channel: str) -> None:
     params = {"channel": channel, "shortest": SHORTEST_PAUSE_SECONDS, "longest": LONGEST_PAUSE_SECONDS}
     gateway.execute("pause_alert_channel", params)
+
+
+def extend_pause(gateway: Gateway, channel: str, seconds: float) -> None:
+    gateway.execute("extend_alert_pause", {"channel": channel, "seconds": min(seconds, _MAX_RETRY_AFTER_SECONDS)})
 
 
 def mark_sent(gateway: Gateway, channel: str, alerts: Collection[Alert]) -> None:

@@ -74,6 +74,18 @@ from least(
 on conflict (name) do update set paused_until = excluded.paused_until, pause = excluded.pause;
 
 
+-- name: extend_alert_pause
+-- purpose: keep a channel paused for as long as its server asked
+-- params:  channel text, seconds float8
+-- returns: nothing
+-- moves:
+-- locks:   the channel's row
+-- index:   alert_channel_pkey
+update pgbroker.alert_channel
+set paused_until = greatest(paused_until, pgbroker.clock() + %(seconds)s::float8 * interval '1 second')
+where name = %(channel)s::text;
+
+
 -- name: mark_alerts_sent
 -- purpose: record that a channel has received alerts, unless they were raised again meanwhile
 -- params:  channel text, and by position: kinds text[], subjects text[], raised_at timestamptz[]

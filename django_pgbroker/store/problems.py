@@ -1,18 +1,29 @@
 """Find the problems that alerts, ``pgbroker_status`` and the doctor report."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from django_pgbroker.domain.alerts.rules import MANY_INTERRUPTIONS, NEW_FOR, REPEAT_AFTER, TOLERANCE, AlertKind
+from django_pgbroker.domain.alerts.rules import (
+    FAILING_FOR,
+    MANY_INTERRUPTIONS,
+    NEW_FOR,
+    REPEAT_AFTER,
+    TOLERANCE,
+    AlertKind,
+    Incident,
+)
 from django_pgbroker.domain.worker_status import LOST_AFTER_HEARTBEATS
-from django_pgbroker.store.arrays import array_of_texts
+from django_pgbroker.store.arrays import array_of_datetimes, array_of_integers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 #: Counts stop at these numbers.
 MAX_DUE_JOBS = 1_000
 MAX_DEAD_LETTERS = 10_000
 _MAX_SCHEDULES = 10_000
+
+#: The limits of the search for errors that keep failing: recent errors, their queues, and jobs whose attempts are read.
+_RETRY_LIMITS = {"errors": 100, "queues": 10, "bound": 500, "per_type": 50, "inspected": 200}
 
 #: An opened breaker or a missed run is only noticed by a check within this time.
 _RECENT_SECONDS = 900.0
@@ -52,12 +63,33 @@ class FailingGroup(NamedTuple):
     is_return: bool
 
 
+class PersistentError(NamedTuple):
+    """An error, the job that has failed with it for longest, and since when. There may be more than ``jobs``."""
+
+    fingerprint: int
+    job_id: int
+    since: datetime
+    jobs: int
+
+
 class GroupSummary(NamedTuple):
     error_class: str
     jobs: int
     job_types: list[str]
     queues: list[str]
     first_job_id: int | None
+
+
+class Retries(NamedTuple):
+    """An error group, and the attempts of one of its jobs unless that has finished."""
+
+    error_class: str
+    message: str | None
+    traceback: str | None
+    job_types: list[str]
+    queues: list[str]
+    attempt: int | None
+    max_attempts: int | None
 
 
 class Failure(NamedTuple):
@@ -98,6 +130,31 @@ def find_failing_groups(gateway: Gateway, batch: int) -> list[FailingGroup]:
     return [FailingGroup(*row) for row in gateway.fetch("find_failing_groups", params)]
 
 
+def find_persistent_errors(gateway: Gateway | CallerGateway, job_ids: Iterable[int] = ()) -> list[PersistentError]:
+    """Return the unmuted errors that an unfinished job keeps failing with. The search always includes ``job_ids``."""
+    times = {"seconds": FAILING_FOR.total_seconds(), "recent_seconds": NEW_FOR.total_seconds()}
+    params = {"ids": array_of_integers(job_ids), **times, **_RETRY_LIMITS}
+    return [PersistentError(*row) for row in gateway.fetch("find_persistent_errors", params)]
+
+
+def find_unresolved_errors(gateway: Gateway, incidents: Mapping[int, Incident]) -> list[int]:
+    """Return the fingerprints whose incident has left dead letters, or whose latest failure is still being retried."""
+    if not incidents:
+        return []
+    params = {
+        "fingerprints": array_of_integers(incidents),
+        "since": array_of_datetimes(datetime.fromisoformat(each.alert.details["since"]) for each in incidents.values()),
+        "alerted_at": array_of_datetimes(each.alerted_at for each in incidents.values()),
+    }
+    return [fingerprint for (fingerprint,) in gateway.fetch("find_unresolved_errors", params)]
+
+
+def describe_retries(gateway: Gateway, fingerprint: int, job_id: int) -> Retries | None:
+    """Return ``None`` if the group is muted or deleted."""
+    rows = gateway.fetch("describe_retries", {"fingerprint": fingerprint, "id": job_id})
+    return Retries(*rows[0]) if rows else None
+
+
 def describe_error_group(gateway: Gateway, fingerprint: int, since: datetime) -> GroupSummary | None:
     """Return ``None`` if the group is muted or deleted."""
     rows = gateway.fetch("describe_error_group", {"fingerprint": fingerprint, "since": since})
@@ -117,6 +174,10 @@ def find_interrupted_jobs(gateway: Gateway) -> list[tuple[str, int, int, datetim
 def find_opened_breakers(gateway: Gateway) -> list[tuple[int, str, datetime, str | None]]:
     """Return the ID and name of each breaker, and when and why it opened."""
     return gateway.fetch("find_opened_breakers", {"seconds": _RECENT_SECONDS})
+
+
+def is_breaker_open(gateway: Gateway, breaker_id: int) -> bool:
+    return bool(gateway.fetch("find_open_breaker", {"id": breaker_id}))
 
 
 def find_missed_schedules(gateway: Gateway) -> list[tuple[int, datetime, int | None]]:

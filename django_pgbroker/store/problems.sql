@@ -155,6 +155,127 @@ where is_return or is_recent is not true
 limit %(batch)s::bigint;
 
 
+-- name: find_persistent_errors
+-- purpose: list the unmuted errors that an unfinished job has kept failing with for some time
+-- params:  seconds float8 (the least time between its first and last failure), ids bigint[] (jobs to include), errors
+--          bigint (groups), recent_seconds float8 (their maximum age), queues bigint, bound bigint (jobs scanned per queue
+--          and state), per_type bigint and inspected bigint (jobs whose executions are read)
+-- returns: fingerprint, the job that has failed for longest, its first failure, jobs found
+-- moves:
+-- locks:   none
+-- index:   error_group_seen, error_group_member_key, job_pkey, job_claim, job_due, execution_pkey
+-- The group's own times can't tell a bug from an error that a retry always heals, so this looks at the jobs. No index
+-- finds them by error. A retry passes the head of its queue before it runs, and is then its group's latest job.
+-- A redrive resets the attempts, and earlier executions don't count. An error counts if it is among the last three.
+with recent as materialized (
+    select fingerprint, last_job_id
+    from (select * from pgbroker.error_group order by last_seen_at desc limit %(errors)s::bigint) as newest
+    where muted_at is null and last_seen_at >= first_seen_at + %(seconds)s::float8 * interval '1 second'
+      and last_seen_at > (select pgbroker.clock() - %(recent_seconds)s::float8 * interval '1 second')
+),
+affected as materialized (
+    select queue_id
+    from recent
+    cross join lateral (
+        select queue_id, last_seen_at from pgbroker.error_group_member
+        where fingerprint = recent.fingerprint limit %(queues)s::bigint
+    ) as member
+    group by queue_id
+    order by max(last_seen_at) desc
+    limit %(queues)s::bigint
+),
+candidate as materialized (
+    select id, attempt
+    from (
+        select id, attempt, is_named, row_number() over (partition by job_type_id order by attempt desc, id) as place
+        from (
+            select id, attempt - (state = {{ job.running }})::int as attempt, job_type_id, created_at, true as is_named
+            from pgbroker.job where id = any (%(ids)s::bigint[] || array(select last_job_id from recent))
+            union all
+            select head.*, false from affected cross join lateral (
+                (select * from (select id, attempt, job_type_id, created_at from pgbroker.job
+                    where queue_id = affected.queue_id and state = {{ job.pending }}
+                    order by claim_order limit (select %(bound)s::bigint)) as walked limit %(bound)s::bigint)
+                union all
+                (select * from (select id, attempt, job_type_id, created_at from pgbroker.job
+                    where queue_id = affected.queue_id and state = {{ job.scheduled }}
+                    order by available_at limit (select %(bound)s::bigint)) as walked limit %(bound)s::bigint)
+            ) as head
+        ) as seen
+        where attempt > 1 and created_at <= (select pgbroker.clock() - %(seconds)s::float8 * interval '1 second')
+    ) as ranked
+    where is_named or place <= %(per_type)s::bigint
+    group by id, attempt
+    order by bool_or(is_named) desc, min(place)
+    limit %(inspected)s::bigint
+)
+select fingerprint, (array_agg(id order by since, id))[1], min(since), count(*)
+from candidate
+cross join lateral (
+    select fingerprint, min(finished_at) as since
+    from (
+        select fingerprint, finished_at, row_number() over (order by lease_token desc) as place
+        from pgbroker.execution
+        where job_id = candidate.id and fingerprint is not null
+    ) as failure
+    where place <= candidate.attempt
+    group by fingerprint
+    having min(place) <= 3 and max(finished_at) >= min(finished_at) + %(seconds)s::float8 * interval '1 second'
+) as streak
+where (select muted_at is null from pgbroker.error_group where fingerprint = streak.fingerprint)
+  and (select {{ is_not_alert }} from pgbroker.job_payload where job_id = candidate.id) is not false
+group by fingerprint;
+
+
+-- name: find_unresolved_errors
+-- purpose: find which alerted errors still have dead letters, or a job from before the alert that failed last
+-- params:  by position: fingerprints bigint[], since timestamptz[] (older dead letters don't count), alerted_at
+--          timestamptz[]
+-- returns: fingerprint
+-- moves:
+-- locks:   none
+-- index:   archived_job_dead_fingerprint, error_group_pkey, job_pkey
+-- The second condition covers dead letters that were redriven, and are waiting to run or failing again.
+select alerted.fingerprint
+from unnest(%(fingerprints)s::bigint[], %(since)s::timestamptz[], %(alerted_at)s::timestamptz[])
+    as alerted (fingerprint, since, alerted_at)
+where coalesce(
+    (
+        select true from {{ dead_letters_of(alerted.fingerprint) }} and finished_at > alerted.since and {{ is_not_alert }}
+        order by id desc limit 1
+    ),
+    (
+        select created_at <= alerted.alerted_at from pgbroker.job
+        where id = (select last_job_id from pgbroker.error_group where fingerprint = alerted.fingerprint)
+    )
+);
+
+
+-- name: describe_retries
+-- purpose: read an error group and one of its jobs for an alert
+-- params:  fingerprint bigint, id bigint
+-- returns: error_class, message, traceback, the names of the latest job types and queues, the job's attempt and
+--          max_attempts (null if it has finished); no row if the group is muted or deleted
+-- moves:
+-- locks:   none
+-- index:   error_group_pkey, error_group_member_key, job_pkey
+with member as materialized (
+    select job_type_id, queue_id
+    from pgbroker.error_group_member
+    where fingerprint = %(fingerprint)s::bigint
+    order by last_seen_at desc
+    limit 1000
+)
+select
+    error_class, message, traceback,
+    array(select name from pgbroker.job_type where id = any (array(select job_type_id from member)) order by name),
+    array(select name from pgbroker.queue where id = any (array(select queue_id from member)) order by name),
+    job.attempt, job.max_attempts
+from pgbroker.error_group
+left join pgbroker.job on job.id = %(id)s::bigint
+where fingerprint = %(fingerprint)s::bigint and muted_at is null;
+
+
 -- name: describe_error_group
 -- purpose: read the counts of an error group for an alert
 -- params:  fingerprint bigint, since timestamptz
@@ -249,6 +370,16 @@ cross join lateral (
 where opened.actor is null
   and breaker.changed_at > pgbroker.clock() - %(seconds)s::float8 * interval '1 second'
   and (breaker.state > {{ breaker.closed }} or opened.occurred_at > pgbroker.clock() - %(seconds)s::float8 * interval '1 second');
+
+
+-- name: find_open_breaker
+-- purpose: find whether a circuit breaker still holds its jobs back
+-- params:  id bigint
+-- returns: id; no row if it is closed or deleted
+-- moves:
+-- locks:   none
+-- index:   breaker_pkey
+select id from pgbroker.breaker where id = %(id)s::bigint and state > {{ breaker.closed }};
 
 
 -- name: find_missed_schedules

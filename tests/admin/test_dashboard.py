@@ -2,19 +2,24 @@
 
 import html
 import re
+import shlex
 from datetime import timedelta
 from functools import partial
+from io import StringIO
 
 import pytest
+from django.core.management import call_command, load_command_class
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 from django.utils.html import strip_tags
 
-from django_pgbroker.admin.dashboard.problems import SHOWN
 from django_pgbroker.domain.activity import RANGES
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Job, Queue, StatMinute
+from django_pgbroker.operations.doctor.finding import CheckContext
+from django_pgbroker.operations.doctor.stuck_jobs import check_problems
+from django_pgbroker.operations.queries.problem_list import SHOWN
 from tests import factories
 from tests.admin.pages import MODELS, detail_url, list_url
 from tests.messages import mentions
@@ -81,9 +86,37 @@ def test_a_new_project_has_no_problems_and_empty_charts(operator):
     assert [chart.svg for chart in context["charts"]] == [""] * 4
 
 
-def test_empty_queue_is_a_problem_when_there_are_no_workers(operator):
-    queue = factories.QueueFactory()
-    assert problem_links(operator) == [detail_url("queue", queue.pk)]
+def test_an_empty_queue_is_no_problem_but_having_no_workers_is(operator):
+    factories.QueueFactory(name="mial")
+    factories.QueueFactory()
+    assert problem_links(operator) == [list_url("worker")]
+    factories.WorkerFactory()
+    assert problem_links(operator) == []
+    assert "pgb-failed" not in cells_of(operator)["mial"].badge()
+
+
+def test_the_errors_with_the_most_dead_letters_come_first(operator):
+    factories.WorkerFactory()
+    large = make_error(dead_count=3, first_seen_at=ago(days=3), last_seen_at=ago(days=2))
+    factories.ArchivedJobFactory.create_batch(2, dead=True, fingerprint=large.pk)
+    for _ in range(SHOWN + 2):
+        make_error()
+    assert problem_links(operator)[0] == detail_url("errorgroup", large.pk)
+
+
+def test_status_and_the_doctor_show_the_same_problems(operator):
+    make_problems()
+    dashboard = [html.unescape(strip_tags(each.subject)) for each in operator.get(URL).context["problems"]]
+    output = StringIO()
+    call_command("pgbroker_status", stdout=output)
+    listed = output.getvalue().partition("Problems:")[2]
+    assert [subject for subject in dashboard if subject in listed] == dashboard
+    for command in re.findall(r"manage\.py (.*)", listed):
+        name, *arguments = shlex.split(command)
+        load_command_class("django_pgbroker", name).create_parser("manage.py", name).parse_args(arguments)
+
+    finding = check_problems(CheckContext("default", None))
+    assert [each["kind"] for each in finding.figures["problems"]] == ["paused_queue", "open_breaker", "dead_letters"]
 
 
 def test_each_problem_is_listed_and_nothing_else(operator):
@@ -269,11 +302,11 @@ def test_an_action_never_returns_to_another_site(operator):
     assert response.url == detail_url("queue", queue.pk)
 
 
-def test_the_dashboard_makes_at_most_17_queries(staff_with):
+def test_the_dashboard_makes_at_most_18_queries(staff_with):
     for name in "abcdef":
         make_problems(name)
         factories.JobFactory(running=True)
     client = staff_with("pause_queue", *[f"view_{model}" for model in MODELS])
     with CaptureQueriesContext(connection) as queries:
         assert client.get(URL).status_code == 200
-    assert len(queries) <= 17
+    assert len(queries) <= 18

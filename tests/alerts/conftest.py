@@ -35,6 +35,8 @@ class _Webhook(BaseHTTPRequestHandler):
         self.server.received.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
         self.send_response(self.server.status)
         self.send_header("Location", self.path)
+        if self.server.retry_after:
+            self.send_header("Retry-After", self.server.retry_after)
         self.end_headers()
 
     def do_GET(self):
@@ -49,7 +51,7 @@ class _Webhook(BaseHTTPRequestHandler):
 def webhook():
     """A chat server on loopback. It stores each body in ``received`` and responds with ``status``."""
     server = ThreadingHTTPServer(("127.0.0.1", 0), _Webhook)
-    server.received, server.status = [], 200
+    server.received, server.status, server.retry_after = [], 200, None
     server.url = f"http://127.0.0.1:{server.server_port}/services/s3cret"
     thread = threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True)
     thread.start()

@@ -223,6 +223,9 @@ def test_a_scheduler_outage_alerts_once(site, schedules):
     site.configure(exclude=["unknown_type"])
     site.check()
     site.advance(hours=2)
+    [email] = site.check()
+    assert mentions(email.subject, "Resolved", "nightly")
+    site.advance(hours=2)
     assert site.check() == []
 
 

@@ -65,7 +65,7 @@ def test_more_dead_letters_wait_for_an_hourly_digest(site):
     assert site.check() == []
 
 
-def test_failures_that_are_retried_raise_no_alert(site):
+def test_failures_that_are_retried_are_not_reported_as_dead_letters(site):
     site.fail(next_state=JobState.SCHEDULED)
     assert site.check() == []
     site.fail()

@@ -73,6 +73,24 @@ def test_an_error_that_is_muted_during_an_outage_is_not_sent(site):
     assert site.check() == []
 
 
+@pytest.mark.parametrize(
+    ("status", "header", "minutes"), [(429, "600", 10), (503, "600", 10), (429, "9999999", 24 * 60), (429, "soon", 1)]
+)
+def test_a_webhook_is_retried_after_the_time_that_it_asks_for(site, webhook, status, header, minutes):
+    site.configure(webhooks=[webhook.url], recipients=[])
+    site.fail()
+    webhook.status, webhook.retry_after = status, header
+    with pytest.raises(CommandError):
+        site.check()
+    webhook.status = 200
+    site.advance(minutes=minutes - 1)
+    site.check()
+    assert len(webhook.received) == 1
+    site.advance(minutes=2)
+    site.check()
+    assert len(webhook.received) == 2
+
+
 @pytest.mark.parametrize("status", [302, 500])
 def test_a_failing_webhook_is_retried_without_repeating_the_email(site, webhook, status):
     site.configure(webhooks=[webhook.url])
@@ -81,7 +99,7 @@ def test_a_failing_webhook_is_retried_without_repeating_the_email(site, webhook,
     with pytest.raises(CommandError, match=str(status)) as raised:
         site.check()
     stored = site.rows.one(
-        "select (select alert::text from pgbroker.alert) || array_agg(name)::text from pgbroker.alert_channel"
+        "select (select json_agg(alert) from pgbroker.alert)::text || array_agg(name)::text from pgbroker.alert_channel"
     )
     assert "s3cret" not in f"{raised.value} {stored}"
 

@@ -67,3 +67,17 @@ def test_mail_loop_through_outbox_is_bounded(settings, mail_errors):
         mail_errors(lambda subject: outbox.publish("mail", subject))
         outbox.publish("mail", "Welcome")
         assert count_dead_letters() == 3
+
+
+@pytest.mark.parametrize(
+    ("alerts", "errors"),
+    [({"enabled": True}, 0), ({"enabled": False}, 3), ({"enabled": True, "exclude": ["dead_letters"]}, 3)],
+)
+def test_failed_tasks_send_no_email_each_if_alerts_report_them(settings, configure, caplog, alerts, errors):
+    settings.PGBROKER = {**settings.PGBROKER, "ALERTS": {"recipients": ["ops@example.com"], **alerts}}
+    configure(max_attempts=1)
+    for _ in range(3):
+        task(functions.send_email).enqueue("text")
+    assert count_dead_letters() == 3
+    levels = [each.levelno for each in caplog.records if each.name == PACKAGE and each.exc_info]
+    assert (len(levels), levels.count(logging.ERROR)) == (3, errors)

@@ -40,6 +40,7 @@ def test_empty_system_suggests_starting_a_worker():
     assert "queue" in text.splitlines()[0]
     assert "manage.py pgbroker_worker" in text
     assert json.loads(status("--json")) == {
+        "problems": [],
         "latency_objectives": {},
         "queues": [],
         "workers": [],
@@ -86,7 +87,7 @@ def test_json_has_counts_and_flags():
 
 def test_old_samples_are_marked_and_fresh_ones_are_not():
     sampled_queue("fresh")
-    assert "*" not in status()
+    assert " *" not in status()
 
     sampled_queue("old", sampled_at=timezone.now() - timedelta(seconds=31))
     factories.QueueFactory(name="new")
@@ -201,7 +202,7 @@ def test_schedule_summary_in_text_and_json(schedules):
     schedules.set_clock(NOON + timedelta(seconds=2))
     schedules.tick()
 
-    states, totals, delays = status().splitlines()[-3:]
+    states, totals, delays = status().partition("\n\nProblems:")[0].splitlines()[-3:]
     assert mentions(states, "pgbroker_schedules", "failing", "enabled")
     assert numbers_in(totals) == [1, 0, 0, 0, 1]
     assert delays.count("2.0") == 3

@@ -8,7 +8,7 @@ from asgiref.sync import sync_to_async
 from django.db import connection
 
 from django_pgbroker import JobFailed
-from django_pgbroker.domain.failures.fingerprint import _CALLERS
+from django_pgbroker.domain.failures.fingerprint import HANDLER_CALLERS
 from django_pgbroker.domain.validation import write_fingerprint
 from django_pgbroker.models import DeadLetter
 from django_pgbroker.worker.pools.process.child import MainRegion
@@ -59,11 +59,11 @@ def test_fingerprint_is_unchanged(declare, run_until_empty, handler, fingerprint
     assert write_fingerprint(DeadLetter.objects.get(pk=handle.id).fingerprint) == fingerprint
 
 
-@pytest.mark.parametrize("module", _CALLERS)
+@pytest.mark.parametrize("module", HANDLER_CALLERS)
 def test_the_modules_that_call_handlers_exist(module):
     assert find_spec(module)
 
 
 def test_the_signal_handler_of_a_child_process_is_not_a_caller():
     """Its frame is the innermost one of an interrupted handler, so as a caller it would hide the handler's frames."""
-    assert not MainRegion.__module__.startswith(_CALLERS)
+    assert not MainRegion.__module__.startswith(HANDLER_CALLERS)

@@ -44,10 +44,10 @@ _MAX_CAUSES = 10
 _MAX_LEAVES = 100
 
 #: Frames from these packages are ignored, because they differ between threads, the event loop and processes.
-_IGNORED_PACKAGES = frozenset({"django_pgbroker", "asgiref", *sys.stdlib_module_names})
+IGNORED_PACKAGES = frozenset({"django_pgbroker", "asgiref", *sys.stdlib_module_names})
 
 #: The modules that call handlers. Frames above them, such as a project's middleware, are unrelated to the error.
-_CALLERS = (
+HANDLER_CALLERS = (
     "django_pgbroker.worker.handlers.executor",
     "django_pgbroker.worker.handlers.middleware",
     "django_pgbroker.worker.pools.thread",
@@ -191,9 +191,9 @@ def _application_functions(traceback: TracebackType) -> list[str]:
     while step is not None:
         frame = step.tb_frame
         module = str(frame.f_globals.get("__name__", "?"))
-        if module.startswith(_CALLERS):
+        if module.startswith(HANDLER_CALLERS):
             found.clear()
-        elif module.partition(".")[0] not in _IGNORED_PACKAGES:
+        elif module.partition(".")[0] not in IGNORED_PACKAGES:
             found.pop(frame.f_code, None)
             found[frame.f_code] = module
         step = step.tb_next

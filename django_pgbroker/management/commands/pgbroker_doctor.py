@@ -21,6 +21,8 @@ _FAILED = 3
 
 _EXIT_STATUS = {Level.OK: 0, Level.WARNING: 1, Level.ALARM: 2}
 
+_LEVEL_NAMES = {Level.UNSEEN: "incomplete"}
+
 JSON_HELP = """
 exit status:
   0  No problems found.
@@ -39,10 +41,10 @@ exit status:
     remedy   The suggested fix. Empty if there is nothing to do.
     figures  Data specific to the topic. Seconds, bytes and counts are numbers.
 
-"unseen" means that a check could not run in full, usually because the database
-role lacks a privilege. "notice" reports new dead letters. Neither affects the
-exit status. The topics and their thresholds are
-listed in docs/reference/events.md.
+"unseen", shown as "incomplete" in the text, means that a check could not run in
+full, usually because the database role lacks a privilege. "notice" reports
+failing jobs and the dashboard's other problems. Neither affects the exit
+status. The topics and their thresholds are listed in docs/reference/events.md.
 """
 
 
@@ -97,7 +99,7 @@ def _as_json(alias: str, diagnosis: Diagnosis) -> dict[str, Any]:
 
 def _as_lines(diagnosis: Diagnosis) -> list[str]:
     rows = [
-        (finding.level.value, DISPLAY_NAMES.get(topic, topic), finding.summary)
+        (_LEVEL_NAMES.get(finding.level, finding.level.value), DISPLAY_NAMES.get(topic, topic), finding.summary)
         for topic, finding in diagnosis.findings.items()
     ]
     head, *aligned = align_columns(("level", "check", "finding"), rows)
@@ -108,9 +110,8 @@ def _as_lines(diagnosis: Diagnosis) -> list[str]:
         if finding.remedy:
             lines.append(f"{indent}-> {make_printable(finding.remedy)}")
     counts = {level: sum(finding.level is level for finding in diagnosis.findings.values()) for level in Level}
-    notices = f"{counted(counts[Level.NOTICE], 'notice')}, " if counts[Level.NOTICE] else ""
-    lines.append(
-        f"{counted(counts[Level.ALARM], 'alarm')}, {counted(counts[Level.WARNING], 'warning')}, {notices}"
-        f"{counts[Level.UNSEEN]} unseen, {counts[Level.OK]} ok"
-    )
+    totals = [counted(counts[level], level.value) for level in (Level.ALARM, Level.WARNING)]
+    totals += [counted(counts[Level.NOTICE], "notice")] if counts[Level.NOTICE] else []
+    totals += [f"{counts[Level.UNSEEN]} incomplete"] if counts[Level.UNSEEN] else []
+    lines.append(", ".join([*totals, f"{counts[Level.OK]} ok"]))
     return lines

@@ -11,7 +11,7 @@ from django.db import DatabaseError
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
-from django_pgbroker.domain.formatting import counted, describe_age, describe_seconds
+from django_pgbroker.domain.formatting import counted, describe_age, describe_seconds, short_class_name
 from django_pgbroker.domain.text import make_printable
 from django_pgbroker.domain.worker_status import WorkerStatus, describe_queues
 from django_pgbroker.management.base import DatabaseCommand, add_database_option
@@ -20,16 +20,16 @@ from django_pgbroker.management.output.text import align_columns, format_time
 from django_pgbroker.operations.queries.activity import Latency, read_latencies
 from django_pgbroker.operations.queries.overview import (
     STALE_AFTER_SECONDS,
+    UNKNOWN_TYPES_BATCH,
     Overview,
     QueueOverview,
     describe_count,
     read_overview,
     unserved_queue_names,
 )
+from django_pgbroker.operations.queries.problem_list import Problem, read_problems
 from django_pgbroker.operations.queries.problems import (
     NewDeadLetterSummary,
-    UnservedQueueSummary,
-    advise_worker,
     describe_new_dead_letters,
     list_new_dead_letters,
     list_unserved_queues,
@@ -55,6 +55,8 @@ _SHOWN_ERRORS = 10
 JSON_HELP = """
 --json prints one object. Durations are in seconds, unknown values are null,
 and a count of 100001 means more than 100,000.
+  problems            What the dashboard lists under Problems: kind, summary,
+                      and the command for the next step.
   queues              Queues, longest wait first: name, oldest_pending_seconds,
                       pending, running, scheduled, parked, blocked,
                       sampled_seconds_ago, is_stale, is_paused, paused_at,
@@ -89,7 +91,7 @@ The exit status is 0 whenever the database can be queried.
 
 
 class Command(DatabaseCommand):
-    help = "Show the status of queues, workers and schedules."
+    help = "Show the current problems, and the status of queues, workers and schedules."
     epilog = JSON_HELP
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -115,7 +117,7 @@ class Command(DatabaseCommand):
                 self._watch(database, options["watch"], as_json=options["json"])
                 return
             overview, schedules = read_overview(database), read_schedule_health(database)
-            latencies = read_latencies(database)
+            latencies, problems = read_latencies(database), read_problems(database, UNKNOWN_TYPES_BATCH)
             unserved, dead_letters = list_unserved_queues(database), list_new_dead_letters(database)
         except ConfigurationError as error:
             raise CommandError(str(error)) from error
@@ -124,12 +126,13 @@ class Command(DatabaseCommand):
         if options["json"]:
             objectives = {name: asdict(each) for name, each in latencies.items()}
             status = _as_json(overview) | {"schedules": asdict(schedules), "latency_objectives": objectives}
+            status["problems"] = [each.as_json() for each in problems]
             status["unserved_queues"] = [asdict(each) for each in unserved]
             status["new_dead_letters"] = [asdict(each) for each in dead_letters]
             self.stdout.write(json.dumps(status, indent=2, default=str))
         else:
-            lines = _as_lines(overview) + _unserved_lines(unserved) + _dead_letter_lines(dead_letters)
-            self.stdout.write("\n".join(lines + _latency_lines(latencies) + _schedule_lines(schedules)))
+            lines = _as_lines(overview) + _dead_letter_lines(dead_letters) + _latency_lines(latencies)
+            self.stdout.write("\n".join(lines + _schedule_lines(schedules) + _problem_lines(problems)))
 
     def _watch(self, database: str, seconds: float, *, as_json: bool) -> None:
         if as_json or not self.stdout.isatty():
@@ -171,32 +174,23 @@ def _queue_flags(queue: QueueOverview) -> dict[str, bool]:
 def _as_lines(overview: Overview) -> list[str]:
     lines = _queue_lines(overview)
     lines += ["", *_worker_lines(overview)]
-    if overview.unknown_types:
-        rows = [(unknown.name, f"{unknown.waiting:,}") for unknown in overview.unknown_types]
-        lines += ["", "No live worker handles these job types. Start a worker that registers them."]
-        lines += align_columns(("job type", "waiting"), rows)
-    if overview.tripped_breakers:
-        lines += ["", f"Tripped circuit breakers (pgbroker_breakers): {_join_names(overview.tripped_breakers)}"]
-    if overview.quarantined_types:
-        lines += ["", f"Quarantined job types (pgbroker_types): {_join_names(overview.quarantined_types)}"]
     if overview.quarantined_errors:
         lines += ["", f"Quarantined errors (pgbroker_errors): {_join_names(overview.quarantined_errors)}"]
     return lines
 
 
-def _unserved_lines(queues: Sequence[UnservedQueueSummary]) -> list[str]:
-    if not queues:
-        return []
-    return [
-        "",
-        f"Queues with due jobs and no worker: {_join_names(each.name for each in queues)}. {advise_worker(queues)}",
-    ]
+def _problem_lines(problems: Sequence[Problem]) -> list[str]:
+    lines = [line for each in problems for line in (f"  {each.describe()}", f"    -> manage.py {each.command}")]
+    return ["", "Problems:", *map(make_printable, lines)] if problems else []
 
 
 def _dead_letter_lines(found: Sequence[NewDeadLetterSummary]) -> list[str]:
     if not found:
         return []
-    rows = [(f"{each.count:,}", each.job_type, each.error_class or "-", each.fingerprint or "-") for each in found]
+    rows = [
+        (f"{each.count:,}", each.job_type, short_class_name(each.error_class) or "-", each.fingerprint or "-")
+        for each in found
+    ]
     return [
         "",
         f"{describe_new_dead_letters(found)} (pgbroker_errors):",
@@ -223,7 +217,7 @@ def _schedule_lines(health: ScheduleHealth) -> list[str]:
             f"Warning: A schedule is {describe_seconds(health.late_seconds)} overdue. Run `manage.py pgbroker_doctor`."
         )
     lines.append(
-        f"Occurrences: {health.made:,} created, {health.missed:,} missed, {health.skipped:,} skipped, "
+        f"Occurrences: {health.made:,} enqueued, {health.missed:,} missed, {health.skipped:,} skipped, "
         f"{counted(health.conflicts, 'duplicate')}, {counted(health.failures, 'failed attempt')}."
     )
     delays = health.punctuality
@@ -242,7 +236,7 @@ def _join_names(names: Iterable[str]) -> str:
 def _queue_lines(overview: Overview) -> list[str]:
     if not overview.queues:
         return ["No queues yet. Enqueue a job, or declare a queue in settings.PGBROKER."]
-    head = ("queue", "oldest pending", "pending", "running", "scheduled", "parked", "blocked", "sampled", "state")
+    head = ("queue", "oldest pending", "pending", "running", "scheduled", "parked", "blocked", "sampled", "status")
     unserved = unserved_queue_names(overview.queues, overview.workers)
     lines = align_columns(head, [_queue_row(queue, is_unserved=queue.name in unserved) for queue in overview.queues])
     if any(queue.is_stale for queue in overview.queues):

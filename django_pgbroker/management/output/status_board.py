@@ -113,10 +113,12 @@ class StatusBoard:
     def draw(self, board: Board) -> RenderableType:
         """Return the whole dashboard, sized to fit the terminal."""
         queues, workers, dead = board.queues, board.workers, board.dead_letters
-        lines = max(self._console.height - _FRAME_LINES, 3)
+        problems = board.problems[: max(self._console.height - _FRAME_LINES - 3, 0) // 3]
+        lines = max(self._console.height - _FRAME_LINES - len(problems), 3)
         queue_lines, worker_lines, dead_lines = share_lines(lines, [len(queues), len(workers), len(dead)])
         return Group(
             self._draw_title(board),
+            *(Text(make_printable(each.describe()), "red", no_wrap=True, overflow="ellipsis") for each in problems),
             self._draw_queues(board, queue_lines),
             Text(),
             self._draw_workers(board, worker_lines),

@@ -20,8 +20,10 @@ from django.views.decorators.debug import sensitive_variables
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.alerts.rules import AlertKind
 from django_pgbroker.domain.alerts.settings import AlertSettings
 from django_pgbroker.domain.errors import DeliveryFailed
+from django_pgbroker.domain.failures.retry_after import find_retry_after
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.text import bounded_str
 from django_pgbroker.operations.alerts.descriptions import Report
@@ -96,7 +98,8 @@ class WebhookChannel(Channel):
             call_privately(lambda: build_opener(_NoRedirects).open(request, timeout=SOCKET_TIMEOUT_SECONDS).close())
         except HTTPError as error:
             error.close()
-            raise DeliveryFailed(f"The webhook returned HTTP {error.code}.") from None
+            wait = {name: value for name in ["Retry-After"] if (value := error.headers.get(name))}
+            raise DeliveryFailed(f"The webhook returned HTTP {error.code}.", wait) from None
         except (OSError, HTTPException, ValueError) as error:
             cause = error.reason if isinstance(error, URLError) else error
             raise DeliveryFailed(f"The request failed with {type(cause).__name__}.") from None
@@ -124,17 +127,23 @@ def are_alerts_enabled() -> bool:
     return not (django_settings.DEBUG or are_tests_running()) if enabled is None else enabled
 
 
+def reports_dead_letters() -> bool:
+    return are_alerts_enabled() and AlertKind.DEAD_LETTERS in get_alert_settings().kinds and bool(list_channels())
+
+
 class Delivery:
     """One attempt to send a report. It starts at once, and its thread is abandoned after the timeout.
 
     Attributes:
         error: Why the attempt failed, or ``None`` if it succeeded. Read it after ``wait()`` has returned true.
+        retry_after: The seconds that the server asked to wait after a failure, or ``None``.
     """
 
     def __init__(self, channel: Channel, report: Report) -> None:
         self.channel = channel
         self.report = report
         self.error: str | None = f"No response within {DELIVERY_TIMEOUT_SECONDS:g}s."
+        self.retry_after: float | None = None
         self._deadline = time.monotonic() + DELIVERY_TIMEOUT_SECONDS
         self._thread = threading.Thread(target=self._send, name="pgbroker-alert", daemon=True)
         self._thread.start()
@@ -154,6 +163,7 @@ class Delivery:
                 if connection.connection is not None and not connection.get_autocommit():
                     connection.commit()
         except Exception as error:
+            self.retry_after = find_retry_after(error)
             self.error = (
                 str(error) if isinstance(error, DeliveryFailed) else f"{type(error).__name__}: {bounded_str(error)}"
             )

@@ -6,8 +6,8 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.alerts.rules import CONDITIONS, INTERRUPTIONS_REMEDY, Alert, AlertKind
-from django_pgbroker.domain.formatting import counted, describe_seconds
+from django_pgbroker.domain.alerts.rules import CONDITIONS, INTERRUPTIONS_REMEDY, Alert, AlertKind, Incident
+from django_pgbroker.domain.formatting import counted, describe_seconds, short_class_name
 from django_pgbroker.domain.text import abridge
 from django_pgbroker.domain.validation import write_fingerprint
 from django_pgbroker.operations.queries.activity import ERROR_BUDGET
@@ -120,9 +120,7 @@ def _describe_dead_letters(gateway: Gateway, alert: Alert) -> Section | None:
     group = problems.describe_error_group(gateway, details["fingerprint"], datetime.fromisoformat(details["since"]))
     if group is None:
         return None
-    cause = group.error_class.removeprefix("builtins.") + (
-        f" in {_list(group.job_types, 2)}" if group.job_types else ""
-    )
+    cause = _name_error(group.error_class, group.job_types)
     facts = [f"Dead letters with this error: {group.jobs:,} so far. Any more will be reported in an hourly digest."]
     if not group.jobs:
         title = f"{_count(details['jobs'], problems.MAX_DEAD_LETTERS, 'dead letter')}: {cause}"
@@ -159,11 +157,60 @@ def _describe_dead_letters_without_error(gateway: Gateway, alert: Alert) -> Sect
 
 def _describe_failure(job_id: int, failure: problems.Failure) -> list[str]:
     facts = [f"Job {job_id} failed at {_format_time(failure.finished_at)}"]
-    if error := ": ".join(filter(None, (failure.error_class, failure.message))).removeprefix("builtins."):
-        facts.append(f"Error: {abridge(error, _MAX_ERROR_LENGTH)}")
+    if failure.error_class or failure.message:
+        facts.append(_quote_error(failure.error_class, failure.message))
     if failure.reason:
         facts.append(f"Reason: {abridge(failure.reason, _MAX_ERROR_LENGTH)}")
     return facts
+
+
+def _describe_failing_jobs(gateway: Gateway, alert: Alert) -> Section | None:
+    details = alert.details
+    if (found := problems.describe_retries(gateway, details["error"], details["id"])) is None:
+        return None
+    attempts = f" It has used {found.attempt} of {found.max_attempts} attempts." if found.attempt else ""
+    facts = [
+        f"At least {counted(details['jobs'], 'job keeps', 'jobs keep')} failing with this error and being retried.",
+        f"Job {details['id']} first failed at {_format_time(datetime.fromisoformat(details['since']))}.{attempts}",
+        f"Job types: {_list(found.job_types)}",
+        f"Queues: {_list(found.queues)}",
+        _quote_error(found.error_class, found.message),
+    ]
+    fingerprint = write_fingerprint(details["error"])
+    steps = [
+        ("Show the error", f"pgbroker_errors show {fingerprint}"),
+        ("To stop these alerts", f"pgbroker_errors mute {fingerprint}"),
+    ]
+    title = f"Jobs keep failing: {_name_error(found.error_class, found.job_types)}"
+    return Section(title, facts, Page("errorgroup", details["error"]), steps, found.traceback)
+
+
+def _name_error(error_class: str, job_types: Sequence[str]) -> str:
+    return short_class_name(error_class) + (f" in {_list(job_types, 2)}" if job_types else "")
+
+
+def _quote_error(error_class: str | None, message: str | None) -> str:
+    error = ": ".join(filter(None, (error_class, message))).removeprefix("builtins.")
+    return f"Error: {abridge(error, _MAX_ERROR_LENGTH)}"
+
+
+def _describe_resolved(gateway: Gateway, stored: Alert) -> Section | None:
+    """Repeat the alert's title, so that the two messages are easy to match. Skip a problem that is back."""
+    incident = Incident.from_alert(stored)
+    alert = incident.alert
+    if incident.is_open:
+        return None
+    facts = [f"Reported at {_format_time(incident.alerted_at)}. Not seen since {_format_time(incident.gone_at)}."]
+    if alert.fingerprint:
+        if (found := problems.describe_retries(gateway, alert.fingerprint, 0)) is None:
+            return None
+        title, page = _name_error(found.error_class, found.job_types), Page("errorgroup", alert.fingerprint)
+        facts.append("No job keeps failing with this error, and none of the reported dead letters is left.")
+    elif alert.kind in _DESCRIBERS and (section := _DESCRIBERS[alert.kind](gateway, alert)):
+        title, page = section.title, section.page
+    else:
+        return None
+    return Section(f"Resolved: {title}", facts, page, ())
 
 
 def _describe_interrupted_jobs(_gateway: Gateway, alert: Alert) -> Section:
@@ -225,15 +272,17 @@ def _describe_slow_queue(_gateway: Gateway, alert: Alert) -> Section:
     )
 
 
-_DESCRIBERS: dict[AlertKind, Callable[[Gateway, Alert], Section | None]] = {
+_DESCRIBERS: dict[str, Callable[[Gateway, Alert], Section | None]] = {
     AlertKind.NO_WORKERS: _describe_no_workers,
     AlertKind.UNSERVED_QUEUE: _describe_unserved_queue,
     AlertKind.UNKNOWN_TYPE: _describe_unknown_type,
     AlertKind.DEAD_LETTERS: _describe_dead_letters,
+    AlertKind.FAILING_JOBS: _describe_failing_jobs,
     AlertKind.INTERRUPTED_JOBS: _describe_interrupted_jobs,
     AlertKind.OPEN_BREAKER: _describe_open_breaker,
     AlertKind.MISSED_SCHEDULE: _describe_missed_schedule,
     AlertKind.SLOW_QUEUE: _describe_slow_queue,
+    AlertKind.RESOLVED: _describe_resolved,
 }
 
 

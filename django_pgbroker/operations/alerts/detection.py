@@ -1,10 +1,18 @@
 """Find problems in the rows that workers already write, and store the alerts that they raise."""
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
-from django_pgbroker.domain.alerts.rules import TOLERANCE, Alert, AlertKind, update_alerts
+from django_pgbroker.domain.alerts.rules import (
+    TOLERANCE,
+    Alert,
+    AlertKind,
+    Incident,
+    open_incident,
+    update_alerts,
+    update_incident,
+)
 from django_pgbroker.operations.queries.activity import count_late_minutes, list_objectives, measure_latencies
 from django_pgbroker.operations.queries.overview import STALE_AFTER_SECONDS
 from django_pgbroker.store import problems
@@ -29,13 +37,37 @@ class Raised(NamedTuple):
 def raise_alerts(gateway: Gateway, kinds: Collection[AlertKind], channels: Collection[str], batch: int) -> Raised:
     """Check for these kinds of problems. The caller holds the maintenance task's lock."""
     absent_seconds, now = problems.measure_worker_absence(gateway)
-    finder = _Finder(gateway, absent_seconds)
-    found = [alert for kind in kinds for alert in finder.by_kind[kind]()]
-    changed = list(update_alerts(list_alerts(gateway), found, kinds, now))
+    stored = list_alerts(gateway)
+    incidents = {each.subject: Incident.from_alert(each) for each in stored if each.kind == AlertKind.RESOLVED}
     groups = problems.find_failing_groups(gateway, batch) if AlertKind.DEAD_LETTERS in kinds else []
-    changed += [_update_group(group, now) for group in groups]
+    changed = [_update_group(group, now) for group in groups]
+    updated = incidents | _open_incidents(changed, incidents, now)
+
+    finder = _Finder(gateway, absent_seconds, stored, updated)
+    checked = set(kinds) - {AlertKind.RESOLVED}
+    found = [alert for kind in checked for alert in finder.by_kind[kind]()]
+    changed += update_alerts(stored, found, checked, now, incidents)
+    updated |= _open_incidents(changed, incidents, now)
+
+    watched = [each for each in updated.values() if each.is_open and each.alerted_at < now]
+    watched = [each for each in watched if each.alert.kind in checked]
+    remaining = finder.find_remaining(watched, found)
+    for each in watched:
+        updated[each.alert.problem] = update_incident(each, now, is_gone=each.alert.problem not in remaining)
+    changed += [each.as_alert() for problem, each in updated.items() if each != incidents.get(problem)]
     save_alerts(gateway, changed, now, channels)
     return Raised(sum(each.raised_at == now for each in changed), has_more=len(groups) >= batch)
+
+
+def _open_incidents(changed: Sequence[Alert], incidents: Mapping[str, Incident], now: datetime) -> dict[str, Incident]:
+    """Return an incident for each alert that is raised now. Runs that a schedule has missed have no end."""
+    raised = [each for each in changed if each.raised_at == now and not each.details.get("runs")]
+    return {each.problem: open_incident(each, incidents.get(each.problem), now) for each in raised}
+
+
+def _is_current(alert: Alert) -> bool:
+    """Return whether the alert was found because its problem exists now, and not because it happened recently."""
+    return alert.kind != AlertKind.OPEN_BREAKER and not alert.details.get("runs")
 
 
 def _update_group(group: problems.FailingGroup, now: datetime) -> Alert:
@@ -55,20 +87,63 @@ def _update_group(group: problems.FailingGroup, now: datetime) -> Alert:
 class _Finder:
     """Finds each kind of problem. A queue without a worker is not reported again for its job types or its latency."""
 
-    def __init__(self, gateway: Gateway, absent_seconds: float | None) -> None:
+    def __init__(
+        self, gateway: Gateway, absent_seconds: float | None, stored: Sequence[Alert], incidents: Mapping[str, Incident]
+    ) -> None:
         self._gateway = gateway
         self._absent_seconds = absent_seconds
+        self._incidents = incidents
+        self._failing = [each for each in stored if each.kind == AlertKind.FAILING_JOBS and each.occurred_at]
+        self._already_reported: set[str] = set()
         self._unserved = {queue.name: queue for queue in problems.find_unserved_queues(gateway)}
         self.by_kind: dict[AlertKind, Callable[[], Iterator[Alert]]] = {
             AlertKind.NO_WORKERS: self._find_no_workers,
             AlertKind.UNSERVED_QUEUE: self._find_unserved_queues,
             AlertKind.UNKNOWN_TYPE: self._find_unknown_types,
             AlertKind.DEAD_LETTERS: self._find_dead_letters_without_error,
+            AlertKind.FAILING_JOBS: self._find_failing_jobs,
             AlertKind.INTERRUPTED_JOBS: self._find_interrupted_jobs,
             AlertKind.OPEN_BREAKER: self._find_opened_breakers,
             AlertKind.MISSED_SCHEDULE: self._find_missed_schedules,
             AlertKind.SLOW_QUEUE: self._find_slow_queues,
         }
+
+    def find_remaining(self, incidents: Sequence[Incident], found: Sequence[Alert]) -> set[str]:
+        """Return the problems of these incidents that haven't ended, even if they would raise no alert now."""
+        remaining = self._already_reported | {each.problem for each in found if _is_current(each)}
+        errors = {each.alert.fingerprint: each for each in incidents if each.alert.fingerprint}
+        for fingerprint in problems.find_unresolved_errors(self._gateway, errors):
+            remaining.add(errors[fingerprint].alert.problem)
+        return remaining | {each.alert.problem for each in incidents if self._is_hidden(each.alert)}
+
+    def _is_hidden(self, alert: Alert) -> bool:
+        """Return whether the problem may still exist, although the search for its kind leaves it out."""
+        match alert.kind:
+            case AlertKind.NO_WORKERS:
+                return self._absent_seconds != 0
+            case AlertKind.UNSERVED_QUEUE | AlertKind.SLOW_QUEUE:
+                return alert.subject in self._unserved
+            case AlertKind.UNKNOWN_TYPE:
+                is_unserved = any(alert.details["job_type"] in each.job_types for each in self._unserved.values())
+                return is_unserved or self._absent_seconds != 0
+            case AlertKind.DEAD_LETTERS if not alert.fingerprint:
+                return problems.describe_dead_letter(self._gateway, alert.details["id"]) is not None
+            case AlertKind.OPEN_BREAKER:
+                return problems.is_breaker_open(self._gateway, alert.details["id"])
+        return False
+
+    def _find_failing_jobs(self) -> Iterator[Alert]:
+        """Leave out an error that has raised an alert since its jobs began to fail, such as for its dead letters."""
+        known = {each.fingerprint for each in self._failing}
+        for each in problems.find_persistent_errors(self._gateway, [each.details["id"] for each in self._failing]):
+            details = {"error": each.fingerprint, "id": each.job_id, "jobs": each.jobs, "since": each.since.isoformat()}
+            alert = Alert(AlertKind.FAILING_JOBS, str(each.fingerprint), details)
+            incident = self._incidents.get(alert.problem)
+            is_reported = incident is not None and incident.is_open and incident.alerted_at > each.since
+            if is_reported and each.fingerprint not in known:
+                self._already_reported.add(alert.problem)
+            else:
+                yield alert
 
     def _find_no_workers(self) -> Iterator[Alert]:
         if self._absent_seconds is None or self._absent_seconds >= TOLERANCE.total_seconds():

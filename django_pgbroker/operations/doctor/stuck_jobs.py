@@ -5,11 +5,12 @@ from graphlib import CycleError, TopologicalSorter
 from shlex import quote
 
 from django_pgbroker.domain.alerts.rules import INTERRUPTIONS_REMEDY
-from django_pgbroker.domain.formatting import counted
+from django_pgbroker.domain.formatting import counted, short_class_name
 from django_pgbroker.domain.limits.rules import LimitScope
 from django_pgbroker.models import JobType, Limit, Queue
 from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Level
 from django_pgbroker.operations.limits.overview import read_usage
+from django_pgbroker.operations.queries.problem_list import ProblemKind, read_problems
 from django_pgbroker.operations.queries.problems import (
     advise_worker,
     describe_new_dead_letters,
@@ -24,6 +25,11 @@ _MAX_JOBS = 10_000
 
 #: The maximum number of errors that a finding lists.
 _MAX_LISTED = 100
+
+#: The dashboard's problems that another check reports.
+_CHECKED_ELSEWHERE = frozenset(
+    {ProblemKind.NO_WORKER, ProblemKind.UNKNOWN_TYPE, ProblemKind.QUARANTINED_TYPE, ProblemKind.LATE_SCHEDULE}
+)
 
 
 def check_held_jobs(context: CheckContext, limit: int = _MAX_JOBS) -> Finding:
@@ -137,6 +143,17 @@ def check_unserved_queues(context: CheckContext) -> Finding:
     )
 
 
+def check_problems(context: CheckContext) -> Finding:
+    found = [each for each in read_problems(context.database) if each.kind not in _CHECKED_ELSEWHERE]
+    figures = {"problems": [each.as_json() for each in found]}
+    if not found:
+        return Finding(
+            Level.OK, "No failing or overdue jobs, paused or slow queues, or open breakers.", figures=figures
+        )
+    commands = ", ".join(f"`manage.py {each.command}`" for each in found)
+    return Finding(Level.NOTICE, " ".join(f"{each.describe()}." for each in found), f"Next: {commands}.", figures)
+
+
 def check_dead_letters(context: CheckContext) -> Finding:
     found = list_new_dead_letters(context.database)
     figures = {"count": sum(each.count for each in found), "errors": [asdict(each) for each in found[:_MAX_LISTED]]}
@@ -147,7 +164,7 @@ def check_dead_letters(context: CheckContext) -> Finding:
     return Finding(
         Level.NOTICE,
         f"{describe_new_dead_letters(found)}, including {first.count:,} of {first.job_type}"
-        + (f" with {first.error_class}." if first.error_class else "."),
+        + (f" with {short_class_name(first.error_class)}." if first.error_class else "."),
         f"Run `manage.py {show}`. Fix the cause and redrive the jobs, or discard them.",
         figures,
     )

@@ -59,7 +59,7 @@ class QueueStatus:
             return "paused"
         if self.queue.is_held:
             return "held_by_breaker"
-        return "active" if self.workers else "no_worker"
+        return "active" if self.workers else "no_worker" if self.has_jobs else "unused"
 
 
 def with_status(queues: QuerySet[Any, Any]) -> QuerySet[Any, Any]:

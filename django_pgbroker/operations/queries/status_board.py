@@ -1,4 +1,4 @@
-"""Read the data for the live dashboard of ``pgbroker_status --watch``, in five cheap queries."""
+"""Read the data for the live dashboard of ``pgbroker_status --watch``."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -14,6 +14,7 @@ from django_pgbroker.models.managers import Left
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.queries.lookups import read_clock
 from django_pgbroker.operations.queries.overview import QueueOverview, WorkerOverview, list_queues, list_workers
+from django_pgbroker.operations.queries.problem_list import Problem, read_problems
 
 #: The number of dead letters to show, and the number of characters to read of each error message.
 SHOWN_DEAD_LETTERS = 10
@@ -44,6 +45,7 @@ class Board:
         workers: Those that are running or were lost in the last hour.
         rates: By queue name, for queues with recent executions.
         dead_letters: Most recently enqueued first.
+        problems: Most urgent first.
     """
 
     read_at: datetime
@@ -51,10 +53,10 @@ class Board:
     workers: Sequence[WorkerOverview]
     rates: Mapping[str, Rate]
     dead_letters: tuple[DeadLetterSummary, ...]
+    problems: Sequence[Problem] = ()
 
 
 def read_board(using: str) -> Board:
-    """Read the dashboard. Unknown job types are left out, because searching for them costs more with every queue."""
     open_caller_gateway(using)
     read_at = read_clock(using)
     return Board(
@@ -63,6 +65,7 @@ def read_board(using: str) -> Board:
         workers=list_workers(using),
         rates=_read_rates(using, read_at),
         dead_letters=_read_dead_letters(using),
+        problems=read_problems(using),
     )
 
 

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Callable, Collection, Iterable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Any
 
@@ -11,6 +11,7 @@ from django.dispatch import Signal
 from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import is_readable
 from django_pgbroker.domain.directives import Directive, Discard, Retry
+from django_pgbroker.domain.failures.handler_frames import starting_at_handler
 from django_pgbroker.domain.failures.tracebacks import quote_error
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob, JobFailure
@@ -217,13 +218,19 @@ def log_outcome(
     error: BaseException | None = None,
     *,
     is_muted: bool = False,
+    is_new: bool = False,
 ) -> None:
     """Log an outcome other than success. Never raises, even if a logging handler does.
 
-    Only a dead letter is logged as an error with a traceback, or as info if its error is muted.
+    Only a dead letter is logged as an error, or as info if its error is muted. It has a traceback, and so does an error
+    that ``is_new`` to this worker. The tracebacks of other attempts are in the job's history.
     """
-    for shows_traceback in (True, False):
-        with suppress(BaseException):
+    is_wanted = result.next_state is JobState.DEAD or (is_new and not is_muted)
+    for shows_traceback in (is_wanted and is_readable(result.error), False):
+        with (
+            suppress(BaseException),
+            starting_at_handler(error) if shows_traceback and error is not None else nullcontext(),
+        ):
             _log(about, claim, result, error, is_muted=is_muted, shows_traceback=shows_traceback)
             return
 
@@ -249,19 +256,18 @@ def _log(
         quoted = quote_error(error.__cause__)
     detail = f"{quoted.rstrip('.')} ({result.reason})" if quoted and result.reason else quoted or result.reason or ""
     message = _format_message(about.job_type, claim, result, detail)
+    shown = error if shows_traceback else None
     if result.next_state is JobState.DEAD:
         log = telemetry.info if is_muted else telemetry.error
-        is_shown = has_failed and shows_traceback and is_readable(result.error)
-        log("job.dead", message, exc_info=error if is_shown else None, about=about, **fields)
+        log("job.dead", message, exc_info=shown if has_failed else None, about=about, **fields)
     elif result.next_state is JobState.PARKED:
         log_quarantined(detail, about=about, **fields)
     elif result.outcome is Outcome.TIMED_OUT:
-        telemetry.warning("job.timed_out", message, about=about, **fields)
+        telemetry.warning("job.timed_out", message, exc_info=shown, about=about, **fields)
     elif is_deliberate or error is None or result.outcome is Outcome.CANCELLED:
         telemetry.info(f"job.{result.outcome.label}", message, about=about, **fields)
     else:
-        # The traceback is in the job's history. It is only logged for a dead letter.
-        telemetry.warning("job.failed", message, about=about, **fields)
+        telemetry.warning("job.failed", message, exc_info=shown, about=about, **fields)
 
 
 def _format_message(job_type: str | None, claim: ClaimedJob, result: AttemptResult, cause: str) -> str:

@@ -69,6 +69,9 @@ class NothingRan(Exception):
 #: Objects that do nothing until they are iterated.
 _LAZY = (GeneratorType, AsyncGeneratorType, map, filter)
 
+#: With more different errors than this, an executor forgets which of them it has logged a traceback for.
+_MAX_SEEN_ERRORS = 10_000
+
 
 class _ContextOnDemand:
     """Create a job's context on first use. Most jobs never use it."""
@@ -113,6 +116,7 @@ class Executor:
         self._arguments = ArgumentLoader(directory, _load_arguments)
         #: The fencing tokens of the jobs whose arguments have just failed to load, so that no handler has started.
         self._unstarted: set[int] = set()
+        self._seen_errors: dict[int, object] = {}
 
     def execute(self, claim: ClaimedJob, region: Region) -> AttemptResult:
         """Run one job and return its outcome. Never raises. ``JobStopped`` can be raised in it through ``region``."""
@@ -366,7 +370,15 @@ class Executor:
         is_muted = self._has_muted_error(result)
         if self._tracer:
             self._tracer.note_error(claim, error, is_muted=is_muted)
-        log_outcome(self._directory.identify(claim), claim, result, error, is_muted=is_muted)
+        is_new = error is not None and result.error is not None and self._note_error(result.error.fingerprint)
+        log_outcome(self._directory.identify(claim), claim, result, error, is_muted=is_muted, is_new=is_new)
+
+    def _note_error(self, fingerprint: int) -> bool:
+        """Return whether the error is new to this executor. Of several threads, only one gets ``True``."""
+        if len(self._seen_errors) >= _MAX_SEEN_ERRORS:
+            self._seen_errors.clear()
+        mark = object()
+        return self._seen_errors.setdefault(fingerprint, mark) is mark
 
     def _has_muted_error(self, result: AttemptResult) -> bool:
         return result.error is not None and self._is_muted(result.error.fingerprint)

@@ -1,0 +1,101 @@
+"""Find the error groups that need attention: those with dead letters, and those whose jobs are being retried."""
+
+from datetime import datetime
+from typing import Any, NamedTuple
+
+from django.db.models import OuterRef, Q, QuerySet, Subquery, Value
+from django.db.models.lookups import IsNull
+
+from django_pgbroker.domain.alerts.rules import NEW_FOR
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.models import ArchivedJob, ErrorGroupMember, Job
+from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.managers import Left
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.store.problems import find_persistent_errors
+from django_pgbroker.tenancy import is_limited
+
+#: The number of most recent errors that are checked for retrying jobs, and that are ranked by their dead letters.
+_RECENT_ERRORS = 100
+_RANKED_ERRORS = 1_000
+
+#: Above this number, an error's dead letters are not counted, and its stored count is shown.
+_COUNTED_DEAD_LETTERS = 1_000
+
+_COLUMNS = (
+    "pk", "error_class", "start", "job_type", "first_seen_at", "last_seen_at", "read_at", "seen_count", "dead_count",
+    "has_dead",
+)  # fmt: skip
+
+
+class OpenError(NamedTuple):
+    """An error group. It has no ``dead_letters`` if its jobs are only being retried."""
+
+    fingerprint: int
+    error_class: str
+    message_start: str | None
+    job_type: str | None
+    first_seen_at: datetime
+    last_seen_at: datetime
+    read_at: datetime
+    failures: int
+    dead_letters: int
+
+    @property
+    def is_new(self) -> bool:
+        return self.read_at - self.first_seen_at < NEW_FOR
+
+
+def list_open_errors(groups: QuerySet[Any, Any], limit: int) -> list[OpenError]:
+    """Return the open errors among the unmuted ``groups``, with the most dead letters and then the most failures first.
+
+    The result has the ``limit`` largest of those with dead letters. An error without any is open if a job keeps failing
+    with it, or if it is new and its latest job is being retried. This looks at the jobs themselves, because a group's
+    counts lag behind a redrive, and need a running worker.
+    """
+    if groups.query.is_empty():
+        return []
+    members = ErrorGroupMember.objects.filter(fingerprint=OuterRef("pk")).order_by("-seen_count")
+    newest = groups.filter(muted_at=None).order_by("-last_seen_at", "-pk")
+    rows = newest.annotate(
+        read_at=Clock(), start=Left("message", 200), job_type=Subquery(members.values("job_type__name")[:1])
+    )
+    if is_limited():  # These users see only the groups in which they have dead letters.
+        found = list(rows.annotate(has_dead=Value(True)).values_list(*_COLUMNS, named=True)[:_RECENT_ERRORS])
+    else:
+        # Without statistics, the planner would expect few rows and sort them all. ">=" and a limit that it can't
+        # evaluate prevent that.
+        dead = ArchivedJob.objects.filter(state__gte=JobState.DEAD).with_fingerprint(OuterRef("pk"))
+        dead = dead.order_by("-fingerprint", "-pk")
+        template = "(SELECT count(*) FROM (%(subquery)s LIMIT (SELECT %(limit)s)) AS dead)"
+        count = Subquery(dead.values("pk"), template=template, limit=_COUNTED_DEAD_LETTERS)
+        # A redrive keeps the job's ID and resets its attempts. A claim counts one.
+        retrying = Job.objects.filter(Q(attempt__gt=1) | Q(attempt=1) & ~Q(state=JobState.RUNNING))
+        rows = rows.annotate(
+            has_dead=_has_row(dead),
+            counted_dead=count,
+            is_retrying=_has_row(retrying.filter(pk=OuterRef("last_job_id"))),
+        )
+        ranked = newest.filter(dead_count__gt=0).values("pk")[:_RANKED_ERRORS]
+        with_dead = rows.filter(pk__in=ranked, has_dead=True).order_by("-dead_count", "-pk")
+        found = list(with_dead.values_list(*_COLUMNS, "counted_dead", named=True)[:limit])
+        persistent = {each.fingerprint for each in find_persistent_errors(open_caller_gateway(rows.db))}
+        recent = rows.filter(last_seen_at__gt=Clock() - NEW_FOR).exclude(pk__in=[each.pk for each in found])
+        found += [
+            each
+            for each in recent.values_list(*_COLUMNS, "is_retrying", named=True)[:_RECENT_ERRORS]
+            if each.has_dead or each.pk in persistent or (each.is_retrying and _to_error(each).is_new)
+        ]
+    return sorted(map(_to_error, found), key=lambda each: (-each.dead_letters, -each.failures, each.fingerprint))
+
+
+def _has_row(rows: QuerySet[Any, Any]) -> IsNull:
+    """PostgreSQL could run ``EXISTS`` over the whole table."""
+    return IsNull(Subquery(rows.values("pk")[:1]), False)
+
+
+def _to_error(row: Any) -> OpenError:
+    """Prefer the counted number to the stored one. Limited staff have none, as they would read other tenants' rows."""
+    counted: int = getattr(row, "counted_dead", 0)
+    dead_letters = counted if 0 < counted < _COUNTED_DEAD_LETTERS else max(int(row.dead_count), counted, 1)
+    return OpenError._make((*row[:8], dead_letters if row.has_dead else 0))
