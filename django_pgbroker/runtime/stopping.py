@@ -3,11 +3,15 @@
 import os
 import signal
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from types import FrameType
 
 _SIGNALS = (signal.SIGTERM, signal.SIGINT)
+
+#: A wrapper such as ``timeout`` or ``npm run`` delivers one signal twice: directly, and through the process group.
+_DUPLICATE_SECONDS = 0.1
 
 
 def ignore_signals() -> None:
@@ -38,6 +42,7 @@ class Stopping:
         self._handled = 0
         self._is_handling = False
         self._escalates = True
+        self._first: tuple[int, float] | None = None
 
     def request_drain(self) -> None:
         """Finish the running jobs and claim no more."""
@@ -53,18 +58,27 @@ class Stopping:
     def on_signals(self, *, escalates: bool = True) -> Iterator[None]:
         """Handle SIGTERM and SIGINT inside the block. Call this in the main thread.
 
+        SIGHUP from a closed terminal drains too, unless ``nohup`` or the project has set its handler.
+
         Pass ``escalates=False`` to ignore a second signal, when a supervisor decides whether to abort.
         """
         self._escalates = escalates
         previous = {number: signal.signal(number, self._receive) for number in _SIGNALS}
+        if hasattr(signal, "SIGHUP") and signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:
+            previous[signal.SIGHUP] = signal.signal(signal.SIGHUP, self._receive)
         try:
             yield
         finally:
             for number, handler in previous.items():
                 signal.signal(number, handler)
 
-    def _receive(self, _number: int, _frame: FrameType | None) -> None:
+    def _receive(self, number: int, _frame: FrameType | None) -> None:
         """Handle a signal. A nested signal is only counted, because handling it could deadlock on a lock held here."""
+        now = time.monotonic()
+        if self._first is None:
+            self._first = (number, now)
+        elif number not in _SIGNALS or (number == self._first[0] and now - self._first[1] < _DUPLICATE_SECONDS):
+            return
         self._received += 1
         while self._handled < self._received and not self._is_handling:
             self._is_handling = True

@@ -115,7 +115,7 @@ def test_second_signal_releases_running_job(bouncer, start, tracker):
     wait_until(lambda: tracker.count("begun"), "it runs")
     worker.send(signal.SIGTERM)
     wait_until(lambda: worker.has_logged("worker.draining"), "it drains")
-    worker.send(signal.SIGTERM)
+    worker.send_again(signal.SIGTERM)
     assert worker.wait() == 1
     assert handle.status() is JobState.PENDING
     assert outcomes(handle) == [Outcome.INTERRUPTED]

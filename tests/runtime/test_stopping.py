@@ -5,12 +5,20 @@ import subprocess
 import sys
 import threading
 from contextlib import suppress
+from types import SimpleNamespace
 
 import pytest
 
 from django_pgbroker.runtime.stopping import Stopping
 
 SIGNALS = [signal.SIGTERM, signal.SIGINT]
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    now = [0.0]
+    monkeypatch.setattr("django_pgbroker.runtime.stopping.time", SimpleNamespace(monotonic=lambda: now[0]))
+    return now
 
 
 def flags(stopping):
@@ -23,13 +31,39 @@ def test_flags_are_initially_clear():
 
 @pytest.mark.parametrize("second", SIGNALS)
 @pytest.mark.parametrize("first", SIGNALS)
-def test_the_first_signal_drains_and_the_second_aborts(first, second):
+def test_the_first_signal_drains_and_the_second_aborts(first, second, clock):
     stopping = Stopping()
     with stopping.on_signals():
         signal.raise_signal(first)
         assert flags(stopping) == (True, False)
+        clock[0] += 0.2
         signal.raise_signal(second)
         assert flags(stopping) == (True, True)
+
+
+@pytest.mark.parametrize("number", SIGNALS)
+def test_a_signal_that_a_wrapper_delivers_twice_counts_once(number, clock):
+    stopping = Stopping()
+    with stopping.on_signals():
+        signal.raise_signal(number)
+        clock[0] += 0.01
+        signal.raise_signal(number)
+    assert flags(stopping) == (True, False)
+
+
+@pytest.mark.parametrize(("handler", "drains"), [(signal.SIG_DFL, True), (signal.SIG_IGN, False)])
+def test_a_closed_terminal_drains_unless_the_process_runs_under_nohup(handler, drains, clock):
+    stopping, before = Stopping(), signal.signal(signal.SIGHUP, handler)
+    try:
+        with stopping.on_signals():
+            assert signal.getsignal(signal.SIGHUP) is not signal.SIG_DFL
+            for _ in range(2):
+                signal.raise_signal(signal.SIGHUP)
+                clock[0] += 1
+        assert signal.getsignal(signal.SIGHUP) is handler
+    finally:
+        signal.signal(signal.SIGHUP, before)
+    assert flags(stopping) == (drains, False)
 
 
 def test_signals_only_drain_without_escalation():

@@ -121,6 +121,10 @@ class ManageProcess:
     def send(self, number: signal.Signals) -> None:
         self.process.send_signal(number)
 
+    def send_again(self, number: signal.Signals) -> None:
+        """Repeat a signal until the process exits, because an early repeat counts as the same signal."""
+        wait_until(lambda: self.send(number) or self.process.poll() is not None, "it exits")
+
     def freeze(self) -> None:
         """Stop the process between two poll cycles, so that no statement is in flight and it claims nothing more."""
         wait_until(self._is_frozen_at_rest, "it stops between poll cycles")

@@ -405,7 +405,7 @@ def test_an_exit_hook_that_hangs_in_c_is_ended(site, ending):
     worker.send(signal.SIGKILL if ending == "worker killed" else signal.SIGTERM)
     wait_until(lambda: "hanging" in worker.lines, "the hook starts")
     if ending == "second signal":
-        worker.send(signal.SIGTERM)
+        worker.send_again(signal.SIGTERM)
 
     wait_until(lambda: worker.has_closed_output, "all processes exit", seconds=60)
     assert worker.has_logged("child.exit_timed_out") == (ending == "timeout")

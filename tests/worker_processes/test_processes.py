@@ -103,7 +103,7 @@ def test_second_ctrl_c_releases_all_jobs_immediately(supervise, tracker):
     wait_until(lambda: tracker.count("begun") == 2, "both run", seconds=SECONDS)
     supervisor.send(signal.SIGINT)
     wait_until(lambda: supervisor.output.count("worker.draining") == 2, "both drain")
-    supervisor.send(signal.SIGINT)
+    supervisor.send_again(signal.SIGINT)
 
     assert supervisor.wait(SECONDS) == 1
     assert stop_reasons() == ["aborted"] * 2

@@ -59,7 +59,7 @@ def test_second_signal_releases_all_jobs_and_exits_with_status_1(start, tracker)
     wait_until(lambda: tracker.count("begun") == 2, "both run")
     worker.send(signal.SIGTERM)
     wait_until(lambda: worker.has_logged("worker.draining"), "it drains")
-    worker.send(signal.SIGTERM)
+    worker.send_again(signal.SIGTERM)
 
     assert worker.wait() == 1
     left = Job.objects.filter(pk__in=[handle.id for handle in handles])
