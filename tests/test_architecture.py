@@ -17,6 +17,7 @@ PACKAGE = "django_pgbroker"
 LAYERS = {
     "domain": 0,
     "lazy": 0.5,
+    "jit": 0.5,
     "conf": 1,
     "telemetry": 1,
     "plugins": 1,

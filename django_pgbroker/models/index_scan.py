@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from django.db import connections
 from django.db.models import (
     BooleanField,
     Case,
@@ -26,15 +27,17 @@ from django.db.models.functions import Cast, Coalesce
 from django.db.models.lookups import LessThan
 from django.db.models.sql import Query
 
+from django_pgbroker.jit import without_jit
+
 #: The label of a row that doesn't match.
 NO_MATCH = -1
 
 #: A scan stops early if its rows are larger than this on average.
 _BYTES_PER_ROW = 500
 
-# The planner assumes that a LIMIT it can't evaluate keeps a tenth of the rows. The first one makes it walk the index
-# instead of sorting. The others keep the estimated cost below the point where it spends a second on JIT compilation.
-_LIMITED = "(SELECT * FROM " * 5 + "(%(subquery)s" + " LIMIT (SELECT %(limit)s)) AS scanned" * 6
+# The planner assumes that a LIMIT it can't evaluate keeps a tenth of the rows. That makes it walk the index instead
+# of sorting.
+_LIMITED = "(%(subquery)s LIMIT (SELECT %(limit)s)) AS scanned"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -112,7 +115,9 @@ def run_scans(scans: Mapping[str, IndexScan]) -> dict[str, ScanResult]:
     query = Query(None)
     for name, scan in scans.items():
         query.add_annotation(scan.as_subquery(), name)
-    [row] = query.get_compiler(next(iter(scans.values())).rows.db).results_iter()
+    alias = next(iter(scans.values())).rows.db
+    with without_jit(connections[alias]):
+        [row] = query.get_compiler(alias).results_iter()
     results = {}
     for name, values in zip(scans, row, strict=True):
         # Django turns the subquery into NULL if the queryset is none().

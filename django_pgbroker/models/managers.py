@@ -1,7 +1,9 @@
 """The base manager, and the querysets and expressions that the admin and the commands share."""
 
+from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Any, Self
+from functools import wraps
+from typing import TYPE_CHECKING, Any, Self
 
 from django.apps import apps
 from django.db import connections, models
@@ -9,12 +11,41 @@ from django.db.models import functions
 from django.db.models.functions import Coalesce
 
 from django_pgbroker.conf import current_database, get_settings
+from django_pgbroker.jit import without_jit
 
 #: The replica that the current request reads from, if any.
 replica_alias: ContextVar[str | None] = ContextVar("pgbroker_replica_alias", default=None)
 
 
-class BrokerManager(models.Manager[Any]):
+def _without_jit(method: Callable[..., Any]) -> Any:
+    @wraps(method)
+    def evaluate(rows: models.QuerySet[Any, Any], /, *args: Any, **kwargs: Any) -> Any:
+        with without_jit(connections[rows.db]):
+            return method(rows, *args, **kwargs)
+
+    return evaluate
+
+
+class BrokerQuerySet(models.QuerySet[Any, Any]):
+    """Runs its queries without JIT compilation. Methods such as ``get()`` and ``first()`` call the ones below."""
+
+    __bool__ = _without_jit(models.QuerySet.__bool__)
+    __getitem__ = _without_jit(models.QuerySet.__getitem__)
+    __iter__ = _without_jit(models.QuerySet.__iter__)
+    __len__ = _without_jit(models.QuerySet.__len__)
+    aggregate = _without_jit(models.QuerySet.aggregate)
+    count = _without_jit(models.QuerySet.count)
+    exists = _without_jit(models.QuerySet.exists)
+    update = _without_jit(models.QuerySet.update)
+
+
+if TYPE_CHECKING:
+    _Manager = models.Manager[Any]
+else:
+    _Manager = models.Manager.from_queryset(BrokerQuerySet)
+
+
+class BrokerManager(_Manager):
     """Queries the database in ``PGBROKER["DATABASE"]``, so that a project needs no router for these tables.
 
     Call ``using(alias)`` to query another database.
@@ -40,7 +71,7 @@ class BrokerManager(models.Manager[Any]):
         return rows.using((instance and instance._state.db) or replica_alias.get() or current_database())
 
 
-class JobQuerySet(models.QuerySet[Any, Any]):
+class JobQuerySet(BrokerQuerySet):
     def with_names(self) -> Self:
         """Fetch queue, job type and tenant in the same query."""
         return self.select_related("queue", "job_type", "tenant")
@@ -84,7 +115,7 @@ def in_tenant(rows: models.QuerySet[Any, Any], tenant_id: int) -> models.QuerySe
     return own
 
 
-class ArchivedJobQuerySet(models.QuerySet[Any, Any]):
+class ArchivedJobQuerySet(BrokerQuerySet):
     def with_names(self) -> Self:
         """Fetch queue, job type and tenant in the same query."""
         return self.select_related("queue", "job_type", "tenant")
@@ -94,7 +125,7 @@ class ArchivedJobQuerySet(models.QuerySet[Any, Any]):
         return self.filter(IndexPrefix("fingerprint", fingerprint), fingerprint__isnull=False)
 
 
-class ExecutionQuerySet(models.QuerySet[Any, Any]):
+class ExecutionQuerySet(BrokerQuerySet):
     def with_names(self) -> Self:
         """Fetch queue, job type and worker in the same query."""
         return self.select_related("queue", "job_type", "worker")
@@ -104,13 +135,13 @@ class ExecutionQuerySet(models.QuerySet[Any, Any]):
         return self.filter(job_id=job_id).order_by("lease_token")
 
 
-class WorkerQuerySet(models.QuerySet[Any, Any]):
+class WorkerQuerySet(BrokerQuerySet):
     def running(self) -> Self:
         """Return the workers that haven't stopped or been marked as lost."""
         return self.filter(stopped_at__isnull=True)
 
 
-class ScheduleQuerySet(models.QuerySet[Any, Any]):
+class ScheduleQuerySet(BrokerQuerySet):
     def active(self) -> Self:
         """Return the schedules that are enabled and haven't been removed from the code."""
         return self.filter(is_enabled=True, removed_at__isnull=True)

@@ -55,7 +55,6 @@ def inspect_access(gateway: Gateway | CallerGateway) -> SessionAccess:
 def read_catalog(gateway: CallerGateway) -> Catalog:
     with transaction.atomic(gateway.alias):
         gateway.run_sql("set local search_path = pg_catalog")
-        gateway.run_sql("set local jit = off")
         catalog = Catalog(
             inspect_access(gateway).prefix,
             [SchemaObject(*row) for row in gateway.fetch("inspect_privileges")],

@@ -1,7 +1,7 @@
 """Run named SQL statements, on an internal psycopg connection or on the caller's Django connection."""
 
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from contextvars import ContextVar
 from datetime import UTC, datetime
 from functools import cache
@@ -17,6 +17,7 @@ from psycopg.adapt import Loader
 from psycopg.pq import ExecStatus, Format, PipelineStatus, TransactionStatus
 from psycopg.pq.abc import PGresult
 
+from django_pgbroker.jit import execute_without_jit, surround, without_jit
 from django_pgbroker.store.statement import statement
 
 _CURSOR_ATTRIBUTE = "_pgbroker_cursor"
@@ -37,6 +38,9 @@ _BINARY_RESULTS = frozenset(
         "admit_jobs",
     }
 )
+
+#: The statements that enqueue one job. They are too frequent to pay for turning JIT off, and too cheap to trigger it.
+SINGLE_INSERTS = ("insert_job", "insert_keyed_job", "insert_tagged_job")
 
 _default_lock_timeout: ContextVar[int | None] = ContextVar("pgbroker_lock_timeout", default=None)
 
@@ -121,7 +125,9 @@ class Gateway:
         """Run a statement and return its cursor. In a pipeline, the result arrives later."""
         values = params or {}
         if self.connection.cursor_factory is not psycopg.Cursor:  # Django's connection, during migrate.
-            return self.connection.execute(statement(name).text, values)
+            shared = self.connection.cursor()
+            execute_without_jit(shared, statement(name).text, lambda text: shared.execute(text, values))
+            return shared
         text, names = statement(name).numbered
         cursor = psycopg.RawCursor(self.connection)
         return cursor.execute(text, [values[each] for each in names], binary=name in _BINARY_RESULTS)
@@ -207,13 +213,14 @@ class CallerGateway:
 
     def fetch(self, name: str, params: Params | None = None) -> list[Row]:
         """Run a statement and return its rows."""
-        with self._open_cursor(name) as cursor:
+        jit = nullcontext() if name in SINGLE_INSERTS else without_jit(self.connection)
+        with self._open_cursor(name) as cursor, jit:
             cursor.execute(statement(name).text, params or {})
             return list(cursor.fetchall())
 
     def execute(self, name: str, params: Params | None = None) -> int:
         """Run a statement and return the number of affected rows."""
-        with self.connection.cursor() as cursor:
+        with self.connection.cursor() as cursor, without_jit(self.connection):
             cursor.execute(statement(name).text, params or {})
             return int(cursor.rowcount)
 
@@ -240,12 +247,13 @@ class CallerGateway:
             except (DatabaseError, InterfaceError):
                 self._roll_back_to_savepoint()
                 raise
-            cursor.nextset()
+            for _ in range(1 if name in SINGLE_INSERTS else 2):
+                cursor.nextset()
             return list(cursor.fetchall())
 
     def run_sql(self, text: str) -> list[Row]:
         """Run a generated statement that has no parameters, and return its rows, if any."""
-        with self.connection.cursor() as cursor:
+        with self.connection.cursor() as cursor, without_jit(self.connection):
             cursor.execute(text)
             return list(cursor.fetchall()) if cursor.description else []
 
@@ -327,7 +335,7 @@ class CallerGateway:
     def _open_cursor(self, name: str) -> AbstractContextManager[CursorWrapper]:
         """Return a cursor that reads times in UTC, whatever ``USE_TZ`` and the connection's time zone are."""
         # A reused cursor keeps its last parameters and rows, so only small and frequent statements get one.
-        if name in ("insert_job", "insert_keyed_job", "insert_tagged_job"):
+        if name in SINGLE_INSERTS:
             return ReusedCursor(self.connection)
         cursor = self.connection.cursor()
         if self.connection.timezone is not UTC:
@@ -361,7 +369,8 @@ def read_results(connection: psycopg.Connection[Any]) -> list[PGresult]:
 
 @cache
 def _wrap_in_savepoint(name: str) -> str:
-    return f"savepoint {_SAVEPOINT}; {statement(name).text}; release savepoint {_SAVEPOINT}"
+    text = statement(name).text if name in SINGLE_INSERTS else surround(statement(name).text)
+    return f"savepoint {_SAVEPOINT}; {text}; release savepoint {_SAVEPOINT}"
 
 
 def _use_read_committed(connection: BaseDatabaseWrapper) -> None:

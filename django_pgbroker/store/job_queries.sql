@@ -198,26 +198,22 @@ with shares as (
     group by name
 ),
 -- A fixed seed reads the same pages each time, so they stay cached and the counts don't flicker.
--- The limits only keep the plan's estimated cost below that of JIT compilation.
 sampled as (
     (
         select 'job' as name, state
         from pgbroker.job tablesample system (100 * (select share from shares where name = 'job')) repeatable (0)
-        limit 200 * %(pages)s::int
     )
     union all
     (
         select 'archived_job_finished', state
         from pgbroker.archived_job_finished
             tablesample system (100 * (select share from shares where name = 'archived_job_finished')) repeatable (0)
-        limit 200 * %(pages)s::int
     )
     union all
     (
         select 'archived_job_dead', state
         from pgbroker.archived_job_dead
             tablesample system (100 * (select share from shares where name = 'archived_job_dead')) repeatable (0)
-        limit 200 * %(pages)s::int
     )
 )
 select state, (jobs / share)::bigint as estimate
@@ -299,7 +295,7 @@ where jobs <= %(rows)s::bigint and pages <= %(pages)s::bigint;
 -- index:   job_tenant, job_running, job_pkey, archived_job_tenant, archived_job_pkey
 -- The indexes by tenant leave out the first tenant, so it is counted among the newest jobs of all tenants.
 -- Without statistics, the planner would expect few rows and sort them all. A limit that it can't evaluate, and ">="
--- for the last state, make it walk the indexes. The other limits keep the estimated cost below that of JIT compilation.
+-- for the last state, make it walk the indexes.
 with running as materialized (
     select tenant_id, count(*) as jobs
     from (
@@ -312,29 +308,22 @@ own as materialized (
         id,
         (
             select count(*) from (
-                select from (
-                    select from pgbroker.job
-                    where tenant_id = any (array[wanted.id]) and tenant_id > 1 and state <> {{ job.running }}
-                    order by tenant_id
-                    limit (select %(bound)s::bigint)
-                ) as walked
-                limit %(bound)s::bigint
+                select from pgbroker.job
+                where tenant_id = any (array[wanted.id]) and tenant_id > 1 and state <> {{ job.running }}
+                order by tenant_id
+                limit (select %(bound)s::bigint)
             ) as found
         ) as waiting,
         (
             select count(*) from (
-                select from (
-                    select from pgbroker.archived_job
-                    where tenant_id = any (array[wanted.id]) and tenant_id > 1 and state >= {{ job.dead }}
-                    order by tenant_id
-                    limit (select %(bound)s::bigint)
-                ) as walked
-                limit %(bound)s::bigint
+                select from pgbroker.archived_job
+                where tenant_id = any (array[wanted.id]) and tenant_id > 1 and state >= {{ job.dead }}
+                order by tenant_id
+                limit (select %(bound)s::bigint)
             ) as found
         ) as dead
     from unnest(%(ids)s::bigint[]) as wanted (id)
     where id > 1
-    limit (select cardinality(%(ids)s::bigint[]))
 ),
 counted as (
     select id, waiting, waiting < %(bound)s::bigint as has_all_waiting, dead, dead < %(bound)s::bigint as has_all_dead
@@ -344,21 +333,15 @@ counted as (
     from (
         select count(*) filter (where tenant_id = 1 and state <> {{ job.running }}), count(*) < %(shared)s::bigint
         from (
-            select * from (
-                select tenant_id, state from pgbroker.job order by id desc limit (select %(shared)s::bigint)
-            ) as walked
-            limit %(shared)s::bigint
+            select tenant_id, state from pgbroker.job order by id desc limit (select %(shared)s::bigint)
         ) as newest
     ) as waiting, (
         select count(*) filter (where tenant_id = 1), count(*) < %(shared)s::bigint
         from (
-            select * from (
-                select tenant_id from pgbroker.archived_job
-                where state >= {{ job.dead }}
-                order by id desc
-                limit (select %(shared)s::bigint)
-            ) as walked
-            limit %(shared)s::bigint
+            select tenant_id from pgbroker.archived_job
+            where state >= {{ job.dead }}
+            order by id desc
+            limit (select %(shared)s::bigint)
         ) as newest
     ) as dead
     where 1 = any (%(ids)s::bigint[])

@@ -84,7 +84,7 @@ def count_history(
     before = dict.fromkeys(_RECORD_KINDS, RecordCount())
     after = before.copy()
     with gateway.all_or_nothing():
-        gateway.run_sql("select set_config('statement_timeout', '0', true), set_config('jit', 'off', true)")
+        gateway.run_sql("select set_config('statement_timeout', '0', true)")
         counts = [*gateway.fetch("count_history", params), *gateway.fetch("count_other_records", other_params)]
     for kind, rows, oldest, rows_left, oldest_left in counts:
         before[kind], after[kind] = RecordCount(rows, in_utc(oldest)), RecordCount(rows_left, in_utc(oldest_left))

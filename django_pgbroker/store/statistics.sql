@@ -240,20 +240,16 @@ left join (
 -- moves:
 -- locks:   none
 -- index:   stat_minute_pkey, stat_summary_pkey
--- The inner limit makes a planner without statistics use the index order. The outer limit keeps the estimate below JIT's.
+-- A limit that it can't evaluate makes a planner without statistics use the index order.
 with period as materialized (
     {{ chart_period(%(step)s::integer, %(points)s::integer) }}
 ),
 recent as materialized (
     select *
-    from (
-        select *
-        from pgbroker.stat_minute
-        where minute >= (select greatest(start, {{ last_summarized_minute }} + interval '1 minute') from period)
-        order by minute desc
-        limit (select %(bound)s::bigint)
-    ) as walked
-    limit %(bound)s::bigint
+    from pgbroker.stat_minute
+    where minute >= (select greatest(start, {{ last_summarized_minute }} + interval '1 minute') from period)
+    order by minute desc
+    limit (select %(bound)s::bigint)
 )
 select start, (select count(*) < %(bound)s::bigint from recent) as is_complete, starts_at, measure, bucket, jobs, microseconds
 from period

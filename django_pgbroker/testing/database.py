@@ -13,6 +13,7 @@ from psycopg.types.numeric import Int8Dumper
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.jit import execute_without_jit
 from django_pgbroker.operations.setup.installation import require_installed
 from django_pgbroker.runtime.django_internals import are_tests_running
 from django_pgbroker.runtime.tenant_cursors import with_tenants
@@ -60,15 +61,15 @@ class SharedGateway(Gateway):
         cursor.adapters.register_dumper(int, Int8Dumper)
         cursor.adapters.register_loader("timestamptz", UTCLoader)
         cursor.adapters.register_loader("jsonb", JsonbLoader)
-        return cursor.execute(statement(name).text, params or {}, prepare=False)
+        execute_without_jit(
+            cursor, statement(name).text, lambda text: cursor.execute(text, params or {}, prepare=False)
+        )
+        return cursor
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
-        """Turn JIT compilation off, as a worker does. It can take far longer than the statement."""
         with transaction.atomic(self.alias):
-            [jit] = self.connection.execute("show jit; set local jit = off").fetchone()
             yield
-            self.connection.execute("select set_config('jit', %s, true)", [jit])
 
     @contextmanager
     def pipelined_transaction(self, meanwhile: Callable[[], None] = lambda: None) -> Iterator[None]:

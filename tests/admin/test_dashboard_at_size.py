@@ -1,11 +1,10 @@
-"""The dashboard reads a bounded number of rows and never triggers JIT, whatever the statistics say."""
+"""The dashboard reads a bounded number of rows, whatever the statistics say."""
 
 import pytest
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from tests import factories
-from tests.admin.test_job_search_at_size import estimated_cost
 from tests.admin.test_lists_at_size import count_rows
 from tests.fixtures.statistics import STATISTICS
 
@@ -32,7 +31,6 @@ def test_the_dashboard_reads_a_bounded_number_of_rows(operator, statistics):
         assert operator.get("/admin/django_pgbroker/?since=7d").status_code == 200
     for query in [each["sql"] for each in captured if "pgbroker" in each["sql"]]:
         assert count_rows(query) <= 21_000, query
-        assert estimated_cost(query) < 100_000, query
 
 
 @pytest.mark.parametrize("statistics", STATISTICS)
@@ -63,4 +61,3 @@ def test_errors_and_tenants_are_counted_from_a_bounded_number_of_rows(operator, 
             assert operator.get(f"/admin/django_pgbroker/{page}").status_code == 200
         for query in [each["sql"] for each in captured if "pgbroker" in each["sql"]]:
             assert count_rows(query) <= most, query
-            assert estimated_cost(query) < 100_000, query

@@ -1,4 +1,4 @@
-"""Tabs, filters and searches read a bounded number of rows and never trigger JIT, whatever the statistics say."""
+"""Tabs, filters and searches read a bounded number of rows, whatever the statistics say."""
 
 import pytest
 from django.db import connection
@@ -82,12 +82,6 @@ def set_statistics(statistics):
             cursor.execute("update pg_class set relpages = 0 where relname like 'archived_job_finished%'")
 
 
-def estimated_cost(query):
-    with connection.cursor() as cursor:
-        cursor.execute(f"explain (format json) {query}")
-        return cursor.fetchone()[0][0]["Plan"]["Total Cost"]
-
-
 @pytest.mark.parametrize("statistics", STATISTICS)
 def test_each_page_reads_a_bounded_number_of_rows(jobs, operator, monkeypatch, statistics):
     set_statistics(statistics)
@@ -104,9 +98,8 @@ def test_each_page_reads_a_bounded_number_of_rows(jobs, operator, monkeypatch, s
                 operator.get(page.request.path + page.older_query)
         assert len(page.result_list) == expected, params
         for query in [each["sql"] for each in captured if "pgbroker" in each["sql"]]:
-            rows, cost = count_rows(query), estimated_cost(query)
-            if rows > 5_000 or cost > 50_000:
-                problems.append(f"{params}: {rows} rows, cost {cost}: {query[:60]} … {query[-100:]}")
+            if (rows := count_rows(query)) > 5_000:
+                problems.append(f"{params}: {rows} rows: {query[:60]} … {query[-100:]}")
 
     assert not problems, "\n".join(problems)
 
@@ -127,4 +120,3 @@ def test_the_command_searches_everything_in_bounded_queries(jobs, statistics):
             assert len(search_jobs(text, JobFilter()).rows) == count, text
         for query in {each["sql"] for each in captured[:3] + captured[-4:]}:
             assert count_rows(query) <= 60_000, query
-            assert estimated_cost(query) < 100_000, query

@@ -50,22 +50,22 @@ where minute between $1 and $2
 -- blocked and parked ones have no index by queue: the first rows of all queues together are counted, up to the bound.
 -- The age is that of the oldest row among the head of the claim order: exact while a queue uses one priority, else off
 -- by the ageing of the priorities in use at most, because that order lets nothing wait longer.
--- Each scan has two limits, because pages run this without a worker's planner settings. The planner can't evaluate the
--- inner one, so it walks the index even if it expects few rows. The outer one keeps the estimate too low for JIT.
+-- Pages run this without a worker's planner settings. The planner can't evaluate the limits, so it walks the index even
+-- if it expects few rows.
 spread as materialized (
     select queue_id,
            count(*) filter (where state = {{ job.running }}) as running,
            count(*) filter (where state = {{ job.blocked }}) as blocked,
            count(*) filter (where state = {{ job.parked }}) as parked
     from (
-        (select * from (select queue_id, state from pgbroker.job where state = {{ job.running }} order by id
-            limit (select %(bound)s::bigint)) as walked limit %(bound)s::bigint)
+        (select queue_id, state from pgbroker.job where state = {{ job.running }} order by id
+            limit (select %(bound)s::bigint))
         union all
-        (select * from (select queue_id, state from pgbroker.job where state = {{ job.blocked }} order by id
-            limit (select %(bound)s::bigint)) as walked limit %(bound)s::bigint)
+        (select queue_id, state from pgbroker.job where state = {{ job.blocked }} order by id
+            limit (select %(bound)s::bigint))
         union all
-        (select * from (select queue_id, state from pgbroker.job where state = {{ job.parked }} order by parked_on, claim_order, id
-            limit (select %(bound)s::bigint)) as walked limit %(bound)s::bigint)
+        (select queue_id, state from pgbroker.job where state = {{ job.parked }} order by parked_on, claim_order, id
+            limit (select %(bound)s::bigint))
     ) as seen
     where exists (select 1 from stale)
     group by queue_id
@@ -79,26 +79,22 @@ sample as materialized (
         select min(available_at) as oldest, min(claim_order) as first_order
         from (
             select available_at, claim_order
-            from (
-                select available_at, claim_order
-                from pgbroker.job
-                where queue_id = stale.id and state = {{ job.pending }}
-                order by claim_order
-                limit (select %(head)s::bigint)
-            ) as walked
-            limit %(head)s::bigint
+            from pgbroker.job
+            where queue_id = stale.id and state = {{ job.pending }}
+            order by claim_order
+            limit (select %(head)s::bigint)
         ) as r
     ) as head
     cross join lateral (
         select count(*)
-        from (select * from (select 1 from pgbroker.job where queue_id = stale.id and state = {{ job.pending }}
+        from (select 1 from pgbroker.job where queue_id = stale.id and state = {{ job.pending }}
             and claim_order >= first_order order by claim_order
-            limit (select %(bound)s::bigint)) as walked limit %(bound)s::bigint) as r
+            limit (select %(bound)s::bigint)) as r
     ) as pending
     cross join lateral (
         select count(*)
-        from (select * from (select 1 from pgbroker.job where queue_id = stale.id and state = {{ job.scheduled }} order by available_at
-            limit (select %(bound)s::bigint)) as walked limit %(bound)s::bigint) as r
+        from (select 1 from pgbroker.job where queue_id = stale.id and state = {{ job.scheduled }} order by available_at
+            limit (select %(bound)s::bigint)) as r
     ) as scheduled
     left join spread on spread.queue_id = stale.id
 )
