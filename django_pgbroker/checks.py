@@ -21,7 +21,7 @@ from django_pgbroker.domain.failures.retry_by_error import walk_error_policies
 from django_pgbroker.domain.options import NO_OPTIONS
 from django_pgbroker.domain.sensitive import looks_like_credential
 from django_pgbroker.plugins import import_middleware, load_drop_hook, load_function
-from django_pgbroker.registry import registry
+from django_pgbroker.registry import declares_schedules, registry
 from django_pgbroker.runtime.discovery import find_undiscovered
 from django_pgbroker.runtime.encryption import import_fernet
 
@@ -63,8 +63,16 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
         messages += _find_credentials(Error, "django_pgbroker.E020")
     if settings.middleware:
         messages += _check_middleware(settings.middleware)
-    if settings.schedules or any(each.schedules for each in registry.all()):
+    if declares_schedules():
         messages += _check_schedules()
+    if settings.inline and (settings.celery_beat or declares_schedules()):
+        messages.append(
+            Info(
+                "The project declares schedules, which don't run while PGBROKER['INLINE'] is True.",
+                hint="To run them, use PostgreSQL and replace INLINE with WORKER_IN_PROCESS.",
+                id="django_pgbroker.I003",
+            )
+        )
     return messages + _check_error_names()
 
 
@@ -83,11 +91,13 @@ def check_admin(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Check
 
 def check_job_modules(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
     """Warn about jobs in modules that workers don't import."""
+    listed = get_settings().job_modules
     return [
         CheckWarning(
             "This module defines jobs but is not imported at startup, so workers may not run them.",
-            hint=f"Move them to the app's jobs.py, or set PGBROKER['JOB_MODULES'] to "
-            f"{[*get_settings().job_modules, module]}.",
+            hint=f"Set PGBROKER['JOB_MODULES'] to {[*listed, 'jobs']}."
+            if "jobs" not in listed and "jobs" in module.split(".")[1:]
+            else f"Move them to the app's jobs.py, or set PGBROKER['JOB_MODULES'] to {[*listed, module]}.",
             obj=module,
             id="django_pgbroker.W009",
         )
@@ -96,16 +106,16 @@ def check_job_modules(app_configs: Sequence[AppConfig] | None, **_: Any) -> list
 
 
 def check_fixture_commands(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
-    """Warn if an earlier app hides the commands that keep jobs out of fixtures."""
+    """Warn if an earlier app hides the commands that keep jobs out of fixtures and out of the next test."""
     from django_pgbroker.management.overrides import find_replacing_app
 
     return [
         CheckWarning(
-            f"The {name} command of {app!r} replaces that of django_pgbroker, so it doesn't skip the job tables.",
+            f"The {name} command of {app!r} replaces that of django_pgbroker, so it doesn't {action} the job tables.",
             hint=f"List 'django_pgbroker' before {app!r} in INSTALLED_APPS. Both commands then apply.",
             id="django_pgbroker.W030",
         )
-        for name in ("dumpdata", "loaddata")
+        for name, action in (("dumpdata", "skip"), ("loaddata", "skip"), ("flush", "handle"))
         if (app := find_replacing_app(name))
     ]
 

@@ -52,7 +52,7 @@ from django_pgbroker.domain.names import check_job_type_name, is_built_in, sugge
 from django_pgbroker.domain.sensitive import hiding_invalid, read_encrypted, read_sensitive
 from django_pgbroker.domain.text import abridge, bounded_str
 from django_pgbroker.domain.typed.annotations import KnownClasses
-from django_pgbroker.domain.typed.conversion import Entered
+from django_pgbroker.domain.typed.conversion import Entered, Mismatch
 from django_pgbroker.domain.typed.handler_types import HandlerTypes, Upcaster
 from django_pgbroker.domain.typed.serialization import decode
 from django_pgbroker.domain.wrappers import inspect_signature
@@ -344,15 +344,20 @@ class JobType:
                 restored = {name: self.convert(name, value, strict=strict) for name, value in restored.items()}
             return self.bind((), restored, warn=warn)
 
-    def convert(self, name: str, value: object, *, strict: bool = True) -> object:
-        """Return one argument that was given as JSON as its annotated type."""
+    def convert(self, name: str, value: object, *, strict: bool = True, in_depth: bool = False) -> object:
+        """Return one argument that was given as JSON as its annotated type. ``in_depth`` also checks plain values."""
+        entered = Entered(get_current_timezone() if settings.USE_TZ else None, in_depth)
         try:
-            return self.types.convert_entered(name, value, Entered(get_current_timezone() if settings.USE_TZ else None))
+            return self.types.convert_entered(name, value, entered)
         except Exception as error:  # The constructor of a dataclass can raise anything.
             if not strict:
                 return value
-            reason = "" if name in self.sensitive else f" {abridge(bounded_str(error), 400).removesuffix('.')}."
-        raise InvalidArguments(self.name, name, f"The value doesn't fit its annotated type.{reason}")
+            if isinstance(error, Mismatch):
+                reason = f"Expected a valid {error.expected}" if name in self.sensitive else error.locate(name)
+            else:
+                reason = "The value doesn't fit its annotated type"
+                reason += "" if name in self.sensitive else f". {abridge(bounded_str(error), 400)}"
+        raise InvalidArguments(self.name, name, f"{reason.removesuffix('.')}.")
 
 
 class Registry:
@@ -545,3 +550,8 @@ def _takes_one_argument(function: Callable[..., Any], without: str | None = None
 
 def _is_async(handler: Callable[..., Any]) -> bool:
     return iscoroutinefunction(handler) or iscoroutinefunction(getattr(handler, "__call__", None))  # noqa: B004
+
+
+def declares_schedules() -> bool:
+    """Return whether the settings or a job type declare a schedule."""
+    return bool(get_settings().schedules) or any(each.schedules for each in registry.all())

@@ -16,7 +16,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.management.startup.checks import check_database, load_lazy_modules
 from django_pgbroker.management.startup.maintenance import MaintainedWorker
-from django_pgbroker.management.startup.report import report_job_types
+from django_pgbroker.management.startup.report import checking_schedules, report_job_types
 from django_pgbroker.runtime.clocks import BackoffTimer
 from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.worker.connection_budget import make_budget, shrink_pools
@@ -98,7 +98,8 @@ class InProcessWorkers:
             budget = make_budget(options, with_maintenance=True, query_limits=False)
             _write(f"pgbroker worker {options.name}: {options.describe_capacity()} in this web process. {budget}.")
             report_job_types(options, _write, is_verbose=False)
-            MaintainedWorker(worker).run()
+            with checking_schedules(alias, _write):
+                MaintainedWorker(worker).run()
         return worker
 
 

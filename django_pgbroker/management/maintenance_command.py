@@ -3,6 +3,7 @@
 import threading
 from argparse import ArgumentParser
 from collections.abc import Sequence
+from contextlib import nullcontext
 from typing import Any
 
 import psycopg
@@ -12,6 +13,7 @@ from django.db import Error
 from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.maintenance.base import MaintenanceTask
 from django_pgbroker.maintenance.runner import MaintenanceRunner
+from django_pgbroker.maintenance.scheduler import Scheduler
 from django_pgbroker.management.base import PrintableCommand
 from django_pgbroker.management.startup.checks import check_database
 from django_pgbroker.management.startup.health import (
@@ -20,6 +22,7 @@ from django_pgbroker.management.startup.health import (
     read_health_address,
     serving_health,
 )
+from django_pgbroker.management.startup.report import checking_schedules
 from django_pgbroker.metrics.exporter import Exporter
 from django_pgbroker.runtime.stopping import Stopping
 
@@ -51,7 +54,8 @@ class MaintenanceCommand(PrintableCommand):
         alias = database or current_database()
         check_database(alias, self.role)
         stopping = Stopping()
-        with stopping.on_signals():
+        checking = checking_schedules(alias, self.stdout.write, is_brief=once)
+        with stopping.on_signals(), checking if Scheduler in self.tasks else nullcontext():
             if once:
                 self._run_once(alias, stopping.drain)
             else:

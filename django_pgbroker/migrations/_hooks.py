@@ -4,10 +4,10 @@ They create a missing schema, repair roles, create partitions, and sync queues, 
 """
 
 import sys
-from contextlib import nullcontext
 from typing import Any, TextIO
 
 from django.apps import AppConfig
+from django.conf import settings
 from django.db import connections, router
 from django.db.migrations.loader import MigrationLoader
 from django.db.migrations.recorder import MigrationRecorder
@@ -18,9 +18,14 @@ from django_pgbroker.lazy import lazy_function
 from django_pgbroker.migrations._schema_change import HOW_TO_DISCARD, build_schema, restore_roles
 from django_pgbroker.migrations._schema_version import read_version
 from django_pgbroker.operations.databases import ignoring_inline
+from django_pgbroker.operations.schedules.sync_report import describe_sync
 from django_pgbroker.operations.setup.database_roles import read_access
-from django_pgbroker.operations.setup.installation import has_stored_work, is_installed, prepare_database
-from django_pgbroker.registry import registry
+from django_pgbroker.operations.setup.installation import (
+    has_stored_work,
+    is_installed,
+    loading_only_schedules,
+    prepare_database,
+)
 
 _forget_inline_jobs = lazy_function("django_pgbroker.inline.memory.forget_all")
 
@@ -33,7 +38,10 @@ def reconcile_schema(*, sender: AppConfig, using: str, **_: Any) -> None:
     """
     if not _is_ours(sender, using):
         return
-    is_migrated = sender.label in MigrationLoader(None, ignore_no_migrations=True).migrated_apps
+    is_migrated = (
+        sender.label not in settings.MIGRATION_MODULES
+        or sender.label in MigrationLoader(None, ignore_no_migrations=True).migrated_apps
+    )
     with connections[using].schema_editor() as schema_editor:
         schema_editor.execute(f"select pg_advisory_xact_lock({MIGRATE_LOCK})", params=None)
         if not is_migrated:
@@ -64,18 +72,20 @@ def prepare_migrated_schema(
         _forget_inline_jobs()  # The signal also follows the flush at the end of a transactional test.
     if not (_is_ours(sender, using) and is_installed(using)):
         return
-    for each in restore_roles(using):
+
+    def write(line: str) -> None:
         if verbosity:
-            (stdout or sys.stdout).write(f"  Fixed: {each.message}\n")
+            (stdout or sys.stdout).write(f"  {line}\n")
+
+    for each in restore_roles(using):
+        write(f"Fixed: {each.message}")
     if problem := read_access(using).explain_hidden_rows(tenancy=get_settings().tenancy):
         sys.stderr.write(f"Queues, limits and schedules were not synced. {' '.join(problem)}\n")
         return
-    # Workers declare the names and limits of Celery tasks. Only periodic tasks need the task modules here.
-    with nullcontext() if get_settings().celery_beat else registry.without_loading():
-        report = prepare_database(using)
-    for outcome, names in vars(report).items():
-        if verbosity and names and outcome != "unchanged":
-            (stdout or sys.stdout).write(f"  Schedules {outcome}: {', '.join(names)}\n")
+    with loading_only_schedules():
+        report = prepare_database(using, on_sync_error=write)
+    for line in describe_sync(report):
+        write(line)
 
 
 def _is_ours(sender: AppConfig, using: str) -> bool:

@@ -7,14 +7,17 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.failures.breakers import DeclaredBreaker, collect_breakers
 from django_pgbroker.domain.limits.declared import list_setting_limits
 from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT
+from django_pgbroker.lazy import lazy_function
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.enqueue_rules import sync_enqueue_rules
-from django_pgbroker.runtime.key_holders import update_older_keys
-from django_pgbroker.store.failures.quarantine import share_quarantine
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits.definitions import declare_limits, has_limits, lock_limits
 from django_pgbroker.store.limits.fair_queues import set_fair_queues
 from django_pgbroker.store.names import Names, add_names
+
+# Every migrate imports this module, and few projects need these.
+_share_quarantine = lazy_function("django_pgbroker.store.failures.quarantine.share_quarantine")
+_update_older_keys = lazy_function("django_pgbroker.runtime.key_holders.update_older_keys")
 
 
 def list_declared_breakers() -> list[DeclaredBreaker]:
@@ -37,9 +40,9 @@ def sync_limits(alias: str) -> None:
     for job_type in registry.all():
         if job_type.aliases:
             with gateway.all_or_nothing(read_committed=True):
-                share_quarantine(gateway, job_type.names)
+                _share_quarantine(gateway, job_type.names)
         if job_type.upcasters and job_type.deduplication:
-            update_older_keys(gateway, job_type)
+            _update_older_keys(gateway, job_type)
     sync_enqueue_rules(gateway)
 
 

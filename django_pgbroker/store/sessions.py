@@ -27,6 +27,10 @@ def limit_scheduler_transaction(gateway: CallerGateway) -> None:
     gateway.execute("limit_scheduler_transaction", {"milliseconds": int(FROZEN_SECONDS * 1000)})
 
 
+def has_scheduler_session(gateway: CallerGateway) -> bool:
+    return bool(gateway.fetch("has_scheduler_session")[0][0])
+
+
 def terminate_frozen_sessions(gateway: Gateway, batch: int) -> list[str]:
     """Terminate pgbroker sessions whose transactions wait for a silent client. Return their application names."""
     with gateway.transaction():

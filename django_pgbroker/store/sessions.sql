@@ -85,6 +85,22 @@ with frozen as materialized (
 select application_name from frozen where pg_terminate_backend(pid);
 
 
+-- name: has_scheduler_session
+-- purpose: check whether a process that runs the schedules is connected
+-- params:
+-- returns: a boolean
+-- moves:
+-- locks:   none
+-- index:
+select exists (
+    select
+    from pg_stat_activity
+    where datname = current_database()
+      and application_name ~ '^pgbroker (maintenance|scheduler)( |$)'
+      and application_name <> 'pgbroker maintenance reaper'
+);
+
+
 -- name: read_clock
 -- purpose: read the database's time
 -- params:

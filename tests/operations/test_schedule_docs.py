@@ -22,7 +22,7 @@ BLOCKS = re.findall(r"^```(python|console)\n(.*?)^```", PAGE, re.MULTILINE | re.
 def handlers(schedules):
     schedules.set_clock(NOON)
     yield
-    for name in ("shop.report", "shop.poll"):
+    for name in ("shop.report", "shop.poll", "shop.export_hour"):
         registry.forget(name)
 
 

@@ -223,11 +223,11 @@ class Command(PrintableCommand):
             self.stderr.write(self.style.WARNING(f"pgbroker {label} {options.name}: {warning}"))
 
     def _reporting(
-        self, workers: Sequence[WorkerOptions], disconnect: Callable[[], None]
+        self, workers: Sequence[WorkerOptions], disconnect: Callable[[], None], *, with_maintenance: bool
     ) -> AbstractContextManager[None]:
         report_job_types(workers[0], self.stdout.write, is_verbose=self._is_verbose)
         self.stdout.flush()
-        return checking_setup(workers, disconnect)
+        return checking_setup(workers, disconnect, self.stdout.write, with_maintenance=with_maintenance)
 
     def _run_supervisor(self, workers: Sequence[WorkerOptions], processes: int, *, with_maintenance: bool) -> int:
         if not 1 <= processes <= MAX_PROCESSES:
@@ -244,7 +244,7 @@ class Command(PrintableCommand):
             until_empty=until_empty,
             has_new_jobs=partial(_has_new_jobs, workers, set()),
         )
-        with self._reporting(workers, _close_connections):
+        with self._reporting(workers, _close_connections, with_maintenance=with_maintenance):
             _close_connections()
             status = supervisor.run()
         self.stdout.write(f"pgbroker supervisor {workers[0].name} stopped.")
@@ -288,7 +288,9 @@ class Command(PrintableCommand):
         with (
             serving_health(self._health, worker.health, exporter, self.stdout),
             worker.stopping.on_signals(escalates=position is None),
-            self._reporting([options], connections.close_all) if reports else nullcontext(),
+            self._reporting([options], connections.close_all, with_maintenance=with_maintenance)
+            if reports
+            else nullcontext(),
             job_log.enabled() if self._is_verbose else nullcontext(),
         ):
             status = maintained.run()

@@ -1,24 +1,36 @@
-"""The startup report of ``pgbroker_worker``: its job types, and warnings about the project's setup."""
+"""The startup report of a worker or scheduler: its job types, and warnings about the project's setup."""
 
 import textwrap
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import product
 
+from django.conf import settings as django_settings
+from django.db import Error, connections
+
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.names import INTERNAL_JOB_TYPES
 from django_pgbroker.operations.databases import committing
 from django_pgbroker.operations.doctor.finding import Level
 from django_pgbroker.operations.doctor.schedules import compare_declared_schedules
 from django_pgbroker.operations.doctor.workers import find_unserved_queues
+from django_pgbroker.operations.schedules.health import lacks_scheduler
+from django_pgbroker.operations.schedules.occurrences import find_queues
+from django_pgbroker.operations.schedules.sync import list_declared
+from django_pgbroker.operations.schedules.sync_report import describe_sync
+from django_pgbroker.operations.setup.installation import try_to_sync_schedules
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.worker.options import ALL_QUEUES, WorkerOptions
+
+type Check = Callable[[str], None]
+type Writer = Callable[[str], object]
 
 _MAX_LISTED = 20
 
@@ -29,7 +41,7 @@ _GRACE_SECONDS = 3.0
 _WAIT_SECONDS = 2.0
 
 
-def report_job_types(options: WorkerOptions, write: Callable[[str], object], *, is_verbose: bool) -> None:
+def report_job_types(options: WorkerOptions, write: Writer, *, is_verbose: bool) -> None:
     """Print and log the project's job types that the worker runs, and warn if the project has none."""
     names = sorted({registry.get(name).name for name in options.job_type_names() if not _is_internal(name)})
     if names:
@@ -54,20 +66,60 @@ def _is_internal(job_type: str) -> bool:
 
 
 @contextmanager
-def checking_setup(workers: Sequence[WorkerOptions], disconnect: Callable[[], None]) -> Iterator[None]:
-    """Run the setup checks once in a background thread, so that they cannot delay or stop the worker.
+def checking_setup(
+    workers: Sequence[WorkerOptions], disconnect: Callable[[], None], write: Writer, *, with_maintenance: bool
+) -> Iterator[None]:
+    """Run the setup checks of ``pgbroker_worker``. With ``DEBUG``, sync the schedules first.
 
-    With ``max_connections`` they run first, because their connection would exceed the limit later.
+    With ``max_connections`` the checks run before the worker, because their connection would exceed the limit later.
     """
-    worker_exited, options = threading.Event(), workers[0]
+    options = workers[0]
     served = {each.database: [share.name for share in each.queues] for each in workers}
     # Check every database, because each needs a worker to forward its jobs.
     databases = options.settings.databases if options.database in options.settings.databases else [options.database]
+    checks: list[Check] = [partial(_check_queues, served), _check_schedules]
+    if not (with_maintenance or options.until_empty):
+        checks.append(_check_scheduler)
+    _sync_if_debugging(databases, disconnect, write)
+    with _checking(checks, databases, disconnect, is_first=bool(options.max_connections), is_brief=options.until_empty):
+        yield
+
+
+@contextmanager
+def checking_schedules(database: str, write: Writer, *, is_brief: bool = False) -> Iterator[None]:
+    """Like ``checking_setup()``, for the other processes that run schedules. ``is_brief`` if one exits by itself."""
+    _sync_if_debugging([database], connections.close_all, write)
+    with _checking([_check_schedules, _check_scheduled_queues], [database], connections.close_all, is_brief=is_brief):
+        yield
+
+
+def _sync_if_debugging(databases: Sequence[str], disconnect: Callable[[], None], write: Writer) -> None:
+    """In production only a deploy may sync, or a worker that restarts with old code would undo it."""
+    if not django_settings.DEBUG:
+        return
+    for database in databases:
+        # The worker reports an unreachable database, and waits for it.
+        with suppress(Error), all_tenants(), committing(database):
+            for line in describe_sync(try_to_sync_schedules(database)):
+                write(line)
+    disconnect()
+
+
+@contextmanager
+def _checking(
+    checks: Sequence[Check],
+    databases: Sequence[str],
+    disconnect: Callable[[], None],
+    *,
+    is_brief: bool,
+    is_first: bool = False,
+) -> Iterator[None]:
+    """Run the checks once in a background thread, so that they cannot delay or stop the process."""
+    has_exited = threading.Event()
 
     def run() -> None:
-        if not options.max_connections and worker_exited.wait(_GRACE_SECONDS) and not options.until_empty:
+        if not is_first and has_exited.wait(_GRACE_SECONDS) and not is_brief:
             return
-        checks: list[Callable[[str], None]] = [partial(_check_queues, served), _check_schedules]
         for database, check in product(databases, checks):
             try:
                 with all_tenants(), committing(database):
@@ -78,33 +130,68 @@ def checking_setup(workers: Sequence[WorkerOptions], disconnect: Callable[[], No
 
     thread = threading.Thread(target=run, name="pgbroker-setup-checks", daemon=True)
     thread.start()
-    if options.max_connections:
+    if is_first:
         thread.join(_WAIT_SECONDS)
     try:
         yield
     finally:
-        worker_exited.set()
-        if options.until_empty:
+        has_exited.set()
+        if is_brief:
             thread.join(_WAIT_SECONDS)
 
 
 def _check_queues(served: Mapping[str, Sequence[str]], database: str) -> None:
-    own = served.get(database, ())
-    if ALL_QUEUES not in own and (queues := find_unserved_queues(database, own)):
-        option = f" --database {database}" if get_settings().has_several_databases else ""
+    if ALL_QUEUES not in (own := served.get(database, ())):
+        queues = find_unserved_queues(database, own, _list_scheduled_queues(database))
+        _warn_of_unserved(database, queues, ", or change --queues here")
+
+
+def _check_scheduled_queues(database: str) -> None:
+    if scheduled := _list_scheduled_queues(database):
+        _warn_of_unserved(
+            database, [name for name in find_unserved_queues(database, (), scheduled) if name in scheduled]
+        )
+
+
+def _list_scheduled_queues(database: str) -> set[str]:
+    """Leave out the built-in job types, which Celery's workers run without listing their queue."""
+    queues: set[str] = set()
+    with suppress(ConfigurationError):  # _check_schedules() reports it.
+        for each in list_declared(database) if database in get_settings().databases else ():
+            if not getattr(each.spec.target, "job", "").startswith("pgbroker."):
+                queues |= find_queues(each.spec, each.tenant)
+    return queues
+
+
+def _warn_of_unserved(database: str, queues: Sequence[str], alternative: str = "") -> None:
+    if queues:
         telemetry.warning(
             "worker.unserved_queues",
             f"No running worker serves the {'queue' if len(queues) == 1 else 'queues'} {_list_some(queues)}. Run "
-            f"`manage.py pgbroker_worker --queues {','.join(queues[:_MAX_LISTED])}{option}`, or change --queues "
-            "here.",
+            f"`manage.py pgbroker_worker --queues {','.join(queues[:_MAX_LISTED])}{_database_option(database)}`"
+            f"{alternative}.",
             queues=_Names(queues),
+        )
+
+
+def _database_option(database: str) -> str:
+    return f" --database {database}" if get_settings().has_several_databases else ""
+
+
+def _check_scheduler(database: str) -> None:
+    if lacks_scheduler(database):
+        telemetry.warning(
+            "schedule.no_scheduler",
+            "No process is running the schedules, and this worker has --no-maintenance. Remove that option, or run "
+            f"`manage.py pgbroker_scheduler{_database_option(database)}`.",
+            database=database,
         )
 
 
 def _check_schedules(database: str) -> None:
     finding = compare_declared_schedules(database)
     if finding.level is not Level.OK:
-        telemetry.warning("schedule.out_of_sync", f"{finding.summary} {finding.remedy}")
+        telemetry.warning("schedule.out_of_sync", f"{finding.summary} {finding.remedy}", database=database)
 
 
 def _list_some(names: Sequence[str]) -> str:

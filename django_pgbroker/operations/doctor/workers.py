@@ -176,12 +176,12 @@ def _has_jobs(queue: QueueOverview) -> bool:
     return any((queue.pending, queue.running, queue.scheduled, queue.parked, queue.blocked))
 
 
-def find_unserved_queues(database: str, own_queues: Collection[str]) -> list[str]:
-    """Return the unpaused queues without a live worker that have pending jobs or are a job type's default queue."""
+def find_unserved_queues(database: str, own_queues: Collection[str], needed: Collection[str] = ()) -> list[str]:
+    """Return the unpaused queues without a live worker that have pending jobs, are a default or are ``needed``."""
     queues = Queue.objects.using(database)
     paused = queues.filter(paused_at__isnull=False).values_list("name", flat=True)
     ignored = {*own_queues, *paused, *served_queue_names(list_workers(database))}
-    routed = _find_default_queues(database) if database in get_settings().databases else set()
+    routed = {*needed, *(_find_default_queues(database) if database in get_settings().databases else ())}
     # The sampled counts are out of date if no worker was running, so query the jobs.
     others = queues.exclude(name__in=ignored | routed).order_by("-pk").values_list("pk", "name")[:_MAX_SEARCHED]
     gateway = open_caller_gateway(database)

@@ -7,12 +7,14 @@ from typing import Any
 
 from django.db.models import Count, DurationField, ExpressionWrapper, F, Max, Q, Sum
 
-from django_pgbroker.conf import current_database
+from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
 from django_pgbroker.domain.schedules.status import ScheduleStatus
 from django_pgbroker.models import Schedule, ScheduleRun
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.operations.schedules.overview import status_condition
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.schedules.overview import LATE_AFTER, status_condition
+from django_pgbroker.store.sessions import has_scheduler_session
 
 #: The period in which the scheduler's delay is measured.
 PUNCTUALITY_PERIOD = timedelta(hours=1)
@@ -86,6 +88,14 @@ def read_schedule_health(using: str | None = None) -> ScheduleHealth:
         failures=failures,
         punctuality=_measure_punctuality(database),
     )
+
+
+def lacks_scheduler(database: str) -> bool:
+    """Return whether schedules are waiting, and no process that would run them is connected."""
+    waiting = Schedule.objects.using(database).active().filter(wake_at__isnull=False)
+    if get_settings().transaction_pooler:  # It hides its clients, so only a late schedule is evidence.
+        return bool(waiting.filter(wake_at__lt=Clock() - LATE_AFTER).exists())
+    return bool(waiting.exists()) and not has_scheduler_session(open_caller_gateway(database))
 
 
 def _measure_punctuality(database: str) -> Punctuality:

@@ -3,7 +3,6 @@
 import json
 from collections.abc import Iterable, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass, field
 from datetime import datetime
 
 from django.db import DatabaseError, IntegrityError
@@ -27,6 +26,7 @@ from django_pgbroker.operations.schedules.changes import (
     write_definition,
 )
 from django_pgbroker.operations.schedules.occurrences import check_target, find_queues, require_local_queues
+from django_pgbroker.operations.schedules.sync_report import SyncReport as SyncReport  # noqa: PLC0414
 from django_pgbroker.registry import registry
 from django_pgbroker.store.errors import EnqueueConflict, is_lock_timeout
 from django_pgbroker.store.schedules.definitions import (
@@ -40,29 +40,6 @@ from django_pgbroker.store.schedules.definitions import (
 
 #: The lock timeout for the rest of a sync after one wait has timed out.
 _SHORT_LOCK_TIMEOUT_MILLISECONDS = 200
-
-
-@dataclass
-class SyncReport:
-    """The result of `sync_schedules()`, as lists of schedule names.
-
-    Attributes:
-        created: New schedules.
-        changed: Schedules whose definition changed.
-        removed: Schedules that are no longer declared in code. They stop running but keep their history.
-        restored: Removed schedules that are declared again. They resume from now.
-        unchanged: Schedules that were already up to date.
-        held: Schedules skipped because another transaction is changing or creating them. The next sync tries again.
-        refused: Schedules that could not be synced, as a dict that maps each name to the reason.
-    """
-
-    created: list[str] = field(default_factory=list)
-    changed: list[str] = field(default_factory=list)
-    removed: list[str] = field(default_factory=list)
-    restored: list[str] = field(default_factory=list)
-    unchanged: list[str] = field(default_factory=list)
-    held: list[str] = field(default_factory=list)
-    refused: dict[str, str] = field(default_factory=dict)
 
 
 def list_declared(database: str | None = None) -> list[DeclaredSchedule]:
@@ -97,9 +74,11 @@ def _belongs_in(database: str, declared: DeclaredSchedule) -> bool:
 def sync_schedules(*, using: str | None = None, source: str = "code") -> SyncReport:
     """Sync the schedules declared in code to the database, in one transaction.
 
-    `migrate` calls this for you. It only changes schedules that belong to this project's `SCHEDULE_OWNER`, never ones
-    created manually. Disabled schedules stay disabled. If a schedule's run times change, they apply from now on. A
-    schedule that has ended can stay in your code.
+    `migrate` calls this for you, and so does a worker that starts with `DEBUG` on.
+
+    It only changes schedules that belong to this project's `SCHEDULE_OWNER`, never ones created manually. Disabled
+    schedules stay disabled. If a schedule's run times change, they apply from now on. A schedule that has ended can
+    stay in your code.
 
     A schedule that another transaction locks for more than 3 seconds is left for the next sync. Schedules that cannot
     be synced are logged as warnings.

@@ -1,5 +1,7 @@
 """Check that a database is installed and has this release's migrations, and prepare it after ``migrate``."""
 
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 
 from django.db import DatabaseError, connections, transaction
@@ -11,9 +13,11 @@ from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
 from django_pgbroker.domain.queue_settings import IDS_PER_DATABASE, id_range_of
+from django_pgbroker.lazy import lazy_function
 from django_pgbroker.models import DeadLetter, Job, Schedule
 from django_pgbroker.operations.databases import is_same_database, open_caller_gateway
-from django_pgbroker.operations.schedules.sync import SyncReport, sync_schedules
+from django_pgbroker.operations.schedules.sync_report import SyncReport
+from django_pgbroker.registry import declares_schedules, registry
 from django_pgbroker.runtime.declarations import sync_limits
 from django_pgbroker.runtime.names import declare_names
 from django_pgbroker.store.errors import is_not_migrated
@@ -22,6 +26,8 @@ from django_pgbroker.store.partitions import ensure_partitions
 from django_pgbroker.tenancy import all_tenants
 
 _APP_LABEL = "django_pgbroker"
+
+_sync: Callable[..., SyncReport] = lazy_function("django_pgbroker.operations.schedules.sync.sync_schedules")
 
 
 def is_installed(alias: str) -> bool:
@@ -73,14 +79,24 @@ def require_id_range(alias: str) -> None:
     )
 
 
-def prepare_database(alias: str) -> SyncReport:
+def prepare_database(alias: str, on_sync_error: Callable[[str], object] = lambda message: None) -> SyncReport:
     """Create missing names, limits and partitions, and sync the declared schedules. This runs after every migrate."""
     with all_tenants():
         _start_ids(alias)
-        declare_names(alias)
-        _sync_limits(alias)
         _prepare_partitions(alias)
-        return _sync_schedules(alias) if alias in get_settings().databases else SyncReport()
+        return declare_in_database(alias, on_sync_error)
+
+
+def declare_in_database(alias: str, on_sync_error: Callable[[str], object] = lambda message: None) -> SyncReport:
+    """Store the names, limits and schedules that the code declares."""
+    declare_names(alias)
+    _sync_limits(alias)
+    return try_to_sync_schedules(alias, on_sync_error)
+
+
+def loading_only_schedules() -> AbstractContextManager[object]:
+    """Import Celery's task modules only for periodic tasks. Workers declare the names and limits of the others."""
+    return nullcontext() if get_settings().celery_beat else registry.without_loading()
 
 
 def _start_ids(alias: str) -> None:
@@ -100,13 +116,21 @@ def _sync_limits(alias: str) -> None:
             raise
 
 
-def _sync_schedules(alias: str) -> SyncReport:
-    """Log a failure instead of raising it, because an invalid schedule must not stop a deploy."""
+def try_to_sync_schedules(alias: str, on_error: Callable[[str], object] = lambda message: None) -> SyncReport:
+    """Log a failure instead of raising it, because an invalid schedule must not stop a deploy or a worker."""
     try:
-        return sync_schedules(using=alias)
+        if alias in get_settings().databases and (declares_schedules() or _has_synced_schedules(alias)):
+            return _sync(using=alias)
     except (PgbrokerError, DatabaseError) as error:
-        telemetry.warning("schedule.not_synced", f"Schedules declared in code were not synced: {error}", database=alias)
-        return SyncReport()
+        message = f"Schedules declared in code were not synced: {error}"
+        telemetry.warning("schedule.not_synced", message, database=alias)
+        on_error(message)
+    return SyncReport()
+
+
+def _has_synced_schedules(alias: str) -> bool:
+    with transaction.atomic(alias):  # After migrating backwards, the table does not exist.
+        return Schedule.objects.using(alias).filter(owner=get_settings().schedule_owner, removed_at=None).exists()
 
 
 def _prepare_partitions(alias: str) -> None:

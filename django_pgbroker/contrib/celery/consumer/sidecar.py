@@ -32,6 +32,7 @@ from django_pgbroker.domain.names import OUTBOX_QUEUE, find_route, is_built_in, 
 from django_pgbroker.management.startup.checks import check_database
 from django_pgbroker.management.startup.maintenance import MaintainedWorker
 from django_pgbroker.management.startup.processes import set_title
+from django_pgbroker.management.startup.report import checking_schedules
 from django_pgbroker.models import Worker as WorkerRow
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.lifecycle import worker_event
@@ -80,6 +81,10 @@ class SidecarOptions(WorkerOptions):
     def list_weights(self, queues: Iterable[str]) -> dict[str, int]:
         """Leave out a queue that is only served for the built-in jobs, because its tasks still need a worker."""
         return {name: 1 for name in self.named_queues if name in self.task_queues or name == OUTBOX_QUEUE}
+
+
+def _log_sync(line: str) -> None:
+    telemetry.info("schedule.synced", line)
 
 
 def _is_own(job_type: str) -> bool:
@@ -154,7 +159,8 @@ class Sidecar:
         status = 1
         try:
             check_database(worker.options.database)
-            status = MaintainedWorker(worker).run()
+            with checking_schedules(worker.options.database, _log_sync):
+                status = MaintainedWorker(worker).run()
         except Exception as error:
             telemetry.error("worker.start_failed", f"Can't consume from pgbroker://. {error}", exc_info=error)
         finally:

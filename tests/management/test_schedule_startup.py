@@ -1,0 +1,137 @@
+"""A declared schedule runs, or the process that starts says why not."""
+
+import logging
+import threading
+from contextlib import contextmanager
+from io import StringIO
+
+import pytest
+from django.core.management import call_command
+from django.core.management.sql import emit_post_migrate_signal
+
+from django_pgbroker import create_schedule, job, sync_schedules
+from django_pgbroker.checks import check_settings
+from django_pgbroker.in_process.runner import InProcessWorkers
+from django_pgbroker.management.startup import report
+from django_pgbroker.models import Schedule
+from django_pgbroker.operations.schedules.health import lacks_scheduler
+from django_pgbroker.registry import registry
+from django_pgbroker.runtime.connections import open_connection
+from django_pgbroker.worker.options import QueueShare, WorkerOptions
+from tests.maintenance.waiting import wait_until
+from tests.messages import mentions
+
+pytestmark = pytest.mark.usefixtures("broker_database")
+
+DAILY = {"job": "t.tick", "cron": "0 0 1 1 *"}
+
+
+@pytest.fixture(autouse=True)
+def declare(settings, monkeypatch, caplog):
+    monkeypatch.setattr(report, "_GRACE_SECONDS", 0)
+    monkeypatch.setattr(report, "_WAIT_SECONDS", 60)
+    caplog.set_level(logging.WARNING, "django_pgbroker")
+    job("t.tick")(lambda: None)
+
+    def declare(**schedules):
+        settings.PGBROKER = {"SCHEDULES": schedules, "POLL_MAX_SECONDS": 0.1}
+
+    yield declare
+    registry.forget("t.tick")
+
+
+def logged(caplog, event):
+    return [record for record in caplog.records if getattr(record, "event", "") == event]
+
+
+@contextmanager
+def running(kind):
+    if kind == "in_process":
+        workers = InProcessWorkers()
+        thread = threading.Thread(target=workers.run)
+        thread.start()
+        try:
+            yield
+        finally:
+            workers.stop()
+            thread.join(60)
+    else:
+        call_command(
+            f"pgbroker_{kind}", *{"worker": ["--until-empty", "--no-maintenance"], "scheduler": ["--once"]}[kind]
+        )
+        yield
+    for thread in threading.enumerate():
+        if thread.name == "pgbroker-setup-checks":
+            thread.join(60)
+
+
+def stored():
+    return {each.name: each.definition["cron"] for each in Schedule.objects.active()}
+
+
+@pytest.mark.parametrize("kind", ["worker", "scheduler", "in_process"])
+@pytest.mark.parametrize("debug", [True, False])
+def test_a_process_syncs_with_debug_and_warns_without(declare, settings, caplog, kind, debug):
+    declare(changed=DAILY, removed=DAILY)
+    sync_schedules()
+    before = stored()
+    declare(changed=DAILY | {"cron": "0 0 2 1 *"}, new=DAILY)
+    settings.DEBUG = debug
+
+    with running(kind):
+        wait_until(lambda: stored() != before or logged(caplog, "schedule.out_of_sync"), "it syncs or warns")
+
+    assert stored() == ({"changed": "0 0 2 1 *", "new": "0 0 1 1 *"} if debug else before)
+    assert len(logged(caplog, "schedule.out_of_sync")) == (not debug)
+
+
+def test_removing_the_last_schedule_takes_effect(declare):
+    declare(last=DAILY)
+    sync_schedules()
+    declare()
+
+    emit_post_migrate_signal(0, False, "default")
+
+    assert not stored()
+
+
+@pytest.mark.parametrize("kind", ["worker", "scheduler"])
+def test_a_schedule_whose_queue_no_worker_serves(declare, caplog, kind):
+    declare(nightly=DAILY | {"queue": "reports"})
+
+    with running(kind):
+        [record] = logged(caplog, "worker.unserved_queues")
+
+    assert "reports" in record.fields["queues"]
+
+
+def test_a_worker_without_maintenance_warns_if_nothing_runs_the_schedules(declare, caplog):
+    declare(nightly=DAILY)
+    assert not lacks_scheduler("default")
+    sync_schedules()
+    with open_connection("default", "maintenance scheduler"):
+        assert not lacks_scheduler("default")
+    wait_until(lambda: lacks_scheduler("default"), "the session has ended")
+
+    options = WorkerOptions((QueueShare("default"),), max_connections=20)
+    with (
+        open_connection("default", "maintenance reaper"),
+        report.checking_setup([options], report.connections.close_all, print, with_maintenance=False),
+    ):
+        assert len(logged(caplog, "schedule.no_scheduler")) == 1
+
+
+def test_migrate_prints_why_a_schedule_was_skipped(declare):
+    create_schedule("taken", DAILY, actor="ada")
+    declare(taken=DAILY, typo=DAILY | {"job": "t.tock"})
+
+    emit_post_migrate_signal(1, False, "default", stdout=(stdout := StringIO()))
+
+    assert mentions(stdout.getvalue(), "taken", "manually", "typo", "t.tock", "pgbroker_schedules sync")
+
+
+def test_a_check_says_that_inline_mode_runs_no_schedules(settings):
+    for schedules, expected in (({}, []), ({"nightly": DAILY}, ["django_pgbroker.I003"])):
+        settings.PGBROKER = {"INLINE": True, "SCHEDULES": schedules}
+
+        assert [each.id for each in check_settings(None)] == expected
