@@ -27,11 +27,13 @@ def broker_clock(db: None) -> Iterator["FrozenClock"]:
 
 @pytest.fixture(autouse=True)
 def _pgbroker_cleanup(request: pytest.FixtureRequest) -> Iterator[None]:
-    """Call ``reset_broker()`` after each transactional test."""
+    """Call ``reset_broker()`` after a transactional test, if ``flush`` hasn't, as with ``available_apps``."""
     if "django_pgbroker.models" not in sys.modules or "django_db_blocker" not in request.fixturenames:
         yield
         return
     blocker = request.getfixturevalue("django_db_blocker")
+    if cleanup := sys.modules.get("django_pgbroker.testing.cleanup"):
+        cleanup.flushed.clear()
     yield
     if _is_transactional(request):
         from django_pgbroker.testing.cleanup import reset_if_installed

@@ -1,4 +1,4 @@
-"""Support for overriding Django's ``dumpdata``, ``loaddata`` and ``shell`` commands.
+"""Support for overriding Django's ``dumpdata``, ``loaddata``, ``flush`` and ``shell`` commands.
 
 Jobs are kept out of fixtures because their rows cannot be loaded safely: the IDs of queues and job types differ between
 databases, and ``loaddata`` would set the job sequence back to IDs that archived jobs already have.

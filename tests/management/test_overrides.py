@@ -1,4 +1,4 @@
-"""Another app can override dumpdata, loaddata and shell too, before or after django_pgbroker in INSTALLED_APPS."""
+"""Another app can override dumpdata, loaddata, flush and shell too, before or after django_pgbroker in INSTALLED_APPS."""
 
 import sys
 from importlib import import_module
@@ -9,7 +9,7 @@ from django.core.management import get_commands, load_command_class
 
 from django_pgbroker.checks import check_fixture_commands
 
-pytestmark = [pytest.mark.oldest, pytest.mark.parametrize("name", ["dumpdata", "loaddata", "shell"])]
+pytestmark = [pytest.mark.oldest, pytest.mark.parametrize("name", ["dumpdata", "loaddata", "flush", "shell"])]
 
 
 @pytest.fixture

@@ -37,6 +37,30 @@ def test_marker(n):
     leave_a_job()
 """
 
+FLUSHED = """
+from django.test import TransactionTestCase
+from django_pgbroker.models import Schedule
+from django_pgbroker.testing import assert_not_enqueued
+from shop.jobs import daily_report
+
+class Plain(TransactionTestCase):
+    def test_first(self):
+        assert_not_enqueued()
+        self.assertEqual(Schedule.objects.count(), 1)
+        daily_report.enqueue()
+
+    test_second = test_first
+
+class AvailableApps(Plain):
+    available_apps = ["django_pgbroker", "shop"]
+
+class SerializedRollback(Plain):
+    serialized_rollback = True
+
+class ResetSequences(Plain):
+    reset_sequences = True
+"""
+
 TWO_DATABASES = """
 from django.contrib.auth.models import Group
 from django.db import IntegrityError, transaction
@@ -80,8 +104,11 @@ def shop(project):
 
 
 @pytest.mark.extended
-def test_the_examples_pass_in_parallel(shop):
-    assert f"Ran {PAGE.count('    def test_')} tests" in shop.run("-m", "django", "test", "--noinput", "--parallel=2")
+@pytest.mark.parametrize("option", ["--parallel=2", "--parallel=1"])
+def test_the_examples_pass_with_djangos_runner_and_flush_cleans_up(shop, option):
+    (shop.folder / "test_flushed.py").write_text(FLUSHED)
+
+    assert f"Ran {PAGE.count('    def test_') + 8} tests" in shop.run("-m", "django", "test", "--noinput", option)
 
 
 def test_the_examples_pass_with_pytest_and_the_plugin_cleans_up(shop):
