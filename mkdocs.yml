@@ -43,6 +43,7 @@ nav:
       - start/local-development.md
       - start/celery.md
       - start/django-tasks.md
+      - start/other-queues.md
       - start/recipes.md
   - Write:
       - write/jobs.md
