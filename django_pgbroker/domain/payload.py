@@ -11,7 +11,7 @@ from decimal import Decimal
 from enum import Enum
 from json.encoder import encode_basestring
 from types import MappingProxyType
-from typing import Any
+from typing import Any, NoReturn
 
 from django_pgbroker.domain.errors import InvalidPayload, PayloadTooLarge
 from django_pgbroker.domain.redaction import redact
@@ -33,6 +33,7 @@ RESERVED_KEYS = frozenset({TYPES_KEY, VALUE_KEY, FILE_KEY, ENCRYPTED_KEY})
 _MAX_PLAIN = 1 << 64
 _MIN_PLAIN = -_MAX_PLAIN
 _PLAIN_KEY = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,199}")
+_STRING_OR_CONSTANT = re.compile(r'"(?:[^"\\]|\\.)*+"|NaN|-?Infinity')
 _TRUNCATED = " … [truncated, {length} characters in all]"
 
 _HINTS = {
@@ -67,10 +68,19 @@ def encode_arguments(arguments: Mapping[str, object], limit: int = DEFAULT_LIMIT
     return encode_saved_value(arguments if type(arguments) is dict else dict(arguments), "arguments", limit)
 
 
-def read_json(text: str, **options: Any) -> Any:
-    """Parse JSON that a user entered, like ``json.loads()``, but raise ``ValueError`` if it is nested too deeply."""
+def read_json(text: str) -> Any:
+    """Parse JSON that a user entered, or raise ``ValueError``. A ``JSONDecodeError`` has the position."""
+
+    def refuse_constant(name: str) -> NoReturn:
+        position = next(each.start() for each in _STRING_OR_CONSTANT.finditer(text) if each[0] == name)
+        raise json.JSONDecodeError(f"{name} is not allowed", text, position)
+
     try:
-        return json.loads(text, **options)
+        return json.loads(text, parse_constant=refuse_constant)
+    except json.JSONDecodeError:
+        raise
+    except ValueError:
+        raise ValueError("An integer has too many digits") from None
     except RecursionError:
         raise ValueError(f"The value is nested more than {MAX_DEPTH} levels deep") from None
 

@@ -44,6 +44,7 @@ paths:
         "400": {$ref: "#/components/responses/Error"}
         "403": {$ref: "#/components/responses/Error"}
         "409": {$ref: "#/components/responses/Error"}
+        "411": {$ref: "#/components/responses/Error"}
         "413": {$ref: "#/components/responses/Error"}
         "415": {$ref: "#/components/responses/Error"}
         "422": {$ref: "#/components/responses/Error"}
@@ -109,6 +110,7 @@ paths:
         "403": {$ref: "#/components/responses/Error"}
         "404": {$ref: "#/components/responses/Error"}
         "409": {$ref: "#/components/responses/Error"}
+        "411": {$ref: "#/components/responses/Error"}
         "413": {$ref: "#/components/responses/Error"}
         "415": {$ref: "#/components/responses/Error"}
         "503": {$ref: "#/components/responses/TryLater"}
@@ -125,6 +127,7 @@ paths:
         "403": {$ref: "#/components/responses/Error"}
         "404": {$ref: "#/components/responses/Error"}
         "409": {$ref: "#/components/responses/Error"}
+        "411": {$ref: "#/components/responses/Error"}
         "413": {$ref: "#/components/responses/Error"}
         "415": {$ref: "#/components/responses/Error"}
         "503": {$ref: "#/components/responses/TryLater"}
@@ -244,6 +247,7 @@ components:
         - {const: action_refused, description: 409 The action is not possible in the job's state.}
         - {const: result_not_stored, description: 410 The result was not stored or has been deleted.}
         - {const: token_expired, description: 410 The progress token has expired.}
+        - {const: length_required, description: 411 The body is chunked and the server uses WSGI.}
         - {const: payload_too_large, description: 413 The body or the arguments are too large.}
         - {const: unsupported_media_type, description: 415 The content type is not application/json.}
         - {const: invalid_arguments, description: 422 The arguments don't match the handler.}

@@ -21,7 +21,7 @@ type View = Callable[..., HttpResponse]
 #: The status and message of each error code. Clients rely on the codes, so they never change. An exception's own
 #: message can quote a job's error or the server's configuration. It is sent only where the message here is empty.
 ERRORS = {
-    "invalid_json": (400, "The body must be a JSON object in UTF-8, without NaN, Infinity or very deep nesting."),
+    "invalid_json": (400, "The body must be a JSON object in UTF-8."),
     "invalid_option": (400, ""),
     "not_permitted": (403, "This request is not permitted. Check your credentials, the action and the job type."),
     "csrf_failed": (403, "Send the X-CSRFToken header. For a token client, the hook must set csrf_exempt=True."),
@@ -36,6 +36,7 @@ ERRORS = {
     "action_refused": (409, "This action is not possible in the job's current state. Check its status."),
     "result_not_stored": (410, "The job completed, but its result was not stored or has been deleted."),
     "token_expired": (410, "The progress token has expired. Reload the page."),
+    "length_required": (411, "This server can't read a chunked body. Send the body with a Content-Length header."),
     "payload_too_large": (413, "The request is too large. Send a reference to the data instead."),
     "unsupported_media_type": (415, "Send the body with the header 'Content-Type: application/json'."),
     "invalid_arguments": (422, ""),
@@ -54,11 +55,12 @@ _READ_ONLY = "25006"
 
 
 class RequestError(PgbrokerError):
-    """An error that only the HTTP API has. ``code`` is a key of ``ERRORS``."""
+    """An error that only the HTTP API has. ``code`` is a key of ``ERRORS``, and ``detail`` follows its message."""
 
-    def __init__(self, code: str) -> None:
+    def __init__(self, code: str, detail: str = "") -> None:
         super().__init__(code)
         self.code = code
+        self.detail = detail
 
 
 def standalone[V: View](view: V) -> V:
@@ -103,6 +105,8 @@ def describe_progress(progress: Progress | None) -> dict[str, Any] | None:
 def _describe_error(error: Exception) -> HttpResponse:
     code = _find_code(error)
     status, message = ERRORS[code]
+    if isinstance(error, RequestError) and error.detail:
+        message = f"{message} {error.detail}"
     response = JsonResponse({"error": {"code": code, "message": message or str(error)}}, status=status)
     if status in (429, 503):
         response["Retry-After"] = ceil(getattr(error, "retry_after", None) or _RETRY_SECONDS)

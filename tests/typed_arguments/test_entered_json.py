@@ -36,17 +36,6 @@ class Deleted:
     id: int
 
 
-@pytest.fixture
-def taking(declare):
-    def taking(annotation, **options):
-        def report(value=None): ...
-
-        report.__annotations__["value"] = annotation
-        return declare("tests.report", **options)(report)
-
-    return taking
-
-
 @pytest.mark.parametrize(
     ("annotation", "given", "expected"),
     [

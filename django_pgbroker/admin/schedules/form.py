@@ -188,7 +188,8 @@ class ScheduleForm(ScheduleFields):
         named = self.cleaned_data.get("name") or self.known_name or "new"
         try:
             spec = read_schedule(keep_definition_secrets(spec.as_json(), self._stored))
-            check_entered_target(spec, self.cleaned_data.get("tenant") or self.known_tenant or DEFAULT_TENANT, named)
+            tenant = self.cleaned_data.get("tenant") or self.known_tenant or DEFAULT_TENANT
+            check_entered_target(spec, tenant, named, self._stored)
         except PgbrokerError as error:
             self.add_operation_error(error)
 

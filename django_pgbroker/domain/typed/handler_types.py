@@ -10,7 +10,7 @@ from django_pgbroker.domain.arguments import Encrypted, HandlerSignature
 from django_pgbroker.domain.errors import ConfigurationError, InvalidPayload, show_value
 from django_pgbroker.domain.payload import member_path
 from django_pgbroker.domain.typed.annotations import KnownClasses, evaluate, is_typed, walk_classes
-from django_pgbroker.domain.typed.conversion import Entered, convert, matches
+from django_pgbroker.domain.typed.conversion import Entered, Mismatch, convert, matches
 from django_pgbroker.domain.typed.serialization import decode
 
 type Upcaster = Callable[[dict[str, Any]], Mapping[str, Any]]
@@ -62,8 +62,15 @@ class HandlerTypes:
 
     def convert_entered(self, name: str, value: object, entered: Entered) -> object:
         """Return an argument that was given as JSON as its annotated type. Raises ``ValueError`` if it is invalid."""
-        hint = self.typed_parameters.get(name) if name in self._signature.names else self._typed_keywords
-        return value if hint is None or value is None or type(value) is Encrypted else convert(value, hint, entered)
+        if type(value) is Encrypted:
+            return value
+        parameter = next((each for each in self._signature.parameters if each.name == name), None)
+        if entered.in_depth:
+            is_default = parameter is not None and not parameter.is_required and value is parameter.default
+            hint = self.argument_hints.get(name if parameter else "**", Any)
+            return value if is_default else convert(value, hint, entered)
+        hint = self.typed_parameters.get(name) if parameter else self._typed_keywords
+        return value if hint is None or value is None else convert(value, hint, entered)
 
     @cached_property
     def _typed_keywords(self) -> Any:
@@ -90,7 +97,7 @@ class HandlerTypes:
             try:
                 if arguments.get(name) is not None:
                     arguments[name] = convert(arguments[name], hint)
-            except ValueError as error:
+            except Mismatch as error:
                 if not lenient:
                     raise InvalidPayload(member_path("arguments", name), f"{error}. Fix the upcaster.") from error
         return arguments

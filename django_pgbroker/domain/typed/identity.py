@@ -102,7 +102,7 @@ def _take_apart(value: Any, origin: Any, parts: tuple[Any, ...], distinguish: Di
         data = {name: identify_part(each, _field_hints(kind).get(name, Any)) for name, each in fields.items()}
         return [*data.values()] if isinstance(value, tuple) else data, class_name(kind)
     if isinstance(value, Mapping):
-        hints = member_hints(origin if is_typeddict(origin) else dict, parts, value)
+        hints = member_hints(origin if is_typeddict(origin) else dict, parts, value, _field_hints)
         return {name: identify_part(value[name], hint) for name, hint in hints.items()}, None
     if isinstance(value, list | tuple):
         items = list(map(identify_part, value, item_hints(origin, parts, len(value))))

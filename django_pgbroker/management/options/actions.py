@@ -5,7 +5,7 @@ from argparse import ArgumentTypeError, Namespace
 from collections.abc import Callable
 from datetime import timedelta
 from json import JSONDecodeError
-from typing import Any, NoReturn
+from typing import Any
 
 from django.core.management.base import CommandParser
 
@@ -20,11 +20,8 @@ def _read_stdin() -> str:
 
 
 def _read_json(text: str) -> Any:
-    def refuse(constant: str) -> NoReturn:
-        raise ValueError(f"{constant} is not allowed")
-
     try:
-        return read_json(_read_stdin() if text == "-" else text, parse_constant=refuse)
+        return read_json(_read_stdin() if text == "-" else text)
     except JSONDecodeError as error:
         raise ArgumentTypeError(
             f"Invalid JSON: {error}. Strings and keys need double quotes, such as '{{\"order_id\": 7}}'."

@@ -22,6 +22,7 @@ from django_pgbroker.operations.actions.unique_keys import (
     is_unique,
 )
 from django_pgbroker.operations.actors import Actor
+from django_pgbroker.operations.enqueue.entered_arguments import read_entered
 from django_pgbroker.operations.enqueue.offload import offload
 from django_pgbroker.operations.enqueue.pipeline import run_pipeline
 from django_pgbroker.registry import JobType, registry
@@ -273,7 +274,7 @@ def _encode(job_type: JobType, stored: NewJob, arguments: Mapping[str, object]) 
     if has_redacted and has_secrets(job_type, stored.arguments):
         former = load_for_editing(job_type, stored.arguments, stored.spec.version, tenant)
         arguments = keep_secrets(arguments, former, job_type.sensitive)
-    bound = job_type.bind_stored(arguments)
+    bound = read_entered(job_type, arguments, load_former=lambda: [load_key_arguments(job_type, stored.arguments)])
     if job_type.check_change:
         job_type.check_change(load_key_arguments(job_type, stored.arguments), bound)
     return dump_arguments(job_type, bound, get_settings(), tenant)

@@ -16,9 +16,10 @@ from django.utils import timezone
 
 from django_pgbroker.domain.arguments import MISSING, Parameter
 from django_pgbroker.domain.errors import InvalidArguments, InvalidPayload
+from django_pgbroker.domain.payload import read_json
 from django_pgbroker.domain.redaction import REDACTED
 from django_pgbroker.domain.typed.annotations import KnownClasses, split
-from django_pgbroker.domain.typed.conversion import Entered, convert
+from django_pgbroker.domain.typed.conversion import Entered, Mismatch, convert
 from django_pgbroker.domain.typed.serialization import decode, encode, without_types
 from django_pgbroker.domain.typed.supported_types import is_pydantic, is_record
 from django_pgbroker.registry import JobType
@@ -113,17 +114,20 @@ def read_argument(field: ArgumentField, text: str) -> Any:
         raise InvalidArguments(
             field.job_type, field.name, "Enter a valid value." if field.is_sensitive else error.hint
         ) from None
+    except json.JSONDecodeError as error:
+        raise InvalidArguments(field.job_type, field.name, f"Enter valid JSON ({error}).") from None
     except (LookupError, ValueError, RecursionError):
         raise InvalidArguments(field.job_type, field.name, _INVALID[field.kind]) from None
     if field.keeps_initial and _write_stored(value) == field.initial:
         return value
+    entered = Entered(timezone.get_current_timezone() if settings.USE_TZ else None, in_depth=True)
     try:
-        value = convert(value, field.annotation, Entered(timezone.get_current_timezone() if settings.USE_TZ else None))
-    except ValueError as error:
+        value = convert(value, field.annotation, entered)
+    except Mismatch as error:
         reason = (
             "Enter a valid value."
             if field.kind is FieldKind.TEXT or field.is_sensitive
-            else f"Enter a valid value. {error}"
+            else f"Enter a valid value. {error.locate(field.name)}"
         )
         raise InvalidArguments(field.job_type, field.name, reason) from None
     is_local_time = isinstance(value, datetime) and settings.USE_TZ and timezone.is_naive(value)
@@ -247,7 +251,7 @@ def _parse(field: ArgumentField, text: str) -> Any:
         case FieldKind.CHOICE:
             return {choice_text(choice): choice for choice in field.choices}[text]
         case FieldKind.JSON:
-            return decode(json.loads(text), "value", field.classes)
+            return decode(read_json(text), "value", field.classes)
 
 
 _INVALID = {

@@ -13,6 +13,7 @@ from django_pgbroker.operations.actions.runner import ActionRun
 from django_pgbroker.operations.actors import ActorLike, read_actor
 from django_pgbroker.operations.databases import alias_for_queue, open_caller_gateway
 from django_pgbroker.operations.enqueue.api import enqueue_jobs, require_dict
+from django_pgbroker.operations.enqueue.entered_arguments import read_entered
 from django_pgbroker.operations.enqueue.prepare import prepare_job, resolve_options
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.registry import JobType, registry
@@ -54,7 +55,7 @@ def enqueue_manually(
     job_options = JobOptions(**options, created_by=requester.name)
     spec = resolve_options(declared, job_options, settings)
     require(requester, ENQUEUE_JOB, queue=spec.queue, tenant=spec.tenant)
-    bound = declared.bind_stored(arguments)
+    bound = read_entered(declared, arguments)
     gateway = open_caller_gateway(alias_for_queue(spec.queue, using))
     with wrapping_database_errors(f"enqueue a job of type {spec.job_type!r}"), gateway.all_or_nothing():
         [handle] = enqueue_jobs([prepare_job(declared, bound, job_options, gateway.alias)._replace(is_audited=True)])

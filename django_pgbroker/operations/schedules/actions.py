@@ -137,7 +137,7 @@ def edit_schedule(
                 "can still disable it."
             )
         spec = read_schedule(keep_definition_secrets(spec.as_json(), json.loads(locked.definition)))
-        queues = check_entered_target(spec, locked.tenant, locked.name)
+        queues = check_entered_target(spec, locked.tenant, locked.name, json.loads(locked.definition))
         require_for_queues(run.actor, action, locked.tenant, queues)
         require_local_queues(queues, run.gateway.alias)
         return replace_definition(run, locked, spec)

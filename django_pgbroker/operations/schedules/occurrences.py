@@ -33,6 +33,7 @@ from django_pgbroker.domain.workflows.dependency_states import Callback
 from django_pgbroker.operations.actions.jobs_by_id import cancel_job
 from django_pgbroker.operations.databases import is_same_database
 from django_pgbroker.operations.enqueue.api import enqueue_jobs
+from django_pgbroker.operations.enqueue.entered_arguments import read_entered
 from django_pgbroker.operations.enqueue.pipeline import store_jobs
 from django_pgbroker.operations.enqueue.prepare import prepare_job, resolve_options
 from django_pgbroker.operations.handles import JobHandle
@@ -43,6 +44,7 @@ from django_pgbroker.operations.workflows.run_groups import fill_group, read_cal
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.names import missing_names
 from django_pgbroker.runtime.payloads import dump_arguments
+from django_pgbroker.runtime.schedule_secrets import list_planned_jobs
 from django_pgbroker.runtime.tracing import ScheduledRun, find_tracer
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.names import add_names
@@ -100,10 +102,11 @@ def check_target(spec: ScheduleSpec, tenant: str, name: str) -> frozenset[str]:
     return frozenset(queues)
 
 
-def check_entered_target(spec: ScheduleSpec, tenant: str, name: str) -> frozenset[str]:
-    """Like ``check_target()``, but also reject an argument that cannot be converted to its annotated type."""
+def check_entered_target(spec: ScheduleSpec, tenant: str, name: str, former: Any = None) -> frozenset[str]:
+    """Like ``check_target()``, but also check the arguments' types. ``former`` is the definition being edited."""
+    unchanged = [plan["arguments"] for plan in list_planned_jobs(former)]
     for plan in _plans_of(spec):
-        registry.get(plan.job).bind_stored(plan.arguments, warn=False)
+        read_entered(registry.get(plan.job), plan.arguments, load_former=lambda: unchanged, warn=False)
     return check_target(spec, tenant, name)
 
 
