@@ -1,10 +1,13 @@
 """The progress that a handler reports with ``ctx.progress()``."""
 
 import math
-from typing import NamedTuple
+import sys
+from contextlib import suppress
+from typing import Any, NamedTuple
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.payload import sanitise_text
+from django_pgbroker.domain.text import bounded_str
 
 STAGE_LIMIT = 200
 
@@ -24,7 +27,7 @@ class Progress(NamedTuple):
 
     @property
     def percent(self) -> float | None:
-        """A number from 0 to 100, or `None` if the total is unknown."""
+        """A number from 0 to 100, or `None` if the total is unknown. A total of 0 is 100%."""
         if self.total is None:
             return None
         return 100.0 if self.done >= self.total else min(100.0 * (self.done / self.total), 100.0)
@@ -39,23 +42,30 @@ class ProgressReport(NamedTuple):
 
 
 def make_progress(done: object, total: object = None, stage: object = None) -> Progress:
-    """Validate the arguments of ``ctx.progress()``, or raise ``InvalidOption``.
+    """Return the progress for the arguments of ``ctx.progress()``.
 
-    ``done`` may exceed ``total``. ``stage`` is escaped and truncated so that PostgreSQL can store it.
+    A wrong type raises ``InvalidOption``. No number does, because numbers depend on a job's data: a sum of no rows is
+    ``None``, and an unknown size is often -1. ``stage`` is escaped and truncated so that PostgreSQL can store it.
     """
-    if stage is not None and not isinstance(stage, str):
-        raise InvalidOption(f"progress(): stage must be a string or None, got {show_value(stage)}.")
-    total_units = None if total is None else _read_number("total", total)
-    if total_units == 0:
-        raise InvalidOption("progress(): total must be greater than 0, got 0. Use None if the total is unknown.")
-    return Progress(_read_number("done", done), total_units, stage and sanitise_text(stage, STAGE_LIMIT))
+    done_units, total_units = _read_number("done", done), _read_number("total", total)
+    return Progress(
+        min(done_units, sys.float_info.max) if done_units > 0 else 0.0,
+        total_units if 0 <= total_units < math.inf else None,
+        None if stage is None else sanitise_text(stage if isinstance(stage, str) else bounded_str(stage), STAGE_LIMIT),
+    )
 
 
-def _read_number(name: str, value: object) -> float:
-    try:
-        number = math.nan if isinstance(value, bool | str | bytes) else float(value)  # type: ignore[arg-type]
-    except (TypeError, ValueError, OverflowError):
-        number = math.nan
-    if not (math.isfinite(number) and number >= 0):
-        raise InvalidOption(f"progress(): {name} must be a finite, non-negative number, got {show_value(value)}.")
-    return number
+def _read_number(name: str, value: Any) -> float:
+    if value is None:
+        return math.nan
+    with suppress(TypeError):
+        if not isinstance(value, bool | str | bytes):
+            try:
+                return float(value)
+            except OverflowError:
+                return math.inf if value > 0 else -math.inf
+            except ValueError:  # A signaling NaN.
+                return math.nan
+    raise InvalidOption(
+        f"progress(): {name} must be a number, got {show_value(value)}. Call it as progress(done, total, stage='text')."
+    )

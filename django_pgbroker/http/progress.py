@@ -146,7 +146,7 @@ def _read_job(token: Token) -> tuple[str, Progress | None]:
 def _read_group(token: Token) -> tuple[str, Progress | None]:
     handle = RunGroupHandle(token.id, name="", using=token.database)
     state, counts = handle.status(), handle.progress()
-    reported = Progress(counts.finished, counts.members) if counts.members else None
+    reported = Progress(counts.finished, counts.members) if counts.members or counts.is_finished else None
     if state is GroupState.OPEN:
         return "running" if counts.finished else "waiting", reported
     return "completed" if state is GroupState.COMPLETED else "failed", reported

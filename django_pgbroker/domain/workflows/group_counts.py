@@ -82,6 +82,11 @@ class GroupProgress(GroupCounts):
         return self.is_sealed and self.is_exact and self.open == 0
 
     @property
+    def percent(self) -> float:
+        """The percentage of finished members, from 0 to 100. An empty group is at 100 once it is sealed."""
+        return 100.0 if self.is_finished else super().percent
+
+    @property
     def is_complete(self) -> bool:
         """The deprecated name of `is_exact`."""
         warnings.warn(

@@ -8,7 +8,7 @@ from contextlib import nullcontext
 from contextvars import ContextVar
 from datetime import UTC, datetime
 from functools import cached_property
-from typing import Any, cast
+from typing import Any, SupportsFloat, cast
 
 from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
@@ -187,22 +187,22 @@ class JobContext:
 
     # -------------------------------------------------------------------------------------------- long jobs
 
-    def progress(self, done: float, total: float | None = None, stage: str | None = None) -> None:
+    def progress(self, done: SupportsFloat | None, total: SupportsFloat | None = None, stage: object = None) -> None:
         """Report the job's progress. This also counts as a heartbeat.
 
         Call it as often as you like. The worker saves progress at most once per second.
 
         Args:
-            done: The number of units finished, 0 or more.
-            total: The total number of units, if known. Must be greater than 0.
-            stage: A description of the current stage, up to 200 characters.
+            done: The number of units finished. `None`, NaN and negative numbers count as 0.
+            total: The total number of units, if known. 0 means 100%. A negative or infinite total is unknown.
+            stage: A description of the current stage. It is converted to a string and cut to 200 characters.
 
         Raises:
-            InvalidOption: A value is out of range.
+            InvalidOption: `done` or `total` is not a number.
             JobStopped: The job is cancelled or has timed out. Not raised when the worker is shutting down.
         """
-        if self._secrets is not None and isinstance(stage, str):
-            stage = self._secrets.redact(stage)
+        if self._secrets is not None and stage is not None:
+            stage = self._secrets.redact(stage if isinstance(stage, str) else bounded_str(stage))
         self._link.report_progress(self.id, self.lease_token, make_progress(done, total, stage))
         self._link.beat(self.lease_token)
         stop = self._link.find_stop(self.lease_token)
