@@ -3,6 +3,8 @@
 import ast
 import logging
 import re
+import subprocess
+import sys
 from collections import defaultdict
 from pathlib import Path
 
@@ -69,3 +71,36 @@ def test_documented_json_formatter_outputs_event_and_fields(
     line = scope["JsonFormatter"]().format(caplog.records[-1])
     assert '"event": "worker.started", "worker": 7' in line
     assert '"message": "worker.started: ready (worker=7)"' in line
+
+
+LOG_LINES = """
+import logging, django
+from django.conf import settings
+settings.configure(INSTALLED_APPS=["django_pgbroker"], LOGGING=LOGGING)
+django.setup()
+from django_pgbroker import telemetry
+from django_pgbroker.domain.job_identity import JobIdentity
+from django_pgbroker.testing import FakeJobContext
+shop = logging.getLogger("shop")
+with FakeJobContext(job_type="shop.send_receipt") as ctx:
+    shop.info("In a job.")
+    shop.info("Other fields.", extra={"fields": ["name"]})
+    ctx.logger.info("From the context.")
+shop.info("Not in a job.")
+telemetry.info("worker.started", "Started.")
+telemetry.info("lease.lost", "Lost.", about=JobIdentity(9, "shop.book", *[None] * 5))
+"""
+
+
+def test_documented_log_format_works_for_every_record():
+    [recipe] = re.findall(r"^LOGGING = .*?^}", (ROOT / "docs/run/metrics.md").read_text(), re.DOTALL | re.MULTILINE)
+
+    done = subprocess.run(
+        [sys.executable, "-c", recipe + LOG_LINES], cwd=ROOT, capture_output=True, text=True, check=False
+    )
+
+    assert [line.split()[1:3] for line in done.stderr.splitlines()] == [
+        *[["job=1", "type=shop.send_receipt"]] * 3,
+        *[["job=-", "type=-"]] * 2,
+        ["job=9", "type=shop.book"],
+    ], done.stderr
