@@ -1,4 +1,4 @@
-"""Middleware that keeps a handler's ``SET`` commands from affecting the next job.
+"""Middleware that keeps a handler's session state from affecting the next job.
 
 The worker always checks for broken connections and open transactions, with or without this middleware.
 """
@@ -11,15 +11,25 @@ from asgiref.sync import iscoroutinefunction, markcoroutinefunction, sync_to_asy
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from django_pgbroker.runtime.django_connections import discard_connection, reset_session
+from django_pgbroker.conf import get_settings
+from django_pgbroker.runtime.django_connections import (
+    can_reset_fully,
+    discard_connection,
+    reset_session,
+    with_assumed_role,
+)
 from django_pgbroker.worker.handlers.context import JobContext
+
+#: Cursors and prepared statements stay, because psycopg would miss them.
+_RESET = "reset role; reset all; unlisten *; select pg_advisory_unlock_all(); discard temp"
 
 
 class ConnectionHygieneMiddleware:
-    """Run `RESET ALL` on the handler's database connections after each job and reapply Django's session settings.
+    """Reset the handler's database sessions after each job and reapply Django's session settings.
 
-    This costs one or two round trips per open connection. Roles, advisory locks, temporary tables and `LISTEN` are not
-    reset. A connection that can't be reset is closed.
+    It undoes `SET`, `SET ROLE` and `LISTEN`, releases advisory locks and drops temporary tables. Where the session may
+    be shared, it only undoes `SET`: in async handlers, in inline mode, behind a pooler and with a custom database
+    backend. This costs one or two round trips per open connection. A connection that can't be reset is closed.
     """
 
     sync_capable = True
@@ -37,7 +47,7 @@ class ConnectionHygieneMiddleware:
         try:
             return self._call_next(ctx)
         finally:
-            reset_sessions()
+            reset_sessions(is_shared=get_settings().inline)
 
     async def _acall(self, ctx: JobContext) -> Any:
         try:
@@ -47,19 +57,22 @@ class ConnectionHygieneMiddleware:
             await sync_to_async(reset_sessions, thread_sensitive=True)()
 
 
-def reset_sessions() -> None:
+def reset_sessions(*, is_shared: bool = True) -> None:
     """Reset this thread's open connections. For an atomic job, wait for the commit, since a rollback undoes SET."""
     for wrapper in connections.all(initialized_only=True):
         if wrapper.vendor != "postgresql" or wrapper.connection is None:
             continue
         if wrapper.in_atomic_block:
-            wrapper.on_commit(partial(_reset, wrapper))
+            wrapper.on_commit(partial(_reset, wrapper, is_shared))
         else:
-            _reset(wrapper)
+            _reset(wrapper, is_shared)
 
 
-def _reset(wrapper: BaseDatabaseWrapper) -> None:
+def _reset(wrapper: BaseDatabaseWrapper, is_shared: bool) -> None:
     try:
-        reset_session(wrapper)
+        if is_shared or not can_reset_fully(wrapper):
+            reset_session(wrapper)
+        else:
+            reset_session(wrapper, with_assumed_role(wrapper, _RESET))
     except Exception:
         discard_connection(wrapper)

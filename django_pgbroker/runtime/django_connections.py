@@ -11,10 +11,15 @@ from django.conf import settings
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
+from psycopg import sql
 from psycopg.pq import TransactionStatus
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.store.errors import is_read_only
 from django_pgbroker.store.gateway import autocommit
+
+#: Other backends may set up a session in ways that only reconnecting repeats.
+_RESETTABLE_ENGINES = ("django.db.backends.postgresql", "django.contrib.gis.db.backends.postgis")
 
 #: Connections in a test's transaction, on which ``testing.savepoints`` simulates autocommit.
 simulated: set[BaseDatabaseWrapper] = set()
@@ -74,6 +79,17 @@ def reset_session(wrapper: BaseDatabaseWrapper, statement: str = "reset all") ->
             wrapper.connection.execute("select set_config('TimeZone', %s, false)", [wrapper.timezone_name])
         wrapper.init_connection_state()
         connection_created.send(sender=wrapper.__class__, connection=wrapper)
+
+
+def can_reset_fully(wrapper: BaseDatabaseWrapper) -> bool:
+    """Return whether more than the settings can be reset. Behind a pooler, the session may be another client's."""
+    return wrapper.settings_dict["ENGINE"] in _RESETTABLE_ENGINES and not get_settings().is_pooled(wrapper.alias)
+
+
+def with_assumed_role(wrapper: BaseDatabaseWrapper, statement: str) -> str:
+    """Extend a statement that resets the role. Django doesn't set the role of a pooled connection again."""
+    role = wrapper.settings_dict["OPTIONS"].get("assume_role")
+    return f"{statement}; set role {sql.quote(role)}" if role else statement
 
 
 def extend_cursors(wrapper: BaseDatabaseWrapper, mixin: type) -> None:

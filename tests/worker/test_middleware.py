@@ -16,6 +16,7 @@ from django_pgbroker.middleware import ContextLogFilter
 from django_pgbroker.models import DeadLetter, Execution, JobPayload, Worker
 from django_pgbroker.operations.queries.job_logs import read_records
 from django_pgbroker.registry import JobType
+from django_pgbroker.runtime import django_connections
 from django_pgbroker.worker.handlers.middleware import load_chain
 from tests.messages import mentioning
 from tests.worker import middleware
@@ -255,6 +256,30 @@ def test_connection_hygiene_middleware_resets_session_settings(declare, run_unti
     assert before.result() == after.result()
     assert after.result()[:2] != ["7MB", "Asia/Tokyo"]
     assert after.result()[1] == "UTC"
+
+
+@pytest.mark.parametrize("atomic", [False, True])
+def test_connection_hygiene_middleware_ends_the_session_state(declare, run_until_empty, use, monkeypatch, atomic):
+    monkeypatch.setattr(django_connections, "_RESETTABLE_ENGINES", [connection.settings_dict["ENGINE"]])
+    use(BUILT_IN + "ConnectionHygieneMiddleware")
+
+    @declare(atomic=atomic)
+    def spoil():
+        with connection.cursor() as cursor:
+            cursor.execute(
+                "select pg_backend_pid(), current_user = session_user, to_regclass('pg_temp.scratch') is null, "
+                "not exists (select from pg_locks where locktype = 'advisory' and pid = pg_backend_pid() and objid = 7)"
+            )
+            found = list(cursor.fetchone())
+            cursor.execute("create temp table scratch (); select pg_advisory_lock(7)")
+            if not atomic:  # The role could not complete the job.
+                cursor.execute("set role pg_monitor")
+        return found
+
+    first, second = spoil.enqueue(), spoil.enqueue()
+    run_until_empty(concurrency=1, types=("tests.*",))
+
+    assert second.result() == first.result()
 
 
 def test_logging_middleware_logs_start_and_finish_with_job_id(declare, run_until_empty, use, caplog):

@@ -14,12 +14,14 @@ from psycopg import sql
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.runtime.django_connections import (
+    can_reset_fully,
     discard_connection,
     drain_pool,
     extend_cursors,
     has_open_transaction,
     reset_session,
     roll_back_read_transaction,
+    with_assumed_role,
 )
 
 #: ``DISCARD ALL``, except that it keeps the query plans and can share a round trip.
@@ -27,9 +29,6 @@ _RESET = (
     "close all; set session authorization default; reset all; deallocate all; unlisten *; "
     "select pg_advisory_unlock_all(); discard temp; discard sequences"
 )
-
-#: Other backends may set up a session in ways that only reconnecting repeats.
-_RESETTABLE_ENGINES = ("django.db.backends.postgresql", "django.contrib.gis.db.backends.postgis")
 
 #: The connections, Django's or psycopg's, that the current task has used.
 _used: ContextVar[set[Any] | None] = ContextVar("pgbroker_used_connections", default=None)
@@ -67,20 +66,14 @@ def _end_session(wrapper: Any) -> None:
 
 
 def _can_reset(wrapper: Any) -> bool:
-    """A pooler would reset another client's session, and psycopg would miss the statements that it has prepared."""
-    return (
-        wrapper.settings_dict["ENGINE"] in _RESETTABLE_ENGINES
-        and not get_settings().is_pooled(wrapper.alias)
-        and wrapper.connection.prepare_threshold is None
-    )
+    """psycopg would miss the statements that it has prepared."""
+    return can_reset_fully(wrapper) and wrapper.connection.prepare_threshold is None
 
 
 def _reset(wrapper: Any) -> None:
     statement = f"{_RESET}; set time zone {sql.quote(wrapper.timezone_name)}"
-    if role := wrapper.settings_dict["OPTIONS"].get("assume_role"):
-        statement += f"; set role {sql.quote(role)}"
     try:
-        reset_session(wrapper, statement)
+        reset_session(wrapper, with_assumed_role(wrapper, statement))
     except Exception:
         discard_connection(wrapper)
 
