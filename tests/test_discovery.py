@@ -3,10 +3,13 @@
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+from django.apps import apps
 
 from django_pgbroker import ConfigurationError
+from django_pgbroker.checks import check_job_modules
 from django_pgbroker.conf import read_settings
 
 JOB = "from django_pgbroker import job\n\n@job\ndef run(): ...\n"
@@ -65,6 +68,20 @@ def test_every_job_is_either_found_or_reported(start, modules, found, reported):
     done = start(*modules)
 
     assert done.stdout.splitlines() == [found, reported], done.stderr
+
+
+def test_an_installed_package_whose_jobs_module_is_left_out_is_reported(tmp_path, monkeypatch, settings):
+    folder = tmp_path / "site-packages" / "mailer"
+    folder.mkdir(parents=True)
+    for name in ("__init__", "jobs", "examples"):
+        (folder / f"{name}.py").write_text("" if name == "__init__" else JOB)
+    settings.PGBROKER = {"JOB_MODULES": ["tasks"]}
+    monkeypatch.setattr(apps, "get_app_configs", lambda: [SimpleNamespace(name="mailer", path=folder)])
+
+    [warning] = check_job_modules(None)
+
+    assert warning.obj == "mailer.jobs"
+    assert "['tasks', 'jobs']" in warning.hint
 
 
 @pytest.mark.extended

@@ -5,6 +5,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from importlib import import_module
+from itertools import chain
 from pathlib import Path
 
 from django.apps import apps
@@ -37,15 +38,18 @@ def discover() -> None:
 
 
 def find_undiscovered() -> Iterator[str]:
-    """Yield the modules of the project's apps that use ``@job``, but weren't imported when Django started.
+    """Yield the modules that use ``@job``, but weren't imported when Django started.
 
-    The files are read instead of imported, because an import could have side effects.
+    The files are read instead of imported, because an import could have side effects. Of a third-party app, only
+    ``jobs`` is read.
     """
     for app in apps.get_app_configs():
         folder = Path(app.path)
-        if app.name == "django_pgbroker" or {"site-packages", "dist-packages"} & set(folder.parts):
+        if app.name == "django_pgbroker":
             continue
-        for path in (*folder.glob("*.py"), *folder.glob("*/*.py")):
+        is_package = {"site-packages", "dist-packages"} & set(folder.parts)
+        patterns = ("jobs.py", "jobs/*.py") if is_package else ("*.py", "*/*.py")
+        for path in chain.from_iterable(map(folder.glob, patterns)):
             parts = path.relative_to(folder).with_suffix("").parts
             module = ".".join((app.name, *parts)).removesuffix(".__init__")
             if module in registry.startup_modules or any(map(_IGNORED.fullmatch, parts)):
