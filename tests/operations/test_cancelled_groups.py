@@ -1,11 +1,13 @@
 """Cancelling a run group never marks it completed, regardless of its completion policy and progress."""
 
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 
 import pytest
-from django.db import transaction
+from django.db import connection, transaction
 
 from django_pgbroker import (
+    ActionRefused,
     BrokerDatabaseError,
     GroupSealed,
     at_least,
@@ -13,6 +15,7 @@ from django_pgbroker import (
     enqueue,
     open_group,
     redrive_group,
+    redrive_jobs,
     run_group,
     seal_group,
     share,
@@ -20,10 +23,11 @@ from django_pgbroker import (
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.models import ArchivedJob, AuditEntry, RunGroup
-from django_pgbroker.operations.workflows import group_actions
+from django_pgbroker.operations.workflows import group_actions, group_members
 from django_pgbroker.store.workflows.run_groups import begin_seal
 from tests.fixtures.schedules import JOB
 from tests.maintenance.test_group_sealer import make_overdue, tick
+from tests.maintenance.waiting import wait_until
 from tests.messages import mentions
 from tests.operations.dependency_helpers import finish
 from tests.operations.test_nested_redrive import run_maintenance_until_idle
@@ -185,3 +189,68 @@ def test_batched_deadline_cancel_does_not_complete_nested_group(gateway):
         run_maintenance_until_idle(gateway)
 
     assert (outer.status(), lenient.status()) == (GroupState.FAILED, GroupState.FAILED)
+
+
+def make_failed_chain(gateway, *, is_finished=False):
+    """Return a dead member, and the two that were cancelled because of it. The last is in a nested group."""
+    with run_group("payouts") as group:
+        first = group.enqueue(JOB, {})
+        second = group.enqueue(JOB, {}, depends_on=first)
+        with run_group("nested", parent=group) as nested:
+            third = nested.enqueue(JOB, {}, depends_on=second)
+        if not is_finished:
+            group.enqueue(JOB, {}, delay=3_600)
+    finish(first, JobState.DEAD)
+    run_maintenance_until_idle(gateway)
+    assert third.status() is JobState.CANCELLED
+    return first, second, third
+
+
+@pytest.mark.parametrize("is_finished", [False, True])
+def test_redriving_a_job_does_not_restore_members_of_a_cancelled_group(gateway, is_finished):
+    first, second, third = make_failed_chain(gateway, is_finished=is_finished)
+
+    assert cancel_group("payouts", actor="ada").changed
+    with pytest.raises(ActionRefused):
+        cancel_group("payouts", actor="ada")
+    redrive_jobs([first.id], actor="ada")
+    finish(first)
+    run_maintenance_until_idle(gateway)
+    assert [second.status(), third.status()] == [JobState.CANCELLED] * 2
+
+    redrive_group("payouts", actor="ada")
+    run_maintenance_until_idle(gateway)
+    assert [second.status(), third.status()] == [JobState.PENDING, JobState.BLOCKED]
+
+
+def test_members_that_an_earlier_batch_cancels_are_not_restored(gateway, monkeypatch):
+    monkeypatch.setattr(group_members, "BATCH", 1)
+    with run_group("payouts") as group:
+        first = group.enqueue(JOB, {})
+        second = group.enqueue(JOB, {}, depends_on=first)
+
+    cancel_group("payouts", actor="ada")
+    redrive_jobs([first.id], actor="ada")
+    run_maintenance_until_idle(gateway)
+
+    assert second.status() is JobState.CANCELLED
+
+
+def test_cancel_waits_for_a_restore_and_cancels_the_restored_members(gateway, rows):
+    members = make_failed_chain(gateway)
+
+    def cancel():
+        try:
+            cancel_group("payouts", actor="ada")
+        finally:
+            connection.close()
+
+    with ThreadPoolExecutor(1) as pool:
+        with transaction.atomic():
+            redrive_jobs([members[0].id], actor="bob")
+            cancelling = pool.submit(cancel)
+            wait_until(rows.has_lock_waiter, "the cancel waits")
+        cancelling.result(60)
+    run_maintenance_until_idle(gateway)
+
+    assert [each.status() for each in members] == [JobState.CANCELLED] * 3

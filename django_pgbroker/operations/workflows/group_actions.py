@@ -45,7 +45,7 @@ def cancel_group(
 
     The groups are sealed, waiting members are cancelled and running members are asked to stop. Whatever its completion
     policy, an open group then fails unless all of its members complete. A group that was not yet sealed never
-    completes.
+    completes. Members that a failed dependency had cancelled stay cancelled if you redrive that dependency.
 
     Members are cancelled in batches. Outside a transaction, each batch is committed separately, and you can call this
     again after an error to cancel the rest.
@@ -65,7 +65,7 @@ def cancel_group(
 
     Raises:
         GroupNotFound: The run group does not exist.
-        ActionRefused: The run group is sealed and has no waiting or running members.
+        ActionRefused: The run group is sealed and has no members left to cancel.
         InvalidOption: An argument is invalid, or the name is ambiguous.
         NotPermitted: The user does not have permission for this action.
         BrokerDatabaseError: A database error occurred.

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
+from functools import cache
 from itertools import batched
 from typing import Any
 
@@ -22,6 +23,7 @@ from django_pgbroker.store.workflows.queries import (
     find_live_members,
     find_nested_groups,
 )
+from django_pgbroker.store.workflows.redrive import keep_cancelled
 from django_pgbroker.store.workflows.run_groups import aggregate_groups
 
 #: The action to record for each batch of members. The group has its own audit entry.
@@ -34,6 +36,8 @@ SCANNED_MEMBERS = 5_000
 _MAX_DELTAS = 10_000
 #: The maximum number of groups nested in one group, at any depth.
 MAX_NESTED = 10_000
+#: The maximum wait for the lock on a member.
+_LOCK_TIMEOUT_MILLISECONDS = 3_000
 
 
 def change_members(
@@ -55,11 +59,31 @@ def change_members(
     if change.action is not CANCEL_GROUP:
         return _redrive_members(change, group_ids, finished_before, on_step)
     report = ActionReport(change.action.name)
+    # This comes first too, so that a member that a concurrent redrive restores is live in time to be cancelled.
+    kept = _keep_members_cancelled(change, group_ids, lambda: on_step(report))
     for group_id in group_ids:
         for ids in _walk_live(change.gateway, group_id):
             on_step(report)
             report += _drop_stale_refusals(change.change_by_id(ids))
-    return report
+    kept += _keep_members_cancelled(change, group_ids, lambda: on_step(report))
+    return report if report.changed else replace(report, changed=kept)
+
+
+def _keep_members_cancelled(change: JobChange, group_ids: Sequence[int], on_step: Callable[[], None]) -> int:
+    """Make the cancel apply to members that a failed dependency has cancelled, and return their number."""
+
+    @cache
+    def may_cancel(queue: str, tenant: str) -> bool:
+        return is_allowed(change.actor, change.action, queue=queue, tenant=tenant)
+
+    gateway, kept = change.gateway, 0
+    for group_id, counts in count_group_members(gateway, group_ids, _MAX_DELTAS).items():
+        if counts.cancelled or not counts.is_exact:
+            for ids in _walk_failed(gateway, group_id, None):
+                on_step()
+                with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
+                    kept += keep_cancelled(gateway, ids, may_cancel)
+    return kept
 
 
 def _redrive_members(

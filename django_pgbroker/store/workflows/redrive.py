@@ -3,7 +3,7 @@
 The jobs that were cancelled because of a redriven job are restored separately, by ``update_dependents()``.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import NamedTuple
 
 from django_pgbroker.domain.states import JobState
@@ -116,3 +116,14 @@ def recount_unmet(gateway: Gateway | CallerGateway, ids: Iterable[int]) -> list[
     """
     rows = gateway.fetch("recount_blocked_jobs", {"ids": array_of_integers(sorted(ids))})
     return [str(queue) for _, queue in rows if queue is not None]
+
+
+def keep_cancelled(gateway: CallerGateway, ids: Iterable[int], is_allowed: Callable[[str, str], bool]) -> int:
+    """Stop a redrive of their parents from restoring these jobs, and return how many it would have restored.
+
+    Call this in a transaction. ``is_allowed`` receives the queue and the tenant of each job.
+    """
+    rows = gateway.fetch("lock_restorable_jobs", {"ids": array_of_integers(ids)})
+    if allowed := [job_id for job_id, queue, tenant in rows if is_allowed(queue, tenant)]:
+        gateway.execute("forget_failed_edges", {"ids": array_of_integers(allowed)})
+    return len(allowed)

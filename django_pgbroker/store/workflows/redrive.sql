@@ -27,3 +27,42 @@ from pgbroker.job
 where id = any (%(ids)s::bigint[])
 order by id
 for key share;
+
+
+-- name: lock_restorable_jobs
+-- purpose: lock the given jobs that a redrive of their parent would restore
+-- params:  ids bigint[]
+-- returns: id, queue (name), tenant (name)
+-- moves:
+-- locks:   archived rows by id, waiting for a transaction that is restoring them
+-- index:   archived_job_pkey, job_dependency_child
+select
+    id, (select name from pgbroker.queue where queue.id = queue_id),
+    (select name from pgbroker.tenant where tenant.id = tenant_id)
+from pgbroker.archived_job
+where state = {{ job.cancelled }}
+  and id = any (array(
+      select job_id
+      from pgbroker.job_dependency
+      where job_id = any (%(ids)s::bigint[])
+        and failed_at is not null
+        and on_failure = {{ on_failure.cancel }}
+        and coalesce(deadline_at > pgbroker.clock(), true)
+  ))
+order by id
+for update;
+
+
+-- name: forget_failed_edges
+-- purpose: make the edges of cancelled jobs like those of jobs that an operator cancelled, which nothing restores
+-- params:  ids bigint[] (jobs)
+-- returns: nothing
+-- moves:
+-- locks:   the edges; the caller has locked their jobs
+-- index:   job_dependency_child
+update pgbroker.job_dependency
+set failed_at = null, reason = null
+where job_id = any (%(ids)s::bigint[])
+  and failed_at is not null
+  and on_failure = {{ on_failure.cancel }}
+  and coalesce(deadline_at > pgbroker.clock(), true);
