@@ -8,7 +8,10 @@ from uuid import UUID
 
 _TERM = re.compile(
     r"""
-    (?: (?P<field> id|tag|type|error|correlation ) : | (?P<key> [^\s="':]+ ) = (?!=) )?
+    (?:
+        (?P<field> (?i: id|tag|type|error|correlation ) ) : \s*
+        | (?P<key> [^\s="':]+ ) \s* = (?!=) (?: \s+ (?! [^\s=]+ = ) )?
+    )?
     (?: (?P<quote> ["'] ) (?P<quoted> (?: \\. | [^\\] )*? ) (?P=quote) (?!\S) | (?P<bare> \S+ ) )
     """,
     re.VERBOSE,
@@ -33,7 +36,7 @@ class Term(NamedTuple):
 
     @property
     def job_id(self) -> int | None:
-        match = re.fullmatch(r"(?:id:)?#?([0-9]{1,18})", self.source)
+        match = re.fullmatch(r"(?i:id:\s*)?#?([0-9]{1,18})", self.source)
         return int(match[1]) if match else None
 
     @property
@@ -43,8 +46,11 @@ class Term(NamedTuple):
 
     @property
     def json_path(self) -> str:
-        """A SQL/JSON path predicate for arguments that have this value, under the key if there is one."""
-        test = " || ".join(_value_tests(self.value))
+        """A SQL/JSON path predicate for arguments that have this value under the key, or else contain it anywhere."""
+        tests = _value_tests(self.value if self.job_id is None else self.value.removeprefix("#"))
+        if not self.key and self.value:
+            tests.append(f'@ like_regex {_quote(self.value)} flag "iq"')
+        test = " || ".join(tests)
         return " || ".join(f"exists({path} ? ({test}))" for path in (_paths(self.key) if self.key else ["$.**"]))
 
 
@@ -54,7 +60,8 @@ def parse_search(text: str) -> list[Term]:
     # Phone keyboards insert curly quotes. Leave them in a tag, which other pages link to as it is.
     for match in _TERM.finditer(text if text.startswith("tag:") else re.sub("[“”]", '"', text)):
         value = match["bare"] or re.sub(r"""\\(["'\\])""", r"\1", match["quoted"])
-        terms.append(Term(match[0], value, "argument" if match["key"] else match["field"] or "", match["key"] or ""))
+        field = "argument" if match["key"] else (match["field"] or "").lower()
+        terms.append(Term(match[0], value, field, match["key"] or ""))
     return list(dict.fromkeys(terms))
 
 

@@ -1,8 +1,11 @@
 """``pgbroker_jobs list --search`` finds what the admin's search finds."""
 
+from types import SimpleNamespace
+
 import pytest
 
-from django_pgbroker.operations.queries import job_list
+from django_pgbroker.domain.payload import ENCRYPTED_KEY
+from django_pgbroker.operations.queries import job_list, job_search
 from tests import factories
 from tests.admin.test_job_list import ago, get, ids, in_each_table, newest_first, tag
 from tests.factories import ArchivedJobFactory, ExecutionFactory, JobFactory
@@ -90,3 +93,42 @@ def test_the_table_has_live_and_finished_jobs_with_their_errors():
 def test_an_invalid_search_is_an_error(arguments):
     result = jobs("list", "--search", *arguments)
     assert (result.status, result.code, result.out) == (1, "invalid_option", "")
+
+
+def test_parts_of_values_are_found(operator):
+    arguments = {"to": [{"email": "user2996@example.com"}], "order_id": 987654, "note": "50% (off)"}
+    found = in_each_table(arguments, "Req-9f31", queue__name="payments")
+    others = in_each_table({"to": "user300@example.com", "order_id": 9876543})
+    for job, other in zip(found, others, strict=True):
+        tag(tag(job, "Customer:acme"), "order:42")
+        tag(other, "order:421")
+
+    for text in [
+        "user299", "  USER299 ", "2996", "user2996@Example.com", "(off", "0%", "customer:ac", "order:42", "req-9F",
+        "Payments", "queue:payments", "#987654", "order_id = 987654", "order_id= 987654", "Tag: order:42",
+    ]:  # fmt: skip
+        assert search(text) == ids(get(operator, q=text)) == newest_first(*found), text
+    for text in (f"#{found[0].pk}", f"ID: {found[0].pk}"):
+        assert search(text) == ids(get(operator, q=text)) == [found[0].pk]
+    for text in ("user2.9", "email", "to.email=user299", "tag:order:4", "98765"):
+        assert search(text) == [], text
+    assert "order_id=42" in jobs("list", "--search", "98765").error
+
+
+def test_sensitive_arguments_are_not_searched(operator, monkeypatch):
+    declared = SimpleNamespace(names=("shop.pay",), sensitive={"card"})
+    monkeypatch.setattr(job_search, "registry", SimpleNamespace(all=lambda: [declared]))
+    stored = {"card": "visa-4242", "shop": "north", ENCRYPTED_KEY: {"pin": "gAAAAtoken"}}
+    secret = in_each_table(stored, job_type__name="shop.pay")
+    public = in_each_table({"card": "visa-4242"})
+
+    for text, expected in {"visa": public, "card=visa-4242": public, "gAAAA": [], "nort": secret}.items():
+        assert search(text) == ids(get(operator, q=text)) == newest_first(*expected), text
+
+
+def test_an_error_class_matches_without_its_module():
+    dead = ArchivedJobFactory(dead=True, error_class="builtins.KeyError")
+
+    for name, expected in {"KeyError": [dead.pk], "builtins.KeyError": [dead.pk], "Error": []}.items():
+        listed = jobs("list", "--json", "--state=dead", f"--error-class={name}").json["jobs"]
+        assert [job["id"] for job in listed] == expected

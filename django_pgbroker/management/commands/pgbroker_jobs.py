@@ -12,6 +12,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action_report import ActionReport
 from django_pgbroker.domain.action_types import Action
+from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.job_search import SEARCH_DAYS
 from django_pgbroker.domain.options import JobOptions
 from django_pgbroker.domain.states import FINISHED_STATES
@@ -47,6 +48,11 @@ from django_pgbroker.operations.queries.job_logs import fetch_stack, read_record
 from django_pgbroker.presenters.job_logs import explain_empty_log
 from django_pgbroker.registry import registry
 
+_SEARCH_HINT = (
+    "A job must match every word. A word can be part of a job type, error, tag, correlation ID or text argument. "
+    "IDs, queues, numbers and terms such as order_id=42 or tag:urgent must match exactly. Sensitive arguments are not "
+    "searched."
+)
 _FINISHED = {state.label for state in FINISHED_STATES}
 
 
@@ -83,8 +89,8 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
         listing.add_argument(
             "--search",
             metavar="TEXT",
-            help="Search jobs in every state, as the admin does: by ID, type, tag, error, correlation ID or argument "
-            "(order_id=42).",
+            help="Search jobs in every state, as the admin does: by ID, queue, order_id=42, or part of a type, tag, "
+            "error, correlation ID or argument.",
         )
         add_filter_options(listing)
         listing.add_argument("--finished", action="store_true", help="List finished jobs instead of unfinished jobs.")
@@ -168,9 +174,12 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
                 optional_columns=("created",),
             )
         write_next_page_hint(self.stderr, page)
+        if is_search and not (page.rows or options.json):
+            is_filtered = job_filter != JobFilter() or options.group or options.finished
+            self.stderr.write(_SEARCH_HINT + (" The other options may also hide results." if is_filtered else ""), str)
         has_finished = not options.state or not _FINISHED.isdisjoint(options.state)
         if is_search and has_finished and has_default_period(read_search(options.search), job_filter):
-            hint = f"Jobs that finished over {SEARCH_DAYS} days ago match only by ID or tag."
+            hint = f"Jobs that finished over {SEARCH_DAYS} days ago match only by ID or whole tag."
             self.stderr.write(f"{hint} To search further back, pass --finished-after, such as 90d.", str)
 
     def show(self, options: Namespace) -> None:

@@ -35,9 +35,7 @@ def add_filter_options(parser: CommandParser) -> None:
     group.add_argument("--queue", metavar="NAME", help="Match jobs in this queue.")
     group.add_argument("--type", metavar="NAME", help="Match jobs of this type.")
     group.add_argument("--tenant", metavar="NAME", help="Match jobs of this tenant.")
-    group.add_argument(
-        "--error-class", metavar="CLASS", help="Match the class of the last error, including its module."
-    )
+    group.add_argument("--error-class", metavar="CLASS", help="Match the class of the last error, such as KeyError.")
     group.add_argument("--error", metavar="TEXT", help="Match jobs whose last error contains this text, ignoring case.")
     text = "Match dead letters with this error fingerprint (see pgbroker_errors)."
     group.add_argument("--fingerprint", type=parse_fingerprint, metavar="FINGERPRINT", help=text)

@@ -308,12 +308,13 @@ def _build_condition(job_filter: JobFilter, database: str) -> Q:
         name = getattr(job_filter, attribute)
         if name is not None:
             condition &= Q(**{f"{attribute}_id": find_id(model, name, error, noun, database)})
+    if (error_class := job_filter.error_class) is not None:
+        condition &= Q(error_class=error_class) | Q(error_class__endswith=f".{error_class}")
     lookups = {
         "created_at__gte": job_filter.created_after,
         "created_at__lt": job_filter.created_before,
         "finished_at__gte": job_filter.finished_after,
         "finished_at__lt": job_filter.finished_before,
-        "error_class": job_filter.error_class,
         "error_message__icontains": job_filter.error,
         "fingerprint": None if job_filter.fingerprint is None else read_fingerprint(job_filter.fingerprint),
     }

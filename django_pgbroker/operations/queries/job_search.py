@@ -11,6 +11,8 @@ from django.db import DataError
 from django.db.models import (
     BooleanField,
     Case,
+    Exists,
+    F,
     Func,
     IntegerField,
     OuterRef,
@@ -22,13 +24,15 @@ from django.db.models import (
     When,
 )
 from django.db.models.functions import Coalesce, Concat
-from django.db.models.lookups import IContains, IsNull
+from django.db.models.lookups import IContains, In, IsNull
 from psycopg.errors import UntranslatableCharacter
 
 from django_pgbroker.domain.job_search import Term
-from django_pgbroker.models import Execution, JobPayload, JobTag, JobType
+from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, TYPES_KEY
+from django_pgbroker.models import Execution, JobPayload, JobTag, JobType, Queue
 from django_pgbroker.models.index_scan import NO_MATCH, IndexScan
 from django_pgbroker.models.managers import IndexPrefix
+from django_pgbroker.registry import registry
 
 type Rows = QuerySet[Any, Any]
 
@@ -41,6 +45,40 @@ def has_row(rows: Rows) -> Q:
 
 def has_tag(tag: str) -> Q:
     return has_row(JobTag.objects.filter(tag=tag, job_id=OuterRef("pk")))
+
+
+def has_part_of_tag(text: str) -> Q:
+    """Match tags that contain the text. If it is a whole tag, ``order:42`` must not also find ``order:421``."""
+    is_whole_tag = Exists(JobTag.objects.filter(tag=text))
+    return ~Q(is_whole_tag) & has_row(JobTag.objects.filter(tag__icontains=text, job_id=OuterRef("pk")))
+
+
+def searchable_arguments(is_live: bool) -> Func:
+    """Return the arguments without our own keys, and without sensitive arguments, which may be in plain text."""
+
+    def hidden(*names: str) -> Func:
+        keys = map(Value, (ENCRYPTED_KEY, FILE_KEY, TYPES_KEY, *names))
+        return Func(*keys, template="ARRAY[%(expressions)s]::text[]", output_field=TextField())
+
+    job_type_id = OuterRef("job_type_id") if is_live else F("job_type_id")
+    names_by_secrets: dict[tuple[str, ...], list[str]] = {}
+    for each in registry.all():
+        if each.sensitive:
+            names_by_secrets.setdefault(tuple(sorted(each.sensitive)), []).extend(each.names)
+    cases = [
+        When(In(job_type_id, Subquery(_job_type_ids(name__in=names))), then=hidden(*secrets))
+        for secrets, names in names_by_secrets.items()
+    ]
+    # Only an object has keys to remove.
+    template = "CASE jsonb_typeof({0}) WHEN 'object' THEN {0} ELSE jsonb_build_array({0}) END".format("%(expressions)s")
+    arguments = Func("arguments", template=template, output_field=TextField())
+    return Func(arguments, Case(*cases, default=hidden()), template="(%(expressions)s)", arg_joiner=" - ")
+
+
+def _job_type_ids(**lookups: Any) -> Rows:
+    """Return a subquery, which runs in the database of the outer query."""
+    rows: Rows = JobType.objects.using(None).filter(**lookups).order_by().values("pk")
+    return rows
 
 
 def from_payload(expression: Any, is_live: bool) -> Any:
@@ -121,25 +159,30 @@ class JobSearch:
 
     def _match_fields(self, term: Term, is_live: bool) -> Q:
         error = Concat("error_class", Value(": "), "error_message", output_field=TextField())
-        if is_live:
-            in_error = Q(IContains(last_error(error), term.value)) if self.can_view_executions else NEVER
-        else:
-            in_error = Q(error_class__isnull=False) & Q(IContains(error, term.value))
         path = Func(Value(term.json_path), template="%(expressions)s::jsonpath")
-        in_arguments = Q(Func("arguments", path, function="jsonb_path_match", output_field=BooleanField()))
-        correlated = Q(correlation_id=term.value)
+        in_arguments = Q(
+            Func(searchable_arguments(is_live), path, function="jsonb_path_match", output_field=BooleanField())
+        )
         has_id = NEVER if term.job_id is None else Q(pk=term.job_id)
-        # The subquery runs in the database of the outer query.
-        has_type = Q(job_type_id__in=JobType.objects.using(None).filter(name__icontains=term.value).values("pk"))
+        has_type = Q(job_type_id__in=_job_type_ids(name__icontains=term.value))
+
+        def in_error(text: str) -> Q:
+            if is_live:
+                return Q(IContains(last_error(error), text)) if self.can_view_executions else NEVER
+            return Q(error_class__isnull=False) & Q(IContains(error, text))
 
         def in_payload(condition: Q) -> Q:
             return Q(from_payload(condition, is_live))
 
         match term.field:
             case "":
-                return has_id | has_type | in_payload(correlated | in_arguments) | in_error
+                queues = Queue.objects.using(None).filter(name__iexact=term.value.removeprefix("queue:"))
+                in_text = in_payload(Q(correlation_id__icontains=term.value) | in_arguments) | in_error(term.value)
+                return has_id | has_type | Q(queue_id__in=queues.values("pk")) | in_text | has_part_of_tag(term.value)
             case "argument":
-                return in_payload(Q(correlation_id=term.source) | in_arguments)
+                # With spaces, as in "x = 5", it could be part of an error message.
+                as_text = NEVER if term.source.startswith(f"{term.key}=") else in_error(term.source)
+                return in_payload(Q(correlation_id=term.source) | in_arguments) | as_text
             case "correlation":
-                return in_payload(correlated)
-        return {"id": has_id, "type": has_type, "error": in_error, "tag": NEVER}[term.field]
+                return in_payload(Q(correlation_id=term.value))
+        return {"id": has_id, "type": has_type, "error": in_error(term.value), "tag": NEVER}[term.field]
