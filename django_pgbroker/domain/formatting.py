@@ -74,3 +74,8 @@ def gettext_noop(message: str) -> str:
 def short_class_name(path: str | None) -> str:
     """Return the display name of a stored exception class: ``KeyError`` for ``builtins.KeyError``."""
     return (path or "").rpartition(".")[2]
+
+
+def full_class_name(path: str | None) -> str:
+    """Return a stored exception class as a traceback names it: ``KeyError`` or ``shop.errors.Declined``."""
+    return (path or "").removeprefix("builtins.")

@@ -3,17 +3,17 @@
 import threading
 from argparse import ArgumentParser
 from collections.abc import Sequence
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
 import psycopg
 from django.core.management.base import CommandError
 from django.db import Error
+from django.utils.text import camel_case_to_spaces
 
 from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.maintenance.base import MaintenanceTask
 from django_pgbroker.maintenance.runner import MaintenanceRunner
-from django_pgbroker.maintenance.scheduler import Scheduler
 from django_pgbroker.management.base import PrintableCommand
 from django_pgbroker.management.startup.checks import check_database
 from django_pgbroker.management.startup.health import (
@@ -22,7 +22,6 @@ from django_pgbroker.management.startup.health import (
     read_health_address,
     serving_health,
 )
-from django_pgbroker.management.startup.report import checking_schedules
 from django_pgbroker.metrics.exporter import Exporter
 from django_pgbroker.runtime.stopping import Stopping
 
@@ -54,12 +53,15 @@ class MaintenanceCommand(PrintableCommand):
         alias = database or current_database()
         check_database(alias, self.role)
         stopping = Stopping()
-        checking = checking_schedules(alias, self.stdout.write, is_brief=once)
-        with stopping.on_signals(), checking if Scheduler in self.tasks else nullcontext():
+        with stopping.on_signals(), self.checking(alias, once=once):
             if once:
                 self._run_once(alias, stopping.drain)
             else:
                 self._run_until_stopped(alias, stopping.drain, address)
+
+    def checking(self, alias: str, *, once: bool) -> AbstractContextManager[None]:
+        """Return the command's own startup checks, which last while the tasks run."""
+        return nullcontext()
 
     def _run_once(self, alias: str, stopping: threading.Event) -> None:
         try:
@@ -68,10 +70,15 @@ class MaintenanceCommand(PrintableCommand):
             raise CommandError(f"A maintenance task failed (earlier tasks completed): {error}".strip()) from error
         for report in reports:
             done = "skipped, running in another process" if report.moved is None else f"{report.moved} processed"
-            self.stdout.write(f"{report.name}: {done}")
+            self.stdout.write(f"{self._labels[report.name]}: {done}")
+
+    @property
+    def _labels(self) -> dict[str, str]:
+        """Name tasks after their classes. A task's own name is part of its lock key, so it can't be improved."""
+        return {task.name: camel_case_to_spaces(task.__name__) for task in self.tasks}
 
     def _run_until_stopped(self, alias: str, stopping: threading.Event, address: HealthAddress | None) -> None:
-        names = ", ".join(task.name for task in self.tasks)
+        names = ", ".join(self._labels.values())
         self.stdout.write(
             f"pgbroker {self.label} is running on database {alias!r}: {names}. Stop it with Ctrl-C or SIGTERM."
         )

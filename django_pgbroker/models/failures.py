@@ -11,6 +11,7 @@ from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.actions import permissions_of
 from django_pgbroker.domain.failures.breakers import BreakerState
+from django_pgbroker.domain.formatting import short_class_name
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.fields import UTCDateTimeField, foreign_key
@@ -171,7 +172,7 @@ class ErrorGroup(models.Model):
         verbose_name_plural = _("error groups")
 
     def __str__(self) -> str:
-        error = self.error_class.rpartition(".")[2] or gettext("Unknown error")
+        error = short_class_name(self.error_class) or gettext("Unknown error")
         job_types = sorted(set(filter(None, self.job_type_names)))
         if not job_types:
             return error

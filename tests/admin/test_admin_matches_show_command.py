@@ -102,7 +102,7 @@ def test_show_names_the_run_group_of_a_member(factory):
         (blocked_job, "jobs", "{}", "dependency,state,status,on failure,deadline,reason"),
         (error_group, "errors", "{:016x}", "job,type,queue,tenant,attempt,finished,error"),
         (run_group, "groups", "#{}", "job,state,type,queue,created,error"),
-        (run_group, "groups", "#{}", "id,group,tenant,state,done,members,created,marks,culprit"),
+        (run_group, "groups", "#{}", "id,group,tenant,state,done,members,created,flags,root cause"),
         (schedule, "schedules", "#{}", "due,delay,cause,outcome,created,missed"),
     ],
 )

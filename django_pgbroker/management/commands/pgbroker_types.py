@@ -10,7 +10,7 @@ from django_pgbroker.management.action_command import ActionCommand
 from django_pgbroker.management.output.text import format_time, write_json, write_rows
 from django_pgbroker.operations.queries.job_types import TypeOverview, find_type, list_types
 
-_COLUMNS = ("job type", "quarantined", "by", "reason", "deaths", "breakers", "declared")
+_COLUMNS = ("job type", "quarantined", "by", "reason", "crashes", "breakers", "declared")
 
 
 class Command(ActionCommand):

@@ -24,12 +24,12 @@ _COLUMNS = (
     "heartbeat",
     "running",
     "queues",
-    "leaves",
-    "ordered",
+    "paused",
+    "resize to",
     "host",
     "pid",
     "version",
-    "up",
+    "uptime",
 )
 
 

@@ -33,11 +33,12 @@ def encode_entry(entry: AuditEntry) -> dict[str, Any]:
 
 def audit_row(entry: AuditEntry) -> tuple[str, ...]:
     """Return the cells for ``AUDIT_COLUMNS``."""
+    source = "maintenance" if entry.source == "duty" else entry.source
     return (
         str(entry.pk),
         format_time(entry.occurred_at),
         entry.actor,
-        entry.source,
+        source,
         entry.action,
         str(entry.count),
         _describe_target(entry.target),

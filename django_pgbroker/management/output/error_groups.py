@@ -6,6 +6,7 @@ from typing import Any
 
 from django.core.management.base import OutputWrapper
 
+from django_pgbroker.domain.formatting import short_class_name
 from django_pgbroker.domain.validation import write_fingerprint
 from django_pgbroker.management.output.audit import encode_entry
 from django_pgbroker.management.output.rendering import write_page
@@ -34,7 +35,7 @@ def error_row(group: Any) -> tuple[str, ...]:
     """Return the cells for ``ERROR_COLUMNS``."""
     return (
         write_fingerprint(group.fingerprint),
-        group.error_class.rpartition(".")[2],
+        short_class_name(group.error_class),
         " ".join((group.message or "").split()),
         str(group.seen_count),
         str(group.dead_count),

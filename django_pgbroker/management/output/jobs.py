@@ -6,6 +6,7 @@ from typing import Any
 
 from django.core.management.base import OutputWrapper
 
+from django_pgbroker.domain.formatting import short_class_name
 from django_pgbroker.domain.limits.rules import LimitKind
 from django_pgbroker.domain.states import JobState, Outcome, ParkedReason
 from django_pgbroker.domain.workflows.graph import EdgeDetail, EdgeStatus, describe_deferred_target
@@ -62,7 +63,7 @@ def finished_row(job: Any) -> tuple[str, ...]:
 
 def describe_error(error_class: str | None, message: str | None) -> str:
     """Return the exception class without its module, followed by the message."""
-    name = (error_class or "").rpartition(".")[2]
+    name = short_class_name(error_class)
     return ": ".join(part for part in (name, message) if part)
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from django.core.management.base import OutputWrapper
 
-from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy
+from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, GroupState
 from django_pgbroker.domain.workflows.graph import EdgeDetail, JobLabel
 from django_pgbroker.management.output.audit import encode_entry
 from django_pgbroker.management.output.jobs import describe_state
@@ -15,7 +15,7 @@ from django_pgbroker.management.output.text import format_time
 from django_pgbroker.operations.workflows.group_overview import GroupDetail, GroupOverview
 from django_pgbroker.presenters.run_groups import run_group_sections
 
-GROUP_COLUMNS = ("id", "group", "tenant", "state", "done", "members", "created", "marks", "culprit")
+GROUP_COLUMNS = ("id", "group", "tenant", "state", "done", "members", "created", "flags", "root cause")
 
 
 def group_row(overview: GroupOverview) -> tuple[str, ...]:
@@ -25,7 +25,7 @@ def group_row(overview: GroupOverview) -> tuple[str, ...]:
         overview.group.name,
         overview.group.tenant.name,
         overview.state.label,
-        f"{int(overview.counts.percent)}%",
+        f"{100 if overview.state is GroupState.COMPLETED else int(overview.counts.percent)}%",
         overview.sentence,
         format_time(overview.group.created_at),
         ", ".join(overview.flags),

@@ -20,8 +20,8 @@ from django_pgbroker.operations.schedules.preview import SchedulePreview
 from django_pgbroker.presenters.schedules import run_time_sections, schedule_sections
 from django_pgbroker.runtime.schedule_secrets import redact_definition
 
-SCHEDULE_COLUMNS = ("id", "schedule", "tenant", "runs", "when", "next", "standing", "last", "owner")
-UPCOMING_COLUMNS = ("next", "in", "id", "schedule", "tenant", "runs", "when", "standing")
+SCHEDULE_COLUMNS = ("id", "schedule", "tenant", "runs", "when", "next", "status", "last", "owner")
+UPCOMING_COLUMNS = ("next", "in", "id", "schedule", "tenant", "runs", "when", "status")
 
 
 def schedule_row(overview: ScheduleOverview) -> tuple[str, ...]:

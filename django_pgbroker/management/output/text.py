@@ -25,16 +25,6 @@ _GAP = 2
 _TIMESTAMP = re.compile(r"\d{4}-(\d\d-\d\d)T(\d\d:\d\d):\d\dZ")
 #: Fingerprints and shortened times are useless if they are truncated.
 _NEVER_TRUNCATED = re.compile(r"[0-9a-f]{16}|\d\d-\d\d \d\d:\d\dZ|")
-#: Scripts read the header line of piped output, so column names never change. A terminal shows these labels instead.
-_TERMINAL_LABELS = {
-    "culprit": "root cause",
-    "deaths": "crashes",
-    "leaves": "paused",
-    "marks": "flags",
-    "ordered": "resize to",
-    "standing": "status",
-    "up": "uptime",
-}
 
 
 def align_columns(header: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
@@ -179,7 +169,6 @@ def write_rows(
             out.write_piped_table(lines[0], lines[1:])
             return
     elif rows:
-        header = [_TERMINAL_LABELS.get(name, name) for name in header]
         lines = align_columns(
             *((header, rows) if full_width else fit_table(header, rows, get_terminal_size().columns, optional_columns))
         )
