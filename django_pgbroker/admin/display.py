@@ -14,7 +14,7 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.admin.access import is_shared
-from django_pgbroker.domain.formatting import describe_age, describe_seconds, describe_wait
+from django_pgbroker.domain.formatting import describe_age, describe_seconds, describe_wait, short_class_name
 from django_pgbroker.domain.workflows.group_counts import GroupCounts
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.presenters.text import format_count
@@ -117,7 +117,7 @@ def shorten_error(error_class: str | None, message: str | None, length: int = 12
     """Return the exception's class name and the start of its message, on one line."""
     if not error_class:
         return ""
-    return ": ".join(filter(None, (error_class.rpartition(".")[2], shorten(" ".join((message or "").split()), length))))
+    return ": ".join(filter(None, (short_class_name(error_class), shorten(" ".join((message or "").split()), length))))
 
 
 def duration_between(start: datetime | None, end: datetime | None) -> str:

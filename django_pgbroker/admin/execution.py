@@ -23,10 +23,11 @@ from django_pgbroker.admin.display import (
 from django_pgbroker.admin.filters import JobTypeFilter, OutcomeFilter, QueueFilter
 from django_pgbroker.admin.job_list.filters import SinceFilter, TenantFilter, WorkerFilter
 from django_pgbroker.admin.pagination import KeysetChangeList
+from django_pgbroker.domain.formatting import full_class_name
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import Execution
 from django_pgbroker.models.managers import Left
-from django_pgbroker.presenters.values import Section, job_link, named_link
+from django_pgbroker.presenters.values import Section, job_link, named_link, unless_quoted
 
 
 class ExecutionChangeList(KeysetChangeList):
@@ -89,11 +90,11 @@ class ExecutionAdmin(ReadOnlyAdmin):
         sections = [Section(_("Execution"), self._facts(obj)), Section(_("Timing"), self._times(obj))]
         if obj.error_class or obj.reason:
             facts = [
-                (_("Error"), breakable(obj.error_class or NOTHING)),
+                (_("Error"), breakable(full_class_name(obj.error_class) or NOTHING)),
                 (_("Reason"), obj.reason),
                 (_("Error group"), error_group_link(obj.fingerprint)),
             ]
-            sections.append(Section(_("Details"), facts, text=obj.error_message))
+            sections.append(Section(_("Details"), facts, text=unless_quoted(obj.error_message, obj.traceback)))
         if obj.traceback:
             sections.append(Section(_("Traceback"), text=obj.traceback))
         return sections

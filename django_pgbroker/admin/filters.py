@@ -9,7 +9,7 @@ from django.http import HttpRequest
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.display import is_id
+from django_pgbroker.admin.display import breakable, is_id
 from django_pgbroker.domain.actions import ACTIONS
 from django_pgbroker.domain.states import FAILURES, Outcome
 from django_pgbroker.models import AuditEntry, JobType, Queue, RunGroup
@@ -78,7 +78,7 @@ class NameFilter(IdFilter):
         if (selected := self.value()) and selected not in names:
             found = self.names._default_manager.filter(pk=int(selected)).values_list("name") if is_id(selected) else []
             names[selected] = next((name for (name,) in found), f"#{selected}")
-        return list(names.items())
+        return [(pk, breakable(name)) for pk, name in names.items()]
 
 
 class QueueFilter(NameFilter):

@@ -44,7 +44,7 @@ class BaseJobAdmin(JobDetailAdmin):
     """The columns and the detail page that live and archived jobs share."""
 
     change_list_template = "django_pgbroker/admin/job_list.html"
-    search_help_text = gettext_lazy("Job ID, type, tag, error, correlation ID or order_id=42")
+    search_help_text = gettext_lazy("Job ID, type, tag, error, part of an argument or order_id=42")
 
     @override
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:

@@ -16,7 +16,7 @@ from django_pgbroker.admin.actions.base import ActionAdmin
 from django_pgbroker.admin.actions.buttons import PostHandler, add_button
 from django_pgbroker.admin.display import is_id
 from django_pgbroker.domain.action_types import Action
-from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, ENQUEUE_JOB, REDRIVE_JOB, RETRY_JOB, REVEAL_JOB
+from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, ENQUEUE_JOB, REVEAL_JOB
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.payload import FILE_KEY
 from django_pgbroker.domain.sensitive import list_sensitive
@@ -116,9 +116,6 @@ class JobDetailAdmin(ActionAdmin):
         from django_pgbroker.operations.queries.job_logs import is_running
 
         job = context["original"]
-        context["explains_retry"] = all(
-            self.is_offered_for_one(request, each, job) for each in (RETRY_JOB, REDRIVE_JOB)
-        )
         if isinstance(job, Job):
             context["refresh_seconds"] = _RUNNING_REFRESH_SECONDS if is_running(job) else _WAITING_REFRESH_SECONDS
         response = super().render_change_form(request, context, *args, **kwargs)

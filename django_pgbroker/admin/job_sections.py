@@ -27,7 +27,7 @@ _LOG_CHARACTERS = 200_000
 def list_sections(site: AdminSite, request: HttpRequest, job: Any) -> list[Section]:
     detail = read_job_detail(job)
     timeline = _draw_timeline(detail, HtmlRenderer(site, job.read_at, request), request)
-    return job_sections(detail, [_draw_log(detail), timeline])
+    return job_sections(detail, [_draw_log(detail), timeline], has_traceback=can_view_executions(request))
 
 
 def _draw_timeline(detail: JobDetail, renderer: HtmlRenderer, request: HttpRequest) -> Section:

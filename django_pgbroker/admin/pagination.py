@@ -93,6 +93,10 @@ class KeysetChangeList(ChangeList):
     def tenant_id(self) -> int | None:
         return find_indexed_tenant(self.root_queryset.db)
 
+    def describe_filters(self) -> str:
+        """Return the titles of the active filters, for an empty list."""
+        return ", ".join(str(spec.title) for spec in self.filter_specs if spec.used_parameters)
+
     def get_ordering(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> list[Any]:
         """Order only by an index, because any other order would sort the table."""
         # The filtered columns are the same in all rows, but including them makes the order match the index.
@@ -207,6 +211,10 @@ class KeysetChangeList(ChangeList):
 
 class UnpaginatedChangeList(KeysetChangeList):
     """Lists all rows of a small table on one page, in the admin's ``unpaginated_order``."""
+
+    def describe_filters(self) -> str:
+        """Return the titles of the active filters, for an empty list."""
+        return ", ".join(str(spec.title) for spec in self.filter_specs if spec.used_parameters)
 
     def get_ordering(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> list[Any]:
         order: list[Any] = list(self.model_admin.unpaginated_order)  # type: ignore[attr-defined]

@@ -135,7 +135,7 @@ class TenantAdmin(RestrictedColumns, ActionAdmin):
         if (limit := tenant.status.limits.get(kind)) is None:
             return NOTHING
         value = link(self.admin_site, Limit, limit.pk, describe_value(limit.value))
-        source = _("from %(name)s") % {"name": limit.name}
+        source = breakable(_("from %(name)s") % {"name": limit.name})
         return value if limit.target_id else format_html('{} <span class="pgb-quiet">{}</span>', value, source)
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:

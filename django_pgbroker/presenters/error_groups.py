@@ -2,6 +2,7 @@
 
 from django.utils.translation import gettext as _
 
+from django_pgbroker.domain.formatting import full_class_name
 from django_pgbroker.domain.validation import write_fingerprint
 from django_pgbroker.operations.failures.error_groups import SHOWN_MEMBERS, ErrorDetail
 from django_pgbroker.presenters.text import describe_attempts, format_count
@@ -15,6 +16,7 @@ from django_pgbroker.presenters.values import (
     name,
     named_link,
     operator_decision,
+    without_repeats,
 )
 
 
@@ -22,7 +24,7 @@ def error_group_sections(detail: ErrorDetail) -> list[Section]:
     group = detail.group
     fingerprint, dead = write_fingerprint(group.fingerprint), group.dead_count
     fields = [
-        (_("Exception class"), name(group.error_class)),
+        (_("Exception class"), name(full_class_name(group.error_class))),
         (_("Count"), group.seen_count),
         (
             _("Dead letters"),
@@ -66,6 +68,10 @@ def _members(detail: ErrorDetail) -> Section:
 
 
 def _dead_letters(detail: ErrorDetail) -> Section:
+    errors = without_repeats(
+        (error_excerpt(None, job.error_message) for job in detail.dead_letters),
+        error_excerpt(None, detail.group.message),
+    )
     rows = [
         (
             job_link(job.pk, "deadletter", is_id_column=True),
@@ -74,9 +80,9 @@ def _dead_letters(detail: ErrorDetail) -> Section:
             job.tenant.name,
             describe_attempts(job),
             job.finished_at,
-            error_excerpt(None, job.error_message),
+            error,
         )
-        for job in detail.dead_letters
+        for job, error in zip(detail.dead_letters, errors, strict=True)
     ]
     headings = (_("Job"), _("Job type"), _("Queue"), _("Tenant"), _("Attempts"), _("Finished"), _("Error"))
     table = Table(headings, rows, "job,type,queue,tenant,attempt,finished,error")

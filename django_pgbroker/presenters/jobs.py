@@ -8,6 +8,7 @@ from typing import Any, Literal
 
 from django.utils.translation import gettext as _
 
+from django_pgbroker.domain.formatting import full_class_name
 from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.payload import FILE_KEY
 from django_pgbroker.domain.progress import Progress
@@ -35,6 +36,8 @@ from django_pgbroker.presenters.values import (
     name,
     named_link,
     optional,
+    unless_quoted,
+    without_repeats,
 )
 from django_pgbroker.presenters.wait_causes import explain_wait, needs_operator
 
@@ -48,16 +51,17 @@ class JobSection(Section):
     layout: Literal["summary", "half", "traceback", "timeline", "log", "wait"] = "half"
 
 
-def job_sections(detail: JobDetail, history: Sequence[Section]) -> list[Section]:
+def job_sections(detail: JobDetail, history: Sequence[Section], *, has_traceback: bool = True) -> list[Section]:
     """Return the page. The admin and the command each draw their own sections about attempts, the ``history``."""
     job = detail.job
+    traceback = detail.last_failure.traceback if detail.last_failure and has_traceback else None
     return [
         _summary(detail),
         _wait_causes(detail),
         *_stack(detail),
         *_arguments(detail),
         *_traceback(detail),
-        *(wait_sections(job, detail.limit_waits) if detail.is_live else [*_result(job), *_outcome(job)]),
+        *(wait_sections(job, detail.limit_waits) if detail.is_live else [*_result(job), *_outcome(job, traceback)]),
         *_progress(detail),
         *history,
         *_steps(detail),
@@ -163,14 +167,14 @@ def _parked_by(detail: JobDetail) -> list[Link]:
     return [Link("errorgroup", -job.parked_on, _("error group %(name)s") % {"name": write_fingerprint(-job.parked_on)})]
 
 
-def _outcome(job: Any) -> list[Section]:
+def _outcome(job: Any, traceback: str | None) -> list[Section]:
     if not (job.error_class or job.error_message or job.reason):
         return []
     causes = optional(
         (_("Root cause"), job_link(job.culprit_id)), (_("Error group"), error_group_link(job.fingerprint))
     )
-    fields = [(_("Error"), name(job.error_class)), (_("Reason"), job.reason), *causes]
-    return [JobSection(_("Outcome"), fields, text=job.error_message)]
+    fields = [(_("Error"), name(full_class_name(job.error_class))), (_("Reason"), job.reason), *causes]
+    return [JobSection(_("Outcome"), fields, text=unless_quoted(job.error_message, traceback))]
 
 
 def _progress(detail: JobDetail) -> list[Section]:
@@ -256,6 +260,14 @@ def execution_link(execution: Any) -> Link:
     return Link("execution", f"{execution.job_id}-{execution.lease_token}", text, str(execution.attempt))
 
 
+def describe_attempt_errors(detail: JobDetail, executions: Sequence[Any]) -> list[Any]:
+    """Return the error or reason of each attempt, without repeating the error of the page's traceback."""
+    failure = detail.last_failure
+    shown = failure and error_excerpt(failure.error_class, failure.error_message)
+    errors = without_repeats((error_excerpt(each.error_class, each.error_message) for each in executions), shown)
+    return [error or each.reason for error, each in zip(errors, executions, strict=True)]
+
+
 def executions_section(detail: JobDetail) -> Section:
     rows = [
         (
@@ -265,9 +277,9 @@ def executions_section(detail: JobDetail) -> Section:
             each.finished_at,
             run_time(each),
             named_link("worker", each.worker),
-            error_excerpt(each.error_class, each.error_message) or each.reason,
+            error,
         )
-        for each in detail.executions
+        for each, error in zip(detail.executions, describe_attempt_errors(detail, detail.executions), strict=True)
     ]
     headings = (_("Attempt"), _("Outcome"), _("Started"), _("Finished"), _("Duration"), _("Worker"), _("Error"))
     table = Table(headings, rows, "attempt,outcome,started,finished,duration,worker,error")
@@ -289,7 +301,9 @@ def _traceback(detail: JobDetail) -> list[Section]:
     if (failure := detail.last_failure) is None:
         return []
     title = _("Traceback of attempt %(number)s") % {"number": failure.attempt}
-    error = error_excerpt(failure.error_class, failure.error_message)
+    # A literal message is also in the line of code that raised it.
+    is_repeated = (failure.traceback or "").count(failure.error_message or "") > 1
+    error = error_excerpt(failure.error_class, None if is_repeated else failure.error_message)
     return [JobSection(title, text=failure.traceback, remark=error, permission="view_execution", layout="traceback")]
 
 

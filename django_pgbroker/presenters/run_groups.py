@@ -26,6 +26,7 @@ from django_pgbroker.presenters.values import (
     name,
     named_link,
     optional,
+    without_repeats,
 )
 
 
@@ -85,11 +86,11 @@ def _fields(detail: GroupDetail) -> list[Field]:
 
 def _members(title: str, jobs: Sequence[Any], remark: Any, permission: str) -> Section:
     rows = []
-    for job in jobs:
+    errors = (error_excerpt(job.error_class, job.error_message) if job.state == JobState.DEAD else None for job in jobs)
+    for job, error in zip(jobs, without_repeats(errors), strict=True):
         is_dead = job.state == JobState.DEAD
         link = job_link(job.pk, "deadletter" if is_dead else "job", is_id_column=True)
         common = (link, Badge(JobState(job.state).label), name(job.job_type.name), job.queue.name, job.created_at)
-        error = error_excerpt(job.error_class, job.error_message) if is_dead else None
         rows.append((*common, error, job.finished_at if is_dead else None, None if is_dead else job.available_at))
     headings = (_("Job"), _("State"), _("Job type"), _("Queue"), _("Created"), _("Error"), _("Finished"), _("Due"))
     table = Table(headings, rows, "job,state,type,queue,created,error,finished,due")
@@ -126,5 +127,5 @@ def _nested(groups: Sequence[GroupOverview]) -> Section:
     ]
     group = (_("ID"), _("Run group"), _("Tenant"), _("State"))
     headings = (*group, _("Progress"), _("Members"), _("Created"), _("Flags"), _("Root cause"))
-    table = Table(headings, rows, "id,group,tenant,state,done,members,created,marks,culprit")
+    table = Table(headings, rows, "id,group,tenant,state,done,members,created,flags,root_cause")
     return Section(_("Nested groups"), table=table, remark=limit_remark(rows, SHOWN_ROWS))

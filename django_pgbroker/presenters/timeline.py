@@ -1,6 +1,6 @@
 """A job's timeline: its enqueue, its attempts, operators' actions and its end."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 from typing import Any, NamedTuple
 
@@ -9,9 +9,9 @@ from django.utils.translation import gettext as _
 from django_pgbroker.domain.actions import actions_on
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.operations.queries.job_detail import JobDetail
-from django_pgbroker.presenters.jobs import execution_link, run_time, state_badge
+from django_pgbroker.presenters.jobs import describe_attempt_errors, execution_link, run_time, state_badge
 from django_pgbroker.presenters.text import source_label
-from django_pgbroker.presenters.values import Badge, Link, Section, Table, error_excerpt, named_link
+from django_pgbroker.presenters.values import Badge, Link, Section, Table, named_link, unless_quoted
 
 #: An action is audited just after the job that it ends is archived, but belongs before that end.
 _AUDIT_DELAY = timedelta(seconds=1)
@@ -35,12 +35,12 @@ def list_events(detail: JobDetail, executions: Sequence[Any], audit_entries: Seq
     """Return the events, newest first. Pass only the executions and audit entries that the reader may see."""
     job = detail.job
     timed = [
-        *((each.leased_at or each.finished_at, _attempt(each)) for each in executions),
-        *((each.occurred_at, _action(each)) for each in audit_entries),
+        *_attempts(detail, executions),
+        *((each.occurred_at, _action(each, getattr(job, "reason", None))) for each in audit_entries),
     ]
     upcoming = []
     if not detail.is_live:
-        ending = Event(_("Finished"), job.finished_at, state_badge(detail), detail.state.label, note=job.reason)
+        ending = Event(_("Finished"), job.finished_at, state_badge(detail), detail.state.label)
         timed.append((job.finished_at + _AUDIT_DELAY, ending))
     elif detail.state is JobState.RUNNING:
         title, worker = _("attempt %(number)s") % {"number": job.attempt}, named_link("worker", job.worker)
@@ -68,7 +68,18 @@ def timeline_section(events: Sequence[Event]) -> Section:
     return Section(_("Timeline"), table=table)
 
 
-def _attempt(execution: Any) -> Event:
+def _attempts(detail: JobDetail, executions: Sequence[Any]) -> Iterator[tuple[datetime, Event]]:
+    """Yield each attempt and its time. A traceback that is higher on the page is left out."""
+    shown = {detail.last_failure and detail.last_failure.traceback}
+    for each, note in zip(executions, describe_attempt_errors(detail, executions), strict=True):
+        yield (
+            each.leased_at or each.finished_at,
+            _attempt(each, note, None if each.traceback in shown else each.traceback),
+        )
+        shown.add(each.traceback)
+
+
+def _attempt(execution: Any, note: Any, traceback: str | None) -> Event:
     outcome = Outcome(execution.outcome).label
     return Event(
         execution_link(execution),
@@ -77,12 +88,13 @@ def _attempt(execution: Any) -> Event:
         outcome,
         run_time(execution),
         named_link("worker", execution.worker),
-        note=error_excerpt(execution.error_class, execution.error_message) or execution.reason,
-        traceback=execution.traceback,
+        note=note,
+        traceback=traceback,
     )
 
 
-def _action(entry: Any) -> Event:
+def _action(entry: Any, job_reason: str | None) -> Event:
     label = next((_(each.label) for each in actions_on("job") if each.name == entry.action), entry.action)
     actor = f"{entry.actor} ({source_label(entry.source)})"
-    return Event(Link("auditentry", entry.pk, label), entry.occurred_at, actor=actor, note=entry.reason)
+    note = unless_quoted(entry.reason, job_reason)
+    return Event(Link("auditentry", entry.pk, label), entry.occurred_at, actor=actor, note=note)

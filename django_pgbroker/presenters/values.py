@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from django.utils.translation import gettext as _
 
+from django_pgbroker.domain.formatting import short_class_name
 from django_pgbroker.domain.workflows.group_counts import GroupCounts
 from django_pgbroker.presenters.text import job_label, run_group_label
 
@@ -152,8 +153,22 @@ def named_link(model: str, row: Any) -> Link | None:
 
 
 def error_excerpt(error_class: str | None, message: str | None) -> Styled | None:
-    text = ": ".join(filter(None, ((error_class or "").rpartition(".")[2], message)))
+    text = ": ".join(filter(None, (short_class_name(error_class), message)))
     return Styled("excerpt", text) if text else None
+
+
+def without_repeats(errors: Iterable[Any], previous: Any = None) -> list[Any]:
+    """Replace each error that is the same as the one before it. ``previous`` is the error above the first."""
+    result = []
+    for error in errors:
+        result.append(_("Same error as above") if error and error == previous else error)
+        previous = error or previous
+    return result
+
+
+def unless_quoted(message: str | None, shown: str | None) -> str | None:
+    """Return a message, unless it is part of other text that the page shows, such as a traceback."""
+    return None if message and message in (shown or "") else message
 
 
 def operator_decision(

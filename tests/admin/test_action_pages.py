@@ -105,7 +105,7 @@ def test_buttons_follow_the_state(operator: Client):
     always = {"clone"}
     waiting = always | {"cancel", "set_priority", "move", "edit"}
     assert buttons() == waiting | {"postpone"}
-    assert buttons(scheduled=True) == waiting | {"run_now", "retry", "postpone"}
+    assert buttons(scheduled=True) == waiting | {"run_now", "postpone"}
     assert buttons(running=True) == always | {"cancel", "stack"}
     assert buttons(state=JobState.PARKED) == waiting | {"release"}
 

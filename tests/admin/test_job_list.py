@@ -1,5 +1,6 @@
 """The job list's tabs, filters, search and arguments preview."""
 
+import re
 from datetime import timedelta
 from decimal import Decimal
 from uuid import UUID
@@ -120,11 +121,17 @@ def test_each_tab_counts_the_jobs_it_lists_and_keeps_the_filter(operator):
     assert len(ids(get(operator, state=1))) == 3
 
 
-def test_retry_and_redrive_are_explained_where_both_apply(operator):
-    in_each_table()
+def test_an_empty_result_says_how_to_search_and_names_the_filters(operator):
+    job, *_ = in_each_table()
 
-    for state in (0, 10, 13):
-        assert ("pgb-retry-help" in operator.get(list_url("job"), {"state": state}, follow=True).text) == (state == 13)
+    def hints(model, **params):
+        return re.findall(r'id="pgb-(\w+)-hint"', operator.get(list_url(model), params).text)
+
+    for model in ("job", "deadletter", "errorgroup", "rungroup", "schedule"):
+        assert hints(model, q="nothing") == ["search"]
+    assert hints("job", q="nothing", queue=job.queue_id) == ["search", "filter"]
+    assert hints("execution", queue=job.queue_id) == ["filter"]
+    assert hints("job", q="receipt") == hints("job", state=1) == []
 
 
 def test_large_counts_are_estimates_or_lower_bounds(operator, short_scans):

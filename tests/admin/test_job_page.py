@@ -1,20 +1,24 @@
 """The job page, and the links between tags and the admin."""
 
 import re
+from datetime import timedelta
 from html import unescape
 
 import pytest
 from django.contrib import admin
 from django.contrib.auth.models import Group
 from django.urls import path
+from django.utils import timezone
 
 from django_pgbroker import enqueue
 from django_pgbroker.admin import JobAdmin, jobs_link
+from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Job
 from tests import factories
 from tests.admin import schedules
 from tests.admin.pages import detail_url, list_url
 from tests.admin.schedules import text_of
+from tests.management.commands import jobs
 
 site = admin.AdminSite(name="shop")
 site.register(Job, JobAdmin)
@@ -43,7 +47,7 @@ def test_every_traceback_is_escaped_and_needs_permission(operator, staff_with):
         factories.ExecutionFactory(failed=True, job_id=job.pk, attempt=attempt, traceback=f"<frame-{attempt}>")
     url = detail_url("job", job.pk)
 
-    assert re.findall(r"&lt;frame-(\d)", text_of(operator, url)) == ["2", "2", "1"]
+    assert re.findall(r"&lt;frame-(\d)", text_of(operator, url)) == ["2", "1"]
     assert "frame-" not in text_of(staff_with("view_job"), url)
 
 
@@ -69,14 +73,35 @@ def test_action_redirects_to_the_list_if_the_job_is_no_longer_viewable(staff_wit
     assert staff_with("view_deadletter", "retry_job").post(url).url == list_url("deadletter")
 
 
-def test_retry_and_redrive_are_explained_where_both_apply(operator):
-    dead, other = (job.pk for job in factories.ArchivedJobFactory.create_batch(2, dead=True))
+@pytest.mark.parametrize("state", [JobState.DEAD, JobState.CANCELLED, JobState.EXPIRED, JobState.SCHEDULED])
+def test_one_button_puts_a_job_back(operator, staff_with, state):
+    if state.is_finished:
+        model, job, expected = "archivedjob", factories.ArchivedJobFactory(state=state), "redrive"
+    else:
+        model, job, expected = "job", factories.JobFactory(scheduled=True), "run_now"
 
-    assert "pgb-retry-help" in text_of(operator, detail_url("deadletter", dead))
-    assert "pgb-retry-help" not in text_of(operator, detail_url("job", factories.JobFactory(scheduled=True).pk))
-    for action in ("retry", "redrive"):
-        response = operator.post(list_url("deadletter"), {"action": action, "_selected_action": [dead, other]})
-        assert b"pgb-retry-help" in response.content
+    for user, action in ((operator, expected), (staff_with(f"view_{model}", "retry_job"), "retry")):
+        assert re.findall(r'/\d+/(retry|redrive|run_now)/"', text_of(user, detail_url(model, job.pk))) == [action]
+        assert re.findall(r'<option value="(retry|redrive|run_now)"', text_of(user, list_url(model))) == [action]
+
+
+@pytest.mark.parametrize("line", ["raise error", 'raise KeyError("no such shelf")'])
+def test_an_error_is_shown_at_most_twice(operator, staff_with, line):
+    error = {"error_class": "builtins.KeyError", "error_message": "no such shelf"}
+    job = factories.ArchivedJobFactory(dead=True, attempt=3, created_at=timezone.now() - timedelta(hours=1), **error)
+    for attempt in (1, 2, 3):
+        traceback = f"Traceback:\n  {line}\nKeyError: no such shelf"
+        last = factories.ExecutionFactory(failed=True, job_id=job.pk, attempt=attempt, traceback=traceback, **error)
+    url = detail_url("deadletter", job.pk)
+
+    for page in (
+        text_of(operator, url),
+        text_of(staff_with("view_deadletter"), url),
+        text_of(operator, detail_url("execution", f"{job.pk}-{last.lease_token}")),
+        jobs("show", str(job.pk)).out,
+    ):
+        assert page.count("no such shelf") in {1, 2}
+        assert "builtins" not in page
 
 
 @pytest.mark.urls(__name__)

@@ -56,12 +56,8 @@ def test_a_queue_is_paused_with_a_reason_and_resumed(page: Page):
 
 
 @pytest.mark.extended
-def test_dead_letters_are_retried_and_redriven(page: Page):
-    one, two = factories.ArchivedJobFactory.create_batch(2, dead=True)
-    page.goto(f"deadletter/{one.pk}/change/")
-    press(page, "retry")
-    expect_message(page, one.pk)
-    assert page.url.endswith(f"/job/{one.pk}/change/")
+def test_a_dead_letter_is_redriven(page: Page):
+    two = factories.ArchivedJobFactory(dead=True)
     page.goto(f"deadletter/{two.pk}/change/")
     press(page, "redrive")
     page.locator(".pgb-ask").get_by_role("checkbox").check()

@@ -1,6 +1,6 @@
 """Admin pages fit desktop and phone viewports."""
 
-from itertools import combinations, pairwise
+from itertools import combinations, pairwise, starmap
 from random import Random
 
 import pytest
@@ -9,6 +9,7 @@ from playwright.sync_api import Page, expect
 from django_pgbroker.domain.schedules.spec import read_schedule
 from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy
 from tests import factories
+from tests.admin.pages import MODELS, make_row, url_of
 
 pytestmark = [pytest.mark.extended, pytest.mark.browser, pytest.mark.django_db(transaction=True)]
 
@@ -133,3 +134,52 @@ def test_column_headings_align_with_their_cells(page: Page):
         return range.getBoundingClientRect().left;
     })""")
     assert abs(starts[0] - starts[1]) < 1
+
+
+BROKEN_WORDS = """() => {
+    const broken = [], range = document.createRange();
+    const walker = document.createTreeWalker(document.querySelector("#content"), NodeFilter.SHOW_TEXT);
+    while (walker.nextNode()) {
+        const node = walker.currentNode;
+        if (node.parentElement.closest("pre, details, .pgb-preview, .pgb-unseen")) continue;
+        for (const word of node.data.matchAll(/[A-Za-z0-9]+/g)) {
+            range.setStart(node, word.index);
+            range.setEnd(node, word.index + word[0].length);
+            const boxes = [...range.getClientRects()].filter(box => box.width);
+            if (new Set(boxes.map(box => box.top)).size > 1) broken.push([word[0], node.data]);
+        }
+    }
+    return broken;
+}"""
+
+
+@pytest.mark.parametrize("name", ["notifications", "n" * 100], ids=["usual", "long"])
+def test_only_very_long_names_break_and_none_overflows(page: Page, name: str):
+    make_jobs()
+    queue, kind = factories.QueueFactory(name=name), factories.JobTypeFactory(name=f"subscriptions.{name}")
+    error = {"error_class": "requests.ConnectionError", "error_message": f"No route to the host of {name} " * 4}
+    worker = factories.WorkerFactory(name=name)
+    job = {"queue": queue, "job_type": kind}
+    rows = {model: make_row(model) for model in MODELS} | {
+        "job": factories.JobFactory(running=True, worker_id=worker.pk, **job),
+        "deadletter": factories.ArchivedJobFactory(dead=True, **job, **error),
+        "execution": factories.ExecutionFactory(failed=True, **job, **error),
+        "errorgroup": factories.ErrorGroupFactory(error_class=error["error_class"], message=error["error_message"]),
+        "rungroup": factories.RunGroupFactory(name=name),
+        "schedule": factories.ScheduleFactory(name=name),
+        "limit": factories.LimitFactory(name=name),
+        "breaker": factories.BreakerFactory(name=name),
+        "signal": factories.SignalFactory(name=name),
+        "tenant": factories.TenantFactory(name=name),
+        "queue": queue,
+        "worker": worker,
+    }
+    page.set_viewport_size({"width": 1366, "height": 768})
+    faults = []
+    for url in ["", "job/?q=subscriptions", *(f"{model}/" for model in MODELS), *starmap(url_of, rows.items())]:
+        page.goto(url)
+        faults += [(url, word, text) for word, text in page.evaluate(BROKEN_WORDS) if len(word) < 20]
+        for selector in ("html", ".results", "#pgb-queues .pgb-card"):
+            if page.locator(selector).count() and (width := overflow_width(page, selector)):
+                faults.append((url, selector, width))
+    assert not faults, "\n".join(map(str, faults))

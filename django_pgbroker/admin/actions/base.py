@@ -31,11 +31,14 @@ from django_pgbroker.admin.display import is_id
 from django_pgbroker.admin.filters import RunGroupFilter
 from django_pgbroker.admin.pagination import AFTER, BEFORE
 from django_pgbroker.domain.action_types import Action
-from django_pgbroker.domain.actions import actions_on
+from django_pgbroker.domain.actions import REDRIVE_JOB, RETRY_JOB, RUN_JOB_NOW, actions_on
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.actions.permissions import user_can
 from django_pgbroker.presenters.text import format_counted
+
+#: The actions that do the same as this one for some states. It is offered only to users who can't use those.
+_REPLACED_BY = {RETRY_JOB.name: (REDRIVE_JOB, RUN_JOB_NOW)}
 
 
 class ActionAdmin(ExtraButtonsMixin, ReadOnlyAdmin):
@@ -139,7 +142,9 @@ class ActionAdmin(ExtraButtonsMixin, ReadOnlyAdmin):
 
     def is_offered_for_one(self, request: HttpRequest, action: Action, row: Any) -> bool:
         """Return whether the row's detail page shows the action's button."""
-        return row is not None and _applies_to(action, row) and self.is_permitted(request, action, row)
+        if row is None or not (_applies_to(action, row) and self.is_permitted(request, action, row)):
+            return False
+        return not any(self.is_offered_for_one(request, each, row) for each in _REPLACED_BY.get(action.name, ()))
 
     def is_offered_for_all(self, request: HttpRequest, action: Action) -> bool:
         """Return whether the list shows the action's button for all matching rows."""
@@ -160,6 +165,22 @@ class ActionAdmin(ExtraButtonsMixin, ReadOnlyAdmin):
         permitted = {action.slug for action in self.bulk_actions if self.is_permitted(request, action)}
         found = super().get_actions(request, *location)
         return {name: each for name, each in found.items() if name in permitted}
+
+    @override
+    def get_action_choices(self, request: HttpRequest, default_choices: Any = None, action_location: Any = None) -> Any:
+        """Leave replaced actions out of the menu. Django also validates a POST with these choices."""
+        given = {"default_choices": default_choices, "action_location": action_location}
+        choices = super().get_action_choices(
+            request, **{name: each for name, each in given.items() if each is not None}
+        )
+        if request.method == "POST":
+            return choices
+        slugs = {slug for slug, _label in choices}
+        offered = [action for action in self.bulk_actions if action.slug in slugs]
+        replaced = {
+            action.slug for action in offered if any(each in offered for each in _REPLACED_BY.get(action.name, ()))
+        }
+        return [choice for choice in choices if choice[0] not in replaced]
 
     @override
     def changelist_view(self, request: HttpRequest, extra_context: dict[str, Any] | None = None) -> HttpResponse:

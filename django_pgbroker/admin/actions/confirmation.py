@@ -19,7 +19,6 @@ from django_pgbroker.admin.actions.selection import Selection, describe_more
 from django_pgbroker.admin.display import link
 from django_pgbroker.domain.action_report import ActionReport, RefusalKind
 from django_pgbroker.domain.action_types import Action
-from django_pgbroker.domain.actions import REDRIVE_JOB, RETRY_JOB
 from django_pgbroker.domain.errors import NotPermitted, PgbrokerError
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.models import Job, RunGroup
@@ -118,7 +117,6 @@ def _render_confirmation(
         "prompt": _(action.prompt) % {"target": selection.short or selection.phrase},
         "action": action,
         "consequence": _(action.consequence),
-        "explains_retry": action in (RETRY_JOB, REDRIVE_JOB) and not action.offered_on,
         "token_input": token_input(request),
         "choice": selection,
         "form": form,

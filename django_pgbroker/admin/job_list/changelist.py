@@ -327,12 +327,10 @@ class JobChangeList(KeysetChangeList):
             return None
         return {"text": PREFETCHED_HELP, "both_query": self.get_query_string({"prefetched": None})}
 
-    def explains_retry(self) -> bool:
-        actions = {
-            each.slug for each in self.model_admin.bulk_actions if self.model_admin.is_permitted(self.request, each)
-        }
-        has_unsuccessful = any(job.state > JobState.COMPLETED for job in self.result_list)
-        return has_unsuccessful and {"retry", "redrive"} <= actions
+    @override
+    def describe_filters(self) -> str:
+        """An empty tab needs no explanation."""
+        return super().describe_filters() if self.clear_query() else ""
 
     def coverage(self) -> Iterator[dict[str, Any]]:
         """Yield how far each unfinished scan got. Only a scan in ID order has a meaningful time."""
