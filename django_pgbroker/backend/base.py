@@ -20,7 +20,7 @@ from django_pgbroker.backend.framework import (
     send_signal,
     to_json_arguments,
 )
-from django_pgbroker.backend.registration import register_task, skipped_modules, warn_if_undiscovered
+from django_pgbroker.backend.registration import defines_task, register_task, skipped_modules, warn_if_undiscovered
 from django_pgbroker.backend.results import (
     PgBrokerTaskResult,
     make_result,
@@ -41,6 +41,7 @@ from django_pgbroker.operations.enqueue.prepare import prepare_job
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.queries.job_history import read_enqueue_time, read_history
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.discovery import find_undiscovered
 
 
 class PgBrokerBackend(BaseTaskBackend):
@@ -147,7 +148,7 @@ class PgBrokerBackend(BaseTaskBackend):
         if not apps.is_installed("django_pgbroker"):
             message = f"TASKS[{self.alias!r}] uses PgBrokerBackend, but its app is not installed."
             return [checks.Error(message, hint="Add 'django_pgbroker' to INSTALLED_APPS.", id="django_pgbroker.E006")]
-        return [*self._check_queues(), *self._check_patterns(), *_check_modules()]
+        return [*self._check_queues(), *self._check_patterns(), *self._check_discovery(), *_check_modules()]
 
     def _check_queues(self) -> Iterator[checks.CheckMessage]:
         place, declared = f"TASKS[{self.alias!r}]['QUEUES']", get_settings().queues
@@ -173,6 +174,16 @@ class PgBrokerBackend(BaseTaskBackend):
                     hint=f"{suggest(pattern, paths)} Tasks outside tasks.py need PGBROKER['JOB_MODULES'].".strip(),
                     id="django_pgbroker.W007",
                 )
+
+    def _check_discovery(self) -> Iterator[checks.CheckMessage]:
+        for module in sorted(set(find_undiscovered(defines_task))) if self.alias == "default" else ():
+            yield checks.Warning(
+                "This module defines tasks but is not imported at startup, so workers may not run them.",
+                hint="Move them to the app's tasks.py, or set PGBROKER['JOB_MODULES'] to "
+                f"{[*get_settings().job_modules, module]}.",
+                obj=module,
+                id="django_pgbroker.W009",
+            )
 
 
 def _check_modules() -> Iterator[checks.CheckMessage]:

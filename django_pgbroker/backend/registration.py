@@ -1,5 +1,6 @@
 """Find tasks and register them as job types."""
 
+import re
 import sys
 import threading
 from contextlib import suppress
@@ -31,6 +32,9 @@ _UNSUPPORTED = {
     "chunk": "Use @job for chunked handlers.",
     "arguments": "Use @job for chunked handlers.",
 }
+
+_IMPORTS_FRAMEWORK = re.compile(rb"\bdjango(?:[._]| import )tasks\b")
+_DEFINES_TASK = re.compile(rb"^@(?:[\w.]*tasks\.)?task\b(?!\([^)]*\bbackend=)", re.MULTILINE)
 
 _lock = threading.RLock()
 
@@ -113,6 +117,11 @@ def _register(declaration: Declaration, *, replaces: bool) -> None:
         raise InvalidTask(str(error)) from None
     job_dead.connect(report_failure)
     job_cancelled.connect(report_failure)
+
+
+def defines_task(source: bytes) -> bool:
+    """Return whether a module's source declares a task for the default backend."""
+    return bool(_DEFINES_TASK.search(source) and _IMPORTS_FRAMEWORK.search(source))
 
 
 def warn_if_undiscovered(task: AnyTask) -> None:

@@ -2,7 +2,7 @@
 
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from importlib import import_module
 from itertools import chain
@@ -37,8 +37,12 @@ def discover() -> None:
     registry.startup_modules.update(list(sys.modules))
 
 
-def find_undiscovered() -> Iterator[str]:
-    """Yield the modules that use ``@job``, but weren't imported when Django started.
+def _defines_job(source: bytes) -> bool:
+    return b"django_pgbroker" in source and bool(_DEFINES_JOB.search(source))
+
+
+def find_undiscovered(is_needed: Callable[[bytes], bool] = _defines_job) -> Iterator[str]:
+    """Yield the modules whose source ``is_needed`` by workers, but that weren't imported when Django started.
 
     The files are read instead of imported, because an import could have side effects. Of a third-party app, only
     ``jobs`` is read.
@@ -55,6 +59,5 @@ def find_undiscovered() -> Iterator[str]:
             if module in registry.startup_modules or any(map(_IGNORED.fullmatch, parts)):
                 continue
             with suppress(OSError):
-                source = path.read_bytes()
-                if b"django_pgbroker" in source and _DEFINES_JOB.search(source):
+                if is_needed(path.read_bytes()):
                     yield module
