@@ -75,6 +75,19 @@ def test_unserved_queues(run):
     assert not run("worker.unserved_queues", "--queues", "default,abandoned,routed,waiting")
 
 
+@pytest.mark.parametrize(
+    ("routes", "unserved"), [({}, ["outbox"]), ({"shop.*": "mail"}, ["mail", "outbox"]), ({"*": "default"}, ["outbox"])]
+)
+def test_outbox_and_routed_queues_are_reported_before_they_have_jobs(run, settings, routes, unserved):
+    settings.PGBROKER = settings.PGBROKER | {"OUTBOX": {"orders": {"url": "dummy://"}}, "ROUTES": routes}
+    declare()
+
+    [record] = run("worker.unserved_queues", "--queues", "default")
+    settings.PGBROKER = {}  # Forget the destination before the fixture restores the job types.
+
+    assert record.fields["queues"] == unserved
+
+
 def test_schedules_that_are_out_of_sync(run, settings):
     settings.PGBROKER = {"SCHEDULES": {"nightly": {"job": declare().name, "cron": "@daily"}}}
     [record] = run("schedule.out_of_sync")

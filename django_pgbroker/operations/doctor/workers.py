@@ -6,7 +6,7 @@ from contextlib import suppress
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.formatting import counted, describe_age
-from django_pgbroker.domain.names import INTERNAL_JOB_TYPES
+from django_pgbroker.domain.names import INTERNAL_JOB_TYPES, OUTBOX_QUEUE, is_delivery
 from django_pgbroker.domain.options import NO_OPTIONS
 from django_pgbroker.domain.worker_status import WorkerStatus
 from django_pgbroker.models import Queue, Worker
@@ -190,9 +190,9 @@ def find_unserved_queues(database: str, own_queues: Collection[str], needed: Col
 
 
 def _find_default_queues(database: str) -> set[str]:
-    found = set()
+    found = {OUTBOX_QUEUE} if get_settings().uses_outbox else set()
     for job_type in registry.all():
-        if job_type.name not in INTERNAL_JOB_TYPES:
+        if job_type.name not in INTERNAL_JOB_TYPES and not is_delivery(job_type.name):
             with suppress(PgbrokerError):  # Enqueueing reports an invalid default.
                 found.add(resolve_options(job_type, NO_OPTIONS, get_settings()).queue)
     return {queue for queue in found if get_settings().database_of(queue, database) == database}
