@@ -7,6 +7,7 @@ its argument's name, so a worker from an earlier release cannot mistake it for t
 import re
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from difflib import get_close_matches
 from typing import Any, NamedTuple, Self
 
 from django_pgbroker.domain.arguments import CONTEXT_ARGUMENT, Encrypted, HandlerSignature
@@ -126,6 +127,24 @@ def read_sensitive(given: object, signature: HandlerSignature) -> frozenset[str]
                 f"{suggest(name, signature.names)}".rstrip()
             )
     return frozenset(map(plain, given))
+
+
+def find_misspelled(
+    declared: Collection[str], signature: HandlerSignature, given: Collection[str]
+) -> Iterator[tuple[str, str]]:
+    """Yield each unencrypted name in ``given`` with a sensitive name that it resembles.
+
+    Only a name that ``**kwargs`` would receive can be misspelled, because ``read_sensitive()`` validates the others.
+    """
+    for missing in declared:
+        if missing not in given and missing not in signature.names:
+            for name in given:
+                if name not in declared and _is_similar(name.casefold(), missing.casefold()):
+                    yield name, missing
+
+
+def _is_similar(first: str, second: str) -> bool:
+    return sorted(first) == sorted(second) or bool(get_close_matches(first, [second], cutoff=0.75))
 
 
 def looks_like_credential(name: str, kind: object) -> bool:

@@ -18,6 +18,7 @@ from django_pgbroker.domain.errors import (
     InvalidPayload,
     PayloadTooLarge,
     show_value,
+    warn_caller,
 )
 from django_pgbroker.domain.failures.tracebacks import summarize_error
 from django_pgbroker.domain.forwarding import forwarding_target
@@ -25,6 +26,7 @@ from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, MAX_PAYLOAD_
 from django_pgbroker.domain.redaction import Secrets, find_secret_options
 from django_pgbroker.domain.sensitive import (
     StoredArguments,
+    find_misspelled,
     hiding_invalid,
     list_sensitive,
     looks_like_credential,
@@ -83,6 +85,11 @@ def _dump_sensitive(job_type: JobType, arguments: Mapping[str, object], limit: i
     plain = {name: value for name, value in arguments.items() if name not in tokens}
     with hiding_invalid(job_type.sensitive):
         text = encode(plain, "arguments", limit, job_type.types.classes)
+    for name, declared in find_misspelled(job_type.sensitive, job_type.signature, arguments):
+        warn_caller(
+            f"The argument {show_value(name)} of {job_type.name} is stored unencrypted, because its sensitive option "
+            f"lists {declared!r}. Fix the spelling, or make {declared!r} a parameter of the handler if they differ."
+        )
     stored = StoredArguments.split(json.loads(text))._replace(tokens=tokens).join()
     if tenant is None:
         return write_stored(redact_stored(stored, job_type.sensitive))

@@ -39,3 +39,11 @@ def test_only_the_task_receives_the_value(tmp_path, caplog):
 def test_decorator_could_store_the_value_under_another_name():
     with pytest.raises(TypeError, match="keyword"):
         task(with_order).enqueue(CARD)
+
+
+def charge_any(**details): ...
+
+
+def test_misspelled_name_is_reported():
+    with pytest.warns(RuntimeWarning, match="'crad'.*'card'"):
+        task(charge_any).enqueue(crad=CARD)

@@ -41,6 +41,28 @@ def test_invalid_declaration(declare, options):
         declare(**options)
 
 
+@pytest.mark.parametrize("handler", [lambda **more: None, lambda card="", **more: None])
+@pytest.mark.parametrize("declared", ["crad", "cards", "CARD", "crd", "dcar"])
+def test_misspelled_name_is_reported_if_the_handler_accepts_any_name(broker_database, declare, handler, declared):
+    with pytest.warns(RuntimeWarning, match=f"'card'.*'{declared}'") as caught:
+        declare(handler, sensitive=[declared]).enqueue(card=CARD)
+    assert MARKER not in str(caught[0].message)
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize(
+    ("handler", "declared", "passed"),
+    [
+        (lambda **more: None, ["card"], ["order", "card_id"]),
+        (lambda **more: None, ["card"], ["card", "cart"]),
+        (lambda **more: None, ["card", "cards"], ["cards"]),
+        (lambda card="", **more: None, ["card"], ["cart"]),
+    ],
+)
+def test_similar_names_that_are_not_misspellings(broker_database, declare, handler, declared, passed):
+    declare(handler, sensitive=declared).enqueue(**dict.fromkeys(passed, "value"))
+
+
 @pytest.mark.parametrize("keys", [OLD, OLD.encode(), [OLD[:-2]], [OLD, None], {"a": OLD}])
 def test_invalid_keys_are_not_quoted(keys):
     with pytest.raises(ConfigurationError) as caught:
