@@ -41,6 +41,8 @@ def run(recipe):
     environment = defaultdict(
         lambda: "x" * 40, RABBITMQ_URL=BROKER_URL, JOB_ENCRYPTION_KEY=Fernet.generate_key().decode()
     )
+    environment["OLD_JOB_ENCRYPTION_KEY"] = Fernet.generate_key().decode()
+    environment["WEBHOOK_SECRET"] = "whsec_" + "x" * 44
     environment["SLACK_WEBHOOK_URL"] = "https://chat.example/hook"
 
     def env(name, default=None):
