@@ -108,6 +108,8 @@ PARAMS = {
     "lock_parent_jobs": {"ids": LIVE_IDS},
     "try_lock_parent_jobs": {"ids": LIVE_IDS},
     "lock_parent_groups": {"ids": LIVE_IDS},
+    "lock_restorable_jobs": {"ids": CANCELLED_IDS},
+    "forget_failed_edges": {"ids": CANCELLED_IDS},
     "redrive_jobs": {
         "ids": CANCELLED_IDS, "keep_attempts": False, "timeout_seconds": 60, "is_revival": True, "at_most_once": "{}",
     },
