@@ -29,14 +29,15 @@ def _without_jit(method: Callable[..., Any]) -> Any:
 class BrokerQuerySet(models.QuerySet[Any, Any]):
     """Runs its queries without JIT compilation. Methods such as ``get()`` and ``first()`` call the ones below."""
 
-    __bool__ = _without_jit(models.QuerySet.__bool__)
-    __getitem__ = _without_jit(models.QuerySet.__getitem__)
-    __iter__ = _without_jit(models.QuerySet.__iter__)
-    __len__ = _without_jit(models.QuerySet.__len__)
-    aggregate = _without_jit(models.QuerySet.aggregate)
-    count = _without_jit(models.QuerySet.count)
-    exists = _without_jit(models.QuerySet.exists)
-    update = _without_jit(models.QuerySet.update)
+    if not TYPE_CHECKING:  # Keep the inherited signatures.
+        __bool__ = _without_jit(models.QuerySet.__bool__)
+        __getitem__ = _without_jit(models.QuerySet.__getitem__)
+        __iter__ = _without_jit(models.QuerySet.__iter__)
+        __len__ = _without_jit(models.QuerySet.__len__)
+        aggregate = _without_jit(models.QuerySet.aggregate)
+        count = _without_jit(models.QuerySet.count)
+        exists = _without_jit(models.QuerySet.exists)
+        update = _without_jit(models.QuerySet.update)
 
 
 if TYPE_CHECKING:

@@ -1,6 +1,6 @@
 """Empty the job tables between transactional tests. Django's ``flush`` skips tables outside the search path."""
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 
 from django.db import connections, transaction
@@ -24,6 +24,16 @@ select relname from pg_class
 where relnamespace = 'pgbroker'::regnamespace and relkind in ('r', 'p') and not relispartition
 order by oid
 """
+
+# A killed worker leaves its row, and the session of a stopped worker ends a moment later.
+_HAS_WORKER = """
+select pid from pg_stat_activity
+where datname = current_database() and starts_with(application_name, 'pgbroker worker')
+  and exists (select from pgbroker.worker where stopped_at is null)
+"""
+
+#: A running worker knows the IDs of these rows, and exits if they change.
+_KNOWN_TO_WORKERS = ("queue", "job_type", "worker", "job_limit", "breaker")
 
 #: The aliases that ``flush`` has reset. The pytest plugin clears this before each test.
 flushed: set[str] = set()
@@ -56,19 +66,20 @@ def _reset(alias: str) -> None:
 
 def reset_for_flush(alias: str) -> None:
     """Like ``reset_broker()``, but tolerate what ``migrate`` does, such as the schema of an earlier migration."""
-    with ignoring_inline(), loading_only_schedules():
+    with ignoring_inline(), all_tenants(), loading_only_schedules():
         require_test_databases("flush", alias)
-        with _emptied(alias):
+        # A test class can start one worker for all its tests.
+        with _emptied(alias, _KNOWN_TO_WORKERS if CallerGateway(alias).run_sql(_HAS_WORKER) else ()):
             declare_in_database(alias)
     flushed.add(alias)
 
 
 @contextmanager
-def _emptied(alias: str) -> Iterator[None]:
+def _emptied(alias: str, also_kept: Collection[str] = ()) -> Iterator[None]:
     """Empty the tables, and run the block in the same transaction."""
     # Keep queues, job types and tenants in a test's transaction. A connection that creates one again would wait for it.
-    keeps_names = connections[alias].in_atomic_block
-    kept = {"installation", "tenant", *(("queue", "job_type") if keeps_names else ())}
+    keeps_names = connections[alias].in_atomic_block or bool(also_kept)
+    kept = {"installation", "tenant", *also_kept, *(("queue", "job_type") if keeps_names else ())}
     gateway = CallerGateway(alias)
     with all_tenants(), transaction.atomic(alias), rolling_back_new_names(alias):
         # For a few rows, DELETE is much faster than TRUNCATE.

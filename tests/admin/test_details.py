@@ -249,7 +249,7 @@ def test_detail_page_makes_few_queries_and_no_unbounded_count(operator: Client, 
     assert len(captured) <= 22
     # The members of an error group are counted up to a limit.
     queries = [query["sql"].lower() for query in captured]
-    assert not [query for query in queries if "count(" in query and not re.search(r"limit \d{3}", query)]
+    assert not [query for query in queries if "count(" in query and not re.search(r"limit (\(select )?\d{3}", query)]
 
 
 def test_long_execution_history_is_truncated_with_a_note(operator: Client):

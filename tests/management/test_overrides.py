@@ -1,4 +1,4 @@
-"""Another app can override dumpdata, loaddata, flush and shell too, before or after django_pgbroker in INSTALLED_APPS."""
+"""Another app can override dumpdata, loaddata, flush and shell, before or after django_pgbroker in INSTALLED_APPS."""
 
 import sys
 from importlib import import_module

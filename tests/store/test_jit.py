@@ -72,7 +72,7 @@ def plans():
 @pytest.mark.parametrize("block", [nullcontext, transaction.atomic])
 def test_jit_is_off_for_our_queries_only(mode, block):
     rows = Tenant.objects.annotate(jit=JIT)
-    off = rows.filter(jit="off")
+    off, wrappers = rows.filter(jit="off"), list(connection.execute_wrappers)
     with block():
         assert CallerGateway().run_sql("select current_setting('jit') -- comment") == [("off",)]
         assert [rows.get().jit, rows[0].jit, rows.first().jit, *(each.jit for each in rows.all())] == ["off"] * 4
@@ -81,7 +81,7 @@ def test_jit_is_off_for_our_queries_only(mode, block):
         assert CallerGateway().fetch_guarded("is_installed") == [(True,)]
         assert query("show jit") == [("on",)]
     assert query("show jit") == [("on",)]
-    assert not connection.execute_wrappers
+    assert connection.execute_wrappers == wrappers
 
 
 def test_a_value_that_the_caller_set_for_its_transaction_is_kept(mode):

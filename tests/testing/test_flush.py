@@ -8,8 +8,10 @@ from django.core.management.sql import emit_post_migrate_signal
 from django.db.models.signals import post_migrate
 
 from django_pgbroker import create_schedule, every, job, pause_queue
-from django_pgbroker.models import Job, Schedule, Tenant
+from django_pgbroker.models import Job, JobType, Queue, Schedule, Tenant
+from django_pgbroker.runtime.connections import open_connection
 from django_pgbroker.testing import cleanup, database, run_jobs
+from tests import factories
 from tests.messages import mentions
 from tests.testing.support import query
 
@@ -53,6 +55,20 @@ def test_otherwise_jobs_are_kept_and_flush_says_so(tick, monkeypatch, reason):
         assert mentions(flush(interactive=reason == "cancelled"), "DROP SCHEMA pgbroker")
 
     assert Job.objects.count() == 1
+
+
+def test_a_running_worker_keeps_the_ids_that_it_knows(tick):
+    def ids():
+        return [set(model.objects.values_list("pk", "name")) for model in (Queue, JobType, Tenant)]
+
+    flush()
+    tick.using(queue="undeclared", tenant="acme").enqueue()
+    before = ids()
+    factories.WorkerFactory()
+    with open_connection("default", "worker host:1"):
+        flush()
+
+    assert (ids(), Job.objects.count()) == (before, 0)
 
 
 def test_post_migrate_deletes_nothing(tick):

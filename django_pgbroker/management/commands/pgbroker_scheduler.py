@@ -1,7 +1,10 @@
 """``manage.py pgbroker_scheduler``: run the scheduling tasks for workers that use ``--no-maintenance``."""
 
+from contextlib import AbstractContextManager
+
 from django_pgbroker.maintenance.registry import SCHEDULER_TASKS
 from django_pgbroker.management.maintenance_command import MaintenanceCommand
+from django_pgbroker.management.startup.report import checking_schedules
 
 
 class Command(MaintenanceCommand):
@@ -13,3 +16,6 @@ class Command(MaintenanceCommand):
     )
     label = "scheduler"
     tasks = SCHEDULER_TASKS
+
+    def checking(self, alias: str, *, once: bool) -> AbstractContextManager[None]:
+        return checking_schedules(alias, self.stdout.write, is_brief=once)
