@@ -91,6 +91,8 @@ def check_admin(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Check
 
 def check_job_modules(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
     """Warn about jobs in modules that workers don't import."""
+    if not (modules := sorted(set(find_undiscovered()))):
+        return []
     listed = get_settings().job_modules
     return [
         CheckWarning(
@@ -101,7 +103,7 @@ def check_job_modules(app_configs: Sequence[AppConfig] | None, **_: Any) -> list
             obj=module,
             id="django_pgbroker.W009",
         )
-        for module in sorted(set(find_undiscovered()))
+        for module in modules
     ]
 
 

@@ -21,6 +21,7 @@ from django.core.management import load_command_class
 from django.template import RequestContext, Template
 from django.test import Client
 
+import django_pgbroker
 from django_pgbroker import JobState, job
 from django_pgbroker.models import ArchivedJob, Job
 from django_pgbroker.registry import registry
@@ -34,12 +35,13 @@ GUIDES = sorted(
 #: The job types whose jobs complete when a page's examples have run.
 COMPLETED = {
     "start/django-tasks.md": {"manual.add"},
-    "write/jobs.md": {"shop.send_receipt", "shop.book"},
-    "write/failures.md": {"shop.charge"},
-    "write/limits.md": {"shop.export", "shop.sync", "shop.charge"},
+    "write/jobs.md": {"shop.send_receipt", "shop.add_up", "shop.count_lines", "shop.book"},
+    "start/other-queues.md": {"shop.charge"},
+    "write/failures.md": {"shop.charge", "shop.fetch_report"},
+    "write/limits.md": {"shop.export", "shop.apply", "shop.sync", "shop.charge"},
     "write/workflows.md": {"shop.count_words", "shop.total"},
-    "write/long-jobs.md": {"shop.import_pages", "shop.import_orders"},
-    "write/executors.md": {"shop.render", "crm.push"},
+    "write/long-jobs.md": {"shop.import_pages", "shop.export_orders", "shop.import_orders"},
+    "write/executors.md": {"shop.render", "shop.refresh_prices", "crm.push"},
     "run/incidents.md": set(),
     "advanced/tenants.md": {"manual.send_receipt"},
     "advanced/personal-data.md": {"shop.charge"},
@@ -52,7 +54,7 @@ def read_blocks(page, language):
 
 
 @pytest.fixture
-def run_page(broker_database, settings):
+def run_page(broker_database, settings, tmp_path):
     """Return a function that runs a page's code with the names that the manual doesn't define."""
     settings.PGBROKER = {
         "ENCRYPTION_KEYS": [Fernet.generate_key().decode()],
@@ -73,6 +75,9 @@ def run_page(broker_database, settings):
         for block in read_blocks(page, "python"):
             if not block.startswith("# settings.py"):
                 exec(compile(block, page, "exec"), names)
+            elif "PAYLOAD_STORAGE" in block:
+                exec(block.replace("/srv/shared", str(tmp_path)), names)
+                settings.STORAGES, settings.PGBROKER = names["STORAGES"], settings.PGBROKER | names["PGBROKER"]
         return names
 
     yield run
@@ -94,6 +99,37 @@ def test_examples_run_and_their_jobs_complete(run_page, settings, page):
     completed = ArchivedJob.objects.filter(state=JobState.COMPLETED)
     assert set(completed.values_list("job_type__name", flat=True)) == COMPLETED[page]
     assert not Job.objects.exclude(state=JobState.SCHEDULED).exists()
+
+
+def test_waiting_jobs_survive_the_documented_changes(run_page):
+    waiting = [
+        job("shop.send_invoice")(lambda order_id: None).enqueue(1),
+        job("shop.charge")(lambda order_id, cents: None).enqueue(2, 1990),
+        job("shop.refund")(lambda order_id: None).enqueue(3),
+    ]
+    for name in ("shop.send_invoice", "shop.charge", "shop.refund"):
+        registry.forget(name)
+
+    run_page("write/jobs.md")
+    run_jobs()
+
+    assert [each.result() for each in waiting] == ["Invoice 1 in en", "Charged 19.9", "Refunded 3"]
+
+
+def test_the_tables_for_other_queues_have_working_code(run_page):
+    names = {name: getattr(django_pgbroker, name) for name in django_pgbroker.__all__}
+    names |= run_page("start/other-queues.md")
+    cells = re.findall(r"^\|.*\|(.*)\|$", (DOCS / "start/other-queues.md").read_text(), re.MULTILINE)
+    snippets = [each for cell in cells for each in re.findall("`(.*?)`", cell)]
+    for number, snippet in enumerate(snippets):
+        if snippet.startswith("@job"):
+            exec(f"{snippet}\ndef handler{number}(order_id=1): ...", names)
+        elif snippet.startswith(("charge.", "chain(", "group(")):
+            exec(snippet, names)
+        elif snippet.startswith("pgbroker_"):
+            name, *arguments = shlex.split(snippet)
+            load_command_class("django_pgbroker", name).create_parser("manage.py", name).parse_args(arguments)
+    assert Job.objects.count() > 15
 
 
 @pytest.fixture

@@ -60,13 +60,13 @@ cross join lateral (
         count(*) as jobs, array_agg(distinct job_type_id) as job_type_ids,
         date_part('epoch', pgbroker.clock() - min(available_at)) as wait_seconds
     from (
-        (select * from (select id, job_type_id, available_at from pgbroker.job
+        (select id, job_type_id, available_at from pgbroker.job
             where queue_id = unserved.id and state = {{ job.pending }}
-            order by claim_order limit (select %(bound)s::bigint)) as walked limit %(bound)s::bigint)
+            order by claim_order limit (select %(bound)s::bigint))
         union all
-        (select * from (select id, job_type_id, available_at from pgbroker.job
+        (select id, job_type_id, available_at from pgbroker.job
             where queue_id = unserved.id and state = {{ job.scheduled }} and available_at <= (select pgbroker.clock())
-            order by available_at limit (select %(bound)s::bigint)) as walked limit %(bound)s::bigint)
+            order by available_at limit (select %(bound)s::bigint))
     ) as head
     where (select {{ is_not_alert }} from pgbroker.job_payload where job_id = head.id) is not false
 ) as due
@@ -193,13 +193,13 @@ candidate as materialized (
             from pgbroker.job where id = any (%(ids)s::bigint[] || array(select last_job_id from recent))
             union all
             select head.*, false from affected cross join lateral (
-                (select * from (select id, attempt, job_type_id, created_at from pgbroker.job
+                (select id, attempt, job_type_id, created_at from pgbroker.job
                     where queue_id = affected.queue_id and state = {{ job.pending }}
-                    order by claim_order limit (select %(bound)s::bigint)) as walked limit %(bound)s::bigint)
+                    order by claim_order limit (select %(bound)s::bigint))
                 union all
-                (select * from (select id, attempt, job_type_id, created_at from pgbroker.job
+                (select id, attempt, job_type_id, created_at from pgbroker.job
                     where queue_id = affected.queue_id and state = {{ job.scheduled }}
-                    order by available_at limit (select %(bound)s::bigint)) as walked limit %(bound)s::bigint)
+                    order by available_at limit (select %(bound)s::bigint))
             ) as head
         ) as seen
         where attempt > 1 and created_at <= (select pgbroker.clock() - %(seconds)s::float8 * interval '1 second')
