@@ -19,11 +19,11 @@ pytestmark = pytest.mark.extended
 @pytest.fixture
 def dead(page, declare, run_until_empty):
     @declare("shop.charge_card", tags=["billing"])
-    def charge_card(order_id: int, total: Decimal, items: list):
+    def charge_card(ctx, order_id: int, total: Decimal, items: list):
         try:
             json.loads("<html>Bad gateway</html>")
         except ValueError as error:
-            raise ConnectionError(f"The payment gateway returned 502 for order {order_id}.") from error
+            raise ConnectionError(f"The payment gateway returned {500 + ctx.attempt} for order {order_id}.") from error
 
     handle = charge_card.using(tags="shop.order:42").enqueue(42, Decimal("19.90"), [f"SKU-{n}" for n in range(30)])
     run_until_empty()
@@ -36,7 +36,7 @@ def test_the_failure_is_on_the_first_screen_and_attempts_open_by_keyboard(page, 
 
     for selector in (".pgb-job-summary", ".pgb-job-half pre", ".pgb-job-traceback"):
         expect(page.locator(selector).first).to_be_in_viewport(ratio=0.99)
-    first_attempt = page.locator(".pgb-timeline details").nth(2)
+    first_attempt = page.locator(".pgb-timeline details").last
     expect(first_attempt.locator("pre")).to_be_hidden()
     first_attempt.locator("summary").press("Enter")
     expect(first_attempt.locator("pre")).to_be_visible()
