@@ -11,7 +11,7 @@ from django_pgbroker.management.output.text import format_time, write_json, writ
 from django_pgbroker.operations.actors import read_actor
 from django_pgbroker.operations.personal_data.holds import list_holds, set_hold
 
-_COLUMNS = ("tenant", "placed", "by", "reason")
+_COLUMNS = ("tenant", "placed_at", "placed_by", "reason")
 
 
 class Command(BrokerCommand):

@@ -15,7 +15,6 @@ from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Lev
 from django_pgbroker.operations.enqueue.prepare import resolve_options
 from django_pgbroker.operations.queries.overview import (
     UNKNOWN_TYPES_BATCH,
-    QueueOverview,
     list_workers,
     read_overview,
     served_queue_names,
@@ -76,7 +75,7 @@ def check_maintenance(context: CheckContext) -> Finding:
         return Finding(Level.OK, "No queues yet.", figures=figures)
     if len(stale) == len(queues):
         return Finding(
-            Level.ALARM if any(_has_jobs(queue) for queue in queues) else Level.WARNING,
+            Level.ALARM if any(queue.has_jobs for queue in queues) else Level.WARNING,
             "Maintenance tasks are not running: no queue was sampled recently. Expired leases are not recovered and "
             "scheduled jobs don't start.",
             "Start a worker without --no-maintenance, or run `manage.py pgbroker_reaper` and `manage.py "
@@ -170,10 +169,6 @@ def check_clocks(context: CheckContext) -> Finding:
         "that your handlers generate will be wrong.",
         dict(skews),
     )
-
-
-def _has_jobs(queue: QueueOverview) -> bool:
-    return any((queue.pending, queue.running, queue.scheduled, queue.parked, queue.blocked))
 
 
 def find_unserved_queues(database: str, own_queues: Collection[str], needed: Collection[str] = ()) -> list[str]:

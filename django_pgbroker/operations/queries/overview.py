@@ -55,6 +55,10 @@ class QueueOverview:
         return self.paused_at is not None
 
     @property
+    def has_jobs(self) -> bool:
+        return any((self.pending, self.running, self.scheduled, self.parked, self.blocked))
+
+    @property
     def is_stale(self) -> bool:
         """Whether the counts are missing or older than ``STALE_AFTER_SECONDS``."""
         return self.sampled_seconds_ago is None or self.sampled_seconds_ago > STALE_AFTER_SECONDS
@@ -97,9 +101,9 @@ def served_queue_names(workers: Iterable[WorkerOverview]) -> set[str]:
 
 
 def unserved_queue_names(queues: Iterable[QueueOverview], workers: Iterable[WorkerOverview]) -> frozenset[str]:
-    """Return the queues that have pending jobs but no live worker."""
+    """Return the queues that have jobs but no live worker."""
     served = served_queue_names(workers)
-    return frozenset(queue.name for queue in queues if queue.pending and queue.name not in served)
+    return frozenset(queue.name for queue in queues if queue.has_jobs and queue.name not in served)
 
 
 def read_overview(using: str | None = None) -> Overview:
