@@ -160,7 +160,7 @@ limit %(batch)s::bigint;
 -- params:  seconds float8 (the least time between its first and last failure), ids bigint[] (jobs to include), errors
 --          bigint (groups), recent_seconds float8 (their maximum age), queues bigint, bound bigint (jobs scanned per queue
 --          and state), per_type bigint and inspected bigint (jobs whose executions are read)
--- returns: fingerprint, the job that has failed for longest, its first failure, jobs found
+-- returns: fingerprint, the job that has failed for longest, its first failure, the jobs found with this error
 -- moves:
 -- locks:   none
 -- index:   error_group_seen, error_group_member_key, job_pkey, job_claim, job_due, execution_pkey
@@ -209,10 +209,12 @@ candidate as materialized (
     order by bool_or(is_named) desc, min(place)
     limit %(inspected)s::bigint
 )
-select fingerprint, (array_agg(id order by since, id))[1], min(since), count(*)
+select fingerprint, (array_agg(id order by is_long desc, since, id))[1], min(since) filter (where is_long), count(*)
 from candidate
 cross join lateral (
-    select fingerprint, min(finished_at) as since
+    select
+        fingerprint, min(finished_at) as since,
+        max(finished_at) >= min(finished_at) + %(seconds)s::float8 * interval '1 second' as is_long
     from (
         select fingerprint, finished_at, row_number() over (order by lease_token desc) as place
         from pgbroker.execution
@@ -220,11 +222,12 @@ cross join lateral (
     ) as failure
     where place <= candidate.attempt
     group by fingerprint
-    having min(place) <= 3 and max(finished_at) >= min(finished_at) + %(seconds)s::float8 * interval '1 second'
+    having min(place) <= 3
 ) as streak
 where (select muted_at is null from pgbroker.error_group where fingerprint = streak.fingerprint)
   and (select {{ is_not_alert }} from pgbroker.job_payload where job_id = candidate.id) is not false
-group by fingerprint;
+group by fingerprint
+having bool_or(is_long);
 
 
 -- name: find_unresolved_errors

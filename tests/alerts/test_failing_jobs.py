@@ -28,8 +28,12 @@ def jobs(site, rows):
 def attempt(site, jobs, gateway):
     """Run every waiting job once. A failed job is then scheduled an hour ahead."""
 
-    def attempt(outcome=Outcome.FAILED, next_state=JobState.SCHEDULED, fingerprint=FAULT):
-        site.rows.run("update pgbroker.job set state = 0, available_at = created_at, max_attempts = 60")
+    def attempt(outcome=Outcome.FAILED, next_state=JobState.SCHEDULED, fingerprint=FAULT, only=None):
+        site.rows.run(
+            "update pgbroker.job set state = 0, available_at = created_at, max_attempts = 60"
+            " where id = coalesce(%s, id)",
+            only,
+        )
         error = ErrorRecord("builtins.NameError", "name 'ordr' is not defined", "Traceback 1", fingerprint)
         fields = {} if outcome is Outcome.COMPLETED else {"error": error, "delay_seconds": 3_600}
         results = [result(claim, outcome, next_state, **fields) for claim in jobs.claim(gateway, 100)]
@@ -95,6 +99,16 @@ def test_a_stream_of_new_jobs_does_not_hide_the_old_ones(site, jobs, attempt):
         jobs.job()
         emails += fail_for(site, attempt, 0)
     assert len(emails) == 1
+
+
+def test_the_alert_also_counts_the_jobs_that_wait_for_a_later_retry(site, jobs, attempt, gateway):
+    first, *_ = (jobs.job() for _ in range(3))
+    attempt()
+    attempt()
+    site.advance(minutes=5)
+    attempt(only=first)
+    [email] = site.check()
+    assert mentions(email.body, "3 jobs", f"Job {first}")
 
 
 def test_a_job_behind_many_delayed_jobs_is_found(site, jobs, attempt):

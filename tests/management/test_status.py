@@ -93,8 +93,8 @@ def test_old_samples_are_marked_and_fresh_ones_are_not():
     factories.QueueFactory(name="new")
     text = status()
 
-    assert re.search(r"^old .* \* +active$", text, re.M)
-    assert re.search(r"^new .* \* +active$", text, re.M)
+    assert re.search(r"^old .* \* +unused$", text, re.M)
+    assert re.search(r"^new .* \* +unused$", text, re.M)
     assert re.search(r"^fresh [^*\n]* active$", text, re.M)
     assert any(mentions(line, "*", 30, "pgbroker_reaper") for line in text.splitlines())
     assert {q["name"]: q["is_stale"] for q in json.loads(status("--json"))["queues"]} == {
@@ -135,7 +135,7 @@ def test_queue_with_pending_jobs_and_no_live_worker_is_flagged():
 
     states = {line.split()[0]: line.split("  ")[-1].strip() for line in status().splitlines()[1:4]}
 
-    assert states == {"mail": "active", "mial": "no worker", "empty": "active"}
+    assert states == {"mail": "active", "mial": "no worker", "empty": "unused"}
 
 
 def test_starting_a_worker_is_suggested_when_all_workers_are_lost():

@@ -25,7 +25,7 @@ from django_pgbroker.operations.queries.overview import (
     QueueOverview,
     describe_count,
     read_overview,
-    unserved_queue_names,
+    served_queue_names,
 )
 from django_pgbroker.operations.queries.problem_list import Problem, read_problems
 from django_pgbroker.operations.queries.problems import (
@@ -237,8 +237,8 @@ def _queue_lines(overview: Overview) -> list[str]:
     if not overview.queues:
         return ["No queues yet. Enqueue a job, or declare a queue in settings.PGBROKER."]
     head = ("queue", "oldest pending", "pending", "running", "scheduled", "parked", "blocked", "sampled", "status")
-    unserved = unserved_queue_names(overview.queues, overview.workers)
-    lines = align_columns(head, [_queue_row(queue, is_unserved=queue.name in unserved) for queue in overview.queues])
+    served = served_queue_names(overview.workers)
+    lines = align_columns(head, [_queue_row(queue, is_served=queue.name in served) for queue in overview.queues])
     if any(queue.is_stale for queue in overview.queues):
         lines.append(
             f"Warning: Counts marked * are missing or more than {STALE_AFTER_SECONDS:.0f} s old. Is a worker or "
@@ -247,7 +247,7 @@ def _queue_lines(overview: Overview) -> list[str]:
     return lines
 
 
-def _queue_row(queue: QueueOverview, *, is_unserved: bool) -> tuple[str, ...]:
+def _queue_row(queue: QueueOverview, *, is_served: bool) -> tuple[str, ...]:
     depths = (queue.pending, queue.running, queue.scheduled, queue.parked, queue.blocked)
     oldest, sampled = queue.oldest_pending_seconds, queue.sampled_seconds_ago
     return (
@@ -255,7 +255,7 @@ def _queue_row(queue: QueueOverview, *, is_unserved: bool) -> tuple[str, ...]:
         "-" if oldest is None else describe_seconds(oldest),
         *(describe_count(depth) for depth in depths),
         ("never" if sampled is None else describe_age(sampled)) + (" *" if queue.is_stale else ""),
-        "no worker" if is_unserved and not queue.is_paused else _describe_pause(queue),
+        _describe_pause(queue) if is_served or queue.is_paused else "no worker" if queue.has_jobs else "unused",
     )
 
 

@@ -170,7 +170,7 @@ def _describe_failing_jobs(gateway: Gateway, alert: Alert) -> Section | None:
         return None
     attempts = f" It has used {found.attempt} of {found.max_attempts} attempts." if found.attempt else ""
     facts = [
-        f"At least {counted(details['jobs'], 'job keeps', 'jobs keep')} failing with this error and being retried.",
+        f"At least {counted(details['jobs'], 'job is', 'jobs are')} being retried with this error.",
         f"Job {details['id']} first failed at {_format_time(datetime.fromisoformat(details['since']))}.{attempts}",
         f"Job types: {_list(found.job_types)}",
         f"Queues: {_list(found.queues)}",
