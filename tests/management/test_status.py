@@ -95,7 +95,7 @@ def test_old_samples_are_marked_and_fresh_ones_are_not():
 
     assert re.search(r"^old .* \* +unused$", text, re.M)
     assert re.search(r"^new .* \* +unused$", text, re.M)
-    assert re.search(r"^fresh [^*\n]* active$", text, re.M)
+    assert re.search(r"^fresh [^*\n]* unused$", text, re.M)
     assert any(mentions(line, "*", 30, "pgbroker_reaper") for line in text.splitlines())
     assert {q["name"]: q["is_stale"] for q in json.loads(status("--json"))["queues"]} == {
         "fresh": False,
