@@ -70,15 +70,10 @@ class MaintenanceCommand(PrintableCommand):
             raise CommandError(f"A maintenance task failed (earlier tasks completed): {error}".strip()) from error
         for report in reports:
             done = "skipped, running in another process" if report.moved is None else f"{report.moved} processed"
-            self.stdout.write(f"{self._labels[report.name]}: {done}")
-
-    @property
-    def _labels(self) -> dict[str, str]:
-        """Name tasks after their classes. A task's own name is part of its lock key, so it can't be improved."""
-        return {task.name: camel_case_to_spaces(task.__name__) for task in self.tasks}
+            self.stdout.write(f"{report.name}: {done}")
 
     def _run_until_stopped(self, alias: str, stopping: threading.Event, address: HealthAddress | None) -> None:
-        names = ", ".join(self._labels.values())
+        names = ", ".join(camel_case_to_spaces(task.__name__) for task in self.tasks)
         self.stdout.write(
             f"pgbroker {self.label} is running on database {alias!r}: {names}. Stop it with Ctrl-C or SIGTERM."
         )

@@ -19,12 +19,12 @@ def test_once_runs_each_task_and_prints_its_count(rows, capsys):
     lines = capsys.readouterr().out.splitlines()
     assert [numbers_in(line) for line in lines if line.startswith("expirer:")] == [[1]]
     assert [line.partition(":")[0] for line in lines] == [
-        "reclaimer", "expirer", "breaker monitor", "overdue job monitor", "partitioner", "worker monitor",
-        "partition pruner", "history pruner", "held partition pruner", "history quota pruner", "log pruner",
-        "audit pruner", "queue sampler", "stat pruner", "stat summarizer", "unknown type parker", "error aggregator",
-        "error group pruner", "workflow repairer", "workflow pruner", "group sealer", "limit sweeper",
-        "limit key pruner", "job key pruner", "fair indexer", "queue reorderer", "reindexer",
-        "frozen session terminator", "alerter", "payload file pruner",
+        "reclaimer", "expirer", "gatekeeper", "overdue", "partitioner", "presence", "retention",
+        "retention_rules", "held_partition_pruner", "history_quotas", "log_pruner", "audit_pruner", "sampler",
+        "stat_pruner", "stat_summarizer",
+        "unknown_types", "error_grouper", "error_pruner", "blocked_sweeper", "workflow_pruner",
+        "group_sealer", "limit_sweeper", "limit_key_pruner", "job_key_pruner",
+        "fair_indexer", "reorderer", "reindexer", "frozen_sessions", "alerter", "payload_file_pruner",
     ]  # fmt: skip
     assert rows.state_of(job) is JobState.EXPIRED
 

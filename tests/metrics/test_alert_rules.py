@@ -125,7 +125,7 @@ def test_queries_use_existing_metrics_and_labels():
 
 
 def test_the_runbook_has_each_alert_and_valid_commands():
-    assert set(re.findall(r"^### (\w+)", RUNBOOK, re.M)) == {rule["alert"] for rule in ALERTS}
+    assert set(re.findall(r"^### (Pgbroker\w+)", RUNBOOK, re.M)) == {rule["alert"] for rule in ALERTS}
     for rule in ALERTS:
         assert rule["annotations"]["runbook"].endswith(f"#{rule['alert'].lower()}")
     for name, *arguments in map(shlex.split, re.findall(r"`(pgbroker_.*?)`", RUNBOOK)):

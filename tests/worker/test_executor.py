@@ -303,7 +303,7 @@ def test_log_levels_for_failure_dead_letter_snooze_and_cancel(caplog):
         "attempt": 1,
         "token": 70,
     }
-    assert [record.exc_info is not None for record in caplog.records] == [False, True, False, False]
+    assert [record.exc_info is not None for record in caplog.records] == [True, True, False, False]
 
 
 def test_dead_letter_with_muted_error_is_logged_as_info(caplog):

@@ -5,6 +5,7 @@ import traceback
 
 import pytest
 from django.db import transaction
+from django.utils.decorators import sync_and_async_middleware
 
 from django_pgbroker.models import Execution
 from tests.worker.handlers import declare, gate
@@ -13,6 +14,7 @@ from tests.worker.workers import quick_settings, run_until_empty, start
 __all__ = ["declare", "gate", "quick_settings", "run_until_empty", "start"]
 
 
+@sync_and_async_middleware
 def pass_on(call_next):
     def middleware(ctx):
         return call_next(ctx)
