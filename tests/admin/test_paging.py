@@ -277,7 +277,7 @@ def test_query_count_is_constant_and_counts_are_bounded(operator: Client, model:
         # The jobs in a tab or of a tenant, and those that wait for a signal or a limit, are counted up to a bound.
         assert "count(" not in query_text or any(
             each in query_text
-            for each in ("as awaited_jobs", "as all_parked", "from sample", "as scanned", "as walked")
+            for each in ("as awaited_jobs", "as all_parked", "from sample", "as scanned", "as walked", "as claimed")
         )
         # OFFSET 0 is allowed because it only constrains the planner's choice of joins.
         assert " offset " not in query_text.replace(" offset 0\n", "").replace(" offset 0)", ")")
