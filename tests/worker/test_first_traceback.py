@@ -2,6 +2,7 @@
 
 import logging
 import traceback
+from inspect import iscoroutinefunction
 
 import pytest
 from django.db import transaction
@@ -19,7 +20,8 @@ def pass_on(call_next):
     def middleware(ctx):
         return call_next(ctx)
 
-    return middleware
+    # Other test modules register async job types.
+    return call_next if iscoroutinefunction(call_next) else middleware
 
 
 def list_logged(caplog):
