@@ -3,7 +3,8 @@
     createdb admin_bench
     DATABASE_URL=postgres:///admin_bench .venv/bin/python -m tools.bench_admin [--tenant NAME] [PAGE ...]
 
-The first run fills the database, which takes a few minutes and 7 GB. The exit status is 1 if a page is over its budget.
+The first run fills the database, which takes about 15 minutes and 8 GB. If you interrupt it, the next run continues.
+The exit status is 1 if a page is over its budget.
 
 --tenant measures with row-level security, for staff limited to one tenant (such as tenant5) or to all of them ("*").
 It needs a superuser, and creates roles whose names start with admin_bench.
@@ -30,7 +31,7 @@ from django.apps import apps
 from django.contrib import admin
 from django.contrib.auth.models import Permission, User
 from django.core.management import call_command
-from django.db import connection
+from django.db import connection, transaction
 from django.test import Client, override_settings
 from django.urls import path
 
@@ -70,11 +71,19 @@ urlpatterns = [path("admin/", admin.site.urls), path("plain/", plain.urls)]
 
 
 def fill() -> None:
+    """Create the data, or continue after the last step that an interrupted run finished. The user marks the end."""
     call_command("migrate", verbosity=0)
+    if User.objects.filter(username="bench").exists():
+        return
     with connection.cursor() as cursor:
-        cursor.execute(Path(__file__).with_suffix(".sql").read_text())
-        ScheduleFactory.create_batch(200)
+        if not Job.objects.exists():
+            print("Step 1 of 3: inserting 11 million jobs. This can take ten minutes.", flush=True)
+            with transaction.atomic():
+                cursor.execute(Path(__file__).with_suffix(".sql").read_text())
+                ScheduleFactory.create_batch(200)
+        print("Step 2 of 3: summarizing a week of statistics.", flush=True)
         MaintenanceRunner("default", [StatSummarizer], threading.Event(), label="bench").run_once()
+        print("Step 3 of 3: vacuuming.", flush=True)
         cursor.execute("vacuum analyze")
     User.objects.create_user("bench", is_staff=True).user_permissions.set(Permission.objects.all())
 
@@ -138,8 +147,7 @@ def main() -> int:
     options = parser.parse_args()
     if connection.settings_dict["NAME"] != "admin_bench":
         sys.exit(__doc__)
-    if not connection.introspection.table_names():
-        fill()
+    fill()
     client = Client()
     client.force_login(User.objects.get(username="bench"))
     print("database ms total ms queries")

@@ -1,7 +1,9 @@
 -- The data for bench_admin.py: 10 million finished jobs over 10 weeks, 1 million live jobs, 20 queues and 50 job types.
-truncate pgbroker.queue, pgbroker.job_type, pgbroker.schedule, pgbroker.schedule_run restart identity;
+truncate pgbroker.queue, pgbroker.job_type, pgbroker.schedule, pgbroker.schedule_run, pgbroker.worker, pgbroker.run_group
+restart identity;
 insert into pgbroker.queue (name) select 'queue' || n from generate_series(1, 20) as n;
 insert into pgbroker.job_type (name) select 'shop.work_' || n from generate_series(1, 50) as n;
+select setval('pgbroker.tenant_id_seq', 1);
 insert into pgbroker.tenant (name) select 'tenant' || n from generate_series(2, 100) as n;
 
 do $$

@@ -16,7 +16,7 @@ from tools.bench_peers import chart, report, servers
 from tools.bench_peers.runner import Runner
 from tools.bench_peers.systems import SYSTEMS
 
-KINDS = ["single", "noop", "orm", "wait", "pickup", "idle", "open"]
+KINDS = ["single", "noop", "orm", "wait", "sequence", "pickup", "trips", "idle", "open"]
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -28,7 +28,7 @@ def parse_arguments() -> argparse.Namespace:
         choices=KINDS,
         default=KINDS,
         help="Take only these measurements. 'noop' includes bulk enqueue and WAL. 'open' is a steady load while "
-        "another transaction stays open.",
+        "another transaction stays open. 'trips' counts round trips through a proxy that adds 20 ms.",
     )
     parser.add_argument("--rounds", type=int, default=3, help="Run this many rounds. Defaults to 3.")
     parser.add_argument("--scale", type=float, default=1, help="Multiply the number of jobs by this factor.")

@@ -9,6 +9,7 @@ PANEL_WIDTH = 475
 LABEL_WIDTH = 240
 BAR_WIDTH = 170
 LINE_HEIGHT = 20
+WITHOUT_PEERS = ("atomic_trips", "chain_trips")
 
 
 def panel(results: Results, column: str) -> Iterator[str]:
@@ -25,7 +26,7 @@ def panel(results: Results, column: str) -> Iterator[str]:
 
 
 def svg(results: Results) -> str:
-    columns = [column for column in COLUMNS if medians(results, column)]
+    columns = [column for column in COLUMNS if medians(results, column) and column not in WITHOUT_PEERS]
     panel_height = 48 + LINE_HEIGHT * len(results["rows"])
     width, height = 2 * PANEL_WIDTH, (len(columns) + 1) // 2 * panel_height
     lines = [

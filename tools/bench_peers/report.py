@@ -10,15 +10,19 @@ COLUMNS = {
     "noop": "No-op jobs/s",
     "orm": "ORM jobs/s",
     "wait": "20 ms jobs/s",
+    "sequence": "One sequence: jobs/s",
     "pickup": "Median pickup (ms)",
+    "trips": "Pickup (round trips)",
+    "atomic_trips": "Pickup in a transaction (round trips)",
+    "chain_trips": "Enqueue a chain (round trips)",
     "idle": "Idle transactions/s",
     "wal": "WAL bytes/job",
     "open": "Open transaction: jobs/s",
     "open_wait": "Open transaction: median wait (ms)",
 }
-LOWER_IS_BETTER = ("pickup", "idle", "wal", "open_wait")
+LOWER_IS_BETTER = ("pickup", "trips", "atomic_trips", "chain_trips", "idle", "wal", "open_wait")
 SUBJECTS = ("pgbroker", "pgbroker-failures", "pgbroker-large")
-BASELINES = ("graphile", "graphile-large", "pgqueuer")
+BASELINES = ("graphile", "graphile-large", "pgqueuer", "procrastinate")
 
 
 class Row(TypedDict):

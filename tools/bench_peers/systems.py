@@ -64,7 +64,7 @@ PGBROKER = System(
     label="django_pgbroker",
     package="django_pgbroker",
     command=adapter("pgbroker"),
-    jobs={"noop": 100_000, "orm": 3000, "wait": 8000},
+    jobs={"noop": 100_000, "orm": 3000, "wait": 8000, "sequence": 1000},
     unfinished="SELECT FROM pgbroker.job",
     settings={"INSTALLED_APPS": ["django.contrib.contenttypes", "django.contrib.auth", "django_pgbroker"]},
 )
@@ -72,7 +72,7 @@ GRAPHILE = System(
     label="graphile-worker",
     package="graphile-worker",
     command=["node", str(Path(__file__).parent / "adapters" / "graphile.mjs")],
-    jobs={"noop": 100_000, "wait": 8000},
+    jobs={"noop": 100_000, "wait": 8000, "sequence": 1000},
     unfinished="SELECT FROM graphile_worker._private_jobs",
     programs=("node", "npm"),
 )
@@ -119,7 +119,7 @@ SYSTEMS = {
         label="Procrastinate",
         package="procrastinate",
         command=adapter("procrastinate"),
-        jobs={"noop": 1200, "orm": 600, "wait": 800},
+        jobs={"noop": 1200, "orm": 600, "wait": 800, "sequence": 1000},
         unfinished="SELECT FROM procrastinate_jobs WHERE status <> 'succeeded'",
     ),
     "celery": System(

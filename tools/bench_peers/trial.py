@@ -3,27 +3,32 @@
 import json
 import statistics
 import time
+import timeit
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from tempfile import NamedTemporaryFile
 
 import psycopg
 from redis import Redis
 
 from tools.bench_peers.process import BenchmarkError, Process
+from tools.bench_peers.proxy import distant
 from tools.bench_peers.report import summarize_last_quarter
 from tools.bench_peers.servers import Database, wait_until
 from tools.bench_peers.systems import HOME, System
 
 # Awa documents at most one notification per 50 ms, so shorter gaps would add to its latency.
-WORKLOAD = {"threads": 10, "concurrency": 100, "wait_seconds": 0.02, "gap_seconds": (0.05, 0.06)}
+WORKLOAD = {"threads": 10, "concurrency": 100, "wait_seconds": 0.02, "gap_seconds": (0.05, 0.06), "shape": "plain"}
 STEADY_LOAD = {"rate": 800, "tick_seconds": 0.01, "argument_bytes": 200, "handler_seconds": 0.001}
 BATCH_SIZE = 1000
 SINGLE_JOBS = 1000
 PICKUP_JOBS = 40
 # Drivers prepare a statement after five calls, and PostgreSQL caches its plan after five more.
 PICKUP_WARMUP_JOBS = 12
+# A distant worker needs this long to finish with the previous job.
+DISTANT_GAP_SECONDS = (0.12, 0.14)
+CHAINS = 20
 
 type Sample = dict[str, float | list[float]]
 
@@ -34,12 +39,16 @@ class Trial:
     database: Database
     redis_socket: str | None = None
     scale: float = 1
+    overrides: dict[str, object] = field(default_factory=dict)
 
     def measure(self, kind: str) -> Sample:
         if kind == "single":
             return {"single": self.enqueue("single", "noop", self.scaled(SINGLE_JOBS))}
         if kind == "pickup":
-            return self.pickup(self.scaled(PICKUP_JOBS))
+            latencies = self.pickup(self.scaled(PICKUP_JOBS))
+            return {"pickup": statistics.median(latencies), "pickup_samples": latencies}
+        if kind == "trips":
+            return self.round_trips() if self.system.unfinished else {}
         return self.drain(kind, self.scaled(self.system.jobs[kind])) if kind in self.system.jobs else {}
 
     def scaled(self, count: int) -> int:
@@ -59,6 +68,7 @@ class Trial:
             "home": str(HOME),
             "settings": self.system.settings,
             "job_options": self.system.job_options,
+            **self.overrides,
         }
         return Process(*self.system.command, BENCH_CONFIG=json.dumps(config))
 
@@ -119,11 +129,28 @@ class Trial:
             worker.expect("started")
             yield worker
 
-    def pickup(self, count: int) -> Sample:
+    def pickup(self, count: int) -> list[float]:
+        """Return the milliseconds from each enqueue call to its handler."""
         with self.ready_worker(PICKUP_WARMUP_JOBS + count) as worker:
             self.enqueue("paced", "pickup", PICKUP_WARMUP_JOBS + count)
-            latencies = [microseconds / 1000 for microseconds in worker.expect("ran")[-count:]]
-        return {"pickup": statistics.median(latencies), "pickup_samples": latencies}
+            return [microseconds / 1000 for microseconds in worker.expect("ran")[-count:]]
+
+    def round_trips(self) -> Sample:
+        """Time calls through a slow proxy, as multiples of an empty query through the same proxy."""
+        with distant(self.database.connection.info) as url, psycopg.connect(url, autocommit=True) as connection:
+            seconds = statistics.median(timeit.repeat(lambda: connection.execute("SELECT"), number=1, repeat=11))
+
+            def trial(shape: str) -> Trial:
+                return replace(self, overrides={"url": url, "gap_seconds": DISTANT_GAP_SECONDS, "shape": shape})
+
+            def pickup(shape: str) -> float:
+                return statistics.median(trial(shape).pickup(self.scaled(PICKUP_JOBS))) / 1000 / seconds
+
+            sample: Sample = {"trips": pickup("plain")}
+            if self.system.package == "django_pgbroker":
+                sample["atomic_trips"] = pickup("atomic")
+                sample["chain_trips"] = 1 / trial("chain").enqueue("single", "noop", CHAINS) / seconds
+        return sample
 
     def open_transaction(self, seconds: int) -> dict[str, float]:
         """Run a steady load while another transaction keeps PostgreSQL from removing dead rows."""

@@ -5,6 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 const config = JSON.parse(process.env.BENCH_CONFIG);
 const { Logger, makeWorkerUtils, run, runMigrations } = createRequire(`${config.home}/`)("graphile-worker");
+const queueName = config.kind === "sequence" ? "one" : undefined;
 const options = {
   logger: new Logger(() => (level, message) => level === "error" && console.error(message)),
   preset: {
@@ -16,6 +17,8 @@ const options = {
       completeJobBatchDelay: 0,
       failJobBatchDelay: 0,
       ...config.settings,
+      // A sequence has nothing to batch, and can wait for a poll after each job.
+      ...(queueName && { concurrentJobs: 1, localQueue: { size: -1 }, completeJobBatchDelay: -1, pollInterval: 1 }),
     },
   },
 };
@@ -48,7 +51,8 @@ async function produce(jobsPerCall, enqueue) {
 
 function enqueueBatch(utils, first) {
   const length = Math.min(config.batch_size, config.count - first);
-  return utils.addJobs(Array.from({ length }, (_, i) => ({ identifier: "bench", payload: { value: first + i } })));
+  const job = (_, i) => ({ identifier: "bench", queueName, payload: { value: first + i } });
+  return utils.addJobs(Array.from({ length }, job));
 }
 
 async function enqueueAndPause(utils) {

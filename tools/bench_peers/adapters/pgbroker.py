@@ -1,12 +1,14 @@
 """django_pgbroker from this checkout. The benchmark's thread and concurrency limits are the worker's defaults."""
 
 from django.core.management import call_command, execute_from_command_line
+from django.db import connection, transaction
 
-from django_pgbroker import job
+from django_pgbroker import chain, job
 from tools.bench_peers.adapters.handlers import async_handler, sync_handler
-from tools.bench_peers.adapters.protocol import Batches, Values, config, main
+from tools.bench_peers.adapters.protocol import Batches, Values, config, main, microseconds
 
-bench = job("bench", **config.job_options)(async_handler if config.kind == "wait" else sync_handler)
+options = config.job_options | ({"sequence_key": "one"} if config.kind == "sequence" else {})
+bench = job("bench", **options)(async_handler if config.kind == "wait" else sync_handler)
 
 
 def install() -> None:
@@ -15,7 +17,14 @@ def install() -> None:
 
 def enqueue(values: Values) -> None:
     for value in values:
-        bench.enqueue(value=value)
+        if config.shape == "atomic":
+            with transaction.atomic():
+                connection.cursor().execute("SELECT")  # A request's own first query sends the BEGIN.
+                bench.enqueue(value=microseconds())
+        elif config.shape == "chain":
+            chain([bench.s(value=value)] * 3).enqueue()
+        else:
+            bench.enqueue(value=value)
 
 
 def enqueue_many(batches: Batches) -> None:

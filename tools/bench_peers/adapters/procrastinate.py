@@ -6,7 +6,8 @@ from tools.bench_peers.adapters.handlers import async_handler
 from tools.bench_peers.adapters.protocol import Batches, Values, config, main
 
 app = App(connector=PsycopgConnector(conninfo=config.url, max_size=25))
-bench = app.task(name="bench")(async_handler)
+is_sequence = config.kind == "sequence"
+bench = app.task(name="bench", lock="one" if is_sequence else None)(async_handler)
 
 
 async def install() -> None:
@@ -28,7 +29,7 @@ async def enqueue_many(batches: Batches) -> None:
 
 async def work() -> None:
     async with app.open_async():
-        await app.run_worker_async(concurrency=config.concurrency)
+        await app.run_worker_async(concurrency=1 if is_sequence else config.concurrency)
 
 
 main(install, enqueue, enqueue_many, work)
