@@ -75,6 +75,8 @@ class TaskParameters:
 
     def unpack(self, arguments: Mapping[str, Any], positional: Sequence[str]) -> tuple[list[Any], dict[str, Any]]:
         """Reverse ``pack()``. A job that was edited or enqueued by name may not match ``positional``."""
+        if not (positional or self._positional_only) and all(map(str.isidentifier, arguments)):
+            return [], {**arguments}
         if _EXTRA in arguments:
             remaining, required = {**self._defaults, **arguments}, self._positional
         else:

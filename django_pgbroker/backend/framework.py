@@ -63,6 +63,7 @@ __all__ = [
     "TaskError",
     "TaskResultStatus",
     "has_receivers",
+    "is_logged",
     "missing_result",
     "send_signal",
     "task_classes",
@@ -94,7 +95,7 @@ def to_json_arguments(args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[l
 
 def send_signal(name: str, result: AnyResult) -> None:
     """Send a task signal, unless it would have no effect. Django logs exceptions from receivers."""
-    if not (result.status == TaskResultStatus.FAILED or has_receivers(name) or _is_logged()):
+    if not (result.status == TaskResultStatus.FAILED or has_receivers(name) or is_logged()):
         return
     # Not task_backends[alias], which creates a backend in each new context, and so for each job.
     sender = _import_backend(task_backends.settings[result.backend]["BACKEND"])
@@ -112,17 +113,16 @@ def has_receivers(name: str) -> bool:
     return False
 
 
-def _is_logged() -> bool:
+def is_logged() -> bool:
     """Return whether a logging handler would take the framework's INFO and DEBUG records.
 
     With Django's default logging and ``DEBUG`` off, they are created and then dropped, which costs more than a job.
     """
-    return any(
-        handler.level <= logging.INFO and (settings.DEBUG or RequireDebugTrue not in map(type, handler.filters))
-        for logger in LOGGERS
-        if logger.isEnabledFor(logging.INFO)
-        for handler in find_handlers(logger)
-    )
+    for logger in LOGGERS:
+        for handler in find_handlers(logger) if logger.isEnabledFor(logging.INFO) else ():
+            if handler.level <= logging.INFO and (RequireDebugTrue not in map(type, handler.filters) or settings.DEBUG):
+                return True
+    return False
 
 
 def missing_result(message: str) -> Exception:

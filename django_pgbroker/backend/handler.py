@@ -18,6 +18,7 @@ from django_pgbroker.backend.framework import (
     TaskContext,
     TaskResultStatus,
     has_receivers,
+    is_logged,
     send_signal,
     to_json_types,
 )
@@ -25,6 +26,7 @@ from django_pgbroker.backend.results import (
     InvalidReturnValue,
     make_result,
     outline_result,
+    read_call,
     read_result,
     require_history,
     set_return_value,
@@ -68,12 +70,12 @@ def make_handler(declaration: Declaration) -> Callable[..., Any]:
     function = declaration.task.func
 
     def run_task(ctx: JobContext, **arguments: Any) -> Any:
-        result = _start(declaration, ctx, arguments)
-        return _succeed(ctx, result, _bind(function, result)())
+        call, result = _start(declaration, ctx, arguments)
+        return _succeed(ctx, result, call())
 
     async def run_async_task(ctx: JobContext, **arguments: Any) -> Any:
-        result = await sync_to_async(_start)(declaration, ctx, arguments)
-        return await sync_to_async(_succeed)(ctx, result, await _bind(function, result)())
+        call, result = await sync_to_async(_start)(declaration, ctx, arguments)
+        return await sync_to_async(_succeed)(ctx, result, await call())
 
     handler: Callable[..., Any] = run_async_task if iscoroutinefunction(function) else run_task
     for name in ("__module__", "__name__", "__qualname__", "__doc__"):
@@ -82,30 +84,31 @@ def make_handler(declaration: Declaration) -> Callable[..., Any]:
     return handler
 
 
-def _start(declaration: Declaration, ctx: JobContext, arguments: dict[str, Any]) -> AnyResult:
-    """Send ``task_started``. The job's history is only read if it has one that the task or a receiver can see."""
-    if declaration.task.takes_context or has_receivers("task_started") or has_receivers("task_finished"):
+def _start(
+    declaration: Declaration, ctx: JobContext, arguments: dict[str, Any]
+) -> tuple[Callable[[], Any], AnyResult | None]:
+    """Send ``task_started``. Return the task's call, and the signal's result unless nothing receives or logs it.
+
+    Building a result costs more than an empty job, so it only has the details that the task or a receiver can see.
+    """
+    task, headers, result = declaration.task, ctx._claim.headers, None
+    is_received = has_receivers("task_started") or has_receivers("task_finished")
+    if is_received or task.takes_context:
         handle: JobHandle = JobHandle(ctx.id, ctx._database)
         history = derive_history(ctx._claim, ctx.job_type, ctx._worker_id) or require_history(handle)
         result = make_result(handle, history, arguments)
-    else:
-        result = outline_result(declaration, ctx.id, ctx._claim.headers, arguments)
-    send_signal("task_started", result)
-    return result
+    sent = None
+    if is_received or is_logged():
+        send_signal("task_started", sent := result or outline_result(declaration, ctx.id, headers, arguments))
+    if result is None:
+        args, kwargs = read_call(declaration, headers, arguments)
+        return partial(task.func, *args, **kwargs), sent
+    context = [TaskContext(task_result=result)] if task.takes_context else []
+    kwargs = {name: deepcopy(value) for name, value in result.kwargs.items()}
+    return partial(task.func, *context, *map(deepcopy, result.args), **kwargs), sent
 
 
-def _is_outline(result: AnyResult) -> bool:
-    return result.enqueued_at is None
-
-
-def _bind(function: Callable[..., Any], result: AnyResult) -> Callable[[], Any]:
-    if _is_outline(result):
-        return partial(function, *result.args, **result.kwargs)
-    context = [TaskContext(task_result=result)] if result.task.takes_context else []
-    return partial(function, *context, *deepcopy(result.args), **deepcopy(result.kwargs))
-
-
-def _succeed(ctx: JobContext, running: AnyResult, value: Any) -> Any:
+def _succeed(ctx: JobContext, running: AnyResult | None, value: Any) -> Any:
     """Send ``task_finished``, and return the value to store."""
     job_type = registry.get(ctx.job_type)
     take_value(value)
@@ -113,7 +116,8 @@ def _succeed(ctx: JobContext, running: AnyResult, value: Any) -> Any:
         value = to_json_types(value) if job_type.store_result else None
     except (TypeError, ValueError, RecursionError) as error:
         raise InvalidReturnValue(f"The task must return a JSON-serializable value. {error}") from error
-    result = _mark_successful(ctx, running, value)
+    if (result := _mark_successful(ctx, running, value)) is None:
+        return value
     if job_type.is_atomic:
         transaction.on_commit(lambda: send_signal("task_finished", result), using=ctx._database)
     elif not _is_cancelled(ctx):
@@ -121,15 +125,20 @@ def _succeed(ctx: JobContext, running: AnyResult, value: Any) -> Any:
     return value
 
 
-def _mark_successful(ctx: JobContext, running: AnyResult, value: Any) -> AnyResult:
-    if _is_outline(running):
+def _mark_successful(ctx: JobContext, running: AnyResult | None, value: Any) -> AnyResult | None:
+    if running is None or _is_outline(running):
         if not has_receivers("task_finished"):
-            object.__setattr__(running, "status", TaskResultStatus.SUCCESSFUL)
+            if running is not None:
+                object.__setattr__(running, "status", TaskResultStatus.SUCCESSFUL)
             return running
         running = read_result(JobHandle(ctx.id, ctx._database))  # A receiver was connected while the task ran.
     result = replace(running, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now())
     set_return_value(result, value)
     return result
+
+
+def _is_outline(result: AnyResult) -> bool:
+    return result.enqueued_at is None
 
 
 def _is_cancelled(ctx: JobContext) -> bool:

@@ -87,12 +87,19 @@ def read_result(handle: JobHandle) -> AnyResult:
     return make_result(handle, require_history(handle))
 
 
+def read_call(
+    declaration: Declaration, headers: str | None, arguments: Mapping[str, Any]
+) -> tuple[list[Any], dict[str, Any]]:
+    """Return the ``args`` and ``kwargs`` that a task was enqueued with."""
+    return declaration.parameters.unpack(arguments, _read_header(headers).get("positional", ()))
+
+
 def outline_result(
     declaration: Declaration, job_id: int, headers: str | None, arguments: Mapping[str, Any]
 ) -> AnyResult:
-    """Return enough of a running task's result to call and log it, without a query. It has no times or attempts."""
+    """Return enough of a running task's result to log it, without a query. It has no times or attempts."""
     header = _read_header(headers)
-    args, kwargs = declaration.parameters.unpack(arguments, header.get("positional", ()))
+    args, kwargs = read_call(declaration, headers, arguments)
     return PgBrokerTaskResult(
         task=declaration.task,
         id=header.get("result_id", str(job_id)),
@@ -129,7 +136,7 @@ def make_result(handle: JobHandle, job: JobHistory, arguments: Mapping[str, Any]
     if arguments is None:
         arguments = load_arguments(registry.get(job.job_type), job.arguments, job.version, None, lenient=True)
     header = _read_header(job.headers)
-    args, kwargs = declaration.parameters.unpack(arguments, header.get("positional", ()))
+    args, kwargs = read_call(declaration, job.headers, arguments)
     task = declaration.copy_task(_read_changes(header, declaration.alias))
     # Snoozes, shutdowns and crashes that weren't blamed on the job don't use up an attempt.
     attempts = [
