@@ -4,7 +4,8 @@ A NOTIFY inside the transaction would serialize all commits in the database, and
 round trip. So they use a separate connection, at a limited rate, and only a background thread waits for the server. If
 one is lost, workers find the job at their next poll.
 
-Where connections are scarce, ``share_connections()`` avoids that separate connection.
+Where connections are scarce, ``share_connections()`` avoids that separate connection. An enqueue outside a transaction
+usually doesn't need it either: see ``operations/enqueue/notifying.py``.
 """
 
 import atexit
@@ -102,6 +103,13 @@ class Notifier:
     def _record_sent(self, notification: Notification, now: float) -> None:
         self._refilled_at[notification] = max(self._refilled_at.get(notification, now), now) + WINDOW_SECONDS
 
+    def may_send(self, notification: Notification) -> bool:
+        return notification not in self._waiting and self._due_at(notification) <= time.monotonic()
+
+    def record(self, notification: Notification) -> None:
+        with self._changed:
+            self._record_sent(notification, time.monotonic())
+
     def is_waiting(self, notification: Notification) -> bool:
         return notification in self._waiting
 
@@ -192,6 +200,17 @@ def notify_workers(alias: str, queue: str, connection: BaseDatabaseWrapper | Non
             f"Could not notify workers. They will find the jobs by polling. Error: {error}".strip(),
             queue=queue,
         )
+
+
+def may_notify(gateway: CallerGateway, queue: str) -> bool:
+    """Return whether the caller can notify a queue itself now. If it does, it must call ``record_notification()``."""
+    notification = Notification(_identify(gateway.alias, gateway.connection), queue)
+    return _notifier.may_send(notification) and get_settings().listen
+
+
+def record_notification(gateway: CallerGateway, queue: str) -> None:
+    """Count the caller's own notification against the rate limit."""
+    _notifier.record(Notification(_identify(gateway.alias, gateway.connection), queue))
 
 
 def share_connections() -> None:

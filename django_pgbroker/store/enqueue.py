@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 
 from django_pgbroker.domain.job_spec import JobSpec, NewJob
-from django_pgbroker.store.arrays import array_of_integers, array_of_texts
+from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Params
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -28,16 +28,26 @@ def insert_jobs(gateway: CallerGateway, jobs: Sequence[NewJob], *, guarded: bool
         params: Params = {"spec": write_spec(job.spec), "arguments": job.arguments, "headers": job.headers}
         [(job_id,)] = fetch("insert_job", params)
         return [] if job_id is None else [job_id]
+    [(ids,)] = fetch("insert_jobs", _batch_params(jobs))
+    return list(ids)
+
+
+def insert_chain(gateway: CallerGateway, jobs: Sequence[NewJob]) -> list[int]:
+    """Like ``insert_jobs()``, but also store the dependency of each job that ``follows`` the previous one."""
+    follows = array_of_numbers(None if job.follows is None else job.follows.value for job in jobs)
+    [(ids,)] = gateway.fetch_guarded("insert_chain", {**_batch_params(jobs), "follows": follows})
+    return list(ids)
+
+
+def _batch_params(jobs: Sequence[NewJob]) -> Params:
     numbers: dict[JobSpec, int] = {}
-    params = {
+    return {
         "spec_numbers": array_of_integers([numbers.setdefault(job.spec, len(numbers) + 1) for job in jobs]),
         "spec_count": len(numbers),
         "specs": _json_array(map(write_spec, numbers)),
         "arguments": _json_array([job.arguments for job in jobs]),
         "headers": _json_array([job.headers or "null" for job in jobs]),
     }
-    [(ids,)] = fetch("insert_jobs", params)
-    return list(ids)
 
 
 def insert_tagged_job(gateway: CallerGateway, job: NewJob) -> tuple[int, datetime] | None:

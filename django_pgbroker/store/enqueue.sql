@@ -1,5 +1,5 @@
 -- The SQL for enqueue.py: insert jobs on the caller's Django connection.
--- The bulk statement insert_jobs is in fragments/insert.sql.
+-- The bulk statements insert_jobs and insert_chain are in fragments/insert.sql.
 
 
 -- name: insert_job
@@ -20,3 +20,18 @@ select pgbroker.insert_job_v1(%(spec)s::json, %(arguments)s::jsonb, %(headers)s:
 -- locks:   only the new rows
 -- index:
 select pgbroker.insert_tagged_job_v1(%(spec)s::json, %(arguments)s::jsonb, %(headers)s::jsonb, %(tags)s::text[]);
+
+
+-- name: try_notify
+-- purpose: wake a queue's workers when this transaction commits, if it has written anything
+-- params:  channel text, queue text
+-- returns: one row if it will notify
+-- moves:
+-- locks:   one transaction-scoped advisory lock, never waited for
+-- index:
+-- Transactions that notify commit one at a time. With the advisory lock, only one enqueue notifies, so enqueues never wait
+-- for each other's commits. A full notification queue would fail the commit.
+select pg_notify(%(channel)s, %(queue)s)
+where pg_current_xact_id_if_assigned() is not null
+  and pg_notification_queue_usage() < 0.25::float8
+  and pg_try_advisory_xact_lock(hashtext('pgbroker.notify'), 0);

@@ -36,6 +36,8 @@ _BINARY_RESULTS = frozenset(
         "claim_jobs_from_bound",
         "claim_fair_jobs_from_bounds",
         "admit_jobs",
+        "claim_only_job",
+        "claim_successors",
     }
 )
 
@@ -213,10 +215,25 @@ class CallerGateway:
 
     def fetch(self, name: str, params: Params | None = None) -> list[Row]:
         """Run a statement and return its rows."""
-        jit = nullcontext() if name in SINGLE_INSERTS else without_jit(self.connection)
-        with self._open_cursor(name) as cursor, jit:
+        with self._open_cursor(name) as cursor, self._without_jit(name):
             cursor.execute(statement(name).text, params or {})
             return list(cursor.fetchall())
+
+    @property
+    def can_combine(self) -> bool:
+        """Whether the open connection accepts several statements in one query."""
+        return not self._binds_on_server and self.connection.connection.pgconn.pipeline_status == PipelineStatus.OFF
+
+    def fetch_pair(self, first: str, second: str, params: Params) -> tuple[list[Row], list[Row]]:
+        """Run two statements in one round trip and one transaction, and return their rows. Requires ``can_combine``."""
+        with self._open_cursor(first) as cursor, self._without_jit(first):
+            cursor.execute(f"{statement(first).text}; {statement(second).text}", params)
+            rows = cursor.fetchall()
+            cursor.nextset()
+            return rows, cursor.fetchall()
+
+    def _without_jit(self, name: str) -> AbstractContextManager[None]:
+        return nullcontext() if name in SINGLE_INSERTS else without_jit(self.connection)
 
     def execute(self, name: str, params: Params | None = None) -> int:
         """Run a statement and return the number of affected rows."""

@@ -100,6 +100,19 @@ def test_a_deferred_trigger_of_an_atomic_job_sees_only_its_tenant(roles, declare
         run_sql("drop table seen; drop function look")
 
 
+def test_a_producer_stores_a_chain_for_its_tenant(roles, declare, settings, run_until_empty):
+    settings.PGBROKER = {**QUICK, "TENANCY": True}
+    seen = []
+    step = declare("tests.step")(lambda number, ctx: seen.append((ctx.tenant, number)))
+
+    with roles.login("producer"), tenant("acme"):
+        broker.chain(step.s(number) for number in range(3)).enqueue()
+    with roles.login("worker"):
+        run_until_empty()
+
+    assert seen == [("acme", number) for number in range(3)]
+
+
 def test_a_producer_stores_tags_and_new_keys_for_its_tenant(roles, declare, settings):
     settings.PGBROKER = {**QUICK, "TENANCY": True}
     tagged = declare("tests.tagged", tags=["a"])(lambda: None)

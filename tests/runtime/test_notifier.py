@@ -10,10 +10,11 @@ from types import SimpleNamespace
 import pytest
 from django.db import connection, transaction
 
-from django_pgbroker import enqueue, job, pause_queue, resume_queue
+from django_pgbroker import chain, enqueue, enqueue_many, job, pause_queue, resume_queue
 from django_pgbroker.runtime import notifier
 from django_pgbroker.runtime.connections import open_connection
 from django_pgbroker.runtime.listener import CHANNEL
+from django_pgbroker.runtime.names import declare_names
 from django_pgbroker.runtime.notifier import (
     BURST,
     IDLE_SECONDS_IN_TESTS,
@@ -23,6 +24,7 @@ from django_pgbroker.runtime.notifier import (
     notify_on_commit,
     notify_workers,
 )
+from django_pgbroker.store.gateway import Gateway
 from tests.maintenance.waiting import wait_until
 
 
@@ -63,9 +65,10 @@ class WakeListener:
 
 
 @pytest.fixture
-def listener(broker_database):
+def listener(broker_database, monkeypatch):
     # An earlier test may have left notifications for a removed alias, which would fail the whole batch.
     assert close_notifier(60)
+    monkeypatch.setattr(notifier._notifier, "_refilled_at", {})
     connection.ensure_connection()
     with open_connection("default", "test listener") as own:
         yield WakeListener(own)
@@ -112,14 +115,79 @@ def test_savepoint_rollback_sends_no_notification(listener):
     assert listener.receive_all() == []
 
 
-def test_no_notify_is_sent_on_the_callers_connection(listener):
+def test_no_notify_is_sent_in_the_callers_transaction(listener):
     with transaction.atomic():
         work.enqueue()
     [after_commit] = listener.own.notifies(timeout=60, stop_after=1)
-    work.enqueue()
-    [in_autocommit] = listener.own.notifies(timeout=60, stop_after=1)
 
-    assert connection.connection.info.backend_pid not in {after_commit.pid, in_autocommit.pid}
+    assert after_commit.pid != connection.connection.info.backend_pid
+
+
+@pytest.mark.parametrize("tenancy", [False, True])
+@pytest.mark.parametrize(
+    "call",
+    [
+        work.enqueue,
+        work.using(tags=["a"]).enqueue,
+        work.using(idempotency_key="a").enqueue,
+        lambda: work.enqueue_many([{}, {}]),
+        chain([work.s()] * 3).enqueue,
+    ],
+    ids=["plain", "tag", "key", "many", "chain"],
+)
+def test_without_a_transaction_the_insert_notifies(listener, monkeypatch, settings, call, tenancy):
+    settings.PGBROKER = {"TENANCY": tenancy}
+    declare_names("default")
+    monkeypatch.setattr(notifier, "open_gateway", None)
+
+    call()
+
+    assert listener.receive_all() == ["default"]
+
+
+def test_a_duplicate_sends_no_notification(listener):
+    work.using(idempotency_key="a").enqueue()
+    listener.receive_all()
+
+    assert work.using(idempotency_key="a").enqueue().is_duplicate
+    assert listener.receive_all() == []
+
+
+@pytest.mark.parametrize("tags", [None, ["a"]])
+def test_the_first_job_of_a_new_queue_notifies_once(listener, tags):
+    work.using(queue="brand-new", tags=tags).enqueue()
+
+    assert listener.receive_all() == ["brand-new"]
+
+
+def test_a_batch_notifies_each_of_its_queues(listener):
+    enqueue_many([work.using(queue=queue).s() for queue in "aba"])
+
+    assert sorted(listener.receive_all()) == ["a", "b"]
+
+
+def test_only_one_insert_at_a_time_notifies(listener):
+    with open_connection("default", "other producer") as other, other.transaction(force_rollback=True):
+        other.execute("select pg_current_xact_id()")
+        assert Gateway(other).fetch("try_notify", {"channel": CHANNEL, "queue": "other"})
+        work.enqueue()
+        [received] = listener.own.notifies(timeout=60, stop_after=1)
+
+    assert received.payload == "default"
+    assert received.pid != connection.connection.info.backend_pid
+
+
+def test_inserts_share_the_rate_limit_and_a_quiet_queue_does_not_wait(listener, monkeypatch):
+    clock = SimpleNamespace(monotonic=lambda: 1.0, sleep=time.sleep)
+    with monkeypatch.context() as patch:
+        patch.setattr(notifier, "WINDOW_SECONDS", 1 / 32)
+        patch.setattr(notifier, "time", clock)
+        for _ in range(BURST + 5):
+            work.enqueue()
+        assert notifier.is_notification_waiting("default", "default")
+        work.using(queue="quiet").enqueue()
+
+    assert listener.receive_all() == [*["default"] * BURST, "quiet", "default"]
 
 
 def test_notifications_after_a_burst_are_coalesced(listener, monkeypatch):

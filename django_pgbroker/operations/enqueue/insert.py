@@ -1,6 +1,7 @@
 """Insert new jobs in batches, with their dependencies and run group membership."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 
 from django.db import IntegrityError
 
@@ -8,7 +9,7 @@ from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Target, TargetKind
 from django_pgbroker.operations.enqueue.dependencies import check_links, explain_taken_name, scope_of
 from django_pgbroker.runtime.names import create_missing_names
-from django_pgbroker.store.enqueue import insert_jobs
+from django_pgbroker.store.enqueue import insert_chain, insert_jobs
 from django_pgbroker.store.errors import (
     EnqueueConflict,
     find_constraint,
@@ -25,7 +26,9 @@ def insert_new_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> list[int]
     """Check and insert all jobs or none, and return their IDs."""
     batches = [[*jobs]] if len(jobs) == 1 else list(_split(jobs))
     if len(batches) == 1 and all(job.links is None for job in jobs):
-        return _insert(gateway, jobs, guarded=True)
+        return _insert(insert_jobs, gateway, jobs)
+    if len(batches) == 1 and all(job.links in (None, NO_LINKS) for job in jobs):
+        return _insert(insert_chain, gateway, check_links(gateway, jobs).jobs)
     ids: list[int] = []
     try:
         with gateway.all_or_nothing():
@@ -81,7 +84,7 @@ def _depend_on(job: NewJob, previous_id: int) -> NewJob:
 
 def _store_batch(gateway: CallerGateway, batch: Sequence[NewJob]) -> list[int]:
     jobs, edges, failed = check_links(gateway, batch)
-    ids = _insert(gateway, jobs, guarded=False)
+    ids = _insert(partial(insert_jobs, guarded=False), gateway, jobs)
     for position, job in enumerate(jobs):
         if job.follows is not None:
             edges[position].append(StoredEdge(job_id=ids[position - 1], on_failure=job.follows))
@@ -90,11 +93,13 @@ def _store_batch(gateway: CallerGateway, batch: Sequence[NewJob]) -> list[int]:
     return ids
 
 
-def _insert(gateway: CallerGateway, jobs: Sequence[NewJob], *, guarded: bool) -> list[int]:
-    if ids := insert_jobs(gateway, jobs, guarded=guarded):
+def _insert(
+    insert: Callable[[CallerGateway, Sequence[NewJob]], list[int]], gateway: CallerGateway, jobs: Sequence[NewJob]
+) -> list[int]:
+    if ids := insert(gateway, jobs):
         return ids
     names = create_missing_names(gateway, {job.spec for job in jobs})
-    if ids := insert_jobs(gateway, jobs, guarded=guarded):
+    if ids := insert(gateway, jobs):
         return ids
     raise EnqueueConflict(
         f"This transaction took its snapshot before {names} existed. Roll back and retry the transaction."

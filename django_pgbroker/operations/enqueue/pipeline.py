@@ -13,6 +13,7 @@ from django_pgbroker.operations.databases import open_table_gateway
 from django_pgbroker.operations.enqueue.backpressure import check_moved_jobs, check_quotas, list_demands, record_usage
 from django_pgbroker.operations.enqueue.deduplicate import Deduplicator, Stored, accept_duplicate
 from django_pgbroker.operations.enqueue.insert import insert_new_jobs
+from django_pgbroker.operations.enqueue.notifying import NotifyingGateway
 from django_pgbroker.operations.enqueue.offload import replace_oversize, write_files
 from django_pgbroker.operations.enqueue.routing import route
 from django_pgbroker.registry import registry
@@ -105,6 +106,7 @@ def store_as_tenants(jobs: Sequence[NewJob]) -> Stored:
             gateway = open_table_gateway(jobs[0].using)
             if settings.has_several_databases:
                 jobs = [route(job, gateway.alias) for job in jobs]
+            gateway = NotifyingGateway(gateway, jobs[0].spec.queue)
             stored = store_jobs(gateway, jobs)
         except SynchronousOnlyOperation as error:
             name = "aenqueue" if jobs[0].item is None else "aenqueue_many"
@@ -119,14 +121,20 @@ def store_as_tenants(jobs: Sequence[NewJob]) -> Stored:
         if stored.duplicates:
             new = [position for position in range(len(jobs)) if position not in stored.duplicates]
             jobs, ids = [jobs[position] for position in new], [ids[position] for position in new]
-        notify(gateway, jobs, ids, stored.changed_queues)
+        notify(gateway, jobs, ids, stored.changed_queues, gateway.notified)
     return stored
 
 
-def notify(gateway: CallerGateway, jobs: Sequence[NewJob], ids: Sequence[int], queues: Iterable[str] = ()) -> None:
+def notify(
+    gateway: CallerGateway,
+    jobs: Sequence[NewJob],
+    ids: Sequence[int],
+    queues: Iterable[str] = (),
+    notified: str | None = None,
+) -> None:
     """Send ``job_enqueued`` now, and wake the workers of the jobs and of ``queues`` when the caller commits."""
     if get_settings().listen:
-        for queue in {job.spec.queue for job in jobs}.union(queues):
+        for queue in ({job.spec.queue for job in jobs} - {notified}).union(queues):
             notify_on_commit(gateway.alias, queue, gateway.connection)
     send_job_enqueued(gateway.alias, jobs, ids)
 

@@ -1,6 +1,7 @@
 """``chain()``, ``group()`` and ``chord()``, which build workflows and store them as jobs with dependencies."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import Any, Never
@@ -295,7 +296,9 @@ def _choose_database(step: Step) -> str:
 
 def _store_all(step: Step, using: str | None) -> Tail:
     alias = using or _choose_database(step)
-    with open_caller_gateway(alias).all_or_nothing():
+    # Consecutive signatures are enqueued by one call, which is atomic by itself.
+    is_one_call = isinstance(step, Chain) and all(isinstance(each, Signature) for each in step.steps)
+    with nullcontext() if is_one_call else open_caller_gateway(alias).all_or_nothing():
         return _WorkflowWriter(alias).store(step)
 
 

@@ -1,4 +1,4 @@
--- Shared fragments for inserting new and redriven jobs, and the bulk statement insert_jobs.
+-- Shared fragments for inserting new and redriven jobs, and the bulk statements insert_jobs and insert_chain.
 
 
 -- fragment: initial_state
@@ -10,6 +10,36 @@ case
 end as state,
 {{ claim_order(available_at, priority, ageing_seconds) }} as claim_order,
 coalesce(least(latest_start, deadline_at), 'infinity') as expires_at
+
+
+-- fragment: insert_batch
+-- The CTEs of the statement insert_jobs. "new_ids" has one row, with the IDs in order.
+spec as materialized (
+    {{ resolve_specs(json_populate_recordset(null::pgbroker.job_spec, %(specs)s::json) with ordinality) }}
+),
+item as materialized (
+    select spec_number, position::int - 1 as index, nullif(%(headers)s::jsonb -> position::int - 1, 'null') as headers
+    from unnest(%(spec_numbers)s::int[]) with ordinality as given (spec_number, position)
+    where (select count(*) from spec) = %(spec_count)s::int
+),
+inserted as (
+    {{ insert_jobs(user) }}
+    from item
+    join spec on spec.ordinality = item.spec_number
+    order by index
+    returning id
+),
+new_ids as materialized (
+    select array(select id from inserted order by id) as ids
+),
+inserted_payload as (
+    {{ insert_payloads((select ids from new_ids)[index + 1]) }}
+    from (
+        select spec.*, index, %(arguments)s::jsonb -> index as arguments, headers
+        from item
+        join spec on spec.ordinality = item.spec_number
+    ) as new_job
+)
 
 
 -- fragment: insert_jobs
@@ -107,30 +137,25 @@ from (
 -- moves:   -> pending | scheduled | blocked
 -- locks:   only the new rows
 -- index:   queue_name_key
-with spec as materialized (
-    {{ resolve_specs(json_populate_recordset(null::pgbroker.job_spec, %(specs)s::json) with ordinality) }}
-),
-item as materialized (
-    select spec_number, position::int - 1 as index, nullif(%(headers)s::jsonb -> position::int - 1, 'null') as headers
-    from unnest(%(spec_numbers)s::int[]) with ordinality as given (spec_number, position)
-    where (select count(*) from spec) = %(spec_count)s::int
-),
-inserted as (
-    {{ insert_jobs(user) }}
-    from item
-    join spec on spec.ordinality = item.spec_number
-    order by index
-    returning id
-),
-new_ids as materialized (
-    select array(select id from inserted order by id) as ids
-),
-inserted_payload as (
-    {{ insert_payloads((select ids from new_ids)[index + 1]) }}
-    from (
-        select spec.*, index, %(arguments)s::jsonb -> index as arguments, headers
-        from item
-        join spec on spec.ordinality = item.spec_number
-    ) as new_job
+with {{ insert_batch }}
+select ids from new_ids;
+
+
+-- name: insert_chain
+-- purpose: like insert_jobs, but also make jobs depend on the job before them
+-- params:  specs json, spec_count int, spec_numbers int[], arguments jsonb, headers jsonb (all as for insert_jobs);
+--          by position: follows smallint[] (the dependency's on_failure, or null for none)
+-- returns: ids bigint[], as for insert_jobs
+-- moves:   -> pending | scheduled | blocked
+-- locks:   only the new rows
+-- index:   queue_name_key
+with {{ insert_batch }},
+edge as (
+    insert into pgbroker.job_dependency (job_id, depends_on_job_id, on_failure, tenant_id)
+    select (select ids from new_ids)[position], (select ids from new_ids)[position - 1], on_failure, tenant_id
+    from unnest(%(spec_numbers)s::int[], %(follows)s::smallint[]) with ordinality as given (spec_number, on_failure, position)
+    join spec on spec.ordinality = spec_number
+    where on_failure is not null and exists (select from item)
+    order by position
 )
 select ids from new_ids;
