@@ -31,7 +31,8 @@ _GRACE_SECONDS = 5.0
 _TRANSACTION_TIMEOUT_SINCE = 170_000
 
 #: The planner settings prevent a scan of the job table when its statistics were collected while it was empty. Generic
-#: plans are forced because PostgreSQL would otherwise plan each claim again.
+#: plans are forced because PostgreSQL would otherwise plan each claim again. Memoizing only adds cost, because
+#: nearly every lookup is for a different job or key.
 _SESSION_SETTINGS = {
     "default_transaction_isolation": "read committed",
     "timezone": "UTC",
@@ -42,6 +43,7 @@ _SESSION_SETTINGS = {
     "enable_seqscan": "off",
     "enable_bitmapscan": "off",
     "enable_sort": "off",
+    "enable_memoize": "off",
     "jit": "off",
     "plan_cache_mode": "force_generic_plan",
     "pgbroker.tenants": "*",
