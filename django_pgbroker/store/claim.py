@@ -95,6 +95,13 @@ def send_claim_followers(gateway: Gateway, params: Mapping[str, Any], most: int)
     return gateway.send("claim_followers", {**params, "most": most})
 
 
+def send_shortcut(
+    gateway: Gateway, name: str, due_from: float | None, due_seconds: float, **options: Any
+) -> psycopg.Cursor[Any]:
+    """Like ``send_claim_jobs()``, for a statement of ``shortcuts.sql``."""
+    return gateway.send(name, {**claim_params(**options), "due_from": due_from, "due_seconds": due_seconds})
+
+
 def read_claimed_jobs(*cursors: psycopg.Cursor[Any]) -> list[ClaimedJob]:
     """Return the claimed jobs: first those that start immediately, then the prefetched ones, each in claim order."""
     claims = [ClaimedJob._make(row) for cursor in cursors for row in cursor.fetchall()]

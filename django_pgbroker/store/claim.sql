@@ -51,10 +51,14 @@ gate as materialized (
 
 
 -- fragment: is_claimable
--- Whether this worker can take the row "job" from the queue. It reads the CTE of claim_gate.
+-- Whether the row "job" is pending and this worker can take it. $1: as for can_take
+state = {{ job.pending }} and {{ can_take($1) }}
+
+
+-- fragment: can_take
+-- Whether this worker can take the row "job" from the queue, apart from its state. It reads the CTE of claim_gate.
 -- $1: its payload version, or null if the caller checks it later
 queue_id = %(queue_id)s::bigint
-and state = {{ job.pending }}
 and expires_at > pgbroker.clock()
 and job_type_id = any ((select open_types from gate)::bigint[])
 and (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bigint)
@@ -64,10 +68,14 @@ and {{ is_known_version($1) }}
 
 
 -- fragment: is_limited
--- Whether job_keys would return a key for the row "job". Each subquery runs once per statement.
+-- Whether job_keys would return a key for the row "job".
+(sequence_id is not null or {{ has_limit }})
+
+
+-- fragment: has_limit
+-- Whether a concurrency or rate limit applies to the row "job". Each subquery runs once per statement.
 (
-    sequence_id is not null
-    or job_type_id in (select job_type_id from pgbroker.limit_job_type)
+    job_type_id in (select job_type_id from pgbroker.limit_job_type)
     or queue_id in (select target_id from pgbroker.job_limit where scope = {{ scope.queue }})
     or tenant_id in (select target_id from pgbroker.job_limit where scope = {{ scope.tenant }} and kind <> {{ limit.weight }})
     or exists (select from pgbroker.job_limit where scope = {{ scope.tenant }} and target_id = 0 and kind <> {{ limit.weight }})

@@ -1,6 +1,7 @@
 """The poll cycle: one short transaction that acknowledges finished jobs, releases their dependents and claims more."""
 
 from collections.abc import Callable, Collection, Sequence
+from contextlib import nullcontext
 from functools import cached_property, partial
 from typing import Any, NamedTuple
 
@@ -23,6 +24,7 @@ from django_pgbroker.store.claim import (
     read_claimed_jobs,
     send_claim_followers,
     send_claim_jobs,
+    send_shortcut,
     send_try_claim_permit,
 )
 from django_pgbroker.store.claim_bounds import (
@@ -36,6 +38,7 @@ from django_pgbroker.store.limits.admission import (
     read_poll_status,
     read_woken,
     send_admit_jobs,
+    send_lock_freed_keys,
     send_read_poll_status,
     send_wake_parked_jobs,
 )
@@ -43,6 +46,7 @@ from django_pgbroker.store.progress import send_record_progress
 from django_pgbroker.store.waiting_jobs import read_promotion, send_promote_jobs
 from django_pgbroker.store.workflows.dependents import Released, read_released, send_release_dependents
 from django_pgbroker.worker.fetching.poller import Poll, QueuePoller
+from django_pgbroker.worker.fetching.shortcuts import LOOKAHEAD_SECONDS, Shortcut
 from django_pgbroker.worker.session import Session
 
 _NOTHING = AckReport(frozenset(), frozenset())
@@ -54,10 +58,12 @@ _MANY_SUCCESSES = 150
 class PollResult:
     """Send the statements of one poll. Read the results after the commit: rows are decoded on first access."""
 
-    def __init__(self, session: Session, poll: Poll) -> None:
+    def __init__(self, session: Session, poll: Poll, freed_keys: Collection[int] = ()) -> None:
         gateway, poller, lease_seconds = session.gateway, poll.poller, session.options.settings.lease_seconds
         self.poll = poll
         self._pollers = session.pollers
+        self._job_types = session.directory.job_types
+        self._freed_keys = freed_keys
         self._promotion = None
         if poll.promote_lower_bound is not None:
             self._promotion = send_promote_jobs(
@@ -89,7 +95,10 @@ class PollResult:
             "needs_permit": poll.needs_permit,
         }
         self.search = poll.start.search and send_find_skipped_jobs(gateway, claim_params(**options), poll.start.search)
-        self._claims = [send_claim_jobs(gateway, fair_turn=poll.fair_turn, is_prefetch=poll.is_prefetch, **options)]
+        if poll.shortcut:
+            self._claims = [send_shortcut(gateway, poll.shortcut, poll.due_lower_bound, LOOKAHEAD_SECONDS, **options)]
+        else:
+            self._claims = [send_claim_jobs(gateway, fair_turn=poll.fair_turn, is_prefetch=poll.is_prefetch, **options)]
         self._admission = self._status = None
         is_slow = poller.bounds.is_slow
         if poll.admits:
@@ -109,13 +118,26 @@ class PollResult:
         if self.is_refused:
             poller.back_off(self.poll, self.promotion, now)
             return
+        if self.poll.shortcut:
+            is_hit = self.has_only_successors if self.poll.shortcut is Shortcut.SUCCESSORS else bool(self.claims)
+            poller.learn_shortcut(self.poll, self.claims, now, is_hit=is_hit)
+            return
         poller.learn(self.poll, self.claims, self.promotion, now, self.status)
+        poller.plan_shortcuts(self.poll, len(self), self.status, now, has_only_successors=self.has_only_successors)
         if self.status and not self.status.limited:
             poller.yield_to_backlog(self._pollers, self.status.claim_seconds, now)
 
     @cached_property
     def claims(self) -> list[ClaimedJob]:
         return read_claimed_jobs(*self._claims)
+
+    @property
+    def has_only_successors(self) -> bool:
+        """Whether each key that the cycle freed went to the next job of a sequence, and nothing else was claimed."""
+        return 0 < len(self._freed_keys) == len(self.claims) <= self.poll.begin and all(
+            self._job_types[claim.job_type_id].sequence and any(key in self._freed_keys for key in claim.key_ids or ())
+            for claim in self.claims
+        )
 
     @cached_property
     def is_refused(self) -> bool:
@@ -174,7 +196,7 @@ def run_cycle(  # noqa: PLR0917
         reports: Progress updates. Written first, so that a finished job keeps its last update.
         recorded: Outcomes of atomic jobs, which only need to be counted and have their dependents released.
         freed_keys: The keys that the jobs of ``results`` and ``recorded`` held. Maintenance finds any others.
-        is_optimistic: Use a cheaper statement if there are many successes. It also reports stale and cancelled jobs
+        is_optimistic: Use a cheaper statement for many or only successes. It also reports stale and cancelled jobs
             as busy, so the cycle that retries busy jobs must not be optimistic.
 
     Raises:
@@ -186,7 +208,10 @@ def run_cycle(  # noqa: PLR0917
     acknowledged = []
     bounded = [poller for poller in session.pollers if poller.bounds.is_slow]
     successes, others = _split_successes(results) if is_optimistic else ((), results)
-    with gateway.pipelined_transaction(meanwhile):
+    shortcut = polls[0].shortcut if len(polls) == 1 else None
+    is_one_statement = shortcut and not (results or reports or recorded or freed_keys or bounded)
+    skips_wake = shortcut is Shortcut.SUCCESSORS and bool(freed_keys)
+    with nullcontext() if is_one_statement else gateway.pipelined_transaction(meanwhile):
         if reports:
             progressed = send_record_progress(gateway, reports)
         if type_ids := session.directory.omitting_successes:
@@ -201,9 +226,11 @@ def run_cycle(  # noqa: PLR0917
         if completed:
             released = send_release_dependents(gateway, sorted(completed))
         admitting = {poll.poller.queue_id for poll in polls if poll.admits}
-        if freed_keys or admitting:
+        if skips_wake:
+            send_lock_freed_keys(gateway, freed_keys)
+        elif freed_keys or admitting:
             woken = send_wake_parked_jobs(gateway, freed_keys, admitting, is_bounded=bool(bounded))
-        found = [PollResult(session, poll) for poll in polls]
+        found = [PollResult(session, poll, freed_keys) for poll in polls]
         pending = send_read_pending_jobs(gateway) if bounded else None
     if pending:
         requeued = {each.job_id for each in results if each.next_state is JobState.PENDING}
@@ -211,6 +238,9 @@ def run_cycle(  # noqa: PLR0917
     released_jobs = read_released(released) if released else Released({}, [])
     claimed_ids = partial(_claimed_ids, found)
     unclaimed = [queue for queue, ids in released_jobs.queues.items() if not claimed_ids().issuperset(ids)]
+    if skips_wake and not found[0].has_only_successors:
+        # If the worker dies before this commits, maintenance wakes the jobs.
+        unclaimed += run_cycle(session, (), (), freed_keys=freed_keys).woken_queues
     report, cancelled = read_acknowledged(*acknowledged)
     return CycleReport(
         acknowledged=report,
@@ -241,7 +271,7 @@ def _split_successes(results: Sequence[AttemptResult]) -> tuple[Sequence[Attempt
     """Return the outcomes for ``acknowledge_successes``, and those for ``acknowledge_jobs``."""
     completed = JobState.COMPLETED
     others = [each for each in results if each.next_state is not completed]
-    if len(results) - len(others) < _MANY_SUCCESSES:
+    if others and len(results) - len(others) < _MANY_SUCCESSES:
         return (), results
     return [each for each in results if each.next_state is completed] if others else results, others
 

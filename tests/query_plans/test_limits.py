@@ -61,10 +61,11 @@ def test_rows_read_are_bounded_by_the_batch(environment, claim, mode):
         **environment.work.params["claim_jobs"], "after_tenant": 7, "phase": 0.5, "default_weight": 10, "after": 0,
         "key_ids": "{1,2,11,12}", "queue_ids": f"{{{environment.tables.job_rows.queue}}}", "idle_seconds": 0.0,
         "unused_ids": "{13}", "starts_at": 0.0, "ends_at": 1.0, "most": 10, "due_from": 0.0, **BOUNDS,
-        "is_bounded": "bound" in claim,
+        "is_bounded": "bound" in claim, "due_seconds": 1.0,
     }  # fmt: skip
     cycle = [
-        "lock_freed_keys", "wake_parked_jobs", "find_skipped_jobs", claim, "lock_job_keys", "admit_jobs",
+        "claim_only_job", "lock_freed_keys", "claim_successors",
+        "wake_parked_jobs", "find_skipped_jobs", claim, "lock_job_keys", "admit_jobs",
         "claim_followers", "wake_parked_jobs", "read_poll_status", "find_awaited_keys", "wake_misplaced_jobs",
         "prune_limit_keys",
     ]  # fmt: skip

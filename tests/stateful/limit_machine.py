@@ -131,8 +131,8 @@ class LimitHistories(Histories):
 
     # ------------------------------------------------------------------------------------------------ workers
 
-    def _run_cycle(self, worker: int, outcomes: Outcomes, polls: Polls, types: tuple[str, ...]) -> None:
-        super()._run_cycle(worker, outcomes, polls, (*types, SYNC))
+    def _run_cycle(self, worker: int, outcomes: Outcomes, polls: Polls, types: tuple[str, ...], **changes) -> None:
+        super()._run_cycle(worker, outcomes, polls, (*types, SYNC), **changes)
 
     def _make_poller(self, queue: str, job_type_ids: str) -> QueuePoller:
         is_fair = queue == self.fair_queue

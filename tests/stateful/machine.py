@@ -32,6 +32,7 @@ from django_pgbroker.store.queues import pause_queue, resume_queue
 from django_pgbroker.store.waiting_jobs import NO_LOWER_BOUND, expire_jobs, promote_jobs
 from django_pgbroker.worker.cycle import PollResult, run_cycle
 from django_pgbroker.worker.fetching.poller import QueuePoller
+from django_pgbroker.worker.fetching.shortcuts import Shortcut
 from tests.factories import insert_job
 from tests.limit_enforcement.claimers import keys_of
 from tests.stateful.database import JOB_TYPES, LEASE_SECONDS, NOON, QUEUES, WORKERS, HistoryDatabase, Snapshot
@@ -172,7 +173,12 @@ class Histories(RuleBasedStateMachine):
     def finish(self, worker: int, endings: Outcomes) -> None:
         self._run_cycle(worker, endings, [], JOB_TYPES)
 
-    def _run_cycle(self, worker: int, outcomes: Outcomes, polls: Polls, types: tuple[str, ...]) -> None:
+    @rule(worker=workers, endings=endings, queue=st.sampled_from(QUEUES), shortcut=st.sampled_from(Shortcut))
+    def take_shortcut(self, worker: int, endings: Outcomes, queue: str, shortcut: Shortcut) -> None:
+        """A shortcut is safe in any state: it claims nothing, or jobs that a general poll could have claimed."""
+        self._run_cycle(worker, endings, [(queue, 5, 5, False)], JOB_TYPES, shortcut=shortcut, admits=False)
+
+    def _run_cycle(self, worker: int, outcomes: Outcomes, polls: Polls, types: tuple[str, ...], **changes) -> None:
         session = self.broker.sessions[worker]
         known = [self.broker.job_types[name] for name in types]
         job_type_ids = "{" + ",".join(map(str, known)) + "}"
@@ -180,7 +186,7 @@ class Histories(RuleBasedStateMachine):
         asked = [
             self._make_poller(name, job_type_ids)
             .poll(batch, 1.0, begin)
-            ._replace(promote_lower_bound=NO_LOWER_BOUND if promotes else None)
+            ._replace(promote_lower_bound=NO_LOWER_BOUND if promotes else None, **changes)
             for name, batch, begin, promotes in polls
         ]
 
@@ -195,7 +201,8 @@ class Histories(RuleBasedStateMachine):
             queue_id = found.poll.poller.queue_id
             if found.promotion is not None:
                 self._compare_promotion(found.promotion, self.model.promote(queue_id, found.poll.batch))
-            self._check_claims(found, known)
+            if found.claims or not found.poll.shortcut:
+                self._check_claims(found, known)
             self._record_claims(worker, found.claims)
 
     def _make_poller(self, queue: str, job_type_ids: str) -> QueuePoller:

@@ -174,6 +174,6 @@ def test_successful_jobs_without_groups_run_no_group_statements(start, flow, han
     worker = start()
     wait_until(lambda: are_finished(flow, *jobs), "they run")
     worker.drain()
-    assert "acknowledge_jobs" in sent
+    assert "acknowledge_successes" in sent
     by_the_worker = {"lock_groups", "aggregate_groups", "lock_dependency_updates_of"}
     assert by_the_worker.isdisjoint(sent)

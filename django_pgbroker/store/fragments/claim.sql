@@ -75,8 +75,13 @@ and lease_token = (%(tokens)s::bigint[])[width_bucket(id, %(ids)s::bigint[])]
 update pgbroker.job as job
 {{ set_lease($2) }}
 where $1
-returning id, lease_token, job_type_id, tenant_id, queue_id, attempt, max_attempts, priority, timeout_seconds, interruptions,
-    snoozes, deaths, run_group_id, claim_order, deadline_at, started_at, created_at, suspicion, available_at, lapses
+returning {{ leased_columns }}
+
+
+-- fragment: leased_columns
+-- The columns of a leased job that claimed_jobs reads.
+id, lease_token, job_type_id, tenant_id, queue_id, attempt, max_attempts, priority, timeout_seconds, interruptions,
+snoozes, deaths, run_group_id, claim_order, deadline_at, started_at, created_at, suspicion, available_at, lapses
 
 
 -- fragment: passed
@@ -87,6 +92,17 @@ returning id, lease_token, job_type_id, tenant_id, queue_id, attempt, max_attemp
 -- fragment: payload_version
 -- Look up the payload version of the row "job".
 (select version from pgbroker.job_payload where job_payload.job_id = job.id)
+
+
+-- fragment: seconds_to_next_due
+-- The time until the queue's first scheduled job from the epoch time due_from is due, or null.
+(
+    select date_part('epoch', available_at - pgbroker.clock())
+    from pgbroker.job
+    where queue_id = %(queue_id)s::bigint and state = {{ job.scheduled }} and available_at >= to_timestamp(%(due_from)s::float8)
+    order by available_at
+    limit 1
+)
 
 
 -- fragment: set_lease

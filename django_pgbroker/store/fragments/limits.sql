@@ -92,9 +92,7 @@ cross join lateral (select case when bounds_at = used_at then parked_from else '
 left join lateral (select * from pgbroker.job_limit where job_limit.id = limit_id offset 0) as job_limit on true
 cross join lateral (select job_limit.maximum / (job_limit.per_seconds + 0.02) as rate) as bucket
 cross join lateral (
-    select array(
-        select job.id from pgbroker.job where job.id = any (limit_key.job_ids) and lease_token is not null
-    ) as job_ids
+    select {{ running_jobs }} as job_ids
     offset 0
 ) as running
 cross join lateral (select case when limit_id is null then {{ oldest_in_sequence }} end as id offset 0) as oldest
@@ -185,6 +183,11 @@ from pgbroker.job
 where state = {{ job.parked }} and parked_on = $1 and claim_order >= $2
   and queue_id <> all (array(select queue.id from pgbroker.queue where paused_at is not null))
 order by claim_order, id
+
+
+-- fragment: running_jobs
+-- The IDs of the jobs that use the row "limit_key" now.
+array(select job.id from pgbroker.job where job.id = any (limit_key.job_ids) and lease_token is not null)
 
 
 -- fragment: sequence_head

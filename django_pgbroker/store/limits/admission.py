@@ -42,9 +42,15 @@ def send_wake_parked_jobs(
     Call this in a transaction, after its acknowledgements and before its claims. Pass ``is_bounded`` while claims need
     a lower bound.
     """
+    send_lock_freed_keys(gateway, key_ids, queue_ids, is_bounded=is_bounded)
+    return gateway.send("wake_parked_jobs", {"is_bounded": is_bounded})
+
+
+def send_lock_freed_keys(
+    gateway: Gateway, key_ids: Iterable[int], queue_ids: Iterable[int] = (), *, is_bounded: bool = False
+) -> None:
     ids = {"key_ids": array_of_integers(key_ids), "queue_ids": array_of_integers(queue_ids)}
     gateway.send("lock_freed_keys", {**ids, "is_bounded": is_bounded})
-    return gateway.send("wake_parked_jobs", {"is_bounded": is_bounded})
 
 
 def read_woken(cursor: psycopg.Cursor[Any], claimed_ids: Callable[[], set[int]] = set) -> dict[str, int]:

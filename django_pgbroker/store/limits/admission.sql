@@ -324,13 +324,7 @@ select
     {{ passed('pgbroker.not_admitted', bigint[]) }},
     coalesce(({{ passed('pgbroker.claim_seconds', float8[]) }})[1], 0),
     {{ passed('pgbroker.first_orders', jsonb) }},
-    (
-        select date_part('epoch', available_at - pgbroker.clock())
-        from pgbroker.job
-        where queue_id = %(queue_id)s::bigint and state = {{ job.scheduled }} and available_at >= to_timestamp(%(due_from)s::float8)
-        order by available_at
-        limit 1
-    );
+    {{ seconds_to_next_due }};
 
 
 -- name: find_awaited_keys

@@ -35,6 +35,10 @@ class LimitMode:
     def has_seen_limited_jobs(self) -> bool:
         return self._admits_until > -math.inf
 
+    @property
+    def awaits_token(self) -> bool:
+        return self._token_at < math.inf
+
     def expect_limited_jobs(self, now: float) -> None:
         self._admits_until = now + _ADMIT_SECONDS
 

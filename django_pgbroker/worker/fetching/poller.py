@@ -14,6 +14,7 @@ from django_pgbroker.store.claim_bounds import SkippedJobs
 from django_pgbroker.store.waiting_jobs import NO_BUDGET
 from django_pgbroker.worker.fetching.bounds import ClaimBounds, Reach, Start
 from django_pgbroker.worker.fetching.limit_mode import LimitMode
+from django_pgbroker.worker.fetching.shortcuts import LOOKAHEAD_SECONDS, SUCCESSOR_SECONDS, Shortcut, Shortcuts
 
 #: Scheduled jobs are promoted at least this often.
 _PROMOTE_SECONDS = 1.0
@@ -78,6 +79,7 @@ class Poll(NamedTuple):
     is_early: bool = False
     #: If set, the status reports the next scheduled job from this time.
     due_lower_bound: float | None = None
+    shortcut: Shortcut | None = None
 
     @property
     def lower_bound(self) -> float:
@@ -94,7 +96,8 @@ class Poll(NamedTuple):
     @property
     def covers_queue(self) -> bool:
         """Whether the poll can find any due job: it looks for scheduled jobs and claims without a lower bound."""
-        return self.start.is_head and (self.promote_lower_bound is not None or self.due_lower_bound is not None)
+        looks_for_due = self.promote_lower_bound is not None or self.due_lower_bound is not None
+        return self.start.is_head and looks_for_due and not self.shortcut
 
 
 class QueuePoller:
@@ -137,6 +140,7 @@ class QueuePoller:
         self.next_poll_at = 0.0
         self.limits = LimitMode(is_fair=is_fair)
         self.bounds = ClaimBounds()
+        self._shortcuts = Shortcuts()
         self._was_short = True
         self._prefetch_from = self._prefetch_until = -math.inf
         self._poll_min = poll_min_seconds
@@ -179,9 +183,14 @@ class QueuePoller:
     def poll(self, room: int, now: float, begin: int | None = None) -> Poll:
         """Return a poll for ``room`` handler calls, of which ``begin`` (by default all) have a free slot."""
         batch = room * self.chunk
+        begin = batch if begin is None else begin * self.chunk
         is_woken, may_have_older_jobs = self._is_woken, self._may_have_older_jobs
         self._is_woken = self._may_have_older_jobs = False
         self._expected_at = math.inf
+        shortcut = self._shortcuts.choose(now, is_woken=is_woken, admits=self.limits.admits(now))
+        if shortcut and begin and now < self._next_due_at and not (self.bounds.is_slow or self.limits.awaits_token):
+            due_from = self._promoted_to - _PROMOTE_MARGIN_SECONDS
+            return Poll(self, batch, begin, Start(), None, is_woken, due_lower_bound=due_from, shortcut=shortcut)
         start = self.bounds.choose(now, is_idle=self._is_idle, may_have_older_jobs=may_have_older_jobs)
         # After a wake, the status reports the next scheduled job. A promotion would delay the claim.
         only_checks_due = is_woken and self._was_short and now < self._next_due_at
@@ -196,7 +205,7 @@ class QueuePoller:
         return Poll(
             self,
             batch,
-            batch if begin is None else begin * self.chunk,
+            begin,
             start,
             None if only_checks_due else due_lower_bound,
             is_woken,
@@ -254,6 +263,37 @@ class QueuePoller:
         if self._is_woken:
             self._is_woken = False  # wake() schedules a poll only for the first wake.
             self.wake(now, is_notified=True)  # Any other wake has already reset the interval.
+
+    def plan_shortcuts(
+        self, poll: Poll, found: int, status: PollStatus | None, now: float, *, has_only_successors: bool
+    ) -> None:
+        """Call this after ``learn()``, with the number of claimed jobs."""
+        if poll.is_woken:
+            self._shortcuts.learn_wake(has_found_one=found == 1 and not (status and status.limited))
+        is_waiting = (
+            self.next_poll_at <= now or self._is_woken or self.limits.awaits_token or not status or status.busy_keys
+        )
+        has_no_other_work = has_only_successors and not (is_waiting or self.batches_sequences or self.bounds.is_slow)
+        if self._shortcuts.learn_successors(now, has_no_other_work=has_no_other_work):
+            self._await_successors(now)
+
+    def learn_shortcut(self, poll: Poll, claims: list[ClaimedJob], now: float, *, is_hit: bool) -> None:
+        """Like ``learn()``, for a poll with a ``shortcut``."""
+        if not is_hit:
+            self._shortcuts.learn_miss(now)
+            self._is_woken |= poll.is_woken
+            self.is_empty, self.next_poll_at = False, now
+        elif poll.shortcut is Shortcut.SUCCESSORS:
+            self._await_successors(now)
+        else:
+            self.learn(poll, claims, None, now)
+            self.expect(now + LOOKAHEAD_SECONDS)
+
+    def _await_successors(self, now: float) -> None:
+        """Set the timer for a general poll. The acknowledgement of a job with a key causes a poll before that."""
+        self.next_poll_at = (
+            now if self._is_woken else min(now + min(SUCCESSOR_SECONDS, self._poll_max), self._next_due_at)
+        )
 
     def back_off(self, poll: Poll, promotion: Promotion | None, now: float) -> None:
         """Wait after a poll that got no permit. Wakes don't shorten the wait, because other workers are claiming."""

@@ -1,0 +1,99 @@
+-- Cheaper claims for a queue with very little work, where starting a large plan is most of a statement's cost.
+-- They take only ordinary jobs, and leave everything else to claim_jobs. worker/fetching/shortcuts.py chooses them.
+
+
+-- fragment: is_ordinary
+-- Whether the row "job" is under no limit, and was never lost with a worker.
+lapses = 0 and suspicion = 0 and not {{ has_limit }}
+
+
+-- fragment: shortcut_gate
+-- Like claim_gate, but any tripped breaker or quarantined job type closes it for all jobs.
+gate as materialized (
+    select %(job_type_ids)s::bigint[] as open_types
+    where {{ is_registered }}
+      and not exists (select from pgbroker.breaker where state > {{ breaker.closed }})
+      and not exists (select from pgbroker.job_type where quarantined_at is not null)
+)
+
+
+-- name: claim_only_job
+-- purpose: lease a queue's job if this worker can take no other, and no scheduled job is about to be due
+-- params:  queue_id bigint, job_type_ids bigint[], lease_seconds float8, worker_id bigint, registration text,
+--          versions bigint[], most_suspicion bigint (all as for claim_jobs), due_from float8 (as for read_poll_status),
+--          due_seconds float8 (how far to look ahead)
+-- returns: a ClaimedJob, or no row
+-- moves:   pending -> running
+-- locks:   up to two job rows, skipping locked rows; never waits
+-- index:   job_claim, job_due
+with {{ shortcut_gate }},
+claimed as (
+    {{ lease_jobs(
+        ctid = (
+            select min(ctid)
+            from (
+                select ctid
+                from pgbroker.job
+                where {{ is_claimable({{ payload_version }}) }}
+                order by claim_order, id
+                limit 2
+                for no key update skip locked
+            ) as candidate
+            having count(*) = 1
+        )
+        and sequence_id is null and {{ is_ordinary }}
+        and ({{ seconds_to_next_due }} < %(due_seconds)s::float8) is not true,
+        pgbroker.clock()
+    ) }}
+)
+{{ claimed_jobs(0, null, null) }};
+
+
+-- name: claim_successors
+-- purpose: lease the next job of each free sequence whose key this transaction holds, without a wake or an admission
+-- params:  queue_id bigint, job_type_ids bigint[], begin bigint, lease_seconds float8, worker_id bigint, registration text,
+--          versions bigint[], most_suspicion bigint (all as for claim_jobs)
+-- returns: one ClaimedJob per row, unordered
+-- moves:   parked -> pending, pending -> running
+-- locks:   job rows, skipping locked rows; lock_freed_keys has locked the keys
+-- index:   job_pkey, job_sequence, job_claim, limit_key_pkey
+-- It claims nothing while any other job is pending, because that job may have to go first.
+-- A key keeps its lower bounds, which remain valid. The next admit_jobs moves them up.
+with {{ shortcut_gate }},
+head as materialized (
+    select job.id, job.ctid as job_version, limit_key.ctid as key_version
+    from unnest({{ passed('pgbroker.held_keys', bigint[]) }}) as held (id)
+    cross join lateral (
+        select ctid, id, job_ids, used_at, bounds_at, first_job_id, next_transaction_id, open_transaction_ids
+        {{ find_key(held.id) }}
+    ) as limit_key
+    cross join lateral (select {{ oldest_in_sequence }} as id offset 0) as oldest
+    cross join lateral (
+        select ctid, * from pgbroker.job where job.id = oldest.id offset 0 for no key update skip locked
+    ) as job
+    where cardinality({{ running_jobs }}) = 0
+      and (state = {{ job.pending }} or parked_on = held.id) and sequence_id = held.id
+      and {{ can_take({{ payload_version }}) }} and {{ is_ordinary }}
+      and (
+          select id
+          from pgbroker.job
+          where queue_id = %(queue_id)s::bigint and state = {{ job.pending }} and job_type_id = any (%(job_type_ids)s::bigint[])
+            and (sequence_id = any ({{ passed('pgbroker.held_keys', bigint[]) }})) is not true
+          order by claim_order, id
+          limit 1
+      ) is null
+    limit %(begin)s::bigint
+),
+claimed as (
+    update pgbroker.job as job
+    {{ set_lease(pgbroker.clock()) }}, parked_reason = null, parked_on = null
+    where ctid = any (array(select job_version from head))
+    returning {{ leased_columns }}, sequence_id
+),
+saved as (
+    update pgbroker.limit_key
+    set job_ids = array[head.id], used_at = pgbroker.clock(), bounds_at = case when bounds_at = used_at then pgbroker.clock() end
+    from head
+    where limit_key.ctid = key_version
+)
+{{ claimed_jobs(0, array[sequence_id], null) }};
