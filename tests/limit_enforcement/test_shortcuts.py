@@ -264,13 +264,13 @@ def test_a_poller_follows_a_sequence_between_general_polls(worker, step):
     cycle(worker, 10.0)
     _, claims = cycle(worker, 10.0)
     used = []
-    for now, handle in zip((10.001, 10.002, 10.003, 10.2, 10.201, 10.202), handles[1:], strict=True):
-        shortcut, claims = cycle(worker, now, claims, is_woken=now == 10.201)
+    for now, handle in zip((10.001, 10.002, 10.003, 10.7, 10.701, 10.702), handles[1:], strict=True):
+        shortcut, claims = cycle(worker, now, claims, is_woken=now == 10.701)
         assert ids(claims) == [handle.id]
         used.append(shortcut is Shortcut.SUCCESSORS)
     assert used == [False, True, True, False, False, True]
 
-    assert cycle(worker, 10.203, claims) == (Shortcut.SUCCESSORS, [])
-    assert worker.poller.next_poll_at == 10.203
-    assert cycle(worker, 10.203) == (None, [])
+    assert cycle(worker, 10.703, claims) == (Shortcut.SUCCESSORS, [])
+    assert worker.poller.next_poll_at == 10.703
+    assert cycle(worker, 10.703) == (None, [])
     assert worker.poller.is_empty

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 from django.db import connection, transaction
 
-from django_pgbroker import chain, enqueue, enqueue_many, job, pause_queue, resume_queue
+from django_pgbroker import chain, enqueue, job, pause_queue, resume_queue
 from django_pgbroker.runtime import notifier
 from django_pgbroker.runtime.connections import open_connection
 from django_pgbroker.runtime.listener import CHANNEL
@@ -130,10 +130,9 @@ def test_no_notify_is_sent_in_the_callers_transaction(listener):
         work.enqueue,
         work.using(tags=["a"]).enqueue,
         work.using(idempotency_key="a").enqueue,
-        lambda: work.enqueue_many([{}, {}]),
         chain([work.s()] * 3).enqueue,
     ],
-    ids=["plain", "tag", "key", "many", "chain"],
+    ids=["plain", "tag", "key", "chain"],
 )
 def test_without_a_transaction_the_insert_notifies(listener, monkeypatch, settings, call, tenancy):
     settings.PGBROKER = {"TENANCY": tenancy}
@@ -160,8 +159,8 @@ def test_the_first_job_of_a_new_queue_notifies_once(listener, tags):
     assert listener.receive_all() == ["brand-new"]
 
 
-def test_a_batch_notifies_each_of_its_queues(listener):
-    enqueue_many([work.using(queue=queue).s() for queue in "aba"])
+def test_a_chain_notifies_each_of_its_queues(listener):
+    chain([work.using(queue=queue).s() for queue in "aba"]).enqueue()
 
     assert sorted(listener.receive_all()) == ["a", "b"]
 

@@ -173,7 +173,7 @@ class Histories(RuleBasedStateMachine):
     def finish(self, worker: int, endings: Outcomes) -> None:
         self._run_cycle(worker, endings, [], JOB_TYPES)
 
-    @rule(worker=workers, endings=endings, queue=st.sampled_from(QUEUES), shortcut=st.sampled_from(Shortcut))
+    @rule(worker=workers, endings=endings, queue=st.sampled_from(list(QUEUES)), shortcut=st.sampled_from(Shortcut))
     def take_shortcut(self, worker: int, endings: Outcomes, queue: str, shortcut: Shortcut) -> None:
         """A shortcut is safe in any state: it claims nothing, or jobs that a general poll could have claimed."""
         self._run_cycle(worker, endings, [(queue, 5, 5, False)], JOB_TYPES, shortcut=shortcut, admits=False)

@@ -27,7 +27,7 @@ PICKUP_JOBS = 40
 # Drivers prepare a statement after five calls, and PostgreSQL caches its plan after five more.
 PICKUP_WARMUP_JOBS = 12
 # A distant worker needs this long to finish with the previous job.
-DISTANT_GAP_SECONDS = (0.12, 0.14)
+DISTANT_GAP_SECONDS = (0.3, 0.32)
 CHAINS = 20
 
 type Sample = dict[str, float | list[float]]

@@ -4,7 +4,8 @@ from django_pgbroker.runtime.listener import CHANNEL
 from django_pgbroker.runtime.notifier import may_notify, record_notification
 from django_pgbroker.store.gateway import SINGLE_INSERTS, CallerGateway, Params, Row
 
-_INSERTS = (*SINGLE_INSERTS, "insert_jobs", "insert_chain")
+#: A batch is left to the notifier, because other notifications would have to wait for its longer commit.
+_INSERTS = (*SINGLE_INSERTS, "insert_chain")
 
 
 class NotifyingGateway(CallerGateway):

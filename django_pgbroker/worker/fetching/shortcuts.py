@@ -15,7 +15,7 @@ _SINGLE_WAKES_AFTER_MISS = 12
 LOOKAHEAD_SECONDS = 1.0
 
 #: ``claim_successors`` is used for this long after a general poll. Only those park jobs and move the keys' bounds.
-SUCCESSOR_SECONDS = 0.1
+SUCCESSOR_SECONDS = 0.5
 _PAUSE_AFTER_MISS_SECONDS = 1.0
 
 
