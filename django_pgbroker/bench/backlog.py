@@ -2,9 +2,11 @@
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from statistics import mean
 from time import perf_counter
 
 from django_pgbroker.bench.report import BenchError, Report, milliseconds
+from django_pgbroker.bench.resource_usage import count_heap_fetches
 from django_pgbroker.bench.scratch import (
     QUEUE,
     SMALL_QUEUE,
@@ -28,7 +30,11 @@ _PROGRESS_CLAIMS = 100
 
 @dataclass(frozen=True, kw_only=True)
 class BacklogReport(Report):
-    """Milliseconds per claim of 100 jobs. ``ratio`` is the large backlog's p99 divided by the small one's."""
+    """Milliseconds per claim of 100 jobs. ``ratio`` is the large backlog's p99 divided by the small one's.
+
+    ``heap_fetches_per_row`` is the number of live and dead rows of ``job`` that a claim scans for each job. It is
+    normally 2: the job itself, and a dead row from the previous claim. The update by ``ctid`` is not counted.
+    """
 
     pending: int
     small_pending: int
@@ -39,11 +45,14 @@ class BacklogReport(Report):
     small_p50_ms: float
     small_p99_ms: float
     ratio: float
+    heap_fetches_per_row: float
+    small_heap_fetches_per_row: float
 
     def summary(self) -> str:
         return (
             f"claiming {self.batch} of {self.pending:,} jobs: p50 {self.p50_ms:.2f} ms, p99 {self.p99_ms:.2f} ms; "
             f"of {self.small_pending:,} jobs: p50 {self.small_p50_ms:.2f} ms, p99 {self.small_p99_ms:.2f} ms; "
+            f"{self.heap_fetches_per_row:.1f} and {self.small_heap_fetches_per_row:.1f} heap fetches per row; "
             f"p99 ratio {self.ratio:.2f} ({counted(self.claims, 'claim')} per queue, interleaved)"
         )
 
@@ -59,6 +68,7 @@ def measure_backlog(
         BenchError: A claim returned too few jobs.
     """
     timed: dict[str, list[float]] = {QUEUE: [], SMALL_QUEUE: []}
+    fetched: dict[str, list[int]] = {QUEUE: [], SMALL_QUEUE: []}
     empty_tables(gateway)
     add_jobs(gateway, pending, log=log)
     add_jobs(gateway, small_pending, SMALL_QUEUE)
@@ -66,7 +76,9 @@ def measure_backlog(
     log(f"created queues of {pending:,} and {small_pending:,} jobs")
     for number in range(claims + _WARM_UP):
         for queue, seconds in timed.items():
-            seconds.append(_time_claim(gateway, queue))
+            duration, fetches = _measure_claim(gateway, queue)
+            seconds.append(duration)
+            fetched[queue].append(fetches)
         if number and number % _PROGRESS_CLAIMS == 0:
             log(f"{number:,} of {claims:,} claims: p50 {milliseconds(timed[QUEUE][_WARM_UP:], 50):.2f} ms")
     large, small = (seconds[_WARM_UP:] for seconds in timed.values())
@@ -81,16 +93,20 @@ def measure_backlog(
         small_p50_ms=milliseconds(small, 50),
         small_p99_ms=small_p99_ms,
         ratio=round(p99_ms / small_p99_ms, 3),
+        heap_fetches_per_row=round(mean(fetched[QUEUE][_WARM_UP:]) / BATCH, 2),
+        small_heap_fetches_per_row=round(mean(fetched[SMALL_QUEUE][_WARM_UP:]) / BATCH, 2),
     )
 
 
-def _time_claim(gateway: Gateway, queue: str) -> float:
-    """Return the seconds that one claim takes on the client, and restore the queue's length."""
+def _measure_claim(gateway: Gateway, queue: str) -> tuple[float, int]:
+    """Return the seconds that one claim takes on the client and its heap fetches, and restore the queue's length."""
     claim = prepare_claim(gateway, queue, batch=BATCH)
     with gateway.transaction():
+        before = count_heap_fetches(gateway)
         started = perf_counter()
         claimed = claim()
         seconds = perf_counter() - started
+        fetches = count_heap_fetches(gateway) - before
     if len(claimed) != BATCH:
         raise BenchError(
             f"Expected to claim {BATCH} jobs, got {len(claimed)}. "
@@ -98,7 +114,7 @@ def _time_claim(gateway: Gateway, queue: str) -> float:
         )
     _complete(gateway, claimed)
     add_jobs(gateway, BATCH, queue)
-    return seconds
+    return seconds, fetches
 
 
 def _complete(gateway: Gateway, claimed: Iterable[ClaimedJob]) -> None:

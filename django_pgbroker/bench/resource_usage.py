@@ -14,6 +14,11 @@ where oid in ('pgbroker.job'::regclass, 'pgbroker.job_payload'::regclass)
 order by relname
 """
 
+_HEAP_FETCHES = """
+select (sum(pg_stat_get_xact_tuples_returned(indexrelid)) + pg_stat_get_xact_tuples_returned(indrelid))::bigint
+from pg_index where indrelid = 'pgbroker.job'::regclass group by indrelid
+"""
+
 _DEAD = "select coalesce(sum(n_dead_tup), 0)::bigint from pg_stat_all_tables where relid = 'pgbroker.job'::regclass"
 
 
@@ -46,6 +51,14 @@ def read_sizes(gateway: Gateway) -> dict[str, int]:
 def read_dead_rows(gateway: Gateway) -> int:
     """Return the number of dead rows in ``job``, according to the server's statistics."""
     return int(fetch_value(gateway, _DEAD))
+
+
+def count_heap_fetches(gateway: Gateway) -> int:
+    """Return a counter of this session's visits to rows of ``job``. Compare two values in the same transaction.
+
+    It counts the entries that index scans return, because ``idx_tup_fetch`` leaves out the visits to dead rows.
+    """
+    return int(fetch_value(gateway, _HEAP_FETCHES))
 
 
 def size_of_job(sizes: dict[str, int]) -> int:

@@ -93,7 +93,7 @@ BENCHMARKS = {
         measure_latency,
     ),
     "backlog": Benchmark(
-        f"Measure claims of {BATCH} jobs from a large queue and from a small queue.",
+        f"Measure the time and heap fetches of claiming {BATCH} jobs from a large queue and from a small queue.",
         "--pending 10000000 --claims 300",
         {
             "pending": Option(1_000_000, BATCH, 100_000_000, "Put this many jobs in the large queue."),
