@@ -69,3 +69,12 @@ def find_unknown_types(
     """
     params = {"batch": batch, "head": 0 if only_parked else batch, "lost_after": float(LOST_AFTER_HEARTBEATS)}
     return [UnknownTypeRow(*row) for row in gateway.fetch("find_unknown_types", params)]
+
+
+def find_undeclared_types(gateway: CallerGateway, declared: Iterable[str]) -> list[str]:
+    """Return the job types with waiting jobs that are not in ``declared`` and that no live worker runs.
+
+    Unlike ``find_unknown_types()``, this needs no live worker, and also scans the next scheduled jobs of each queue.
+    """
+    params = {"declared": array_of_texts(declared), "head": _HEAD, "lost_after": float(LOST_AFTER_HEARTBEATS)}
+    return [name for (name,) in gateway.fetch("find_undeclared_types", params)]

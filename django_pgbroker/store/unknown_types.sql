@@ -177,3 +177,57 @@ select name, waiting
 from counted
 where waiting > 0
 order by waiting desc, name;
+
+
+-- name: find_undeclared_types
+-- purpose: list the job types with waiting jobs that neither a starting worker's code nor a live worker has
+-- params:  declared text[] (job types in this process's code), head bigint (rows scanned per queue and state),
+--          lost_after float8 (heartbeats)
+-- returns: name
+-- moves:
+-- locks:   none
+-- index:   job_claim, job_due, job_parked
+-- No job is read if every job type is known.
+with known as materialized (
+    select distinct unnest(job_type_ids) as id
+    from pgbroker.worker
+    where stopped_at is null
+      and heartbeat_at > (select pgbroker.clock()) - heartbeat_seconds * %(lost_after)s::float8 * interval '1 second'
+),
+unknown as materialized (
+    select id, name, -id as key
+    from pgbroker.job_type
+    where name <> all (%(declared)s::text[]) and id not in (select id from known)
+),
+waiting as materialized (
+    select distinct head.job_type_id as id
+    from pgbroker.queue
+    cross join lateral (
+        (
+            select job_type_id
+            from pgbroker.job
+            where queue_id = queue.id and state = {{ job.pending }}
+            order by claim_order, id
+            limit %(head)s::bigint
+        )
+        union all
+        (
+            select job_type_id
+            from pgbroker.job
+            where queue_id = queue.id and state = {{ job.scheduled }}
+            order by available_at, id
+            limit %(head)s::bigint
+        )
+    ) as head
+)
+select name
+from unknown
+where id in (select id from waiting)
+   or (
+       select true
+       from pgbroker.job
+       where state = {{ job.parked }} and parked_on = unknown.key
+       order by claim_order, id
+       limit 1
+   )
+order by name;

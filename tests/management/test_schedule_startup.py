@@ -18,6 +18,7 @@ from django_pgbroker.operations.schedules.health import lacks_scheduler
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.connections import open_connection
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
+from tests import factories
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentions
 
@@ -103,6 +104,15 @@ def test_a_schedule_whose_queue_no_worker_serves(declare, caplog, kind):
         [record] = logged(caplog, "worker.unserved_queues")
 
     assert "reports" in record.fields["queues"]
+
+
+def test_an_in_process_worker_lists_unknown_types_but_a_scheduler_does_not(caplog):
+    factories.JobFactory(job_type=factories.JobTypeFactory(name="t.gone"))
+
+    with running("scheduler"):
+        assert not logged(caplog, "worker.unknown_types")
+    with running("in_process"):
+        wait_until(lambda: logged(caplog, "worker.unknown_types"), "it warns")
 
 
 def test_a_worker_without_maintenance_warns_if_nothing_runs_the_schedules(declare, caplog):

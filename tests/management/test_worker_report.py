@@ -88,6 +88,23 @@ def test_outbox_and_routed_queues_are_reported_before_they_have_jobs(run, settin
     assert record.fields["queues"] == unserved
 
 
+@pytest.mark.parametrize("arguments", [(), ("--max-connections", "20")])
+def test_waiting_types_that_no_worker_knows_are_listed(run, arguments):
+    declare()
+    declare("other.excluded", aliases=["other.renamed"])
+    names = ("gone.a", "gone.b", "other.excluded", "other.renamed", "elsewhere")
+    types = {name: factories.JobTypeFactory(name=name) for name in names}
+    assert not run("worker.unknown_types", *arguments)
+    for each in types.values():
+        factories.JobFactory(job_type=each)
+    factories.WorkerFactory(job_type_ids=[types["elsewhere"].pk], heartbeat_seconds=600)
+    factories.WorkerFactory(job_type_ids=[types["gone.b"].pk], heartbeat_at=datetime(2020, 1, 1, tzinfo=UTC))
+
+    [record] = run("worker.unknown_types", "--types", "shop.*", *arguments)
+
+    assert record.fields["job_types"] == ["gone.a", "gone.b"]
+
+
 def test_schedules_that_are_out_of_sync(run, settings):
     settings.PGBROKER = {"SCHEDULES": {"nightly": {"job": declare().name, "cron": "@daily"}}}
     [record] = run("schedule.out_of_sync")

@@ -3,10 +3,12 @@
 import pytest
 from django.db import connection
 
+from django_pgbroker import JobState
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.statement import statement
-from django_pgbroker.store.unknown_types import find_unknown_types
+from django_pgbroker.store.unknown_types import find_undeclared_types, find_unknown_types
 from tests import factories
+from tests.admin.test_lists_at_size import count_rows
 from tests.fixtures.statistics import STATISTICS, reset_statistics
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
@@ -51,3 +53,26 @@ def test_search_is_bounded_by_batch_size():
     (unknown,) = find_unknown_types(CallerGateway(), batch=100)
 
     assert unknown == ("old.type", 200)
+
+
+def test_a_starting_worker_finds_pending_scheduled_and_parked_types_without_a_live_worker():
+    pending, scheduled, parked, _without_jobs = (factories.JobTypeFactory(name=name) for name in "abcd")
+    factories.JobFactory(job_type=pending)
+    factories.JobFactory(job_type=scheduled, state=JobState.SCHEDULED)
+    factories.JobFactory(job_type=parked, state=JobState.PARKED, parked_on=-parked.pk)
+
+    assert find_undeclared_types(CallerGateway(), []) == ["a", "b", "c"]
+
+
+@pytest.mark.drill
+@pytest.mark.parametrize("statistics", STATISTICS)
+def test_a_starting_worker_reads_only_the_head_of_a_backlog(statistics: str):
+    reset_statistics()
+    fill(factories.JobTypeFactory(name="known").pk)
+    factories.JobTypeFactory(name="old")
+    with connection.cursor() as cursor:
+        cursor.execute("update pgbroker.job set state = 2 where state = 0 and id % 2 = 0")
+    STATISTICS[statistics]()
+    params = {"declared": "{known}", "head": 100, "lost_after": 5.0}
+
+    assert count_rows(connection.ops.compose_sql(statement("find_undeclared_types").text, params)) <= 250

@@ -18,4 +18,4 @@ class Command(MaintenanceCommand):
     tasks = SCHEDULER_TASKS
 
     def checking(self, alias: str, *, once: bool) -> AbstractContextManager[None]:
-        return checking_schedules(alias, self.stdout.write, is_brief=once)
+        return checking_schedules(alias, self.stdout.write, is_brief=once, runs_jobs=False)

@@ -18,7 +18,7 @@ from django_pgbroker.domain.names import INTERNAL_JOB_TYPES
 from django_pgbroker.operations.databases import committing
 from django_pgbroker.operations.doctor.finding import Level
 from django_pgbroker.operations.doctor.schedules import compare_declared_schedules
-from django_pgbroker.operations.doctor.workers import find_unserved_queues
+from django_pgbroker.operations.doctor.workers import find_unserved_queues, list_undeclared_types
 from django_pgbroker.operations.schedules.health import lacks_scheduler
 from django_pgbroker.operations.schedules.occurrences import find_queues
 from django_pgbroker.operations.schedules.sync import list_declared
@@ -77,7 +77,7 @@ def checking_setup(
     served = {each.database: [share.name for share in each.queues] for each in workers}
     # Check every database, because each needs a worker to forward its jobs.
     databases = options.settings.databases if options.database in options.settings.databases else [options.database]
-    checks: list[Check] = [partial(_check_queues, served), _check_schedules]
+    checks: list[Check] = [partial(_check_queues, served), _check_schedules, _check_job_types]
     if not (with_maintenance or options.until_empty):
         checks.append(_check_scheduler)
     _sync_if_debugging(databases, disconnect, write)
@@ -86,10 +86,15 @@ def checking_setup(
 
 
 @contextmanager
-def checking_schedules(database: str, write: Writer, *, is_brief: bool = False) -> Iterator[None]:
+def checking_schedules(
+    database: str, write: Writer, *, is_brief: bool = False, runs_jobs: bool = True
+) -> Iterator[None]:
     """Like ``checking_setup()``, for the other processes that run schedules. ``is_brief`` if one exits by itself."""
     _sync_if_debugging([database], connections.close_all, write)
-    with _checking([_check_schedules, _check_scheduled_queues], [database], connections.close_all, is_brief=is_brief):
+    checks: list[Check] = [_check_schedules, _check_scheduled_queues]
+    if runs_jobs:
+        checks.append(_check_job_types)
+    with _checking(checks, [database], connections.close_all, is_brief=is_brief):
         yield
 
 
@@ -176,6 +181,18 @@ def _warn_of_unserved(database: str, queues: Sequence[str], alternative: str = "
 
 def _database_option(database: str) -> str:
     return f" --database {database}" if get_settings().has_several_databases else ""
+
+
+def _check_job_types(database: str) -> None:
+    if names := list_undeclared_types(database):
+        telemetry.warning(
+            "worker.unknown_types",
+            f"Waiting jobs have {'a type' if len(names) == 1 else 'types'} that no running worker knows: "
+            f"{_list_some(names)}. Start a worker that has their code, or cancel the jobs. If you renamed a job type, "
+            "add the old name to `aliases` in @job.",
+            job_types=_Names(names),
+            database=database,
+        )
 
 
 def _check_scheduler(database: str) -> None:

@@ -21,7 +21,7 @@ from django_pgbroker.operations.queries.overview import (
 )
 from django_pgbroker.registry import registry
 from django_pgbroker.store.doctor import count_pending_versions
-from django_pgbroker.store.unknown_types import find_unserved_types
+from django_pgbroker.store.unknown_types import find_undeclared_types, find_unserved_types
 from django_pgbroker.store.workers import find_pending_types
 
 #: Smaller clock differences can be caused by network latency.
@@ -169,6 +169,11 @@ def check_clocks(context: CheckContext) -> Finding:
         "that your handlers generate will be wrong.",
         dict(skews),
     )
+
+
+def list_undeclared_types(database: str) -> list[str]:
+    """Return the types of waiting jobs that neither this code nor a live worker has. ``--types`` has no effect."""
+    return find_undeclared_types(open_caller_gateway(database), registry.names())
 
 
 def find_unserved_queues(database: str, own_queues: Collection[str], needed: Collection[str] = ()) -> list[str]:
