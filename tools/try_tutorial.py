@@ -25,7 +25,9 @@ from django.contrib.auth.models import User
 from django.test import Client
 client = Client(HTTP_HOST="127.0.0.1")
 client.force_login(User.objects.get())
-path = re.search(r'href="([^"]*)">Dead letters', client.get({path!r}).text)[1]
+dashboard = client.get({path!r}).text
+assert "pygal-chart" in dashboard, "The dashboard of a plain install has no charts."
+path = re.search(r'href="([^"]*)">Dead letters', dashboard)[1]
 link = re.search(rf'href="({{path}}\\d+/[^"]*)"', client.get(path).text)[1]
 print(client.get(link).text)
 """
