@@ -1,5 +1,7 @@
 """Tabs, filters and searches read a bounded number of rows, whatever the statistics say."""
 
+from itertools import product
+
 import pytest
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
@@ -102,6 +104,21 @@ def test_each_page_reads_a_bounded_number_of_rows(jobs, operator, monkeypatch, s
                 problems.append(f"{params}: {rows} rows: {query[:60]} … {query[-100:]}")
 
     assert not problems, "\n".join(problems)
+
+
+@pytest.mark.parametrize("statistics", STATISTICS)
+def test_the_type_filter_reads_one_window_of_each_index(jobs, operator, monkeypatch, statistics):
+    set_statistics(statistics)
+    monkeypatch.setattr(finder, "SCAN_ROWS", dict.fromkeys(finder.SCAN_ROWS, 100))
+    monkeypatch.setattr(KeysetChangeList, "window_rows", 1_000)
+    monkeypatch.setattr(job_list, "SAMPLED_PAGES", 5)
+
+    for tab, (job_type, expected) in product(("", "state=0", "state=2", "state=10", "state=13"), [(1, 100), (9, 0)]):
+        with CaptureQueriesContext(connection) as captured:
+            page = operator.get(f"{list_url('job')}?job_type={job_type}&{tab}", follow=True).context["cl"]
+        assert len(page.result_list) == expected, tab
+        assert expected or page.further_query, tab
+        assert max(count_rows(each["sql"]) for each in captured if "pgbroker" in each["sql"]) <= 5_000, tab
 
 
 def test_estimates_need_no_statistics(jobs):
