@@ -10,6 +10,7 @@ import subprocess
 import sys
 import time
 from collections import defaultdict
+from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from statistics import median
@@ -67,7 +68,9 @@ def measure_memory(process_id: int) -> float:
     return int(own) / 1024 + sum(map(measure_memory, children))
 
 
-def run(folder: Path, broker: str, case: str, pool: str, tasks: int) -> tuple[float, float, float]:
+def run(
+    folder: Path, broker: str, case: str, pool: str, tasks: int, *, while_draining: Callable[[], object] = list
+) -> tuple[float, float, float]:
     """Return the rate of sending, that of draining from the first task's start to the last's, and the memory."""
     environment = {
         **os.environ, "BROKER": broker, "POOL": pool, "DJANGO_SETTINGS_MODULE": "settings",
@@ -88,6 +91,8 @@ def run(folder: Path, broker: str, case: str, pool: str, tasks: int) -> tuple[fl
             while not all(each.exists() for each in markers):
                 if worker.poll() is not None or time.monotonic() > deadline:
                     raise SystemExit(f"The worker did not finish: {command}")
+                if markers[0].exists():
+                    while_draining()
                 time.sleep(0.2)
             memory = measure_memory(worker.pid)
         finally:

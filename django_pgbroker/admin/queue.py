@@ -75,8 +75,11 @@ class QueueAdmin(ActionAdmin):
 
     def get_confirmation_note(self, action: Action, row: Any) -> str:
         """Report how many jobs a purge would cancel, according to the last sample."""
+        from django_pgbroker.operations.broker_queues import find_unaffected
         from django_pgbroker.operations.queries.overview import describe_count
 
+        if on_broker := find_unaffected(action, row.name):
+            return on_broker.note
         if action is not PURGE_QUEUE:
             return ""
         if row.sampled_at is None:
@@ -86,6 +89,11 @@ class QueueAdmin(ActionAdmin):
             "age": age,
             "count": describe_count(row.pending_count),
         }
+
+    def get_refusal(self, action: Action, row: Any) -> str:
+        from django_pgbroker.operations.broker_queues import find_unaffected
+
+        return found.note if (found := find_unaffected(action, row.name)) and not found.is_shared else ""
 
     def get_permission_scope(self, row: Queue) -> dict[str, str]:
         return {"queue": row.name}
@@ -170,6 +178,8 @@ class QueueAdmin(ActionAdmin):
             status.insert(
                 1, (_("Circuit breaker"), link(self.admin_site, Breaker, breaker.pk, f"{breaker.name}: {state}"))
             )
+        if on_broker := _cells(obj).on_broker:
+            status.insert(1, (_("Broker"), on_broker.note))
         sections = [Section(_("Queue"), status)]
         if obj.is_paused:
             paused = [

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any
 
 from django.utils.html import format_html
@@ -15,6 +16,7 @@ from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Job, Queue, Worker
 from django_pgbroker.models.state_labels import state_label
+from django_pgbroker.operations.broker_queues import BrokerQueue, find_broker_queue
 from django_pgbroker.operations.queries.overview import list_workers
 from django_pgbroker.operations.queries.queue_status import QueueStatus, read_queue_statuses
 from django_pgbroker.presenters.text import format_count
@@ -25,6 +27,10 @@ class QueueCells:
     viewer: Viewer
     status: QueueStatus
 
+    @cached_property
+    def on_broker(self) -> BrokerQueue | None:
+        return find_broker_queue(self.status.queue.name)
+
     def name(self) -> str:
         return self.viewer.link(self.status.queue.name, Queue, self.status.queue.pk)
 
@@ -32,7 +38,13 @@ class QueueCells:
         if not self.status.has_jobs and (alias := find_other_database(self.status.queue)):
             url = database_url(self.viewer.site, Queue, alias)
             return format_html('<a href="{}">{}</a>', url, _("in “%(database)s”") % {"database": alias})
-        return badge(self.status.label, "failed" if self.status.label == "no_worker" else "")
+        # The broker may have tasks although there are no jobs.
+        label = "no_worker" if self.on_broker and self.status.label == "unused" else self.status.label
+        status = badge(label, "failed" if label == "no_worker" else "")
+        if not self.on_broker:
+            return status
+        place = _("tasks on %(broker)s") % {"broker": self.on_broker.broker}
+        return format_html('{} <span class="pgb-under">{}</span>', status, place)
 
     def oldest_pending(self) -> str:
         if self.status.oldest_pending_at is None:
@@ -41,6 +53,8 @@ class QueueCells:
         return self._link_jobs(age, JobState.PENDING)
 
     def depth(self, state: JobState) -> str:
+        if self.on_broker and not (self.on_broker.is_shared or self.status.has_jobs):
+            return NOTHING
         count = str(self.status.depths[state])
         if state is not JobState.RUNNING or not self.status.prefetched:
             return self._link_jobs(count, state)

@@ -135,6 +135,9 @@ class Settings:
         "`OUTBOX`, or `pgbroker://`. The tasks of other queues are jobs. An exact name is used first, then the first "
         "matching pattern.",
     )
+    celery_record: bool = _setting(
+        False, "Whether Celery's workers record the outcomes of the tasks in the queues of `CELERY_BROKERS`."
+    )
     celery_beat: bool = _setting(
         False, "Whether to run the entries of Celery's `beat_schedule` as schedules, instead of with `celery beat`."
     )

@@ -184,6 +184,11 @@ def _check_combinations(values: Settings, databases: Iterable[str]) -> None:
             "PGBROKER['INLINE'] and 'WORKER_IN_PROCESS' cannot both be True, because inline mode stores no jobs for a "
             "worker to run. Remove one of them."
         )
+    if values.celery_record and not values.celery_brokers:
+        raise ConfigurationError(
+            "PGBROKER['CELERY_RECORD'] only applies to the queues in 'CELERY_BROKERS'. Add a queue there, or remove "
+            "the setting. Tasks on pgbroker:// are always recorded."
+        )
     if values.staff_tenants and not values.tenancy:
         raise ConfigurationError("PGBROKER['STAFF_TENANTS'] requires tenant isolation. Set 'TENANCY' to True.")
     if values.partition_period not in PARTITION_PERIODS:

@@ -36,6 +36,8 @@ _KINDS = {
     "dummy": "dummy",
 }
 
+_PRODUCTS = {"rabbitmq": "RabbitMQ", "pyamqp": "RabbitMQ", "redis": "Redis", "sentinel": "Redis", "sqs": "SQS"}
+
 _TYPES: dict[str, tuple[Any, str]] = {
     **dict.fromkeys(("url", "queue", "exchange", "routing_key", "topic", "secret"), (str, "a string")),
     **dict.fromkeys(("options", "ssl"), (Mapping, "a dict")),
@@ -100,6 +102,12 @@ class Destination:
     @property
     def address(self) -> SplitResult:
         return urlsplit(self.url)
+
+    @property
+    def product(self) -> str:
+        """The name of the broker's software, which is safe to show."""
+        scheme = self.url.partition(":")[0].partition("+")[0]
+        return _PRODUCTS.get(_KINDS.get(scheme, scheme), scheme)
 
     @property
     def signing_key(self) -> bytes:

@@ -36,6 +36,8 @@ _CONNECTION_SHARE = 0.4
 class InProcessWorkers:
     """The workers of one web process."""
 
+    label = "in-process worker"
+
     def __init__(self) -> None:
         self._stopped = threading.Event()
         self._stop_by = math.inf
@@ -81,7 +83,7 @@ class InProcessWorkers:
                     logged = type(error)
                     telemetry.error(
                         "worker.start_failed",
-                        f"The in-process worker can't run, and will keep trying. {error}",
+                        f"The {self.label} can't run, and will keep trying. {error}",
                         exc_info=None if isinstance(error, PgbrokerError | CommandError) else error,
                     )
             finally:
@@ -89,18 +91,25 @@ class InProcessWorkers:
             self._stopped.wait(backoff.next_seconds())
 
     def _run_worker(self, alias: str) -> Worker:
-        options = _choose_options(alias)
+        options = self.choose_options(alias)
         check_database(alias)
         # Unlike pgbroker_worker, don't end the process if a handler outlives its lease: it also serves requests.
         worker = Worker(options, on_expiry=lambda: worker.stopping.request_abort())  # noqa: PLW0108
         self._workers[alias] = worker
         if not self._stopped.is_set():
-            budget = make_budget(options, with_maintenance=True, query_limits=False)
-            _write(f"pgbroker worker {options.name}: {options.describe_capacity()} in this web process. {budget}.")
-            report_job_types(options, _write, is_verbose=False)
-            with checking_schedules(alias, _write):
-                MaintainedWorker(worker).run()
+            self.run_worker(worker)
         return worker
+
+    def choose_options(self, alias: str) -> WorkerOptions:
+        return _choose_options(alias)
+
+    def run_worker(self, worker: Worker) -> None:
+        options = worker.options
+        budget = make_budget(options, with_maintenance=True, query_limits=False)
+        _write(f"pgbroker worker {options.name}: {options.describe_capacity()} in this web process. {budget}.")
+        report_job_types(options, _write, is_verbose=False)
+        with checking_schedules(options.database, _write):
+            MaintainedWorker(worker).run()
 
 
 def _choose_options(alias: str) -> WorkerOptions:

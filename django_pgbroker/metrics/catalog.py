@@ -32,6 +32,7 @@ JOB_METRICS = {
     "jobs_dead_total": Metric("counter", "queue job_type", "Jobs that became dead letters."),
     "jobs_cancelled_total": Metric("counter", "queue job_type", "Jobs that were cancelled."),
     "jobs_expired_total": Metric("counter", "queue job_type", "Jobs that expired."),
+    "records_dropped_total": Metric("counter", "queue", "Outcomes from another broker that a recorder dropped."),
     "wait_duration_seconds": Metric("histogram", "queue", "The time from when a job is due until it is claimed."),
     "handler_duration_seconds": Metric("histogram", "job_type", "The run time of handlers."),
     "dead_letters": Metric("gauge", "", "Dead letters, counted up to 10,000."),

@@ -121,12 +121,15 @@ def _collect_totals(samples: Samples, gateway: Gateway, queues: Mapping[int, str
                 samples.add("attempts_total", jobs, queue, job_type, Outcome(bucket).label)
             case "state":
                 samples.add(_STATE_COUNTERS[bucket], jobs, queue, job_type)
+            case "dropped":
+                samples.add("records_dropped_total", jobs, queue)
             case "wait":
                 samples.add_bucket("wait_duration_seconds", bucket, jobs, float(microseconds), queue)
             case "run":
                 samples.add_bucket("handler_duration_seconds", bucket, jobs, float(microseconds), job_type)
     # Prometheus misses the first increase of a counter that it hasn't seen at zero.
     for pair in pairs | {(queue, OTHER) for queue in queues.values()}:
+        samples.add("records_dropped_total", 0, pair[0])
         for name in _STATE_COUNTERS.values():
             samples.add(name, 0, *pair)
         for outcome in set(Outcome) - {Outcome.RELEASED}:

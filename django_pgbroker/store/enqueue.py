@@ -7,14 +7,14 @@ from functools import lru_cache
 
 from django_pgbroker.domain.job_spec import JobSpec, NewJob
 from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, array_of_texts
-from django_pgbroker.store.gateway import CallerGateway, Params
+from django_pgbroker.store.gateway import CallerGateway, Gateway, Params
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 _encoder = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), default=datetime.isoformat)
 
 
-def insert_jobs(gateway: CallerGateway, jobs: Sequence[NewJob], *, guarded: bool = True) -> list[int]:
+def insert_jobs(gateway: CallerGateway | Gateway, jobs: Sequence[NewJob], *, guarded: bool = True) -> list[int]:
     """Insert jobs with one statement and return their IDs, which ascend in the order given.
 
     If any queue, job type or tenant does not exist, nothing is inserted and the list is empty.

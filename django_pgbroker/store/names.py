@@ -32,7 +32,7 @@ def find_missing_names(gateway: CallerGateway, names: Names) -> Names:
     return Names({queue: names.queues[queue] for queue in queues}, job_types, tenants)
 
 
-def add_names(gateway: CallerGateway, names: Names) -> None:
+def add_names(gateway: CallerGateway | Gateway, names: Names) -> None:
     """Create the missing rows. Never call this in a caller's transaction: other users of the names would wait."""
     queues = sorted(names.queues)
     gateway.execute(

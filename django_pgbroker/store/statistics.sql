@@ -1,16 +1,6 @@
 -- The SQL for statistics.py: sample queue depths, and summarize, read and delete execution statistics.
 
 
--- fragment: add_to_totals
--- Add to the running totals. $1: a FROM item with the columns of stat_total
-insert into pgbroker.stat_total as total (queue_id, job_type_id, measure, bucket, jobs, microseconds)
-select queue_id, job_type_id, measure, bucket, sum(jobs), sum(microseconds)
-from $1
-group by 1, 2, 3, 4
-on conflict (queue_id, job_type_id, measure, bucket) do update
-set jobs = total.jobs + excluded.jobs, microseconds = total.microseconds + excluded.microseconds
-
-
 -- fragment: chart_period
 -- The step and start of a chart's range. $1: seconds per step, $2: steps
 select step, date_bin(step, pgbroker.clock(), 'epoch') - ($2 - 1) * step as start

@@ -5,12 +5,12 @@ from itertools import batched
 
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.store.arrays import array_of_integers, array_of_texts
-from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 _ROWS_PER_STATEMENT = 10_000
 
 
-def insert_tags(gateway: CallerGateway, jobs: Mapping[int, NewJob]) -> None:
+def insert_tags(gateway: CallerGateway | Gateway, jobs: Mapping[int, NewJob]) -> None:
     """Store the tags of jobs that this transaction inserted. The keys are their IDs."""
     _write(gateway, "insert_tags", jobs.items())
 
@@ -20,7 +20,7 @@ def tag_existing_jobs(gateway: CallerGateway, calls: Iterable[tuple[int, NewJob]
     _write(gateway, "tag_existing_jobs", calls)
 
 
-def _write(gateway: CallerGateway, statement: str, jobs: Iterable[tuple[int, NewJob]]) -> None:
+def _write(gateway: CallerGateway | Gateway, statement: str, jobs: Iterable[tuple[int, NewJob]]) -> None:
     rows = ((job_id, job.spec.tenant, tag) for job_id, job in jobs for tag in job.tags)
     for batch in batched(rows, _ROWS_PER_STATEMENT):
         ids, tenants, tags = zip(*batch, strict=True)

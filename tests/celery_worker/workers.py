@@ -59,6 +59,7 @@ class Site:
     ):
         """Start a process. Settings other than ``CELERY_*`` and ``DATABASES`` go into ``PGBROKER``."""
         celery = {name: settings.pop(name) for name in list(settings) if name.startswith(("CELERY_", "DATABASES"))}
+        settings |= settings.pop("PGBROKER", {})
         celery |= {"CELERY_RESULT_BACKEND": self.app.conf.result_backend, "CELERY_FOLDER": str(self.folder)}
         environment = {"DJANGO_SETTINGS_MODULE": "tests.celery_worker.settings", "SCENARIO_CELERY": json.dumps(celery)}
         environment["C_FORCE_ROOT"] = "1"

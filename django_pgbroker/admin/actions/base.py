@@ -93,6 +93,10 @@ class ActionAdmin(ExtraButtonsMixin, ReadOnlyAdmin):
         """Return an extra note for the confirmation page."""
         return ""
 
+    def get_refusal(self, action: Action, row: Any) -> str:
+        """Return an error to show instead of the confirmation page."""
+        return ""
+
     def get_permission_scope(self, row: Any) -> dict[str, str]:
         """Return the row's queue and tenant, for the permission check."""
         return {}
@@ -224,6 +228,9 @@ class ActionAdmin(ExtraButtonsMixin, ReadOnlyAdmin):
             short=self.describe_row_briefly(row),
             remark=self.get_confirmation_note(action, row),
         )
+        if refusal := self.get_refusal(action, row):
+            self.message_user(request, refusal, messages.ERROR)
+            return HttpResponseRedirect(selection.back_url)
         response = confirm_or_perform(self, request, action, selection)
         if response.status_code == 302:
             return HttpResponseRedirect(next_url or self.find_page_url(request, pk) or self.list_url())

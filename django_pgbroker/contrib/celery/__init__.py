@@ -3,6 +3,7 @@
 Celery stays the API. ``transport`` receives its messages, and ``publishing`` stores each as a job of a type from
 ``job_types``. ``consumer`` hands the jobs to Celery's own worker, and ``relay`` carries its commands and events.
 In ``pgbroker_worker``, ``handler`` passes the message to Celery's tracer, and ``control`` answers from the database.
+``brokers`` keeps queues on other brokers, and ``recording`` stores the outcomes of their tasks.
 
 Every process that uses Celery imports this module, so it loads the others only when they are needed.
 """
@@ -31,8 +32,10 @@ from django_pgbroker.runtime.lifecycle import waiting_jobs_cancelled, worker_eve
 TRANSPORT = f"{__name__}.transport:Transport"
 
 _add_network_timeouts = lazy_function("django_pgbroker.runtime.network_timeouts.add_network_timeouts")
+_add_recording_step = lazy_function(f"{__name__}.recording.step.add_step")
 _add_step = lazy_function(f"{__name__}.consumer.step.add_step")
 _connect_receivers = lazy_function(f"{__name__}.consumer.receivers.connect_receivers")
+_connect_recording = lazy_function(f"{__name__}.recording.outcomes.connect_receivers")
 _check_celery = lazy_function(f"{__name__}.checks.check_celery")
 _guard_results = lazy_function(f"{__name__}.uncommitted.guard_results")
 _on_worker_event = lazy_function(f"{__name__}.worker_signals.send_worker_signals")
@@ -56,6 +59,8 @@ def install() -> None:
     if os.environ.get("FORKED_BY_MULTIPROCESSING"):  # A child process that Celery has spawned instead of forking it.
         _connect_receivers()
         _add_network_timeouts()
+        if get_settings().celery_record:
+            _connect_recording()
 
 
 def _load() -> None:
@@ -92,5 +97,8 @@ def _on_worker_init(sender: Any, **_: Any) -> None:
         return
     if is_pgbroker_url(sender.app.conf.broker_read_url):
         _add_step(sender)
-    elif uses_pgbroker(sender.app):
+        return
+    if uses_pgbroker(sender.app):
         _prepare_celery_worker(sender)
+    if get_settings().celery_record:
+        _add_recording_step(sender)

@@ -1,5 +1,6 @@
 """Keep some queues on another broker, with ``PGBROKER["CELERY_BROKERS"]``, and support the Celery workers there."""
 
+import time
 from collections.abc import Mapping
 from typing import Any
 
@@ -14,8 +15,12 @@ from django_pgbroker.contrib.celery.app import get_app, is_pgbroker_url
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.uncommitted import remember_until_commit
 from django_pgbroker.domain.destinations import DIRECT, Destination
-from django_pgbroker.domain.names import find_route
+from django_pgbroker.domain.names import DEFAULT_TENANT, find_route
 from django_pgbroker.outbox.publishing import store_message
+from django_pgbroker.tenancy import active_scope
+
+#: With ``CELERY_RECORD``, the time when a message was sent, and the tenant that its record belongs to.
+SENT_HEADER, TENANT_HEADER = "pgbroker_sent", "pgbroker_tenant"
 
 _FORWARDED_COMMANDS = ("revoke", "revoke_by_stamped_headers")
 
@@ -30,6 +35,15 @@ def find_broker(queue: str) -> Destination | None:
 
 def _resolve(target: Destination | str | None) -> Destination | None:
     return get_settings().outbox.get(target) if isinstance(target, str) else target
+
+
+def add_origin(message: TaskMessage) -> TaskMessage:
+    """Add the headers for the recorder. No tenant is active on the other broker's workers, so a task passes its on."""
+    if not get_settings().celery_record:
+        return message
+    scope, parent = active_scope.get(), get_app().current_worker_task
+    tenant = scope.only or (parent and parent.request.get(TENANT_HEADER)) or scope.default or DEFAULT_TENANT
+    return message._replace(headers={**message.headers, SENT_HEADER: time.time(), TENANT_HEADER: tenant})
 
 
 def send_directly(broker: Destination, message: TaskMessage) -> None:

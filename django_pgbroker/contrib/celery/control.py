@@ -24,6 +24,7 @@ from django_pgbroker.contrib.celery.connections import use_database
 from django_pgbroker.contrib.celery.job_types import import_tasks
 from django_pgbroker.contrib.celery.names import node_name, task_tag
 from django_pgbroker.contrib.celery.publishing import CELERY_HEADER, find_job_queue
+from django_pgbroker.contrib.celery.recording.queues import is_recorder
 from django_pgbroker.contrib.celery.reporting import make_request, read_message
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.worker_status import LOST_AFTER_HEARTBEATS
@@ -115,6 +116,7 @@ def _find_workers() -> list[Worker]:
             for alias in get_settings().databases
             for worker in Worker.objects.using(alias).running().annotate(now=Clock()).order_by("id")
             if (worker.now - worker.heartbeat_at).total_seconds() <= LOST_AFTER_HEARTBEATS * worker.heartbeat_seconds
+            and not is_recorder(worker)
         ]
 
 

@@ -15,6 +15,7 @@ from django_pgbroker.contrib.celery.connections import outlast_outage
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import node_name
 from django_pgbroker.contrib.celery.publishing import hold_message, publish
+from django_pgbroker.contrib.celery.recording.redrive import send_to_broker
 from django_pgbroker.contrib.celery.reporting import read_context, report_lost, report_revoked
 from django_pgbroker.contrib.celery.retries import list_job_options, make_cursor, make_directive, read_attempt
 from django_pgbroker.contrib.celery.revocations import is_revoked
@@ -30,8 +31,10 @@ from django_pgbroker.worker.handlers.context import JobContext
 
 def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | None:
     """Run a task. The job's result is only a text for the admin. The real result is in Celery's result backend."""
-    _prepare_process(task.app)
     message = read_attempt(ctx._claim, arguments, lambda: ctx.cursor)
+    if sent := send_to_broker(message, ctx.queue):
+        return sent
+    _prepare_process(task.app)
     request = _receive(ctx, task, message)
     successors: list[TaskMessage] = []
 

@@ -17,6 +17,7 @@ from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import make_key, queue_name, task_tag
 from django_pgbroker.contrib.celery.uncommitted import remember_until_commit
 from django_pgbroker.domain.destinations import DIRECT
+from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.options import HIGHEST_PRIORITY, LOWEST_PRIORITY, NO_OPTIONS, JobOptions
 from django_pgbroker.operations.enqueue.pipeline import run_pipeline
 from django_pgbroker.operations.enqueue.prepare import prepare_job
@@ -41,7 +42,9 @@ def publish(message: TaskMessage) -> None:
     must_outlast_task = _continues_current_task(message)
     if must_outlast_task and (hold := hold_message.get()) and hold(message):
         return
-    if (broker := brokers.find_broker(message.queue)) and broker.kind == DIRECT:
+    if broker := brokers.find_broker(message.queue):
+        message = brokers.add_origin(message)
+    if broker and broker.kind == DIRECT:
         brokers.send_directly(broker, message)
     else:
         store = partial(brokers.store_in_outbox, broker, message) if broker else partial(_enqueue, message)
@@ -59,27 +62,33 @@ def _continues_current_task(message: TaskMessage) -> bool:
     return (message.task_id == task.request.id and has_more("retries")) or has_more("replaced_task_nesting")
 
 
-def find_queue(celery_queue: str) -> str | None:
+def find_queue(celery_queue: str, app: Any = None) -> str | None:
     """Return the queue for one of Celery's. Its default queue is left to our own settings."""
-    return None if celery_queue == read_setting(get_app(), "task_default_queue") else queue_name(celery_queue)
+    return None if celery_queue == read_setting(app or get_app(), "task_default_queue") else queue_name(celery_queue)
 
 
-def find_job_queue(celery_queue: str) -> str:
-    return find_queue(celery_queue) or get_settings().default_queue
+def find_job_queue(celery_queue: str, app: Any = None) -> str:
+    return find_queue(celery_queue, app) or get_settings().default_queue
 
 
 def _enqueue(message: TaskMessage) -> None:
+    job = prepare_task(message)
+    run_pipeline([job])
+    remember_until_commit(message.task_id, job.using)
+
+
+def prepare_task(message: TaskMessage, using: str | None = None, **overrides: Any) -> NewJob:
     hard_limit = message.time_limits[0]
     given: dict[str, Any] = {
         "queue": find_queue(message.queue),
         "priority": min(max(message.priority, LOWEST_PRIORITY), HIGHEST_PRIORITY) or None,
         "run_at": message.eta,
         "timeout": to_timeout(hard_limit) if hard_limit else None,
+        **overrides,
     }
     options = JobOptions(**given) if any(given.values()) else NO_OPTIONS
     job_type = find_job_type(message.task_name)
-    job = prepare_job(job_type, message.to_arguments(), options, None, own_headers={CELERY_HEADER: 1})
+    job = prepare_job(job_type, message.to_arguments(), options, using, own_headers={CELERY_HEADER: 1})
     # These differ for every task, and as options they would bypass the cached defaults.
     spec = job.spec._replace(correlation_id=make_key(message.headers.get("root_id") or message.task_id))
-    run_pipeline([job._replace(spec=spec, tags=(task_tag(message.task_id),))])
-    remember_until_commit(message.task_id, job.using)
+    return job._replace(spec=spec, tags=(task_tag(message.task_id),))

@@ -22,6 +22,7 @@ from django_pgbroker.operations.actions.permissions import require
 from django_pgbroker.operations.actions.queues import QueueChange, read_ageing
 from django_pgbroker.operations.actions.results import ResultText
 from django_pgbroker.operations.actors import read_actor
+from django_pgbroker.operations.broker_queues import check_applies
 from django_pgbroker.operations.queries.overview import QueueOverview, describe_count, list_queues
 
 _COLUMNS = (
@@ -76,6 +77,7 @@ manage.py pgbroker_queues purge mail --dry-run
             write_rows(self.stdout, _COLUMNS, [_row(queue) for queue in queues], empty="No queues yet.")
 
     def perform_purge(self, options: Namespace, call: Call) -> None:
+        check_applies(options.action, options.target)
         pending = JobFilter(states=(JobState.PENDING.label,), queue=options.target)
         self.change_many(options, partial(call, options.target), pending)
 

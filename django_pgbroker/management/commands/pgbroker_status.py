@@ -17,6 +17,7 @@ from django_pgbroker.domain.worker_status import WorkerStatus, describe_queues
 from django_pgbroker.management.base import DatabaseCommand, add_database_option
 from django_pgbroker.management.errors import describe_database_error
 from django_pgbroker.management.output.text import align_columns, format_time
+from django_pgbroker.operations.broker_queues import find_broker_queue
 from django_pgbroker.operations.queries.activity import Latency, read_latencies
 from django_pgbroker.operations.queries.overview import (
     STALE_AFTER_SECONDS,
@@ -250,12 +251,15 @@ def _queue_lines(overview: Overview) -> list[str]:
 def _queue_row(queue: QueueOverview, *, is_served: bool) -> tuple[str, ...]:
     depths = (queue.pending, queue.running, queue.scheduled, queue.parked, queue.blocked)
     oldest, sampled = queue.oldest_pending_seconds, queue.sampled_seconds_ago
+    on_broker = find_broker_queue(queue.name)
+    unserved = "no worker" if queue.has_jobs or on_broker else "unused"
+    status = _describe_pause(queue) if is_served or queue.is_paused else unserved
     return (
         queue.name,
         "-" if oldest is None else describe_seconds(oldest),
         *(describe_count(depth) for depth in depths),
         ("never" if sampled is None else describe_age(sampled)) + (" *" if queue.is_stale else ""),
-        _describe_pause(queue) if is_served or queue.is_paused else "no worker" if queue.has_jobs else "unused",
+        f"{status}, tasks on {on_broker.broker}" if on_broker else status,
     )
 
 

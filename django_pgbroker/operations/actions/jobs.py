@@ -18,6 +18,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.validation import Duration, read_duration, read_time
 from django_pgbroker.operations.actions.job_selection import ActionKwargs, Selection, change_jobs
 from django_pgbroker.operations.actions.jobs_by_id import raise_refusal, read_job_id
+from django_pgbroker.operations.broker_queues import check_applies
 from django_pgbroker.operations.enqueue.api import require_dict
 from django_pgbroker.operations.handles import JobHandle
 
@@ -191,6 +192,7 @@ def purge_queue(queue: str, **kwargs: Unpack[ActionKwargs]) -> ActionReport:
         UnknownQueue: The queue does not exist. See `cancel_jobs()` for other exceptions.
     """
     job_filter = JobFilter(states=(JobState.PENDING.label,), queue=queue)
+    check_applies(actions.PURGE_QUEUE, job_filter.queue)
     return change_jobs(actions.PURGE_QUEUE, job_filter, {}, **kwargs)
 
 

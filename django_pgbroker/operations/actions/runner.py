@@ -8,6 +8,7 @@ from typing import Any
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.operations.actions.permissions import require
 from django_pgbroker.operations.actors import Actor
+from django_pgbroker.operations.broker_queues import check_applies
 from django_pgbroker.operations.databases import alias_for_queue, open_caller_gateway
 from django_pgbroker.store.audit import write_audit
 from django_pgbroker.store.errors import wrapping_database_errors
@@ -71,6 +72,7 @@ def performing(
         BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
     require(actor, action, queue=queue, tenant=tenant)
+    check_applies(action, queue)
     gateway = open_caller_gateway(alias_for_queue(queue, using))
     with wrapping_database_errors(purpose), gateway.all_or_nothing(read_committed=True):
         yield ActionRun(action, actor, gateway)

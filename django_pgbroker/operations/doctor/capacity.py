@@ -101,7 +101,7 @@ def check_scaling(context: CheckContext) -> Finding:
     return Finding(
         Level.WARNING,
         f"Signs that the queue may be outgrowing this server: {', '.join(present)}.",
-        "Follow the advice of those checks first. If a sign persists, move your busiest queues. See 'Scale beyond one "
-        "database' in the documentation.",
+        "Follow the advice of those checks first. If a sign persists, move your busiest queues. See 'Scaling and "
+        "several databases' in the documentation.",
         {"signs": present},
     )

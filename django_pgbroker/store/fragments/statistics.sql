@@ -1,16 +1,15 @@
 -- Shared fragments for execution statistics and queue samples.
 
 
--- fragment: count_executions
--- Add executions to the statistics of this minute.
--- $1: a FROM item with worker_id, queue_id, job_type_id, outcome, and waited and ran in microseconds
+-- fragment: add_to_minute
+-- Like count_executions, for rows that can stand for several executions. $2, $3, $4: their number, wait and run time
 insert into pgbroker.stat_minute as stat (
     minute, worker_id, queue_id, job_type_id, outcome, wait_bucket, run_bucket,
     jobs, wait_microseconds, run_microseconds
 )
 select
     date_trunc('minute', pgbroker.clock()), coalesce(worker_id, 0), queue_id, job_type_id, outcome, wait_bucket,
-    run_bucket, count(*), sum(waited), sum(ran)
+    run_bucket, $2, $3, $4
 from $1
 cross join lateral (
     select {{ duration_bucket(waited) }} as wait_bucket, {{ duration_bucket(ran) }} as run_bucket
@@ -21,6 +20,23 @@ on conflict (minute, worker_id, queue_id, job_type_id, outcome, wait_bucket, run
 set jobs = stat.jobs + excluded.jobs,
     wait_microseconds = stat.wait_microseconds + excluded.wait_microseconds,
     run_microseconds = stat.run_microseconds + excluded.run_microseconds
+
+
+-- fragment: add_to_totals
+-- Add to the running totals. $1: a FROM item with the columns of stat_total
+insert into pgbroker.stat_total as total (queue_id, job_type_id, measure, bucket, jobs, microseconds)
+select queue_id, job_type_id, measure, bucket, sum(jobs), sum(microseconds)
+from $1
+group by 1, 2, 3, 4
+order by 1, 2, 3, 4
+on conflict (queue_id, job_type_id, measure, bucket) do update
+set jobs = total.jobs + excluded.jobs, microseconds = total.microseconds + excluded.microseconds
+
+
+-- fragment: count_executions
+-- Add executions to the statistics of this minute.
+-- $1: a FROM item with worker_id, queue_id, job_type_id, outcome, and waited and ran in microseconds
+{{ add_to_minute($1, count(*), sum(waited), sum(ran)) }}
 
 
 -- fragment: duration_bucket

@@ -50,6 +50,22 @@ def fail(order_id):
         raise ValueError(f"No order {order_id}.") from error
 
 
+@app.task(name="fail_once")
+def fail_once(name, padding=""):
+    if is_first(name):
+        raise ValueError(name)
+    return name
+
+
+@app.task(name="exhaust", bind=True, max_retries=1)
+def exhaust(self):
+    record(f"exhaust {self.request.retries}")
+    raise self.retry(exc=OSError("down"), countdown=0)
+
+
+app.task(name="add_recorded", record_success=True)(add.run)
+
+
 @app.task(name="retry", bind=True, max_retries=2)
 def retry(self, seen, queue=None):
     if self.request.retries == 2:

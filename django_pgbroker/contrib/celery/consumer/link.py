@@ -26,6 +26,8 @@ class Link:
         self._unsent: deque[object] = deque()
         self._outgoing = bytearray()
         self._buffer = bytearray()
+        #: Whether a send has found that the other process has exited.
+        self.is_broken = False
         self.fileno = end.fileno
         self.close = end.close
         self.setblocking = end.setblocking
@@ -61,6 +63,7 @@ class Link:
                 pass
             except OSError:
                 self._outgoing.clear()
+                self.is_broken = True
             finally:
                 self._is_flushing = False
 

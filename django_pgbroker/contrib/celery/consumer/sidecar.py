@@ -83,7 +83,7 @@ class SidecarOptions(WorkerOptions):
         return {name: 1 for name in self.named_queues if name in self.task_queues or name == OUTBOX_QUEUE}
 
 
-def _log_sync(line: str) -> None:
+def log_sync(line: str) -> None:
     telemetry.info("schedule.synced", line)
 
 
@@ -96,11 +96,13 @@ def _find_queue(job_type: str) -> str:
     return OUTBOX_QUEUE if is_delivery(job_type) else find_route(job_type, settings.routes) or settings.default_queue
 
 
-def _make_options(node: str, alias: str, consuming: Consuming) -> SidecarOptions:
+def make_options(
+    node: str, alias: str, consuming: Consuming, kind: type[SidecarOptions] = SidecarOptions
+) -> SidecarOptions:
     settings = get_settings()
     task_queues = frozenset(name for name in consuming.queues if settings.database_of(name, alias) == alias)
     queues = task_queues | {_find_queue(name) for name in registry.names() if _is_own(name)}
-    return SidecarOptions(
+    return kind(
         tuple(map(QueueShare, sorted(queues))),
         concurrency=_THREADS,
         child_processes=1,
@@ -111,6 +113,19 @@ def _make_options(node: str, alias: str, consuming: Consuming) -> SidecarOptions
         task_queues=task_queues,
         task_types=frozenset(register_remote_task(*each).name for each in consuming.tasks.items()),
     )
+
+
+def prepare_process(app: Any, title: str) -> None:
+    # These often reach the whole process group. The leases must be renewed until Celery's worker has stopped.
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT, signal.SIGHUP):
+        signal.signal(number, lambda _number, _frame: None)
+    gc.freeze()  # Collecting the inherited objects would copy the memory that they share with the worker.
+    sys.setswitchinterval(_SWITCH_SECONDS)
+    set_title(title)
+    detach_inherited_connections()
+    registry.load_later(None)
+    worker_event.disconnect(adapter._on_worker_event)
+    register_imported_tasks(app)
 
 
 class Sidecar:
@@ -127,9 +142,9 @@ class Sidecar:
 
     def run(self) -> None:
         """The main function of the process. Its exit status is 0 if it stopped on request and lost no job."""
-        self._prepare_process()
+        prepare_process(self._app, f"pgbroker sidecar: {self._node}")
         for alias, link in self._links.items():
-            options = _make_options(self._node, alias, Consuming(frozenset(), {}))
+            options = make_options(self._node, alias, Consuming(frozenset(), {}))
             self._workers[alias] = Worker(options, make_process_pool=partial(CeleryPool, link))
             _start_thread(self._run_worker, self._workers[alias])
         _start_thread(self._read_control)
@@ -143,23 +158,11 @@ class Sidecar:
         flush_notifications()
         sys.exit(max(statuses))
 
-    def _prepare_process(self) -> None:
-        # These often reach the whole process group. The leases must be renewed until Celery's worker has stopped.
-        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT, signal.SIGHUP):
-            signal.signal(number, lambda _number, _frame: None)
-        gc.freeze()  # Collecting the inherited objects would copy the memory that they share with the worker.
-        sys.setswitchinterval(_SWITCH_SECONDS)
-        set_title(f"pgbroker sidecar: {self._node}")
-        detach_inherited_connections()
-        registry.load_later(None)
-        worker_event.disconnect(adapter._on_worker_event)
-        register_imported_tasks(self._app)
-
     def _run_worker(self, worker: Worker) -> None:
         status = 1
         try:
             check_database(worker.options.database)
-            with checking_schedules(worker.options.database, _log_sync):
+            with checking_schedules(worker.options.database, log_sync):
                 status = MaintainedWorker(worker).run()
         except Exception as error:
             telemetry.error("worker.start_failed", f"Can't consume from pgbroker://. {error}", exc_info=error)
@@ -204,7 +207,7 @@ class Sidecar:
         match message:
             case Consuming():
                 for alias, worker in self._workers.items():
-                    worker.change_options(_make_options(self._node, alias, message))
+                    worker.change_options(make_options(self._node, alias, message))
             case Draining():
                 for worker in self._workers.values():
                     worker.stopping.request_drain()

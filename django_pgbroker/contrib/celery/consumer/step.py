@@ -49,6 +49,19 @@ def add_step(worker: Any) -> None:
     worker.app.steps["worker"].add(JobConsumer)
 
 
+def check_platform() -> None:
+    refuse_windows()
+    if detect_environment() == "eventlet":
+        raise ConfigurationError("pgbroker:// doesn't support the pool eventlet. Use --pool gevent.")
+    if get_settings().inline:
+        raise ConfigurationError("PGBROKER['INLINE'] runs tasks without a worker. Remove it to start one.")
+
+
+def check_declared(queue: str) -> None:
+    if (declared := get_settings().queues) is not None and queue not in declared:
+        raise ConfigurationError(f"Unknown queue {queue!r}. Add it to PGBROKER['QUEUES'], or don't consume it.")
+
+
 class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
     """Receives the tasks and control commands of a worker. If the sidecar dies, the worker stops."""
 
@@ -77,11 +90,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         """Start before every other step and stop after them, so that leases are renewed until the pool has stopped."""
         if not is_pgbroker_url(worker.app.conf.broker_read_url):
             return False
-        refuse_windows()
-        if detect_environment() == "eventlet":
-            raise ConfigurationError("pgbroker:// doesn't support the pool eventlet. Use --pool gevent.")
-        if get_settings().inline:
-            raise ConfigurationError("PGBROKER['INLINE'] runs tasks without a worker. Remove it to start one.")
+        check_platform()
         for alias in get_settings().databases:
             check_database(alias)
         worker.steps.insert(0, self)
@@ -158,9 +167,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         return connection is not None and connection.transport is transport
 
     def consume(self, queue: str, channel: Any, callback: Callback) -> None:
-        declared = get_settings().queues
-        if declared is not None and (name := find_job_queue(queue)) not in declared:
-            raise ConfigurationError(f"Unknown queue {name!r}. Add it to PGBROKER['QUEUES'], or don't consume it.")
+        check_declared(find_job_queue(queue))
         self._queues[queue] = (channel, callback)
         self._worker.consumer.call_soon(self._update)
 
