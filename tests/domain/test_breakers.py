@@ -23,6 +23,11 @@ def test_invalid_argument_error_names_the_argument(given):
         CircuitBreaker(**given)
 
 
+def test_by_default_five_failures_open_a_breaker_for_a_minute():
+    rules = CircuitBreaker()
+    assert (rules.failures, rules.open_seconds) == (5, 60)
+
+
 def test_durations_accept_timedelta_or_seconds():
     rules = CircuitBreaker(open_for=timedelta(minutes=2), window=30)
     assert (rules.open_seconds, rules.window_seconds) == (120.0, 30.0)

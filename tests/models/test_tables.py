@@ -104,3 +104,16 @@ def test_step_and_cursor_can_be_read_back_and_have_custom_str() -> None:
         found = type(made).objects.get(pk=(7, name))
         assert found.result == {"rows": 7}
         assert mentions(found, shown, 7)
+
+
+@pytest.mark.django_db
+@pytest.mark.parametrize(("table", "fillfactor"), [("job", "70"), ("job_payload", "100")])
+def test_live_tables_have_the_documented_storage_settings(table, fillfactor):
+    with connection.cursor() as cursor:
+        cursor.execute("select unnest(reloptions) from pg_class where oid = %s::regclass", [f"pgbroker.{table}"])
+        options = dict(option.split("=") for (option,) in cursor.fetchall())
+
+    assert options.get("fillfactor", "100") == fillfactor
+    assert options["autovacuum_vacuum_threshold"] == "1000"
+    assert options["autovacuum_vacuum_scale_factor"] == "0.02"
+    assert options["autovacuum_vacuum_cost_delay"] == "1"

@@ -27,7 +27,7 @@ from django_pgbroker.models import Job, JobDependency, JobName, RunGroup, RunGro
 from operations.jobs import add, forget, note
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentioning
-from tests.operations.dependency_helpers import edges_of, finished_parents, new_members
+from tests.operations.dependency_helpers import edges_of, finish, finished_parents, new_members
 
 pytestmark = pytest.mark.usefixtures("broker_database")
 
@@ -156,6 +156,16 @@ def test_member_names_are_unique_per_group_and_keys_across_groups():
         (group.id, "load"), (None, "load-today"), (other.id, "load"),
     }  # fmt: skip
     assert Job.objects.count() == 2
+
+
+def test_the_name_of_an_archived_member_stays_taken():
+    group = open_group("daily")
+    load = group.enqueue("tests.add", {"left": 1}, name="load")
+    finish(load)
+
+    with pytest.raises(NameTaken, match=mentioning("load", load.id)):
+        group.enqueue("tests.add", {"left": 2}, name="load")
+    assert not Job.objects.exists()
 
 
 def test_a_name_without_a_group_is_refused():

@@ -171,6 +171,16 @@ def test_an_edit_wakes_the_workers_of_its_queue(notified_queues):
     assert notified_queues() == {"mail"}
 
 
+def test_a_redrive_wakes_the_workers_of_its_queue(notified_queues):
+    redrive_jobs(ArchivedJobFactory(dead=True, queue__name="mail").pk, actor="ada")
+    assert notified_queues() == {"mail"}
+
+
+def test_a_release_wakes_the_workers_of_its_queue(notified_queues):
+    release_jobs(JobFactory(state=JobState.PARKED, queue__name="mail").pk, actor="ada")
+    assert notified_queues() == {"mail"}
+
+
 def test_edit_rejects_unknown_type_missing_job_and_oversized_payload(settings):
     unknown = JobFactory(job_type__name="nobody.knows")
     with pytest.raises(UnknownJobType):
