@@ -116,6 +116,12 @@ def in_tenant(rows: models.QuerySet[Any, Any], tenant_id: int) -> models.QuerySe
     return own
 
 
+def of_type(jobs: models.QuerySet[Any, Any], job_type_id: int) -> models.QuerySet[Any, Any]:
+    """Filter archived jobs on a job type. Order the result by ``-job_type_id`` and ``-pk`` to match the index."""
+    matching: models.QuerySet[Any, Any] = jobs.filter(IndexPrefix("job_type_id", job_type_id), job_type_id__gt=0)
+    return matching
+
+
 class ArchivedJobQuerySet(BrokerQuerySet):
     def with_names(self) -> Self:
         """Fetch queue, job type and tenant in the same query."""

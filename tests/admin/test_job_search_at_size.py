@@ -117,7 +117,7 @@ def test_the_type_filter_reads_one_window_of_each_index(jobs, operator, monkeypa
         with CaptureQueriesContext(connection) as captured:
             page = operator.get(f"{list_url('job')}?job_type={job_type}&{tab}", follow=True).context["cl"]
         assert len(page.result_list) == expected, tab
-        assert expected or page.further_query, tab
+        assert expected or bool(page.further_query) == (tab not in {"state=10", "state=13"}), tab
         assert max(count_rows(each["sql"]) for each in captured if "pgbroker" in each["sql"]) <= 5_000, tab
 
 

@@ -69,3 +69,29 @@ def test_two_migrates_at_once_build_one_index(history, project):
         finish(migrate)
 
     assert history.query(INDEXES) == ADOPTED
+
+
+def test_jobs_are_archived_while_the_type_index_is_built(database):
+    archive = """
+    insert into pgbroker.archived_job (
+        id, tenant_id, queue_id, job_type_id, created_at, available_at, finished_at, state, priority, attempt,
+        max_attempts, deaths, interruptions, version, arguments
+    )
+    select n, 1, 1, 1, now(), now(), now(), 10 + n % 2 * 3, 0, 1, 3, 0, 0, 1, '[]' from generate_series({}, {}) as n
+    """
+    built = "select relispartition from pg_class where relname ^@ 'archived_job_type_'"
+    database.migrate("0032")
+    with database.connect() as connection:
+        connection.execute(archive.format(5, 20_000))
+
+    with ThreadPoolExecutor(1) as pool, database.connect(autocommit=False) as writer:
+        writer.execute(archive.format(1, 2))
+        migrate = pool.submit(database.migrate)
+        wait_until(lambda: database.query(BUILDING), "the build waits for the writer")
+        with database.connect(options="-c lock_timeout=1s") as other:
+            other.execute(archive.format(3, 4))
+    migrate.result()
+    assert database.query(built) == [(True,), (True,)]
+
+    database.migrate("0032")
+    assert database.query(built) == []

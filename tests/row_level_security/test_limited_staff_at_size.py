@@ -98,6 +98,32 @@ def test_pages_read_few_rows_of_other_tenants(jobs, roles, statistics):
     assert {page: rows for page, rows in read.items() if rows > 6 * OWN_ROWS} == {}
 
 
+@pytest.fixture
+def short_scans(monkeypatch):
+    for name in SCAN_ROWS:
+        monkeypatch.setitem(SCAN_ROWS, name, 20)
+    run_sql("truncate pgbroker.job")
+
+
+@pytest.mark.parametrize(("name", "own_ids"), [("tenant5", [101, 4]), ("default", [194, 97])])
+def test_the_type_filter_finds_their_old_jobs_of_a_rare_type(jobs, roles, short_scans, name, own_ids):
+    rare = factories.JobTypeFactory(name="shop.rare")
+    run_sql("update pgbroker.archived_job set job_type_id = %s where id = any (%s)", [rare.pk, [1, 2, *own_ids]])
+    client, page = staff(name), f"archivedjob/?job_type={rare.pk}"
+
+    with roles.login("operator"):
+        assert [job.pk for job in client.get(HOME + page).context["cl"].result_list] == own_ids
+        assert count_rows_read(client, page) < 50
+
+
+def test_the_type_filter_skips_a_type_that_is_common_in_other_tenants(jobs, roles, short_scans):
+    run_sql("delete from pgbroker.archived_job where tenant_id = %s", [Tenant.objects.get(name="tenant5").pk])
+    client = staff("tenant5")
+
+    with roles.login("operator"):
+        assert count_rows_read(client, f"archivedjob/?job_type={jobs.pk}") < OWN_ROWS
+
+
 def test_the_dashboard_of_a_tenant_without_pending_jobs_skips_those_of_others(jobs, roles):
     run_sql("delete from pgbroker.job where tenant_id = (select id from pgbroker.tenant where name = 'tenant5')")
     client = staff("tenant5")

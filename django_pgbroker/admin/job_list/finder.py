@@ -6,9 +6,10 @@ One batch checks a limited number of rows per index. The next batch continues th
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from typing import Any, NamedTuple
 
-from django.db.models import Case, F, IntegerField, Q, When
+from django.db.models import Case, F, IntegerField, Q, Value, When
 
 from django_pgbroker.admin.base import Rows
 from django_pgbroker.admin.filters import ConditionFilter
@@ -18,9 +19,10 @@ from django_pgbroker.domain.validation import read_fingerprint
 from django_pgbroker.models import Job
 from django_pgbroker.models.index_scan import NO_MATCH, IndexScan, ScanResult, has_id, run_scans
 from django_pgbroker.models.jobs import PREFETCHED
-from django_pgbroker.models.managers import IndexPrefix, in_group, in_tenant
-from django_pgbroker.operations.queries.job_list import find_recently_finished
+from django_pgbroker.models.managers import IndexPrefix, in_group, in_tenant, of_type
+from django_pgbroker.operations.queries.job_list import find_recently_finished, has_type_index
 from django_pgbroker.operations.queries.job_search import JobSearch, arguments_size, scan_tag
+from django_pgbroker.tenancy import all_tenants, is_limited
 
 #: The list treats prefetched jobs as a state of their own.
 PREFETCHED_STATE = 100
@@ -96,6 +98,12 @@ class Batch:
 def _waiting(jobs: Rows, tenant_id: int) -> Rows:
     """Return the jobs of a tenant that are in the index ``job_tenant``."""
     return in_tenant(jobs, tenant_id).exclude(state=JobState.RUNNING)
+
+
+def _is_short(scan: IndexScan) -> bool:
+    """Return whether the scan ends within its limit, counting the rows that row-level security would read and hide."""
+    with all_tenants():
+        return run_scans({"rows": replace(scan, label=Value(NO_MATCH), size=None)})["rows"].is_complete
 
 
 @dataclass
@@ -175,13 +183,29 @@ class JobFinder:
                 dead = rows.with_fingerprint(read_fingerprint(self.params["fingerprint"]))  # type: ignore[attr-defined]
                 scan = self._scan(table, dead, table, pinned=["fingerprint"])
             else:
-                is_listed = self.search or TABLE_STATES[table] & self.listed
-                scan = self._scan(table, rows, table if is_listed else "state")
-                if (tenant_id := self.tenant_id or int(self.params.get("tenant", 0))) > 1:
-                    # Each row of a tenant is on a table page of its own, so it costs more to read.
-                    limit = scan.limit if table in self.small else min(scan.limit, SCAN_ROWS["listed"])
-                    scan = replace(scan, rows=in_tenant(rows, tenant_id), pinned=["tenant_id"], limit=limit)
+                scan = self._archive_scan(table, rows)
             yield table, _Source(scan, TABLE_STATES[table])
+
+    def _archive_scan(self, table: str, rows: Rows) -> IndexScan:
+        """Choose an index. Each is in ID order, so a cursor stays valid if the choice changes."""
+        is_listed = self.search or TABLE_STATES[table] & self.listed
+        scan = self._scan(table, rows, table if is_listed else "state")
+        # Each row of a type or tenant can be on a table page of its own, so it costs more to read.
+        limit = scan.limit if table in self.small else min(scan.limit, SCAN_ROWS["listed"])
+        tenant_id = self.tenant_id or int(self.params.get("tenant", 0))
+        if "job_type" in self.params and self._has_type_index:
+            by_type = replace(
+                scan, rows=of_type(rows, int(self.params["job_type"])), pinned=["job_type_id"], limit=limit
+            )
+            if not (tenant_id > 1 or is_limited()) or _is_short(by_type):
+                return by_type
+        if tenant_id > 1:
+            return replace(scan, rows=in_tenant(rows, tenant_id), pinned=["tenant_id"], limit=limit)
+        return scan
+
+    @cached_property
+    def _has_type_index(self) -> bool:
+        return has_type_index(next(iter(self.tables.values())).db)
 
     def _live_sources(self, rows: Rows, cursor: Cursor) -> Iterator[tuple[str, _Source]]:
         live = TABLE_STATES["live"]

@@ -8,7 +8,7 @@ from django_pgbroker.store.doctor import find_busiest_queue, inspect_indexes, pl
 EXPECTED_INDEXES = {
     "alert": {"alert_pkey", "alert_unsent"},
     "alert_channel": {"alert_channel_pkey"},
-    "archived_job": {"archived_job_pkey", "archived_job_group", "archived_job_tenant"},
+    "archived_job": {"archived_job_pkey", "archived_job_group", "archived_job_tenant", "archived_job_type"},
     "audit_entry": {"audit_entry_pkey", "audit_entry_target"},
     "archived_job_dead": {"archived_job_dead_pkey", "archived_job_dead_fingerprint", "archived_job_dead_group"},
     "breaker": {"breaker_pkey", "breaker_name_key", "breaker_tripped"},

@@ -21,7 +21,7 @@ from django_pgbroker.domain.validation import read_fingerprint
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobType, Queue, Tenant
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.index_scan import NO_MATCH, IndexScan, has_id, run_scans
-from django_pgbroker.models.managers import ArchivedJobQuerySet, Left, in_group, in_tenant
+from django_pgbroker.models.managers import ArchivedJobQuerySet, Left, in_group, in_tenant, of_type
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import Page, read_page
 from django_pgbroker.operations.queries.job_search import (
@@ -33,6 +33,7 @@ from django_pgbroker.operations.queries.job_search import (
 )
 from django_pgbroker.operations.queries.lookups import find_id, find_tenant, read_clock
 from django_pgbroker.operations.workflows.group_lookup import resolve_group
+from django_pgbroker.store.doctor import inspect_indexes
 from django_pgbroker.store.leases import find_overdue_jobs
 
 #: The number of characters of an error message that a list reads.
@@ -112,6 +113,17 @@ def list_jobs(
         with_error = cast("ArchivedJobQuerySet", jobs).with_fingerprint(read_fingerprint(job_filter.fingerprint))
         return read_page(
             all_jobs, with_error, before=before, limit=limit, is_indexed=True, order=("-fingerprint", "-pk")
+        )
+    if job_filter.job_type is not None and has_type_index(database):
+        type_id = find_id(JobType, job_filter.job_type, UnknownJobType, "job type", database)
+        others = replace(job_filter, job_type=None)
+        return read_page(
+            of_type(all_jobs, type_id),
+            of_type(_apply_filter(jobs, others, database), type_id),
+            before=before,
+            limit=limit,
+            is_indexed=finished <= {JobState.DEAD} and replace(others, states=()) == JobFilter(),
+            order=("-job_type_id", "-pk"),
         )
     return read_page(all_jobs, narrowed, before=before, limit=limit, is_indexed=is_indexed)
 
@@ -333,6 +345,13 @@ def job_exists(job_id: int, using: str) -> bool:
 def find_small_tables(using: str) -> frozenset[str]:
     """Return the tables, among ``live``, ``finished`` and ``dead``, that are cheap to read in full."""
     return frozenset(name for (name,) in open_caller_gateway(using).fetch("find_small_job_tables", SMALL_TABLE))
+
+
+def has_type_index(using: str) -> bool:
+    """Return whether the archive's index by job type is built. Without it, ``of_type()`` reads the whole archive."""
+    return any(
+        each.name == "archived_job_type" and each.is_valid for each in inspect_indexes(open_caller_gateway(using))
+    )
 
 
 def list_overdue_ids(using: str) -> list[int]:

@@ -1,0 +1,76 @@
+"""Lists of finished jobs and dead letters find a job type through its index."""
+
+import pytest
+from django.db import connection
+from django.test.utils import CaptureQueriesContext
+
+from django_pgbroker import JobFilter
+from django_pgbroker.admin.job_list import finder
+from django_pgbroker.operations.queries.job_list import list_jobs
+from tests import factories
+from tests.admin.test_job_list import follow, get, ids
+from tests.admin.test_lists_at_size import count_rows
+from tests.fixtures.statistics import STATISTICS
+
+pytestmark = [pytest.mark.django_db, pytest.mark.oldest, pytest.mark.usefixtures("without_autovacuum")]
+
+#: Odd IDs are dead letters. Only the two oldest jobs have the rare type.
+FILL = """
+insert into pgbroker.archived_job (
+    id, tenant_id, queue_id, job_type_id, created_at, available_at, finished_at, state, priority, attempt,
+    max_attempts, deaths, interruptions, version, arguments
+)
+select n, %s, %s, case when n <= 2 then %s else %s end, now(), now(), now(), 10 + n %% 2 * 3, 0, 1, 3, 0, 0, 1, '{}'
+from generate_series(1, 5000) as n
+"""
+
+
+@pytest.fixture
+def types(monkeypatch):
+    monkeypatch.setattr(finder, "SCAN_ROWS", dict.fromkeys(finder.SCAN_ROWS, 100))
+    types = {name: factories.JobTypeFactory(name=f"shop.{name}").pk for name in ("rare", "common")}
+    with connection.cursor() as cursor:
+        cursor.execute(FILL, [factories.TenantFactory().pk, factories.QueueFactory().pk, *types.values()])
+    return types
+
+
+def most_rows_read(captured):
+    return max(count_rows(each["sql"]) for each in captured if '"archived_job' in each["sql"])
+
+
+@pytest.mark.parametrize("statistics", ["analysed", "never analysed"])
+def test_an_old_job_of_a_rare_type_is_on_the_first_page(types, operator, statistics):
+    STATISTICS[statistics]()
+
+    for model, params, expected in [("job", {"state": 10}, [2]), ("deadletter", {}, [1]), ("archivedjob", {}, [2, 1])]:
+        with CaptureQueriesContext(connection) as captured:
+            page = get(operator, model, job_type=types["rare"], **params)
+        assert (ids(page), page.further_query) == (expected, None)
+        assert most_rows_read(captured) < 20
+
+
+def test_pages_of_a_common_type_follow_each_other(types, operator):
+    first = get(operator, "deadletter", job_type=types["common"])
+
+    assert ids(first) + ids(follow(operator, first, first.older_query)) == list(range(4999, 4599, -2))
+
+
+def test_without_the_index_a_page_checks_only_the_newest_jobs(types, operator):
+    with connection.cursor() as cursor:
+        cursor.execute("drop index pgbroker.archived_job_type")
+
+    first = get(operator, "deadletter", job_type=types["rare"])
+
+    assert ids(first) == []
+    assert ids(follow(operator, first, first.further_query)) == [1]
+
+
+@pytest.mark.parametrize(("states", "expected"), [((), [2, 1]), (("dead",), [1]), (("completed",), [2])])
+def test_the_command_reads_only_the_jobs_of_the_type(types, states, expected):
+    STATISTICS["analysed"]()
+
+    with CaptureQueriesContext(connection) as captured:
+        page = list_jobs(JobFilter(job_type="shop.rare", states=states), is_finished=True)
+
+    assert ([job.pk for job in page.rows], page.next_before) == (expected, None)
+    assert most_rows_read(captured) < 20
