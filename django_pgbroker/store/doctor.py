@@ -7,7 +7,7 @@ from uuid import UUID
 
 from psycopg import sql
 
-from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.gateway import CallerGateway, Gateway
 from django_pgbroker.store.statement import statement
 
 #: The maximum number of sessions to list.
@@ -164,7 +164,7 @@ def inspect_connections(gateway: Gateway) -> ConnectionStats:
     return ConnectionStats(*gateway.fetch_one("inspect_connections", {}))
 
 
-def inspect_indexes(gateway: Gateway) -> list[IndexState]:
+def inspect_indexes(gateway: Gateway | CallerGateway) -> list[IndexState]:
     """Return the indexes of all pgbroker tables and partitions, except the copies from REINDEX CONCURRENTLY."""
     return [IndexState(*row) for row in gateway.fetch("inspect_indexes")]
 
