@@ -109,8 +109,10 @@ def test_expected_indexes_match_the_migrations(subject):
         # The dead letter partition has an index that the other partitions lack.
         if not index.is_partition or index.table in EXPECTED_INDEXES:
             found.setdefault(index.table, set()).add(index.name)
-    # The name of this partition's index by tenant depends on whether it was built concurrently.
-    found["archived_job_dead"] = {name for name in found["archived_job_dead"] if "_tenant_" not in name}
+    # The names of this partition's indexes by tenant and type depend on whether they were built concurrently.
+    found["archived_job_dead"] -= {
+        name for name in found["archived_job_dead"] if "_tenant_" in name or "_type_" in name
+    }
     assert found == EXPECTED_INDEXES
 
 
