@@ -12,6 +12,4 @@ class Migration(migrations.Migration):
 
     dependencies = [("django_pgbroker", "0032_recorded_starts")]
 
-    operations = [
-        PartitionedIndexes("0033_job_type_history", migration="0033_job_type_history", locks=["archived_job"])
-    ]
+    operations = [PartitionedIndexes("0033_job_type_history", migration="0033_job_type_history")]
