@@ -3,11 +3,12 @@
 The search conditions go in the select list. In ``WHERE``, a rare value would make the query read the whole table.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from django.db import connections
+from django.db import connections, transaction
 from django.db.models import (
     BooleanField,
     Case,
@@ -116,7 +117,8 @@ def run_scans(scans: Mapping[str, IndexScan]) -> dict[str, ScanResult]:
     for name, scan in scans.items():
         query.add_annotation(scan.as_subquery(), name)
     alias = next(iter(scans.values())).rows.db
-    with without_jit(connections[alias]):
+    is_by_type = any("job_type_id" in scan.pinned for scan in scans.values())
+    with without_sorting(alias) if is_by_type else nullcontext(), without_jit(connections[alias]):
         [row] = query.get_compiler(alias).results_iter()
     results = {}
     for name, values in zip(scans, row, strict=True):
@@ -124,6 +126,19 @@ def run_scans(scans: Mapping[str, IndexScan]) -> dict[str, ScanResult]:
         is_complete, checked, ids, labels, *ends = values or (True, 0, None, None, "", [], [])
         results[name] = ScanResult(dict(zip(ids or (), labels or (), strict=True)), is_complete, checked, *ends)
     return results
+
+
+@contextmanager
+def without_sorting(alias: str) -> Iterator[None]:
+    """Make the block's queries read in index order. The block is rolled back, which restores the setting.
+
+    Without statistics, the planner expects one dead letter of each job type, and would read and sort them all.
+    """
+    with transaction.atomic(alias):
+        with connections[alias].cursor() as cursor:
+            cursor.execute("set local enable_sort = off")
+        yield
+        transaction.set_rollback(True, alias)
 
 
 def has_id(ids: list[int]) -> Func:

@@ -13,6 +13,7 @@ from django_pgbroker.operations.queries import job_list
 from django_pgbroker.operations.queries.job_list import search_jobs
 from tests import factories
 from tests.admin.pages import list_url
+from tests.admin.test_job_type_filter import total_rows_read
 from tests.admin.test_lists_at_size import count_rows
 from tests.fixtures.database import empty_broker_tables
 from tests.fixtures.statistics import STATISTICS
@@ -114,11 +115,11 @@ def test_the_type_filter_reads_one_window_of_each_index(jobs, operator, monkeypa
     monkeypatch.setattr(job_list, "SAMPLED_PAGES", 5)
 
     for tab, (job_type, expected) in product(("", "state=0", "state=2", "state=10", "state=13"), [(1, 100), (9, 0)]):
-        with CaptureQueriesContext(connection) as captured:
-            page = operator.get(f"{list_url('job')}?job_type={job_type}&{tab}", follow=True).context["cl"]
+        before = total_rows_read()
+        page = operator.get(f"{list_url('job')}?job_type={job_type}&{tab}", follow=True).context["cl"]
         assert len(page.result_list) == expected, tab
         assert expected or bool(page.further_query) == (tab not in {"state=10", "state=13"}), tab
-        assert max(count_rows(each["sql"]) for each in captured if "pgbroker" in each["sql"]) <= 5_000, tab
+        assert total_rows_read() - before <= 5_000, tab
 
 
 def test_estimates_need_no_statistics(jobs):

@@ -2,14 +2,12 @@
 
 import pytest
 from django.db import connection
-from django.test.utils import CaptureQueriesContext
 
 from django_pgbroker import JobFilter
 from django_pgbroker.admin.job_list import finder
 from django_pgbroker.operations.queries.job_list import list_jobs
 from tests import factories
 from tests.admin.test_job_list import follow, get, ids
-from tests.admin.test_lists_at_size import count_rows
 from tests.fixtures.statistics import STATISTICS
 
 pytestmark = [pytest.mark.django_db, pytest.mark.oldest, pytest.mark.usefixtures("without_autovacuum")]
@@ -34,8 +32,15 @@ def types(monkeypatch):
     return types
 
 
-def most_rows_read(captured):
-    return max(count_rows(each["sql"]) for each in captured if '"archived_job' in each["sql"])
+def total_rows_read():
+    """Return a running count. Repeating a query with EXPLAIN would miss the planner settings that it ran with."""
+    with connection.cursor() as cursor:
+        cursor.execute("set local max_parallel_workers_per_gather = 0")
+        cursor.execute(
+            "select sum(seq_tup_read + coalesce(idx_tup_fetch, 0)) from pg_stat_xact_user_tables"
+            " where relname ~ '^(job$|job_payload|archived_job|execution)'"
+        )
+        return cursor.fetchone()[0]
 
 
 @pytest.mark.parametrize("statistics", ["analysed", "never analysed"])
@@ -43,10 +48,10 @@ def test_an_old_job_of_a_rare_type_is_on_the_first_page(types, operator, statist
     STATISTICS[statistics]()
 
     for model, params, expected in [("job", {"state": 10}, [2]), ("deadletter", {}, [1]), ("archivedjob", {}, [2, 1])]:
-        with CaptureQueriesContext(connection) as captured:
-            page = get(operator, model, job_type=types["rare"], **params)
+        before = total_rows_read()
+        page = get(operator, model, job_type=types["rare"], **params)
         assert (ids(page), page.further_query) == (expected, None)
-        assert most_rows_read(captured) < 20
+        assert total_rows_read() - before < 20
 
 
 def test_pages_of_a_common_type_follow_each_other(types, operator):
@@ -69,8 +74,16 @@ def test_without_the_index_a_page_checks_only_the_newest_jobs(types, operator):
 def test_the_command_reads_only_the_jobs_of_the_type(types, states, expected):
     STATISTICS["analysed"]()
 
-    with CaptureQueriesContext(connection) as captured:
-        page = list_jobs(JobFilter(job_type="shop.rare", states=states), is_finished=True)
+    before = total_rows_read()
+    page = list_jobs(JobFilter(job_type="shop.rare", states=states), is_finished=True)
 
     assert ([job.pk for job in page.rows], page.next_before) == (expected, None)
-    assert most_rows_read(captured) < 20
+    assert total_rows_read() - before < 20
+
+
+def test_a_callers_transaction_keeps_its_planner_settings(types):
+    list_jobs(JobFilter(job_type="shop.rare"), is_finished=True)
+
+    with connection.cursor() as cursor:
+        cursor.execute("show enable_sort")
+        assert cursor.fetchone() == ("on",)

@@ -20,7 +20,7 @@ from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, JobState
 from django_pgbroker.domain.validation import read_fingerprint
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobType, Queue, Tenant
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.models.index_scan import NO_MATCH, IndexScan, has_id, run_scans
+from django_pgbroker.models.index_scan import NO_MATCH, IndexScan, has_id, run_scans, without_sorting
 from django_pgbroker.models.managers import ArchivedJobQuerySet, Left, in_group, in_tenant, of_type
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import Page, read_page
@@ -117,14 +117,15 @@ def list_jobs(
     if job_filter.job_type is not None and has_type_index(database):
         type_id = find_id(JobType, job_filter.job_type, UnknownJobType, "job type", database)
         others = replace(job_filter, job_type=None)
-        return read_page(
-            of_type(all_jobs, type_id),
-            of_type(_apply_filter(jobs, others, database), type_id),
-            before=before,
-            limit=limit,
-            is_indexed=finished <= {JobState.DEAD} and replace(others, states=()) == JobFilter(),
-            order=("-job_type_id", "-pk"),
-        )
+        with without_sorting(database):
+            return read_page(
+                of_type(all_jobs, type_id),
+                of_type(_apply_filter(jobs, others, database), type_id),
+                before=before,
+                limit=limit,
+                is_indexed=finished <= {JobState.DEAD} and replace(others, states=()) == JobFilter(),
+                order=("-job_type_id", "-pk"),
+            )
     return read_page(all_jobs, narrowed, before=before, limit=limit, is_indexed=is_indexed)
 
 
