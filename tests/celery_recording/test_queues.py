@@ -69,6 +69,16 @@ def test_the_admin_shows_the_broker_without_its_password_and_refuses_a_pause(fas
     assert not Queue.objects.get(pk=fast.pk).is_paused
 
 
+def test_a_dead_letter_has_its_page(recorder, writer, admin_client):
+    recorder.add(failure(body='[["cat.png"], {}, {}]'))
+    writer.write()
+
+    url = reverse("admin:django_pgbroker_deadletter_change", args=[DeadLetter.objects.get().id])
+    page = admin_client.get(url, follow=True)
+
+    assert all(text in page.text for text in ("cat.png", "OSError"))
+
+
 def test_queues_are_found_by_their_names_here(app, settings):
     brokers = {"celery": "amqp://rabbit", "own": "pgbroker://", "*": "rediss://redis"}
     settings.PGBROKER = {"CELERY_BROKERS": brokers, "CELERY_RECORD": True}

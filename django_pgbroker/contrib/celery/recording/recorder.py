@@ -91,7 +91,9 @@ class _Workers(InProcessWorkers):
 
     def choose_options(self, alias: str) -> WorkerOptions:
         options = make_options(self._name, alias, Consuming(frozenset(consumed_queues), self._tasks), _Options)
-        return replace(options, settings=replace(get_settings(), drain_seconds=DRAIN_SECONDS))
+        settings = replace(get_settings(), drain_seconds=DRAIN_SECONDS)
+        # Any limit makes the worker share its internal connections.
+        return replace(options, settings=settings, max_connections=2 * options.concurrency)
 
     def run_worker(self, worker: Worker) -> None:
         worker.change_options(self.choose_options(worker.options.database))  # In case serve() has just missed it.
