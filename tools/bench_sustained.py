@@ -40,7 +40,8 @@ def produce(rate, batch, seconds):
 """
 
 COUNTS = """
-select array[pg_sequence_last_value('pgbroker.job_id_seq'), coalesce(sum(jobs), 0)::bigint] from pgbroker.stat_minute
+select array[coalesce(pg_sequence_last_value('pgbroker.job_id_seq'), 0), coalesce(sum(jobs), 0)::bigint]
+from pgbroker.stat_minute
 """
 WARM_UP_SECONDS, PARTS = 5, 4
 

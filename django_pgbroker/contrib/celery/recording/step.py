@@ -11,7 +11,6 @@ from typing import Any
 import billiard
 from celery import bootsteps, signals
 from celery.exceptions import NotRegistered
-from celery.worker import state as worker_state
 
 from django_pgbroker import telemetry
 from django_pgbroker.contrib.celery.brokers import find_broker
@@ -38,6 +37,7 @@ class RecordOutcomes(bootsteps.StartStopStep):  # type: ignore[misc]
         self._app = worker.app
         self._link: Link | None = None
         self._process: Any = None
+        self._has_lost_recorder = False
         self._sending = threading.RLock()
         #: By queue and task name, the records that the recorder didn't take.
         self._dropped: Counter[tuple[str, str]] = Counter()
@@ -72,6 +72,8 @@ class RecordOutcomes(bootsteps.StartStopStep):  # type: ignore[misc]
             self._forget_link()
         if dropped := self._dropped.total():
             telemetry.warning("celery.records_dropped", "The recorder didn't receive some outcomes.", records=dropped)
+        if self._has_lost_recorder:
+            worker.exitcode = 1
         if self._process:
             self._process.join(EXIT_SECONDS + 1)
             if self._process.is_alive():  # Python would wait for it forever.
@@ -133,7 +135,8 @@ class RecordOutcomes(bootsteps.StartStopStep):  # type: ignore[misc]
         if link.is_broken:
             telemetry.error("celery.sidecar_exited", "The recorder has exited. Stopping the worker.")
             self._forget_link()
-            worker_state.should_stop = 1
+            self._has_lost_recorder = True
+            os.kill(os.getpid(), signal.SIGTERM)
             return False
         if is_sent:
             self._dropped.clear()
