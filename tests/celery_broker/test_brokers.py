@@ -194,6 +194,7 @@ def test_the_outbox_leaves_the_default_queue_to_celery(app, echo, route, rabbitm
         kombu.Queue("celery", max_priority=9)(plain.default_channel).declare()
 
 
+@pytest.mark.extended
 def test_both_kinds_of_worker_cooperate(app, route, broker, start_celery, queue):
     route(broker.url)
     direct, relayed, drained = f"direct-{queue}", f"outbox-{queue}", f"old-{queue}"
