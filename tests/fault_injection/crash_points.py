@@ -12,14 +12,17 @@ from contextlib import contextmanager
 from typing import Any
 
 from django.db import transaction
+from psycopg.pq import TransactionStatus
 
 from django_pgbroker.runtime import connections
 from django_pgbroker.store.gateway import CallerGateway, Gateway
+from django_pgbroker.store.statement import statement
+from django_pgbroker.worker.fetching.shortcuts import Shortcut
 from django_pgbroker.worker.handlers import atomic
 
 VARIABLE = "DRILL_CRASH"
 
-#: The claim is committed, and no handler has started.
+#: The claim is committed, and no handler has started. To count only the claims of a `Shortcut`, use it as the point.
 CLAIMED = "claimed"
 #: In the handler, between its two effects.
 HANDLER = "handler"
@@ -72,7 +75,7 @@ class CrashingGateway(Gateway):
     def __init__(self, connection: Any, alias: str) -> None:
         super().__init__(connection, alias)
         self._acknowledges: list[Any] = []
-        self._claims: list[Any] = []
+        self._claims: list[tuple[str, Any]] = []
         self._is_sweep = False
 
     def send(self, name: str, params: Any = None) -> Any:
@@ -83,9 +86,19 @@ class CrashingGateway(Gateway):
         if is_acknowledge:
             self._acknowledges.append(cursor)
             self._is_sweep = params.get("lapsed", False)
-        if name in ("claim_jobs", "prefetch_jobs"):
-            self._claims.append(cursor)
+        if ("pending", "running") in statement(name).moves:
+            self._claims.append((name, cursor))
+            pgconn = self.connection.pgconn
+            if not pgconn.pipeline_status and pgconn.transaction_status == TransactionStatus.IDLE:
+                self._reach_claimed()
         return cursor
+
+    def _reach_claimed(self) -> None:
+        """Call this after a commit."""
+        if names := {name for name, cursor in self._claims if cursor.rowcount > 0}:
+            for point in (CLAIMED, *names):
+                reach(point)
+        self._claims.clear()
 
     @contextmanager
     def pipelined_transaction(self, meanwhile: Callable[[], None] = lambda: None) -> Iterator[None]:
@@ -99,10 +112,8 @@ class CrashingGateway(Gateway):
                 self.connection.pgconn.send_flush_request()
                 self.connection.pgconn.flush()
                 die()
-        if any(claim.rowcount > 0 for claim in self._claims):
-            reach(CLAIMED)
+        self._reach_claimed()
         self._acknowledges.clear()
-        self._claims.clear()
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
@@ -126,6 +137,6 @@ class CrashingCallerGateway(CallerGateway):
 def install() -> None:
     """Replace the gateways with the crashing ones if a crash point is selected."""
     if _point:
-        assert _point in POINTS, f"{VARIABLE} names no point: {_point}"
+        assert _point in (*POINTS, *Shortcut), f"{VARIABLE} names no point: {_point}"
         connections.Gateway = CrashingGateway  # type: ignore[misc]
         atomic.CallerGateway = CrashingCallerGateway  # type: ignore[misc]

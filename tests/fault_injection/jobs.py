@@ -24,6 +24,12 @@ def work(milliseconds=0, gate=None):
     record_effect("done")
 
 
+@job("drill.work_in_order", retry=Constant(0), max_attempts=PLENTY, sequence_key="only")
+def work_in_order():
+    record_effect("begun")
+    record_effect("done")
+
+
 @job("drill.pay", retry=Constant(0), max_attempts=PLENTY, atomic=True)
 def pay():
     """Write effects and enqueue a job. Both must happen exactly once, whatever crashes."""

@@ -8,6 +8,7 @@ from contextlib import suppress
 
 import pytest
 
+from django_pgbroker.worker.fetching.shortcuts import Shortcut
 from tests.fault_injection import crash_points, jobs
 from tests.fault_injection.harness import DrillHarness
 from tests.maintenance.waiting import wait_until
@@ -28,6 +29,17 @@ def produce_until(harness: DrillHarness, is_reached: Callable[[], object], what:
     while not is_reached():
         harness.job_ids.append(jobs.work.enqueue(milliseconds=1).id)
         assert len(harness.job_ids) < max_jobs, f"not within {max_jobs} jobs: {what}"
+
+
+def refill_until(harness: DrillHarness, enqueue: Callable[[], list[int]], is_reached: Callable[[], object]) -> None:
+    """Call ``enqueue`` whenever no job is left."""
+
+    def refill() -> object:
+        if not harness.one("select count(*) from pgbroker.job"):
+            harness.job_ids += enqueue()
+        return is_reached()
+
+    wait_until(refill, "the crashes have happened", 150)
 
 
 def lost_claims(harness: DrillHarness, pid: int) -> set[tuple[bool, bool]]:
@@ -57,6 +69,23 @@ def test_workers_killed_at_each_step_lose_nothing_and_complete_nothing_twice(har
     assert begun in lost_claims(harness, victim[crash_points.HANDLER].pid)
     assert done in lost_claims(harness, victim[crash_points.JUDGED].pid)
     assert done in lost_claims(harness, victim[crash_points.ACKNOWLEDGING].pid)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("shortcut", "job", "count"),
+    [(Shortcut.ONLY_JOB, jobs.work, 1), (Shortcut.SUCCESSORS, jobs.work_in_order, 20)],
+    ids=["only_job", "successors"],
+)
+def test_worker_killed_after_a_shortcut_claim_loses_nothing(harness, shortcut, job, count):
+    victim = harness.start_worker("--concurrency", "2", "--no-maintenance", crash=shortcut).wait_until_ready()
+    refill_until(harness, lambda: [job.enqueue().id for _ in range(count)], lambda: not victim.is_alive)
+    assert victim.wait() == -signal.SIGKILL
+
+    harness.start_worker("--concurrency", "2").wait_until_ready()
+    harness.finish()
+    harness.check()
+    assert lost_claims(harness, victim.pid) == {(False, False)}
 
 
 @pytest.mark.extended
@@ -103,13 +132,18 @@ def test_killed_child_fails_its_job_and_an_orphaned_child_blocks_nothing(harness
 @pytest.mark.parametrize("point", crash_points.WORKER_POINTS)
 def test_supervised_processes_that_crash_repeatedly_lose_nothing(harness, point):
     """Each process dies on its sixth visit to the crash point, and is restarted with a growing delay."""
-    harness.job_ids += [jobs.work.enqueue(milliseconds=20).id for _ in range(60)]
+
+    def enqueue(count: int = 10) -> list[int]:
+        return [jobs.work.enqueue(milliseconds=20).id for _ in range(count)]
+
+    harness.job_ids += enqueue(60)
     supervisor = harness.start_worker("--concurrency", "2", "--processes", "3", crash=f"{point}:6")
+    # The size of a batch depends on the worker's speed, so a fixed number of jobs may cause too few visits.
+    refill_until(harness, enqueue, lambda: supervisor.output.count("supervisor.worker_restarted") >= 3)
     wait_until(lambda: not harness.one("select count(*) from pgbroker.job"), "every job is finished", 150)
     supervisor.send(signal.SIGTERM)
     # A process that was waiting to be restarted counts as killed by its signal.
     assert supervisor.wait(30) in {0, 128 + signal.SIGKILL}, supervisor.output
-    assert supervisor.output.count("supervisor.worker_restarted") >= 3
     harness.check()
 
 
