@@ -139,7 +139,7 @@ def test_the_celery_program(app, start, events, tmp_path):
         )  # fmt: skip
         return process.wait(), process.output
 
-    start()
+    start(HEARTBEAT_SECONDS=30)  # A worker that has missed five heartbeats doesn't reply.
     status, output = celery("inspect", "ping")
     assert (status, "pong" in output) == (0, True)
     status, output = celery("call", "add", "--args", "[1, 2]")

@@ -23,7 +23,8 @@ def gateway(broker_database: None) -> Iterator[Gateway]:
 @pytest.fixture
 def other_gateway(broker_database: None) -> Iterator[Gateway]:
     """A second connection, which plays the part of a concurrent process."""
-    opened = open_gateway("default", "test rival")
+    # It holds locks for as long as a test takes, which can exceed the 15 seconds that a worker allows.
+    opened = open_gateway("default", "test rival", idle_in_transaction_session_timeout="0")
     yield opened
     opened.connection.close()
 

@@ -17,7 +17,7 @@ from django.db import connections
 from psycopg import sql
 
 ROOT = Path(__file__).parents[2]
-SECONDS = 60
+SECONDS = 180
 SQLITE = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
 WITHOUT_MIGRATIONS = {"django_pgbroker": None}
 
