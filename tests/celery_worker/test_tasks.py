@@ -198,7 +198,9 @@ def test_both_kinds_of_worker_serve_one_queue(site):
 
 @pytest.mark.extended
 @pytest.mark.filterwarnings("ignore:This process.*is multi-threaded")
-def test_start_worker_in_a_test(app, echo):
+def test_start_worker_in_a_test(app, echo, monkeypatch):
+    # Celery would set the root logger's level to ERROR, and hide warnings from all later tests in this process.
+    monkeypatch.setattr(app.log, "setup", lambda *_, **__: None)
     with start_worker(app, perform_ping_check=False, shutdown_timeout=60):
         result = echo.delay(1)
         assert result.get(**WAIT) == [[1], {}]
