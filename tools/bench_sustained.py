@@ -21,7 +21,7 @@ SETTINGS = """
 SECRET_KEY = "bench"
 INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes", "django_pgbroker"]
 DATABASES = {{"default": {{"ENGINE": "django.db.backends.postgresql", "NAME": {name!r}, "OPTIONS": {options!r}}}}}
-PGBROKER = {{"JOB_MODULES": ["shop"]}}
+PGBROKER = {{"JOB_MODULES": ["shop.jobs"]}}
 """
 
 JOBS = """
@@ -43,7 +43,7 @@ COUNTS = """
 select array[coalesce(pg_sequence_last_value('pgbroker.job_id_seq'), 0), coalesce(sum(jobs), 0)::bigint]
 from pgbroker.stat_minute
 """
-WARM_UP_SECONDS, PARTS = 5, 4
+WARM_UP_SECONDS, PARTS = 8, 4
 
 
 def sample(database: Database, worker: int, producers: list[int]) -> list[float]:
@@ -68,7 +68,8 @@ def main() -> None:
     HOME.mkdir(parents=True, exist_ok=True)
     with postgres() as url, closing(Database(url)) as server, server.temporary() as database, ExitStack() as stack:
         folder, params = Path(stack.enter_context(TemporaryDirectory())), conninfo_to_dict(database.url)
-        (folder / "shop.py").write_text(JOBS)
+        (folder / "shop").mkdir()
+        (folder / "shop/jobs.py").write_text(JOBS)
         (folder / "settings.py").write_text(SETTINGS.format(name=params.pop("dbname"), options=params))
         environment = {**os.environ, "DJANGO_SETTINGS_MODULE": "settings", "PYTHONPATH": str(Path(__file__).parents[1])}
 
@@ -80,11 +81,13 @@ def main() -> None:
 
         start("-m", "django", "migrate").wait()
         worker = start("-m", "django", "pgbroker_worker").pid
-        call = f"shop.produce({options.rate / options.producers}, {options.batch}, {options.seconds + 60})"
-        script = f"import django; django.setup(); import shop; {call}"
+        call = f"shop.jobs.produce({options.rate / options.producers}, {options.batch}, {options.seconds + 60})"
+        script = f"import django; django.setup(); import shop.jobs; {call}"
         producers = [start("-c", script).pid for _ in range(options.producers)]
         time.sleep(WARM_UP_SECONDS)
         before = sample(database, worker, producers)
+        if not before[2]:
+            raise SystemExit("The worker completed no job during the warm-up.")
         for _ in range(PARTS):
             time.sleep(options.seconds / PARTS)
             after = sample(database, worker, producers)
