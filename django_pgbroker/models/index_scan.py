@@ -20,6 +20,7 @@ from django.db.models import (
     RowRange,
     Subquery,
     Sum,
+    TextField,
     Value,
     When,
     Window,
@@ -134,9 +135,10 @@ def without_sorting(alias: str) -> Iterator[None]:
 
     Without statistics, the planner expects one dead letter of each job type, and would read and sort them all.
     """
+    query = Query(None)
+    query.add_annotation(Func(template="set_config('enable_sort', 'off', true)", output_field=TextField()), "setting")
     with transaction.atomic(alias):
-        with connections[alias].cursor() as cursor:
-            cursor.execute("set local enable_sort = off")
+        list(query.get_compiler(alias).results_iter())
         yield
         transaction.set_rollback(True, alias)
 

@@ -233,3 +233,15 @@ def test_tasks_and_redrives_pass_through_the_outbox(broker, site, make_fleet):
     site.wait_for("a", times=2)
     wait_until(lambda: not Job.objects.exists(), "the deliveries finish")
     assert ArchivedJob.objects.filter(queue__name="outbox").count() == 2
+
+
+@pytest.mark.extended
+def test_the_jobs_from_before_the_move_are_sent_to_the_broker(fleet, settings):
+    settings.PGBROKER = {}
+    waiting = fleet.send("add", 1, 2, expires=600)
+    assert Job.objects.count() == 1
+
+    worker = fleet.start()
+
+    assert waiting.get(**WAIT) == 3
+    wait_until(lambda: worker.has_logged(f"add[{waiting.id}] received"), "Celery's worker logs the message")

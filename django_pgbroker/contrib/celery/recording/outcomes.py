@@ -46,12 +46,13 @@ def connect_receivers() -> None:
     signals.task_retry.connect(_mark_retried)
 
 
-def _attach_error(exception: BaseException, einfo: Any, **_: Any) -> None:
+def _attach_error(exception: BaseException, einfo: Any = None, **_: Any) -> None:
     """An exception loses its frames on the way to the main process, and its class too if it can't be pickled."""
-    vars(einfo).setdefault(_ERROR, record_error(sys.exception() or exception))
+    if einfo is not None:
+        vars(einfo).setdefault(_ERROR, record_error(sys.exception() or exception))
 
 
-def _mark_retried(einfo: Any, **_: Any) -> None:
+def _mark_retried(einfo: Any = None, **_: Any) -> None:
     if einfo is not None:
         vars(einfo)[_IS_RETRIED] = True
 
