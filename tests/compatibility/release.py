@@ -1,10 +1,11 @@
 """Extract the released code from git, and run the shop project on any version of the package."""
 
 import os
+import signal
 import subprocess
 import sys
 import tarfile
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from io import BytesIO
 from pathlib import Path
@@ -17,6 +18,7 @@ RELEASES = {
     "0.1.0": "66ddd3ad66adad04ef8cb53902bd8b7d65f2e966",
     "0.2.0": "f7e1eff0c1eddc53d9fc06c20f0270b10c30a2a8",
     "0.3.0": "e4cb8b827e36ba8b2ea7adf04e6a9f695609d8e0",
+    "0.4.0": "082c9a2037850831d143f9d286720def053a078c",
 }
 
 
@@ -38,16 +40,24 @@ class Process(subprocess.Popen[bytes]):
 
     def __init__(self, command: list[str], folder: Path, environment: dict[str, str]) -> None:
         with NamedTemporaryFile(dir=folder, suffix=".log", delete=False) as log:
-            super().__init__(command, cwd=folder, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            super().__init__(
+                command, cwd=folder, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log, process_group=0
+            )
         self._log = Path(log.name)
 
     @property
     def output(self) -> str:
         return self._log.read_text()
 
-    def close(self) -> None:
-        self.kill()
+    def kill_group(self) -> None:
+        """Kill the process together with its children, such as the sidecar of Celery's worker."""
+        if self.returncode is None:
+            with suppress(ProcessLookupError):
+                os.killpg(self.pid, signal.SIGKILL)
         self.wait()
+
+    def close(self) -> None:
+        self.kill_group()
         print(f"--- {self.args!r}\n{self.output[-6000:]}")  # noqa: T201 - pytest shows it if the test fails
 
 

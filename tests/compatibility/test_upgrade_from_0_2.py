@@ -27,7 +27,7 @@ where job_type.name = 'billing.export' and job.state = %s
 """
 
 #: The releases with these features, and the version that their workers report.
-REPORTED_VERSIONS = {"0.2.0": "0.1.0", "0.3.0": "0.3.0.dev0"}
+REPORTED_VERSIONS = {"0.2.0": "0.1.0", "0.3.0": "0.3.0.dev0", "0.4.0": "0.4.0.dev0"}
 
 
 @pytest.fixture(params=REPORTED_VERSIONS)
@@ -66,7 +66,7 @@ def assert_delivered(webhook, batches):
     assert sorted(webhook.payloads, key=lambda each: each[0]) == [[n, m] for n in range(batches) for m in range(3)]
 
 
-@pytest.mark.extended(except_ids=["0.2.0-upgrade"])
+@pytest.mark.extended(except_ids=["0.4.0-upgrade"])
 @pytest.mark.parametrize("direction", ["upgrade", "rollback"])
 def test_the_other_version_finishes_the_stored_jobs(old, new, owner_crew, second_crew, webhook, direction):  # noqa: PLR0917
     writer, reader = (old, new) if direction == "upgrade" else (new, old)

@@ -10,11 +10,17 @@ from tests.compatibility.stored_rows import assert_rows_kept, read_tables
 from tests.compatibility.test_upgrade_from_0_2 import stop
 from tests.maintenance.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 NEW_TABLES = ("job_log", "alert", "alert_channel", "revocation", "enqueue_quota")
 
 UNFINISHED = "select count(*) from pgbroker.job"
+
+
+@pytest.fixture(params=["0.3.0", "0.4.0"])
+def release(request, releases):
+    """The releases with these features."""
+    return releases[request.param]
 
 
 def start_worker(project, queues):
@@ -33,9 +39,9 @@ def read_finished(folder):
     return (folder / "finished").read_text().splitlines()
 
 
-@pytest.mark.parametrize("direction", ["upgrade", pytest.param("rollback", marks=pytest.mark.extended)])
-def test_the_other_version_finishes_the_stored_tasks(mailroom, releases, owner_crew, tmp_path, direction):
-    old, new = mailroom(releases["0.3.0"]), mailroom(ROOT)
+@pytest.mark.parametrize("direction", ["upgrade", "rollback"])
+def test_the_other_version_finishes_the_stored_tasks(mailroom, release, owner_crew, tmp_path, direction):
+    old, new = mailroom(release), mailroom(ROOT)
     writer, reader = (old, new) if direction == "upgrade" else (new, old)
     run_steps(writer, "migrate")
     worker = start_worker(writer, "default")
@@ -66,9 +72,8 @@ def test_the_other_version_finishes_the_stored_tasks(mailroom, releases, owner_c
     run_steps(reader, "check_history")
 
 
-@pytest.mark.extended
-def test_a_running_worker_of_0_3_shares_tasks_with_the_new_version(mailroom, releases, owner_crew, tmp_path):
-    old, new = mailroom(releases["0.3.0"]), mailroom(ROOT)
+def test_a_running_worker_shares_tasks_with_the_new_version(mailroom, release, owner_crew, tmp_path):
+    old, new = mailroom(release), mailroom(ROOT)
     run_steps(old, "migrate")
     old_worker = start_worker(old, "default")
     run_steps(old, "start_retry")
