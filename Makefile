@@ -25,11 +25,11 @@ OLDEST_IN_CI := $(addprefix tests/, \
 	django_tasks_backend/test_backend.py django_tasks_backend/test_running.py \
 	row_level_security/test_role_privileges.py row_level_security/test_row_policies.py test_checks.py \
 	row_level_security/test_policy_index_conditions.py \
-	private_names tracing/test_sentry.py celery_broker celery_worker \
+	private_names tracing/test_sentry.py celery_broker celery_worker project_setups \
 	typed_arguments/test_jobs.py typed_arguments/test_values.py)
 
 # The folders of each part of `make drill`. Split a part before it takes 20 minutes.
-DRILLS := admin bench faults guides stateful plans processes
+DRILLS := admin bench faults guides stateful plans processes setups
 DRILL_admin := tests/admin tests/limit_management
 DRILL_bench := tests/bench
 DRILL_faults := tests/fault_injection tests/compatibility
@@ -37,6 +37,7 @@ DRILL_guides := tests/operations_guides tests/metrics
 DRILL_stateful := tests/stateful tests/row_level_security
 DRILL_plans := tests/enqueue_options tests/maintenance tests/query_plans tests/store
 DRILL_processes := tests/celery_worker tests/known_bugs tests/worker_processes
+DRILL_setups := tests/project_setups
 DRILL_other := $(foreach part,$(DRILLS),$(addprefix --ignore=,$(DRILL_$(part))))
 
 .PHONY: help demo test test-slow test-oldest lint docs drill bench soak stop clean
