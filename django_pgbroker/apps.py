@@ -9,7 +9,7 @@ from importlib import import_module
 from types import ModuleType
 from typing import Any
 
-from django.apps import AppConfig
+from django.apps import AppConfig, apps
 from django.conf import settings
 from django.core.checks import Tags, register
 from django.db.models.signals import post_migrate, pre_migrate
@@ -38,6 +38,9 @@ class PgbrokerConfig(AppConfig):
         """Import the models, and connect a receiver that must run before those of ``auth`` and ``contenttypes``."""
         super().import_models()
         post_migrate.connect(self._add_permissions, sender=self)
+        if apps.is_installed("cachalot"):
+            # It would miss the writes of workers, and serve one tenant's rows to another. It reads this in ready().
+            settings.CACHALOT_UNCACHABLE_APPS = (*getattr(settings, "CACHALOT_UNCACHABLE_APPS", ()), self.label)
 
     def _add_permissions(self, *, using: str, **_: Any) -> None:
         """Give permissions the same IDs after ``migrate`` as after ``flush``, so that the project's fixtures load.

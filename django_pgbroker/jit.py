@@ -17,8 +17,10 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg import sql
 from psycopg.pq import PipelineStatus, TransactionStatus
 
+from django_pgbroker.cursor_wrappers import COMMENTS, is_wrapped
+
 #: Other statements have no plan, and may control a transaction or refuse to run in one.
-_HAS_PLAN = re.compile(r"[\s(]*(?:select|with|insert|update|delete)\b", re.IGNORECASE)
+_HAS_PLAN = re.compile(COMMENTS + r"[\s(]*(?:select|with|insert|update|delete)\b", re.IGNORECASE | re.DOTALL)
 
 _OFF = "set local jit = off"
 _SAVE_AND_OFF = "select set_config('pgbroker.jit', current_setting('jit'), true), set_config('jit', 'off', true)"
@@ -40,18 +42,24 @@ def without_jit(connection: BaseDatabaseWrapper) -> Iterator[None]:
 
 
 def execute_without_jit(
-    cursor: psycopg.Cursor[Any], query: str, execute: Callable[[str], object], *, may_combine: bool = True
+    cursor: psycopg.Cursor[Any],
+    query: str,
+    execute: Callable[[str], object],
+    *,
+    may_combine: bool = True,
+    must_be_last: bool = False,
 ) -> None:
     """Run ``query`` by calling ``execute``, and leave ``cursor`` at its result.
 
-    The setting shares the query's round trip, except with server-side binding or without ``may_combine``.
+    The setting shares the query's round trip, except with server-side binding or without ``may_combine``. In a
+    transaction, restoring it follows the query, so there ``must_be_last`` also costs round trips.
     """
     connection = cursor.connection
     is_alone = connection.autocommit and connection.pgconn.transaction_status == TransactionStatus.IDLE
     # In a caller's pipeline, an error would surface at our statements instead of the query.
     if not _HAS_PLAN.match(query) or connection.pgconn.pipeline_status != PipelineStatus.OFF:
         execute(query)
-    elif may_combine and isinstance(cursor, psycopg.ClientCursor):
+    elif may_combine and isinstance(cursor, psycopg.ClientCursor) and (is_alone or not must_be_last):
         # The statements of one string run in one transaction.
         execute(f"{_OFF}; {query}" if is_alone else surround(query))
         cursor.nextset()
@@ -67,12 +75,17 @@ def surround(query: str) -> str:
 
 def _wrap_execute(execute: Callable[..., Any], query: str, params: Any, many: bool, context: dict[str, Any]) -> Any:
     connection, cursor = context["connection"], context["cursor"].cursor
-    if many or connection.needs_rollback:  # Django explains a broken transaction better than PostgreSQL.
+    # Django explains a broken transaction better than PostgreSQL.
+    if many or connection.needs_rollback or not isinstance(query, str):
         return execute(query, params, many, context)
     with connection.wrap_database_errors:
         # Keep the setting out of connection.queries, whose entries people count and explain.
         execute_without_jit(
-            cursor, query, lambda text: execute(text, params, many, context), may_combine=not connection.queries_logged
+            cursor,
+            query,
+            lambda text: execute(text, params, many, context),
+            may_combine=not connection.queries_logged,
+            must_be_last=is_wrapped(context["cursor"]),
         )
     return cursor
 

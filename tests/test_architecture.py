@@ -17,6 +17,7 @@ PACKAGE = "django_pgbroker"
 LAYERS = {
     "domain": 0,
     "lazy": 0.5,
+    "cursor_wrappers": 0.25,
     "jit": 0.5,
     "conf": 1,
     "telemetry": 1,

@@ -17,6 +17,7 @@ from psycopg.adapt import Loader
 from psycopg.pq import ExecStatus, Format, PipelineStatus, TransactionStatus
 from psycopg.pq.abc import PGresult
 
+from django_pgbroker.cursor_wrappers import is_wrapped
 from django_pgbroker.jit import execute_without_jit, surround, without_jit
 from django_pgbroker.store.statement import statement
 
@@ -26,6 +27,7 @@ type Params = Mapping[str, Any]
 type Row = tuple[Any, ...]
 
 _SAVEPOINT = "pgbroker_guard"
+_READ_COMMITTED = "set local transaction_isolation = 'read committed'"
 
 #: Statements that return many numbers, which are cheaper to send and to read in binary format.
 _BINARY_RESULTS = frozenset(
@@ -216,7 +218,7 @@ class CallerGateway:
     def fetch(self, name: str, params: Params | None = None) -> list[Row]:
         """Run a statement and return its rows."""
         with self._open_cursor(name) as cursor, self._without_jit(name):
-            cursor.execute(statement(name).text, params or {})
+            _execute(cursor, name, params)
             return list(cursor.fetchall())
 
     @property
@@ -225,8 +227,14 @@ class CallerGateway:
         return not self._binds_on_server and self.connection.connection.pgconn.pipeline_status == PipelineStatus.OFF
 
     def fetch_pair(self, first: str, second: str, params: Params) -> tuple[list[Row], list[Row]]:
-        """Run two statements in one round trip and one transaction, and return their rows. Requires ``can_combine``."""
+        """Run two statements in one round trip and one transaction, and return their rows. Requires ``can_combine``.
+
+        If another package wraps the cursor, the second statement is left out and has no rows.
+        """
         with self._open_cursor(first) as cursor, self._without_jit(first):
+            if is_wrapped(cursor):
+                _execute(cursor, first, params)
+                return cursor.fetchall(), []
             cursor.execute(f"{statement(first).text}; {statement(second).text}", params)
             rows = cursor.fetchall()
             cursor.nextset()
@@ -238,14 +246,14 @@ class CallerGateway:
     def execute(self, name: str, params: Params | None = None) -> int:
         """Run a statement and return the number of affected rows."""
         with self.connection.cursor() as cursor, without_jit(self.connection):
-            cursor.execute(statement(name).text, params or {})
+            _execute(cursor, name, params)
             return int(cursor.rowcount)
 
     def fetch_guarded(self, name: str, params: Params | None = None) -> list[Row]:
         """Run a statement in a savepoint and return its rows. An error leaves the caller's transaction usable.
 
         SAVEPOINT, the statement and RELEASE are sent in one round trip. They are sent separately if the connection
-        can't combine statements, as with server-side binding or in a pipeline.
+        can't combine statements, as with server-side binding, in a pipeline or under another package's wrapper.
         """
         connection = self.connection
         if not self.is_in_transaction:
@@ -259,20 +267,38 @@ class CallerGateway:
         if self._binds_on_server or raw.pgconn.parameter_status(b"server_encoding") != b"UTF8":
             return self._fetch_with_separate_savepoint(name, params, lambda: None)
         with self._open_cursor(name) as cursor:
-            try:
-                cursor.execute(_wrap_in_savepoint(name), params or {})
-            except (DatabaseError, InterfaceError):
-                self._roll_back_to_savepoint()
-                raise
-            for _ in range(1 if name in SINGLE_INSERTS else 2):
-                cursor.nextset()
-            return list(cursor.fetchall())
+            if not is_wrapped(cursor):
+                try:
+                    cursor.execute(_wrap_in_savepoint(name), params or {})
+                except (DatabaseError, InterfaceError):
+                    self._roll_back_to_savepoint()
+                    raise
+                for _ in range(1 if name in SINGLE_INSERTS else 2):
+                    cursor.nextset()
+                return list(cursor.fetchall())
+        self.run_unwrapped(f"savepoint {_SAVEPOINT}")
+        try:
+            rows = self.fetch(name, params)
+        except (DatabaseError, InterfaceError):
+            self._roll_back_to_savepoint()
+            raise
+        self.run_unwrapped(f"release savepoint {_SAVEPOINT}")
+        return rows
 
     def run_sql(self, text: str) -> list[Row]:
         """Run a generated statement that has no parameters, and return its rows, if any."""
         with self.connection.cursor() as cursor, without_jit(self.connection):
-            cursor.execute(text)
+            if is_wrapped(cursor):  # With a wrapper's parameters, a percent sign would start a placeholder.
+                cursor.execute(text.replace("%", "%%"), [])
+            else:
+                cursor.execute(text)
             return list(cursor.fetchall()) if cursor.description else []
+
+    def run_unwrapped(self, text: str) -> None:
+        """Run a statement that controls the open transaction, hidden from wrappers and from Django's query log."""
+        self.connection.validate_no_broken_transaction()
+        with self.connection.wrap_database_errors:
+            self.connection.connection.execute(text, prepare=False)
 
     def _fetch_with_separate_savepoint(self, name: str, params: Params | None, sync: Callable[[], None]) -> list[Row]:
         with self.connection.cursor() as cursor:
@@ -306,7 +332,7 @@ class CallerGateway:
         if is_own or connection.in_atomic_block:
             with transaction.atomic(using=self.alias):
                 if is_own and (read_committed or lock_timeout_milliseconds is not None):
-                    _use_read_committed(connection)
+                    self.run_unwrapped(_READ_COMMITTED)
                 if is_own and lock_timeout_milliseconds is not None:
                     with connection.cursor() as cursor:
                         cursor.execute(f"set local lock_timeout = {int(lock_timeout_milliseconds)}")
@@ -390,9 +416,13 @@ def _wrap_in_savepoint(name: str) -> str:
     return f"savepoint {_SAVEPOINT}; {text}; release savepoint {_SAVEPOINT}"
 
 
-def _use_read_committed(connection: BaseDatabaseWrapper) -> None:
-    with connection.wrap_database_errors:
-        connection.connection.execute("set local transaction_isolation = 'read committed'")
+def _execute(cursor: CursorWrapper, name: str, params: Params | None) -> None:
+    # A wrapper can only add statements with client-side binding. Its parameters may be positional, or change a dict.
+    if is_wrapped(cursor) and isinstance(cursor.cursor, psycopg.ClientCursor):
+        text, names = statement(name).positional
+        cursor.execute(text, [(params or {})[each] for each in names])
+    else:
+        cursor.execute(statement(name).text, params or {})
 
 
 @contextmanager
@@ -423,11 +453,12 @@ def separate_transaction(alias: str, lock_timeout_milliseconds: int) -> Iterator
     try:
         connection.ensure_connection()
         connection.set_autocommit(False)
-        _use_read_committed(connection)
+        gateway = CallerGateway(alias, connection)
+        gateway.run_unwrapped(_READ_COMMITTED)
         with connection.cursor() as cursor:
             # Behind a transaction pooler, a session-level setting would leak to other clients.
             cursor.execute(f"set local lock_timeout = {int(lock_timeout_milliseconds)}")
-        yield CallerGateway(alias, connection)
+        yield gateway
         connection.commit()
     finally:
         with suppress(DatabaseError, InterfaceError):

@@ -71,6 +71,11 @@ class Statement:
         names = list(dict.fromkeys(_PARAMETER.findall(self.text)))
         return (self.text % {name: f"${number}" for number, name in enumerate(names, 1)}).encode(), names
 
+    @cached_property
+    def positional(self) -> tuple[str, list[str]]:
+        """The text with ``%s`` for each use of a parameter, and their names."""
+        return _PARAMETER.sub("%s", self.text), _PARAMETER.findall(self.text)
+
     @property
     def moves(self) -> list[tuple[str, str]]:
         """The state transitions in the header, as pairs of names. The first is empty for a new job."""

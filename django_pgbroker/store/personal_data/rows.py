@@ -38,7 +38,7 @@ def using_indexes(gateway: CallerGateway) -> Iterator[None]:
 def snapshot(gateway: CallerGateway) -> Iterator[None]:
     """Run the block in a read-only transaction that sees the database at one point in time."""
     with gateway.all_or_nothing():
-        run(gateway, sql.SQL("set transaction isolation level repeatable read, read only"))
+        gateway.run_unwrapped("set transaction isolation level repeatable read, read only")
         # Reading and writing files can take long between two statements.
         run(gateway, sql.SQL("set local idle_in_transaction_session_timeout = 0; set local time zone 'UTC'"))
         prefer_indexes(gateway)
