@@ -19,20 +19,12 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, EncryptionKeyUnavailable, PgbrokerError
 from django_pgbroker.domain.failures.retry_by_error import walk_error_policies
 from django_pgbroker.domain.options import NO_OPTIONS
+from django_pgbroker.domain.pooler_options import find_session_options
 from django_pgbroker.domain.sensitive import looks_like_credential
 from django_pgbroker.plugins import import_middleware, load_drop_hook, load_function
 from django_pgbroker.registry import declares_schedules, registry
 from django_pgbroker.runtime.discovery import find_undiscovered
 from django_pgbroker.runtime.encryption import import_fernet
-
-#: Connection options that leave state on a server connection, which a pooler then gives to other clients.
-_SESSION_OPTIONS = {
-    "options": "The pooler rejects or ignores startup options. Set them on the role with ALTER ROLE ... SET instead.",
-    "assume_role": "Django sets the role once per session, so it leaks to other clients of the pool. Set it on the "
-    "pooler's database user with ALTER ROLE ... SET role instead.",
-    "prepare_threshold": "Remove this option. Prepared statements require PgBouncer 1.21 or later with "
-    "max_prepared_statements.",
-}
 
 
 @registry.without_loading()
@@ -371,8 +363,7 @@ def _check_pooled(alias: str) -> list[CheckMessage]:
             hint=hint,
             id="django_pgbroker.W001",
         )
-        for option, hint in _SESSION_OPTIONS.items()
-        if database["OPTIONS"].get(option) not in (None, "")
+        for option, hint in find_session_options(database).items()
     ]
     if not database.get("DISABLE_SERVER_SIDE_CURSORS"):
         messages.append(

@@ -334,14 +334,16 @@ class Settings:
     listen: bool = _setting(
         True, "Whether to wake workers with `LISTEN`/`NOTIFY` when jobs are enqueued. Workers also poll in either case."
     )
-    transaction_pooler: bool = _setting(
-        False,
-        "Whether `DATABASE` and `QUEUE_DATABASES` connect through a pooler in transaction mode, such as PgBouncer.",
+    transaction_pooler: bool | None = _setting(
+        None,
+        "Whether `DATABASE`, `READ_DATABASE` and `QUEUE_DATABASES` connect through a pooler in transaction mode, such "
+        "as PgBouncer. If `None`, this is detected.",
+        is_optional=True,
     )
     listen_database: str | None = _setting(
         None,
         "The alias in `DATABASES` of a direct connection to the same database, used for `LISTEN`. If `None`, "
-        "workers listen on `DATABASE`, or only poll if `TRANSACTION_POOLER` is `True`. Behind a pooler, metrics and "
+        "workers listen on `DATABASE`, or only poll behind a pooler in transaction mode. There, metrics and "
         "index rebuilds use it too.",
     )
 
@@ -416,9 +418,13 @@ class Settings:
         """Return the alias of a database's read replica, if it has one."""
         return self.read_database if alias == self.database else None
 
+    def declared_pooler(self, alias: str) -> bool | None:
+        """Return ``TRANSACTION_POOLER`` if it applies to an alias. ``None`` leaves the answer to detection."""
+        return self.transaction_pooler if alias in self.databases or alias == self.read_database else None
+
     def is_pooled(self, alias: str) -> bool:
-        """Return whether an alias connects through a pooler in transaction mode."""
-        return self.transaction_pooler and (alias in self.databases or alias == self.read_database)
+        """Return whether the settings say that an alias connects through a pooler in transaction mode."""
+        return bool(self.declared_pooler(alias))
 
     def retry_share_of(self, queue: str) -> float:
         """Return the largest fraction of a queue's started jobs that can be retries while new jobs wait."""
@@ -438,6 +444,6 @@ def describe_settings() -> list[tuple[str, str, str, str]]:
     for each in fields(Settings):
         meta = each.metadata
         bounds = "" if meta["low"] is None else f"{meta['low']:,} to {meta['high']:,}"
-        bounds += ", or `None`" if meta["is_optional"] else ""
+        bounds += ", or `None`" if bounds and meta["is_optional"] else ""
         rows.append((each.name.upper(), repr(meta["default"]), bounds, meta["purpose"]))
     return rows

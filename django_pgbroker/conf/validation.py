@@ -64,7 +64,7 @@ def _check_value(key: str, declared: Field[Any], value: Any) -> Any:
     default, low, high = (declared.metadata[part] for part in ("default", "low", "high"))
     if value is None and declared.metadata["is_optional"]:
         return None
-    if isinstance(default, bool):
+    if isinstance(default, bool) or declared.type == bool | None:
         if not isinstance(value, bool):
             raise _invalid(key, value, "must be True or False")
     elif isinstance(default, str) or (declared.type == str | None and value is not None):

@@ -11,7 +11,6 @@ from urllib.parse import parse_qs
 import psycopg
 
 from django_pgbroker import telemetry
-from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName
 from django_pgbroker.domain.names import check_queue_name
 from django_pgbroker.maintenance.runner import MaintenanceRunner
@@ -23,7 +22,8 @@ from django_pgbroker.metrics.collectors import (
 )
 from django_pgbroker.metrics.samples import CONTENT_TYPE, Samples
 from django_pgbroker.operations.queries.overview import STALE_AFTER_SECONDS
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.connections import open_session_gateway, open_stateless_gateway
+from django_pgbroker.runtime.pooled_gateway import pooler_of
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.metrics import QueueMetrics, read_cluster, read_queues, try_exporter_lock
 from django_pgbroker.store.replicas import StaleReplica, log_skipped_replica, wait_for_replica
@@ -60,12 +60,7 @@ class Exporter:
         runner: MaintenanceRunner | None = None,
         replica: str | None = None,
     ) -> None:
-        settings = get_settings()
-        if elects and settings.is_pooled(alias):
-            alias = settings.listening_alias(alias) or alias
-        self._alias, self._replica = alias, replica
-        # A session's lock would stay with one of the pooler's connections.
-        self._elects = elects and not settings.is_pooled(alias)
+        self._alias, self._replica, self._elects = alias, replica, elects
         self._claims, self._runner = claims, runner
         self._lock = threading.Lock()
         self._gateway: Gateway | None = None
@@ -124,7 +119,8 @@ class Exporter:
 
     def _collect(self, gateway: Gateway) -> Samples:
         samples = Samples()
-        if self._elects:
+        # A session's lock would stay with one of the pooler's connections.
+        if self._elects and not pooler_of(gateway).shares_sessions:
             if not try_exporter_lock(gateway):
                 return samples
             self._active_until = time.monotonic() + ACTIVE_SECONDS
@@ -163,7 +159,7 @@ class Exporter:
                 if not self._gateway.connection.closed:
                     raise
             self._disconnect()
-        self._gateway = _connect(self._alias)
+        self._gateway = _connect(self._alias, needs_session=self._elects)
         return read(self._gateway)
 
     def _disconnect(self) -> None:
@@ -172,8 +168,8 @@ class Exporter:
         self._gateway, self._active_until = None, -math.inf
 
 
-def _connect(alias: str) -> Gateway:
-    return open_gateway(
+def _connect(alias: str, *, needs_session: bool = False) -> Gateway:
+    return (open_session_gateway if needs_session else open_stateless_gateway)(
         alias,
         "metrics",
         statement_timeout=f"{_TIMEOUT_SECONDS}s",

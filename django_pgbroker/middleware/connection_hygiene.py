@@ -12,12 +12,8 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.runtime.django_connections import (
-    can_reset_fully,
-    discard_connection,
-    reset_session,
-    with_assumed_role,
-)
+from django_pgbroker.runtime.django_connections import discard_connection, reset_session, with_assumed_role
+from django_pgbroker.runtime.shared_sessions import can_reset_fully
 from django_pgbroker.worker.handlers.context import JobContext
 
 #: Cursors and prepared statements stay, because psycopg would miss them.
@@ -28,8 +24,8 @@ class ConnectionHygieneMiddleware:
     """Reset the handler's database sessions after each job and reapply Django's session settings.
 
     It undoes `SET`, `SET ROLE` and `LISTEN`, releases advisory locks and drops temporary tables. Where the session may
-    be shared, it only undoes `SET`: in async handlers, in inline mode, behind a pooler and with a custom database
-    backend. This costs one or two round trips per open connection. A connection that can't be reset is closed.
+    be shared, it only undoes `SET`: in async handlers, in inline mode, behind a transaction pooler and with a custom
+    database backend. This costs one or two round trips per open connection. A connection that can't be reset is closed.
     """
 
     sync_capable = True

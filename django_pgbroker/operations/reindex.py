@@ -12,7 +12,9 @@ from django.utils import timezone
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.schema_locks import MIGRATE_LOCK, REINDEX_LOCK
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.connections import open_gateway, open_session_gateway
+from django_pgbroker.runtime.pooled_gateway import pooler_of
+from django_pgbroker.runtime.poolers import read_process_id
 from django_pgbroker.store import reindex as store
 from django_pgbroker.store.database_health import BLOATED_RATIO, read_hot_indexes
 from django_pgbroker.store.doctor import inspect_server
@@ -76,8 +78,9 @@ def reindex(
         ConfigurationError: There is no direct connection, or its role doesn't own the tables.
         ReindexBusy, ReindexInterrupted, psycopg.Error: Try again later.
     """
-    builder = open_gateway(_find_direct_alias(alias), "reindex", **_SESSION_SETTINGS)
+    builder = open_session_gateway(alias, "reindex", **_SESSION_SETTINGS)
     with closing(builder.connection):
+        _require_session(builder)
         _require_owner(builder)
         if not store.try_session_lock(builder, REINDEX_LOCK):
             raise ReindexBusy("Another process is rebuilding the indexes.")
@@ -107,7 +110,7 @@ def _cancelling_if_blocking(builder: Gateway, should_stop: Callable[[], bool]) -
     """
     monitor = open_gateway(builder.alias, "reindex monitor", **{**_SESSION_SETTINGS, "statement_timeout": "10s"})
     finished = threading.Event()
-    builder_pid = builder.process_id
+    builder_pid = read_process_id(builder.connection)
 
     def watch() -> None:
         with suppress(psycopg.Error):  # If the monitor is lost, so is the migration lock.
@@ -119,6 +122,7 @@ def _cancelling_if_blocking(builder: Gateway, should_stop: Callable[[], bool]) -
             finished.wait(_MONITOR_SECONDS)
 
     with closing(monitor.connection):
+        _require_session(monitor)
         if not store.try_session_lock(monitor, MIGRATE_LOCK):
             raise ReindexBusy("A migration is running.")
         thread = threading.Thread(target=watch, name="pgbroker-reindex-monitor", daemon=True)
@@ -136,15 +140,12 @@ def _cancelling_if_blocking(builder: Gateway, should_stop: Callable[[], bool]) -
             thread.join()
 
 
-def _find_direct_alias(alias: str) -> str:
-    settings = get_settings()
-    direct = settings.listening_alias(alias) if settings.is_pooled(alias) else alias
-    if direct is None:
+def _require_session(gateway: Gateway) -> None:
+    if pooler_of(gateway).shares_sessions:
         raise ConfigurationError(
             "Indexes cannot be rebuilt through a transaction pooler. Add a direct connection to DATABASES, then set "
             "PGBROKER['LISTEN_DATABASE'] to its alias or run `manage.py pgbroker_reindex --database ALIAS` daily."
         )
-    return direct
 
 
 def _require_owner(gateway: Gateway) -> None:

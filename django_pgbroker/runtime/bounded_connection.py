@@ -53,11 +53,15 @@ class BoundedConnection(psycopg.Connection[tuple[Any, ...]]):
             value: RV = end.value
             return value
 
-    def _is_ready(self, events: int) -> bool:
+    def has_input(self, seconds: float) -> bool:
+        """Wait until the server sends something. Return ``False`` on timeout."""
+        return self._is_ready(selectors.EVENT_READ, seconds)
+
+    def _is_ready(self, events: int, seconds: float = 0) -> bool:
         """Check the socket directly: the C extension of psycopg 3.2.2 also reports a poll timeout as ready."""
         with selectors.DefaultSelector() as selector:
             selector.register(self.pgconn.socket, events)
-            return bool(selector.select(0))
+            return bool(selector.select(seconds))
 
     def _check_silence(self, seconds: float) -> None:
         if self.silence_seconds is not None and seconds > self.silence_seconds:

@@ -1,6 +1,7 @@
 """Open the internal connections of workers, maintenance and the listener, using Django's database settings."""
 
 import re
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
@@ -14,7 +15,8 @@ from psycopg.types.numeric import Int8Dumper
 from django_pgbroker.conf import get_settings
 from django_pgbroker.runtime.bounded_connection import BoundedConnection
 from django_pgbroker.runtime.network_timeouts import find_missing_timeouts
-from django_pgbroker.runtime.pooled_gateway import PooledGateway
+from django_pgbroker.runtime.pooled_gateway import PooledGateway, ProxiedGateway, pooler_of
+from django_pgbroker.runtime.poolers import Pooler, detect_pooler, detect_pooler_of, is_direct
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.sessions import FROZEN_SECONDS
 
@@ -60,8 +62,11 @@ _NO_CONNECTIONS = re.compile(
 )
 
 
-def open_connection(alias: str, role: str, **session_settings: str) -> psycopg.Connection[tuple[Any, ...]]:
-    """Open an internal connection with autocommit, prepared statements and timeouts.
+def open_gateway(alias: str, role: str, **session_settings: str) -> Gateway:
+    """Open an internal connection with autocommit and timeouts. Close it with ``gateway.connection.close()``.
+
+    It only gets session settings and prepared statements if it is known to have its session to itself. Otherwise this
+    returns a ``PooledGateway``.
 
     ``OperationalError`` is also raised if the server doesn't respond within ``statement_timeout`` plus a grace period.
 
@@ -70,24 +75,57 @@ def open_connection(alias: str, role: str, **session_settings: str) -> psycopg.C
         role: The connection's purpose, shown in ``pg_stat_activity`` as ``pgbroker <role>``.
         session_settings: PostgreSQL settings that override the defaults.
     """
-    wrapper = connections[alias]
-    connection = _connect(wrapper, role, is_pooled=False)
-    _set_up(connection, _compose_settings(connection, wrapper, session_settings, is_local=False))
-    return connection
+    return _open(alias, role, session_settings, tests_mode=True)
 
 
-def open_gateway(alias: str, role: str, **session_settings: str) -> Gateway:
-    """Like ``open_connection()``, but return a gateway that also works through a pooler.
+def open_stateless_gateway(alias: str, role: str, **session_settings: str) -> Gateway:
+    """Like ``open_gateway()``, but don't spend a second connection on testing a pooler's mode."""
+    return _open(alias, role, session_settings, tests_mode=False)
 
-    Close it with ``gateway.connection.close()``.
-    """
-    if not get_settings().is_pooled(alias):
-        return Gateway(open_connection(alias, role, **session_settings), alias)
-    wrapper = connections[alias]
-    connection = _connect(wrapper, role, is_pooled=True)
-    settings = _compose_settings(connection, wrapper, session_settings, is_local=True)
-    _set_up(connection, settings)
-    return PooledGateway(connection, settings, alias)
+
+def open_session_gateway(alias: str, role: str, **session_settings: str) -> Gateway:
+    """Like ``open_gateway()``, but use ``LISTEN_DATABASE`` if the alias has no session of its own to offer."""
+    settings = get_settings()
+    direct = settings.listening_alias(alias) or alias
+    if direct != alias and not settings.is_pooled(alias):
+        gateway = open_gateway(alias, role, **session_settings)
+        if not pooler_of(gateway).shares_sessions:
+            return gateway
+        gateway.connection.close()
+    return open_gateway(direct, role, **session_settings)
+
+
+def open_connection(alias: str, role: str, **session_settings: str) -> psycopg.Connection[tuple[Any, ...]]:
+    """Return the connection of ``open_gateway()``. If it shares sessions, its own statements get no settings."""
+    return open_gateway(alias, role, **session_settings).connection
+
+
+def find_pooler(alias: str, connection: psycopg.Connection[Any]) -> Pooler:
+    """Return what is between an open connection of an alias and its server, whatever ``TRANSACTION_POOLER`` says."""
+    return detect_pooler_of(connection, partial(_connect, connections[alias], "probe"))
+
+
+def _open(alias: str, role: str, overrides: dict[str, str], *, tests_mode: bool) -> Gateway:
+    wrapper, declared = connections[alias], get_settings().declared_pooler(alias)
+    connection = _connect(wrapper, role)
+    try:
+        if declared:
+            pooler = Pooler.TRANSACTION
+        elif declared is None and tests_mode:
+            pooler = detect_pooler(connection, partial(_connect, wrapper, "probe"))
+        elif is_direct(connection):
+            pooler = Pooler.NONE
+        else:
+            pooler = Pooler.UNKNOWN if declared is None else Pooler.SESSION
+        settings = _compose_settings(connection, wrapper, overrides, is_local=pooler.shares_sessions)
+        _set_up(connection, settings)
+    except BaseException:
+        connection.close()
+        raise
+    if pooler.shares_sessions:
+        return PooledGateway(connection, settings, alias, pooler)
+    connection.prepare_threshold = 0
+    return Gateway(connection, alias) if pooler is Pooler.NONE else ProxiedGateway(connection, alias)
 
 
 def require_primary(connection: psycopg.Connection[tuple[Any, ...]]) -> None:
@@ -96,14 +134,14 @@ def require_primary(connection: psycopg.Connection[tuple[Any, ...]]) -> None:
         raise psycopg.errors.ReadOnlySqlTransaction("The server is read-only.")
 
 
-def _connect(wrapper: BaseDatabaseWrapper, role: str, *, is_pooled: bool) -> BoundedConnection:
+def _connect(wrapper: BaseDatabaseWrapper, role: str) -> BoundedConnection:
     """Let the alias's backend connect, because it may supply the credentials, and take over the connection."""
     options = {**find_missing_timeouts(wrapper.settings_dict), **wrapper.settings_dict["OPTIONS"]}
     options["application_name"] = f"pgbroker {role}"[:_NAME_LIMIT]
     pool = options.pop("pool", None)
     # The names of statements that the backend prepares would clash with ours.
     options.pop("prepare_threshold", None)
-    if is_pooled:
+    if get_settings().is_pooled(wrapper.alias):
         # A pooler refuses startup options. The empty string also overrides PGOPTIONS.
         options["options"] = ""
     backend: Any = type(wrapper)({**wrapper.settings_dict, "OPTIONS": options}, wrapper.alias)
@@ -117,7 +155,7 @@ def _connect(wrapper: BaseDatabaseWrapper, role: str, *, is_pooled: bool) -> Bou
         # A credential service that is down is an outage like any other.
         raise psycopg.OperationalError(f"The database backend could not connect: {error!r}") from error
     connection = BoundedConnection.take_over(opened)
-    connection.prepare_threshold = None if is_pooled else 0
+    connection.prepare_threshold = None
     connection.adapters.register_dumper(int, Int8Dumper)
     return connection
 
@@ -140,11 +178,7 @@ def _compose_settings(
 def _set_up(connection: BoundedConnection, settings: sql.Composed) -> None:
     """Apply the settings, and derive the client-side timeout from ``statement_timeout``."""
     limit = sql.SQL(", extract(epoch from current_setting('statement_timeout')::interval)::float8")
-    try:
-        *_, seconds = connection.execute(settings + limit, prepare=False).fetchall()[0]
-    except BaseException:
-        connection.close()
-        raise
+    *_, seconds = connection.execute(settings + limit, prepare=False).fetchall()[0]
     connection.silence_seconds = seconds + min(seconds, _GRACE_SECONDS) if seconds else None
 
 

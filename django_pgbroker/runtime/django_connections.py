@@ -14,12 +14,8 @@ from django.db.backends.signals import connection_created
 from psycopg import sql
 from psycopg.pq import TransactionStatus
 
-from django_pgbroker.conf import get_settings
 from django_pgbroker.store.errors import is_read_only
 from django_pgbroker.store.gateway import autocommit
-
-#: Other backends may set up a session in ways that only reconnecting repeats.
-_RESETTABLE_ENGINES = ("django.db.backends.postgresql", "django.contrib.gis.db.backends.postgis")
 
 #: Connections in a test's transaction, on which ``testing.savepoints`` simulates autocommit.
 simulated: set[BaseDatabaseWrapper] = set()
@@ -79,11 +75,6 @@ def reset_session(wrapper: BaseDatabaseWrapper, statement: str = "reset all") ->
             wrapper.connection.execute("select set_config('TimeZone', %s, false)", [wrapper.timezone_name])
         wrapper.init_connection_state()
         connection_created.send(sender=wrapper.__class__, connection=wrapper)
-
-
-def can_reset_fully(wrapper: BaseDatabaseWrapper) -> bool:
-    """Return whether more than the settings can be reset. Behind a pooler, the session may be another client's."""
-    return wrapper.settings_dict["ENGINE"] in _RESETTABLE_ENGINES and not get_settings().is_pooled(wrapper.alias)
 
 
 def with_assumed_role(wrapper: BaseDatabaseWrapper, statement: str) -> str:

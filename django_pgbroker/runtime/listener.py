@@ -12,7 +12,9 @@ from psycopg.pq import PGnotify
 from django_pgbroker import telemetry
 from django_pgbroker.conf import Settings
 from django_pgbroker.runtime.clocks import BackoffTimer
-from django_pgbroker.runtime.connections import open_connection, require_primary
+from django_pgbroker.runtime.connections import open_gateway, require_primary
+from django_pgbroker.runtime.pooled_gateway import pooler_of
+from django_pgbroker.runtime.poolers import Pooler
 from django_pgbroker.store.gateway import Gateway
 
 #: The payload is a queue's name, a cancellation or ``BREAKERS_CHANGED``.
@@ -46,7 +48,7 @@ def read_cancel(payload: str | None) -> int | None:
 class Listener(threading.Thread):
     """A thread that listens on its own connection and reconnects after any error.
 
-    Other threads can ``borrow()`` the connection for short statements.
+    Other threads can ``borrow()`` the connection for short statements, even if a pooler keeps it from listening.
 
     Args:
         name: Shown in ``pg_stat_activity``.
@@ -64,6 +66,8 @@ class Listener(threading.Thread):
         self._stop_reader, self._stop_writer = os.pipe()
         self._backoff = BackoffTimer()
         self._is_lost = False
+        #: Whether the latest connection can't listen, because it shares its session.
+        self.is_pooled = False
         self._lock = threading.Lock()
         self._gateway: Gateway | None = None
 
@@ -117,18 +121,26 @@ class Listener(threading.Thread):
                     self._receive(notify)
                 if not is_readable:
                     require_primary(gateway.connection)
+                if not is_readable and pooler_of(gateway) is Pooler.UNKNOWN:
+                    self._disconnect()  # Test the pooler again.
+                    is_readable = True
+                    continue
                 fileno = pgconn.socket
             is_readable = self._wait(fileno)
 
     def _connect(self) -> Gateway:
-        connection = open_connection(self.alias, self._label, statement_timeout=_PROBE_TIMEOUT)
-        self._gateway = Gateway(connection, self.alias)
+        self._gateway = open_gateway(self.alias, self._label, statement_timeout=_PROBE_TIMEOUT)
+        connection, was_pooled = self._gateway.connection, self.is_pooled
+        self.is_pooled = pooler_of(self._gateway).shares_sessions
         # Notifications can also arrive during a statement. psycopg's own handling of those differs between versions.
         connection.pgconn.notify_handler = self._receive
         require_primary(connection)
-        connection.execute(f"listen {self._channel}", prepare=False)
+        if not self.is_pooled:
+            connection.execute(f"listen {self._channel}", prepare=False)
+        elif not was_pooled and self._channel == CHANNEL:
+            _log_polling()
         self._backoff.reset()
-        if self._is_lost:
+        if (self._is_lost or was_pooled) and not self.is_pooled:
             telemetry.info("listener.back", "LISTEN connection restored.")
         self._is_lost = False
         self._wake(None)
@@ -156,12 +168,16 @@ def make_listener(settings: Settings, alias: str, name: str, wake: Callable[[str
         return None
     listening_alias = settings.listening_alias(alias)
     if listening_alias is None:
-        telemetry.info(
-            "listener.none",
-            (
-                "LISTEN is not available through a pooler, so this worker only polls. Set "
-                "PGBROKER['LISTEN_DATABASE'] to a direct connection for lower latency."
-            ),
-        )
+        _log_polling()
         return None
     return Listener(listening_alias, name, wake)
+
+
+def _log_polling() -> None:
+    telemetry.info(
+        "listener.none",
+        (
+            "LISTEN is not available through a pooler, so this worker only polls. Set "
+            "PGBROKER['LISTEN_DATABASE'] to a direct connection for lower latency."
+        ),
+    )

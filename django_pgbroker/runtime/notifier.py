@@ -24,7 +24,7 @@ from psycopg.pq import TransactionStatus
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
-from django_pgbroker.runtime.connections import IDLE_SECONDS, open_gateway
+from django_pgbroker.runtime.connections import IDLE_SECONDS, open_stateless_gateway
 from django_pgbroker.runtime.django_connections import transaction_status
 from django_pgbroker.runtime.django_internals import are_tests_running, commit_callbacks, savepoint_ids
 from django_pgbroker.runtime.listener import BREAKERS_CHANGED, CHANNEL, Listener
@@ -320,7 +320,7 @@ def _send(due: list[Notification], gateways: dict[Database, Gateway]) -> None:
                 gateways.pop(database).connection.close()
         if _identify(database.alias) != database:
             continue  # The alias now refers to another database.
-        gateways[database] = open_gateway(database.alias, "announcer", statement_timeout="5s")
+        gateways[database] = open_stateless_gateway(database.alias, "announcer", statement_timeout="5s")
         _notify(gateways[database], queues)
 
 

@@ -1,4 +1,4 @@
-"""A gateway for connections through a pooler in transaction mode, such as PgBouncer."""
+"""Gateways for connections through a pooler, such as PgBouncer."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -6,13 +6,25 @@ from contextlib import contextmanager, suppress
 import psycopg
 from psycopg import sql
 
+from django_pgbroker.runtime.poolers import Pooler
 from django_pgbroker.store.gateway import Gateway, Params, Row
 
 #: The database or another client of the pool may have set a different default level.
 _BEGIN = sql.SQL("begin isolation level read committed")
 
 
-class PooledGateway(Gateway):
+class ProxiedGateway(Gateway):
+    """Has a session of its own, which the pooler passes on to another client after this one."""
+
+    pooler = Pooler.SESSION
+
+    @property
+    def process_id(self) -> None:
+        """Always ``None``. The pooler reports its own ID, which may match an unrelated server process."""
+        return None
+
+
+class PooledGateway(ProxiedGateway):
     """Keeps no session state on the server, because each transaction may get a different server process.
 
     Every statement runs in a transaction, which applies the settings locally in the same round trip as its BEGIN.
@@ -22,15 +34,11 @@ class PooledGateway(Gateway):
         settings: A statement that applies the settings to the current transaction.
     """
 
-    def __init__(self, connection: psycopg.Connection[Row], settings: sql.Composed, alias: str) -> None:
+    def __init__(self, connection: psycopg.Connection[Row], settings: sql.Composed, alias: str, pooler: Pooler) -> None:
         super().__init__(connection, alias)
+        self.pooler = pooler
         self._settings = settings
         self._is_in_transaction = False
-
-    @property
-    def process_id(self) -> None:
-        """Always ``None``. The pooler reports its own ID, which may match an unrelated server process."""
-        return None
 
     def send(self, name: str, params: Params | None = None) -> psycopg.Cursor[Row]:
         """Run a statement and return its cursor. Outside a transaction, wrap it in one, in the same round trip."""
@@ -81,3 +89,7 @@ class PooledGateway(Gateway):
             yield
         finally:
             self._is_in_transaction = False
+
+
+def pooler_of(gateway: Gateway) -> Pooler:
+    return gateway.pooler if isinstance(gateway, ProxiedGateway) else Pooler.NONE

@@ -1,6 +1,7 @@
 """Apply a job type's ``statement_timeout`` and ``lock_timeout`` to the Django connections of its handler's thread.
 
-They are set when the handler starts or a connection is opened, and restored afterwards.
+They are set when the handler starts or a connection is opened, and restored afterwards. If a pooler shares the
+connection's session, they are sent with each query instead.
 """
 
 from collections.abc import Iterator, Mapping
@@ -15,6 +16,8 @@ from django.db.backends.signals import connection_created
 from psycopg.pq import TransactionStatus
 
 from django_pgbroker.runtime.django_connections import transaction_status
+from django_pgbroker.runtime.local_settings import add_source, reads_no_rows, send_local_settings
+from django_pgbroker.runtime.shared_sessions import is_shared
 from django_pgbroker.store.errors import find_sqlstate
 from django_pgbroker.store.gateway import autocommit
 
@@ -53,9 +56,15 @@ class _Sessions:
     def __init__(self, limits: Mapping[str, float]) -> None:
         self._values = {name: f"{max(1, round(seconds * 1000))}ms" for name, seconds in limits.items()}
         self._wrappers: set[BaseDatabaseWrapper] = set()
+        #: The statements for each psycopg connection that shares its session.
+        self.local: dict[Any, tuple[str, ...]] = {}
 
     def limit(self, wrapper: BaseDatabaseWrapper) -> None:
         """Set the limits. Call this outside a transaction, because a rollback would undo them."""
+        if is_shared(wrapper):
+            self.local[wrapper.connection] = tuple(f"set local {name} = '{ms}'; " for name, ms in self._values.items())
+            send_local_settings(wrapper)
+            return
         _previous_settings[wrapper.connection] = _set(wrapper, self._values)
         self._wrappers.add(wrapper)
 
@@ -74,6 +83,14 @@ class _Sessions:
 
 
 _limited: ContextVar[_Sessions | None] = ContextVar("pgbroker_limited_sessions", default=None)
+
+
+def _list_local_limits(connection: Any, text: str) -> tuple[str, ...]:
+    sessions = _limited.get()
+    return sessions.local.get(connection, ()) if sessions and not reads_no_rows(text) else ()
+
+
+add_source(_list_local_limits)
 
 
 def _limit_connection(connection: BaseDatabaseWrapper, **_: Any) -> None:

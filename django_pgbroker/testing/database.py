@@ -16,7 +16,7 @@ from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.jit import execute_without_jit
 from django_pgbroker.operations.setup.installation import require_installed
 from django_pgbroker.runtime.django_internals import are_tests_running
-from django_pgbroker.runtime.tenant_cursors import with_tenants
+from django_pgbroker.runtime.local_settings import with_local_settings
 from django_pgbroker.store.gateway import Gateway, Params, Row, UTCLoader
 from django_pgbroker.store.statement import statement
 
@@ -57,7 +57,7 @@ class SharedGateway(Gateway):
 
     def send(self, name: str, params: Params | None = None) -> psycopg.Cursor[Row]:
         """Use the adapters of a worker's connection, without changing those of Django's."""
-        cursor: psycopg.Cursor[Row] = with_tenants(psycopg.Cursor)(self.connection)
+        cursor: psycopg.Cursor[Row] = with_local_settings(psycopg.Cursor)(self.connection)
         cursor.adapters.register_dumper(int, Int8Dumper)
         cursor.adapters.register_loader("timestamptz", UTCLoader)
         cursor.adapters.register_loader("jsonb", JsonbLoader)

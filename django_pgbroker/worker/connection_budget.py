@@ -9,6 +9,7 @@ from django.db import connections
 from django_pgbroker.domain.errors import ConfigurationError, InvalidOption
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.shared_sessions import is_shared
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.sessions import ConnectionLimit, find_connection_limits
 from django_pgbroker.worker.handlers.events import has_outcome_callbacks
@@ -93,7 +94,7 @@ def make_budget(
         needed = _count(options, _size_pools(options), processes, with_maintenance=with_maintenance)
     else:
         needed = processes * (options.max_connections - options.spare_connections)
-    is_known = query_limits and not options.settings.is_pooled(options.database)
+    is_known = query_limits and not is_shared(connections[options.database])
     limits = find_connection_limits(CallerGateway(options.database)) if is_known else ()
     optional = processes * options.start_connections
     return Budget(needed + optional, limits, optional)

@@ -21,6 +21,8 @@ from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.runtime.declarations import list_declared_breakers, sync_limits
 from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
 from django_pgbroker.runtime.names import declare_names
+from django_pgbroker.runtime.pooled_gateway import pooler_of
+from django_pgbroker.runtime.poolers import Pooler
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.database_roles import require_worker_access
 from django_pgbroker.store.failures.breakers import declare_breakers
@@ -257,10 +259,11 @@ def open_session(options: WorkerOptions) -> Session:
     Raises ``ConfigurationError`` if the options conflict with the settings.
     """
     _check_queues(options)
-    _check_limits(options)
     require_worker_access(CallerGateway(options.database))
     _declare(options)
     gateway = _open(options)
+    if (pooler := pooler_of(gateway)) is not Pooler.NONE:
+        telemetry.info("worker.pooler_found", pooler.description, pooler=pooler.value)
     queue_ids = (
         find_other_queues(gateway, ()) if options.serves_all_queues else find_queue_ids(gateway, options.named_queues)
     )
@@ -358,16 +361,6 @@ def _open(options: WorkerOptions) -> Gateway:
         statement_timeout=_STATEMENT_TIMEOUT,
         transaction_timeout=_TRANSACTION_TIMEOUT,
     )
-
-
-def _check_limits(options: WorkerOptions) -> None:
-    limited = [name for name in options.job_type_names() if registry.get(name).session_limits]
-    if limited and options.settings.is_pooled(options.database):
-        raise ConfigurationError(
-            f"Job type {limited[0]!r} sets statement_timeout or lock_timeout, which would leak to other "
-            "clients through a pooler in transaction mode. Use SET LOCAL in the handler's transactions "
-            "instead."
-        )
 
 
 def _check_queues(options: WorkerOptions) -> None:

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from django.db import connection, connections
 
+from django_pgbroker.runtime import poolers
 from django_pgbroker.runtime.notifier import close_notifier
 from tests.admin.conftest import operator
 from tests.maintenance.connections import rows
@@ -25,13 +26,15 @@ POOLED = {"TRANSACTION_POOLER": True}
 
 
 @pytest.fixture
-def start_bouncer(broker_database: None, tmp_path: Path) -> Iterator[Callable[[int], PgBouncer]]:
+def start_bouncer(broker_database: None, tmp_path: Path) -> Iterator[Callable[..., PgBouncer]]:
     """Yield a function that starts PgBouncer with the given pool size. It is killed at teardown."""
     started: list[PgBouncer] = []
     ports = ExitStack()
 
-    def start_bouncer(pool_size: int) -> PgBouncer:
-        started.append(PgBouncer(tmp_path, ports.enter_context(reserved_port()), pool_size))
+    def start_bouncer(pool_size: int, **options: Any) -> PgBouncer:
+        poolers._found.clear()  # An earlier test's pooler may have had the same port.
+        (folder := tmp_path / f"pgbouncer{len(started)}").mkdir()
+        started.append(PgBouncer(folder, ports.enter_context(reserved_port()), pool_size, **options))
         return started[-1].start()
 
     with ports:

@@ -1,4 +1,4 @@
-"""Run a real PgBouncer in transaction mode in front of the test database."""
+"""Run a real PgBouncer in front of the test database."""
 
 import os
 import shutil
@@ -27,7 +27,8 @@ listen_port = {port}
 unix_socket_dir =
 auth_type = any
 admin_users = admin
-pool_mode = transaction
+pool_mode = {mode}
+server_round_robin = {rotates:d}
 default_pool_size = {pool_size}
 max_client_conn = 200
 server_login_retry = 1
@@ -42,19 +43,24 @@ class PgBouncer:
         folder: The directory for its configuration and log.
         port: A port from ``reserved_port()``.
         pool_size: The number of server connections that all clients share.
+        rotates: Whether it uses its servers in turn, instead of reusing the latest.
 
     Attributes:
         direct: Django settings for connecting to the test database directly.
     """
 
-    def __init__(self, folder: Path, port: int, pool_size: int) -> None:
+    def __init__(
+        self, folder: Path, port: int, pool_size: int, mode: str = "transaction", rotates: bool = False
+    ) -> None:
+        self._mode, self._rotates = mode, rotates
         self._folder = folder
         self._program = find_program()
         self._process: subprocess.Popen[bytes] | None = None
         self.pool_size = pool_size
         self.direct = database_of_this_run()
         self.port = port
-        (folder / "pgbouncer.ini").write_text(self._configure())
+        self.configuration = folder / "pgbouncer.ini"
+        self.configuration.write_text(self._configure())
 
     def _configure(self) -> str:
         params = connections["default"].get_connection_params()
@@ -64,6 +70,8 @@ class PgBouncer:
         return _CONFIGURATION.format(
             server=" ".join(f"{key}='{value}'" for key, value in server.items() if value),
             port=self.port,
+            mode=self._mode,
+            rotates=self._rotates,
             pool_size=self.pool_size,
             account=f"user = {_account_for(host)}" if os.geteuid() == 0 else "",
         )
@@ -71,7 +79,7 @@ class PgBouncer:
     def start(self) -> "PgBouncer":
         with (self._folder / "log").open("ab") as log:
             self._process = subprocess.Popen(
-                [self._program, str(self._folder / "pgbouncer.ini")],
+                [self._program, str(self.configuration)],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=subprocess.STDOUT,

@@ -6,9 +6,8 @@ from django.db import connection
 from psycopg import errors
 
 from django_pgbroker.runtime.connections import open_gateway
-from tests.maintenance.waiting import wait_until
 from tests.migrations.conftest import as_alias
-from tests.pgbouncer.conftest import POOLED, routed_through
+from tests.pgbouncer.conftest import POOLED
 from tests.pgbouncer.session_state import CLEAN, read_session_states
 
 pytestmark = [pytest.mark.slow, pytest.mark.oldest]
@@ -172,16 +171,6 @@ def assert_is_direct(alias):
         assert gateway.process_id == gateway.connection.execute("select pg_backend_pid()").fetchone()[0]
     finally:
         gateway.connection.close()
-
-
-def test_settings_leak_without_transaction_pooler_setting(bouncer):
-    """This is why TRANSACTION_POOLER is needed: without it, the next client inherits the session settings."""
-    with routed_through(bouncer):
-        gateway = open_gateway("default", "test")
-        gateway.connection.close()
-        wait_until(lambda: bouncer.count_waiting() == 0, "nobody waits")
-        [states] = read_session_states(bouncer).values()
-    assert states.settings["enable_seqscan"] == "off"
 
 
 def test_transaction_timeout_applies_on_postgresql_17_and_later(behind_pooler):

@@ -9,12 +9,12 @@ from django_pgbroker.operations.setup.database_roles import apply_roles
 from tests.fixtures.database import run_on_server
 from tests.pgbouncer.pgbouncer import PgBouncer
 from tests.ports import reserved_port
-from tests.project_setups.project import Project, SessionPgBouncer
+from tests.project_setups.project import Project
 from tests.row_level_security.roles import Roles
 from tests.worker_processes.processes import database_of_this_run
 
-#: The class and the pool size. In session mode, each client needs a server connection.
-BOUNCERS = {"pgbouncer_transaction": (PgBouncer, 4), "pgbouncer_session": (SessionPgBouncer, 30)}
+#: The mode and the pool size. In session mode, each client needs a server connection.
+BOUNCERS = {"pgbouncer_transaction": ("transaction", 4), "pgbouncer_session": ("session", 30)}
 
 SETUPS_WITH_MIGRATIONS = {"pghistory", "pgtrigger", "silk"}
 
@@ -48,9 +48,9 @@ def project(setup, has_tenants, database, tmp_path):
                 project.databases[role] = database | {"USER": roles.user(role), "PASSWORD": roles.password}
 
         if setup in BOUNCERS:
-            bouncer_class, pool_size = BOUNCERS[setup]
+            mode, pool_size = BOUNCERS[setup]
             with roles.login("shared") if has_tenants else nullcontext():
-                project.bouncer = bouncer_class(tmp_path, cleanup.enter_context(reserved_port()), pool_size)
+                project.bouncer = PgBouncer(tmp_path, cleanup.enter_context(reserved_port()), pool_size, mode)
             cleanup.callback(project.bouncer.kill)
             project.databases = dict.fromkeys(project.databases, project.bouncer.start().database)
 

@@ -8,17 +8,11 @@ from contextlib import ExitStack, closing, suppress
 from http.client import HTTPConnection
 
 from tests.maintenance.waiting import wait_until
-from tests.pgbouncer.pgbouncer import PgBouncer
 from tests.pgbouncer.session_state import TRACKED
 from tests.project_setups.sessions import read_session
 from tests.worker_processes.processes import ManageProcess
 
 SITE = "tests.project_setups.site"
-
-
-class SessionPgBouncer(PgBouncer):
-    def _configure(self):
-        return super()._configure().replace("pool_mode = transaction", "pool_mode = session")
 
 
 def read_pool(bouncer):

@@ -90,7 +90,7 @@ def test_notification_is_sent_only_after_commit(listener):
 
 def test_shared_connections_notify_without_a_second_connection(listener, monkeypatch):
     monkeypatch.setattr(notifier, "_shares_connections", True)
-    monkeypatch.setattr(notifier, "open_gateway", None)
+    monkeypatch.setattr(notifier, "open_stateless_gateway", None)
     with transaction.atomic():
         work.enqueue()
         assert listener.receive_all() == []
@@ -137,7 +137,7 @@ def test_no_notify_is_sent_in_the_callers_transaction(listener):
 def test_without_a_transaction_the_insert_notifies(listener, monkeypatch, settings, call, tenancy):
     settings.PGBROKER = {"TENANCY": tenancy}
     declare_names("default")
-    monkeypatch.setattr(notifier, "open_gateway", None)
+    monkeypatch.setattr(notifier, "open_stateless_gateway", None)
 
     call()
 

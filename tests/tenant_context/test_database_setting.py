@@ -1,13 +1,15 @@
 """Every way to run a query sees the active tenant, and no later query does."""
 
 from contextlib import nullcontext, suppress
+from functools import partial
 
 import psycopg
 import pytest
-from django.db import DataError, connections, transaction
+from django.db import DataError, connection, connections, transaction
 from psycopg import sql
 
 from django_pgbroker import tenant
+from django_pgbroker.runtime import tenant_cursors
 from tests.known_bugs.test_unsafe_names import HOSTILE
 from tests.tenant_context.conftest import SETTING, read_setting
 
@@ -95,10 +97,67 @@ def test_savepoint_rollback_does_not_restore_earlier_tenant(wrapper):
         assert read_setting() == ""
 
 
-def test_statements_that_control_or_refuse_transactions_still_work(wrapper):
-    with tenant("acme"), wrapper.cursor() as cursor:
+BOTH = "select current_setting('pgbroker.tenant') || current_setting('pgbroker.tenants')"
+
+
+@pytest.fixture
+def left_over(wrapper):
+    """An earlier user of the session has left tenants in it."""
+    psycopg.Cursor(wrapper.connection).execute(
+        "set pgbroker.tenant = 'acme'; set pgbroker.tenants = '*'", prepare=False
+    )
+
+
+def raw_transaction():
+    return connection.connection.transaction()
+
+
+@pytest.mark.parametrize("block", [nullcontext, transaction.atomic, raw_transaction])
+def test_a_query_without_a_tenant_ignores_the_sessions_values(wrapper, left_over, block):
+    for read in read_in_every_way(wrapper):
+        with block():
+            assert read() == ""
+    with block():
+        assert wrapper.cursor().execute(BOTH).fetchone() == ("",)
+
+
+def test_a_rollback_to_a_savepoint_does_not_restore_the_sessions_values(wrapper, left_over):
+    with transaction.atomic():
+        with transaction.atomic():
+            wrapper.cursor().execute("set local pgbroker.tenant = 'globex'")
+            transaction.set_rollback(True)
+        assert wrapper.cursor().execute(BOTH).fetchone() == ("",)
+
+
+@pytest.mark.parametrize(
+    ("query", "params"),
+    [("SET LOCAL pgbroker.tenant = 'globex'", None), ("select set_config(%s, 'globex', true)", ["pgbroker.tenant"])],
+)
+def test_a_transaction_can_set_its_tenant_with_sql(wrapper, left_over, query, params):
+    with transaction.atomic():
+        wrapper.cursor().execute(query, params)
+        assert wrapper.cursor().execute(BOTH).fetchone() == ("globex",)
+    with transaction.atomic():
+        assert read_setting() == ""
+
+
+def test_a_procedure_without_a_tenant_can_commit(wrapper, left_over):
+    with wrapper.cursor() as cursor:
+        cursor.execute("create temporary table seen (tenants text)")
+        cursor.execute(f"do $$ begin commit; insert into seen {BOTH}; end $$")
+        assert cursor.execute("select * from seen").fetchall() == [("",)]
+
+
+def test_an_unknown_command_that_refuses_transactions_still_works(wrapper, monkeypatch):
+    monkeypatch.setattr(tenant_cursors, "reads_no_rows", lambda text: False)
+    assert wrapper.cursor().execute("vacuum pg_am").statusmessage == "VACUUM"
+
+
+@pytest.mark.parametrize("scope", [nullcontext, partial(tenant, "acme")])
+def test_statements_that_control_or_refuse_transactions_still_work(wrapper, scope):
+    with scope(), wrapper.cursor() as cursor:
         cursor.execute("create temporary table numbers (n int)")
-        cursor.execute("/* nightly */ VACUUM numbers")
+        cursor.execute("/* nightly */ VACUUM numbers; /*controller='cron'*/")
         cursor.execute("create index concurrently on numbers (n)")
         cursor.execute("begin")
         cursor.execute("set transaction isolation level serializable")

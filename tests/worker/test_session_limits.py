@@ -8,8 +8,6 @@ from django.db import DatabaseError, connection, connections, transaction
 from django_pgbroker import ConfigurationError, JobState, job
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution
-from django_pgbroker.worker.options import QueueShare, WorkerOptions
-from django_pgbroker.worker.session import open_session
 from tests.messages import mentioning, mentions
 
 NAMES = ("statement_timeout", "lock_timeout")
@@ -143,13 +141,6 @@ def test_limits_are_rejected_for_event_loop_handlers(name):
 
     with pytest.raises(ConfigurationError, match=mentioning("tests.bad", name)):
         job("tests.bad", **{name: 5})(handler)
-
-
-def test_limits_fail_worker_startup_behind_transaction_pooler(declare, settings):
-    settings.PGBROKER = {**settings.PGBROKER, "TRANSACTION_POOLER": True}
-    declare(statement_timeout=5)(read_limits)
-    with pytest.raises(ConfigurationError, match=mentioning("tests.read_limits", "statement_timeout")):
-        open_session(WorkerOptions((QueueShare("default"),)))
 
 
 def test_limits_apply_to_connection_opened_in_another_thread(declare, run_in_turn):

@@ -123,12 +123,16 @@ class Relay:
                 self._unsent.clear()
                 time.sleep(_PAUSE_AFTER_ERROR_SECONDS)
 
+    @property
+    def _is_listening(self) -> bool:
+        return self._listener is not None and not self._listener.is_pooled
+
     def _seconds_to_wait(self) -> float | None:
         now = time.monotonic()
         if not self._subscriptions:
             due_at = self._close_at
         else:
-            due_at = self._renew_at if self._listener and not self._is_notified else now + _TICK_SECONDS
+            due_at = self._renew_at if self._is_listening and not self._is_notified else now + _TICK_SECONDS
         due_at = min(due_at, self._send_at) if self._unsent else due_at
         return None if due_at == math.inf else max(due_at - now, 0.0)
 
@@ -140,7 +144,7 @@ class Relay:
             if now >= self._renew_at or self._is_failing:
                 self._use_connection(lambda gateway: store.add_subscriptions(gateway, self._subscriber, subscriptions))
                 self._renew_at, self._is_notified = now + _RENEWAL_SECONDS, True
-            if self._is_notified or not self._listener:
+            if self._is_notified or not self._is_listening:
                 self._receive()
         elif now >= self._close_at:
             self._disconnect()

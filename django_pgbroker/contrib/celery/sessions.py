@@ -8,13 +8,12 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import Any
 
-from django.db import connections
+from django.db import Error, connections
 from django.db.backends.signals import connection_created
 from psycopg import sql
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.runtime.django_connections import (
-    can_reset_fully,
     discard_connection,
     drain_pool,
     extend_cursors,
@@ -23,6 +22,7 @@ from django_pgbroker.runtime.django_connections import (
     roll_back_read_transaction,
     with_assumed_role,
 )
+from django_pgbroker.runtime.shared_sessions import can_reset_fully, is_shared
 
 #: ``DISCARD ALL``, except that it keeps the query plans and can share a round trip.
 _RESET = (
@@ -55,14 +55,20 @@ def _end_session(wrapper: Any) -> None:
         roll_back_read_transaction(wrapper)
     # The worker closes a connection with an open transaction, and fails the job.
     is_idle = wrapper.connection is not None and not has_open_transaction(wrapper)
-    if is_idle and _can_reset(wrapper):
-        _reset(wrapper)
-        return
+    with suppress(Error):
+        if is_idle and _can_reset(wrapper):
+            _reset(wrapper)
+            return
     with suppress(Exception):
-        if not get_settings().is_pooled(wrapper.alias):
-            drain_pool(getattr(wrapper, "pool", None))  # Closing only returns a connection to its pool.
+        # Closing only returns a connection to its pool.
+        if (pool := getattr(wrapper, "pool", None)) and not _is_shared(wrapper):
+            drain_pool(pool)
         if is_idle:
             wrapper.close()
+
+
+def _is_shared(wrapper: Any) -> bool:
+    return get_settings().is_pooled(wrapper.alias) if wrapper.connection is None else is_shared(wrapper)
 
 
 def _can_reset(wrapper: Any) -> bool:

@@ -1,6 +1,5 @@
 """Check how close the queue is to the limits of its PostgreSQL server."""
 
-from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.formatting import counted, describe_bytes, describe_seconds
 from django_pgbroker.domain.worker_status import WorkerStatus
 from django_pgbroker.models import Worker
@@ -8,6 +7,7 @@ from django_pgbroker.operations.doctor.finding import CheckContext, Finding, Lev
 from django_pgbroker.operations.doctor.sessions import check_connections
 from django_pgbroker.operations.doctor.tables import is_vacuum_behind
 from django_pgbroker.operations.queries.overview import list_workers
+from django_pgbroker.runtime.pooled_gateway import pooler_of
 from django_pgbroker.store.database_health import read_replication_lag
 from django_pgbroker.store.doctor import inspect_payload_sizes, inspect_wal_rate
 
@@ -88,11 +88,12 @@ def check_payload_size(context: CheckContext) -> Finding:
 
 def check_scaling(context: CheckContext) -> Finding:
     """Report the signs that the queue is outgrowing PostgreSQL, named after the checks that explain them."""
+    is_pooled = pooler_of(context.gateway).shares_sessions
     signs = {
         "claim_latency": (check_claim_latency(context).figures["p99_seconds"] or 0) >= _CLAIM_SCALING_SECONDS,
         "wal_rate": check_wal_rate(context).level is Level.WARNING,
         "dead_rows": is_vacuum_behind(context),
-        "connections": get_settings().is_pooled(context.database) and check_connections(context).level is Level.ALARM,
+        "connections": is_pooled and check_connections(context).level is Level.ALARM,
         "replication_lag": check_replication_lag(context).level in {Level.WARNING, Level.ALARM},
     }
     present = [name for name, is_present in signs.items() if is_present]

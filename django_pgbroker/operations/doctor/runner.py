@@ -57,6 +57,7 @@ CHECKS: dict[str, Callable[[CheckContext], Finding]] = {
     "vacuums": tables.check_vacuums,
     "lock_waits": sessions.check_lock_waits,
     "connections": sessions.check_connections,
+    "pooler": sessions.check_pooler,
     "sizes": tables.check_sizes,
     "index_bloat": tables.check_index_bloat,
     "payload_size": capacity.check_payload_size,

@@ -1,7 +1,14 @@
-"""Check the database sessions: old snapshots, lock waits and the number of connections."""
+"""Check the database sessions: old snapshots, lock waits, the number of connections and the pooler."""
 
+from django.db import connections
+
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.formatting import counted, describe_seconds
+from django_pgbroker.domain.pooler_options import find_session_options
 from django_pgbroker.operations.doctor.finding import SEVERITY, CheckContext, Finding, Level, graded, level_for
+from django_pgbroker.runtime.connections import find_pooler
+from django_pgbroker.runtime.pooled_gateway import pooler_of
+from django_pgbroker.runtime.poolers import Pooler
 from django_pgbroker.store.doctor import HorizonHolder, inspect_connections, inspect_horizon, inspect_lock_waits
 
 #: A transaction that is open this long keeps dead rows that slow down every claim.
@@ -77,6 +84,28 @@ def check_connections(context: CheckContext) -> Finding:
         "idle connections (CONN_MAX_AGE) or raise max_connections.",
         found._asdict(),
     )
+
+
+def check_pooler(context: CheckContext) -> Finding:
+    """Report what is between Django and the server. The system checks cover a pooler that the settings declare."""
+    alias, pooler = context.database, pooler_of(context.gateway)
+    declared = get_settings().declared_pooler(alias)
+    if declared is False and find_pooler(alias, context.gateway.connection) is Pooler.TRANSACTION:
+        return Finding(
+            Level.ALARM,
+            "Connected through a pooler in transaction mode, but PGBROKER['TRANSACTION_POOLER'] is False, so session "
+            "settings leak to other clients.",
+            "Remove the setting, restart your processes, and run RECONNECT in PgBouncer's console.",
+            {"pooler": Pooler.TRANSACTION.value, "declared": declared},
+        )
+    remedies = []
+    if pooler is Pooler.TRANSACTION and not declared:
+        database = connections[alias].settings_dict
+        remedies = [f"OPTIONS[{option!r}]: {hint}" for option, hint in find_session_options(database).items()]
+        if not database.get("DISABLE_SERVER_SIDE_CURSORS"):
+            remedies.append(f"Set DATABASES[{alias!r}]['DISABLE_SERVER_SIDE_CURSORS'] to True for QuerySet.iterator().")
+    level = Level.WARNING if remedies else Level.OK
+    return Finding(level, pooler.description, " ".join(remedies), {"pooler": pooler.value, "declared": declared})
 
 
 def _level_of_holder(holder: HorizonHolder) -> Level:

@@ -5,15 +5,17 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any
 
+from django.db import connections
 from django.db.models import Count, DurationField, ExpressionWrapper, F, Max, Q, Sum
 
-from django_pgbroker.conf import current_database, get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
 from django_pgbroker.domain.schedules.status import ScheduleStatus
 from django_pgbroker.models import Schedule, ScheduleRun
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.schedules.overview import LATE_AFTER, status_condition
+from django_pgbroker.runtime.shared_sessions import is_proxied
 from django_pgbroker.store.sessions import has_scheduler_session
 
 #: The period in which the scheduler's delay is measured.
@@ -93,7 +95,7 @@ def read_schedule_health(using: str | None = None) -> ScheduleHealth:
 def lacks_scheduler(database: str) -> bool:
     """Return whether schedules are waiting, and no process that would run them is connected."""
     waiting = Schedule.objects.using(database).active().filter(wake_at__isnull=False)
-    if get_settings().transaction_pooler:  # It hides its clients, so only a late schedule is evidence.
+    if is_proxied(connections[database]):  # A pooler hides its clients, so only a late schedule is evidence.
         return bool(waiting.filter(wake_at__lt=Clock() - LATE_AFTER).exists())
     return bool(waiting.exists()) and not has_scheduler_session(open_caller_gateway(database))
 

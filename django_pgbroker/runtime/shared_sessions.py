@@ -1,0 +1,45 @@
+"""Tell whether other clients can get the server session of one of Django's connections."""
+
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from django.db.backends.base.base import BaseDatabaseWrapper
+from psycopg.pq import TransactionStatus
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.runtime.connections import find_pooler
+from django_pgbroker.runtime.django_connections import transaction_status
+from django_pgbroker.runtime.poolers import is_direct
+
+#: Other backends may set up a session in ways that only reconnecting repeats.
+_RESETTABLE_ENGINES = ("django.db.backends.postgresql", "django.contrib.gis.db.backends.postgis")
+
+_is_shared: WeakKeyDictionary[Any, bool] = WeakKeyDictionary()
+
+
+def is_shared(wrapper: BaseDatabaseWrapper) -> bool:
+    """Return whether a PostgreSQL connection may share its session. The first call for a connection runs a query."""
+    if (declared := get_settings().declared_pooler(wrapper.alias)) is not None:
+        return declared
+    wrapper.ensure_connection()
+    raw = wrapper.connection
+    if raw not in _is_shared:
+        if transaction_status(wrapper) not in (TransactionStatus.IDLE, TransactionStatus.INTRANS):
+            return True
+        with wrapper.wrap_database_errors:
+            _is_shared[raw] = find_pooler(wrapper.alias, raw).shares_sessions
+    return _is_shared[raw]
+
+
+def is_proxied(wrapper: BaseDatabaseWrapper) -> bool:
+    """Like ``is_shared()``, but open no other connection, and so count a pooler in session mode too."""
+    if (declared := get_settings().declared_pooler(wrapper.alias)) is not None:
+        return declared
+    wrapper.ensure_connection()
+    with wrapper.wrap_database_errors:
+        return not is_direct(wrapper.connection)
+
+
+def can_reset_fully(wrapper: BaseDatabaseWrapper) -> bool:
+    """Return whether more than the settings can be reset. Behind a pooler, the session may be another client's."""
+    return wrapper.settings_dict["ENGINE"] in _RESETTABLE_ENGINES and not is_shared(wrapper)
