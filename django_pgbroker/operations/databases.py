@@ -13,6 +13,7 @@ from django_pgbroker.domain.validation import plain
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.runtime.django_connections import has_open_transaction
 from django_pgbroker.runtime.django_internals import atomic_blocks, is_test_case_block
+from django_pgbroker.runtime.interruptions import finish_interrupted_statement
 from django_pgbroker.store.gateway import CallerGateway, autocommit
 
 #: Keys of a database's settings, and the connection options that can take their place.
@@ -66,6 +67,7 @@ def open_table_gateway(alias: str) -> CallerGateway:
             f"The database {alias!r} uses {connection.vendor}. django_pgbroker requires PostgreSQL. For "
             "development without it, set PGBROKER['INLINE'] to True."
         )
+    finish_interrupted_statement(connection)
     return CallerGateway(alias, connection)
 
 

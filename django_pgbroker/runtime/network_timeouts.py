@@ -4,7 +4,7 @@ These are libpq options. A server's kernel answers keepalives, so they don't lim
 """
 
 import socket
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
@@ -17,6 +17,7 @@ from psycopg.conninfo import make_conninfo
 
 from django_pgbroker.runtime.django_connections import drain_pool, extend_cursors, has_open_transaction
 from django_pgbroker.runtime.django_internals import connection_pools
+from django_pgbroker.store.gateway import read_results
 
 #: These detect a lost server after 15 seconds. A query on an idle connection starts that time again, so a slot can need
 #: twice as long, and then ``connect_timeout`` to get past the lost host.
@@ -29,10 +30,15 @@ _DEFAULTS = {
     "connect_timeout": 10,
 }
 
+#: A smaller statement fits into the peer's receive buffer, even at four bytes for each character.
+_LARGE_CHARACTERS = 16_000
+
+_READY = (pq.TransactionStatus.IDLE, pq.TransactionStatus.INTRANS)
+
 
 def find_missing_timeouts(settings_dict: Mapping[str, Any]) -> dict[str, Any]:
     """Return the options to add to an alias's ``OPTIONS``. A service file or the environment can replace a default."""
-    options, configured = settings_dict["OPTIONS"], _resolve(settings_dict)
+    options, configured = settings_dict["OPTIONS"], resolve_options(settings_dict)
     return {name: configured.get(name, value) for name, value in _DEFAULTS.items() if name not in options}
 
 
@@ -55,7 +61,11 @@ def _on_connect(connection: Any, **_: Any) -> None:
 
 def _add_to(wrapper: Any) -> None:
     settings_dict = connections.settings[wrapper.alias]
-    if _uses_only_unix_sockets(settings_dict) or not (missing := find_missing_timeouts(settings_dict)):
+    missing = find_missing_timeouts(settings_dict)
+    # It can't tell a slow login from a lost host, so only use it to get to the next host.
+    if len(_list_hosts(settings_dict)) < 2:
+        missing.pop("connect_timeout", None)
+    if _uses_only_unix_sockets(settings_dict) or not missing:
         return
     # A new dictionary, because aliases can share one, and other threads can be reading it.
     settings_dict["OPTIONS"] = {**missing, **settings_dict["OPTIONS"]}
@@ -66,14 +76,19 @@ def _add_to(wrapper: Any) -> None:
         wrapper.close()
 
 
+def _list_hosts(settings_dict: Mapping[str, Any]) -> list[str]:
+    configured = resolve_options(settings_dict)
+    hosts = configured.get("hostaddr") or configured.get("host")
+    return hosts.split(",") if hosts else []
+
+
 def _uses_only_unix_sockets(settings_dict: Mapping[str, Any]) -> bool:
-    configured = _resolve(settings_dict)
-    if hosts := configured.get("hostaddr") or configured.get("host"):
-        return all(host.startswith(("/", "@")) for host in hosts.split(","))
+    if hosts := _list_hosts(settings_dict):
+        return all(host.startswith(("/", "@")) for host in hosts)
     return bool(settings_dict["ENGINE"].startswith("django."))  # Another backend may supply a host.
 
 
-def _resolve(settings_dict: Mapping[str, Any]) -> dict[str, str]:
+def resolve_options(settings_dict: Mapping[str, Any]) -> dict[str, str]:
     """Return an alias's hosts, and the options that libpq takes from its service file and the environment."""
     given = {name: settings_dict["OPTIONS"].get(name) for name in ("service", "host", "hostaddr")}
     given["host"] = settings_dict["HOST"] or given["host"]
@@ -86,11 +101,17 @@ def _resolve(settings_dict: Mapping[str, Any]) -> dict[str, str]:
 
 
 class _BulkCursor:
-    """A mixin for psycopg's cursors that suspends ``tcp_user_timeout`` during ``executemany()`` and ``copy()``.
+    """A mixin for psycopg's cursors that suspends ``tcp_user_timeout`` while they send much data.
 
-    These keep sending while the server works. Linux would also apply the timeout to a healthy server that is too busy
-    to read. The server reads any other statement completely before it runs it.
+    Linux also applies the timeout to a healthy peer that doesn't read, such as a busy server during a ``COPY``, or a
+    pooler while a statement waits for a server.
     """
+
+    def execute(self: Any, query: Any, params: Any = None, **options: Any) -> Any:
+        if not _is_large(query, params):
+            return super().execute(query, params, **options)  # type: ignore[misc]
+        with _without_timeout(self.connection):
+            return super().execute(query, params, **options)  # type: ignore[misc]
 
     def executemany(self: Any, *args: Any, **options: Any) -> Any:
         with _without_timeout(self.connection):
@@ -102,8 +123,25 @@ class _BulkCursor:
             yield copy
 
 
+def _is_large(query: Any, params: Any) -> bool:
+    size = len(str(query))
+    for value in params.values() if isinstance(params, Mapping) else params if isinstance(params, Sequence) else ():
+        # psycopg's wrappers for JSON and binary data keep their value in obj.
+        inner = value if isinstance(value, str) else getattr(value, "obj", value)
+        size += len(inner if isinstance(inner, str | bytes | bytearray) else str(inner))
+        if size > _LARGE_CHARACTERS:
+            break
+    return size > _LARGE_CHARACTERS
+
+
 @contextmanager
 def _without_timeout(connection: psycopg.Connection[Any]) -> Iterator[None]:
+    """First make a round trip that still has the timeout, because data for a lost server would hang."""
+    pgconn = connection.pgconn
+    if pgconn.transaction_status in _READY and pgconn.pipeline_status == pq.PipelineStatus.OFF:
+        with connection.lock:
+            pgconn.send_query(b"")
+            read_results(connection)
     previous = _replace_timeout(connection, 0)
     try:
         yield

@@ -10,6 +10,7 @@ import psycopg
 from django_pgbroker import telemetry
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome, OutcomeCause
+from django_pgbroker.runtime.forks import protect_forks
 from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
 from django_pgbroker.runtime.listener import make_listener
 from django_pgbroker.runtime.network_timeouts import add_network_timeouts
@@ -26,7 +27,7 @@ from django_pgbroker.worker.fetching.poller import Poll, QueuePoller
 from django_pgbroker.worker.handlers.debugger import is_paused, keep_running
 from django_pgbroker.worker.handlers.events import call_lost_hooks, send_outcome_signals
 from django_pgbroker.worker.handlers.executor import AsyncExecutor
-from django_pgbroker.worker.handlers.hygiene import check_pooled_connections, protect_forks
+from django_pgbroker.worker.handlers.hygiene import check_pooled_connections
 from django_pgbroker.worker.handlers.middleware import require_middleware
 from django_pgbroker.worker.health import HealthState
 from django_pgbroker.worker.leases import LEASES_NOT_KEPT, LeaseKeeper

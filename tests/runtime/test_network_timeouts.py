@@ -4,6 +4,7 @@ import socket
 
 import pytest
 from django.db import DataError, connection, connections
+from psycopg.types.json import Jsonb
 
 from django_pgbroker.runtime.connections import open_connection
 from django_pgbroker.runtime.network_timeouts import add_network_timeouts
@@ -15,7 +16,7 @@ from tests.worker_processes.processes import database_of_this_run
 
 __all__ = ["declare", "gate", "run_until_empty", "start"]
 
-DEFAULTS = {"keepalives_idle": "5", "tcp_user_timeout": "15000", "connect_timeout": "10"}
+DEFAULTS = {"keepalives_idle": "5", "tcp_user_timeout": "15000", "connect_timeout": None}
 
 
 def read_timeouts(raw):
@@ -114,6 +115,28 @@ def test_a_busy_server_can_take_any_time_to_read_bulk_data(add_alias, settings, 
         look()
 
     assert seen == [0, 15_000, 0, 15_000]
+
+
+@pytest.mark.skipif(not hasattr(socket, "TCP_USER_TIMEOUT"), reason="Only Linux has this timeout.")
+@pytest.mark.parametrize("wrap", [str, str.encode, lambda text: Jsonb([text]), lambda text: [text]])
+def test_a_pooler_can_take_any_time_to_read_a_large_statement(add_alias, wrap):
+    wrapper, seen = add_alias(), []
+    add_network_timeouts()
+    wrapper.ensure_connection()
+    raw = wrapper.connection
+    raw.add_notice_handler(lambda _: seen.append(read_socket_option(raw, socket.TCP_USER_TIMEOUT)))
+
+    with wrapper.cursor() as cursor:
+        for size in (500_000, 100):
+            cursor.execute("do $$ begin raise notice 'running'; end $$; select %s", [wrap("x" * size)])
+
+    assert seen == [0, 15_000]
+
+
+def test_only_a_list_of_hosts_limits_the_time_for_a_login(add_alias):
+    add_alias(HOST="127.0.0.1,127.0.0.1")
+    add_network_timeouts()
+    assert timeouts_of("tcp") == DEFAULTS | {"connect_timeout": "10"}
 
 
 @pytest.mark.parametrize(

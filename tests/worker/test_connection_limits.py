@@ -269,3 +269,64 @@ def test_query_log_is_reset_between_jobs_with_debug(declare, run_until_empty, se
     handles = [query.enqueue() for _ in range(3)]
     run_until_empty(concurrency=1)
     assert [handle.result() for handle in handles] == [1, 1, 1]
+
+
+@pytest.fixture
+def refuse_logins(rows, monkeypatch):
+    """Return a function that makes the server refuse or accept the logins of handlers, which use their own role."""
+    monkeypatch.setattr(postponing, "_PAUSE_SECONDS", 0.01)
+    monkeypatch.setattr(postponing, "_MIN_DELAY_SECONDS", 0.05)
+    name, connect = f"pgbroker_{token_hex(6)}", DatabaseWrapper.get_new_connection
+    rows.run(f"create role {name} superuser login")
+
+    def connect_as_role(wrapper, params):
+        is_handler = "application_name" not in params and threading.current_thread() is not threading.main_thread()
+        return connect(wrapper, {**params, "user": name} if is_handler else params)
+
+    monkeypatch.setattr(DatabaseWrapper, "get_new_connection", connect_as_role)
+    yield lambda refuses: rows.run(f"alter role {name} {'nologin' if refuses else 'login'}")
+    rows.run(f"drop role {name}")
+
+
+@pytest.mark.parametrize("at_most_once", [False, True])
+def test_jobs_wait_while_their_login_is_refused(declare, refuse_logins, start, caplog, at_most_once):
+    """A job that must not run twice can't wait once it has started, so the first of those fails."""
+
+    @declare(at_most_once=at_most_once, max_attempts=1)
+    def count():
+        return Queue.objects.count()
+
+    start(concurrency=1)
+    wait_until(Worker.objects.exists, "the worker has started")
+    refuse_logins(True)
+
+    handles = [count.enqueue() for _ in range(4)]
+    waits = Execution.objects.filter(job_id=handles[-1].id, outcome=Outcome.SNOOZED)
+    wait_until(waits.exists, "the last job has waited")
+    refuse_logins(False)
+
+    wait_until(lambda: not Job.objects.exists(), "the jobs finish")
+    first = JobState.DEAD if at_most_once else JobState.COMPLETED
+    assert [handle.status() for handle in handles] == [first, *[JobState.COMPLETED] * 3]
+    assert "job.connection_unavailable" in caplog.text
+
+
+def test_only_the_projects_database_and_our_own_writes_are_waited_for(declare, start, refuse_logins):
+    successor = declare("tests.successor", queue="other")(lambda: None)
+    successor.enqueue().cancel()
+
+    @declare(max_attempts=1)
+    def run(how):
+        if how == "unknown database":
+            wrapper = connections["default"].copy()
+            wrapper.settings_dict["NAME"] = "misspelled"
+            wrapper.ensure_connection()
+        with transaction.atomic(), connection.cursor() as cursor:
+            cursor.execute("set transaction read only")
+            successor.enqueue() if how == "enqueue" else Queue.objects.update(is_paused=False)
+
+    handles = {how: run.enqueue(how) for how in ("unknown database", "own write", "enqueue")}
+    start()
+    wait_until(lambda: Execution.objects.values("job_id").distinct().count() == 3, "each job has run")
+    outcomes = {how: Execution.objects.filter(job_id=each.id).first().outcome for how, each in handles.items()}
+    assert outcomes == {"unknown database": Outcome.FAILED, "own write": Outcome.FAILED, "enqueue": Outcome.SNOOZED}

@@ -40,6 +40,7 @@ _check_celery = lazy_function(f"{__name__}.checks.check_celery")
 _guard_results = lazy_function(f"{__name__}.uncommitted.guard_results")
 _on_worker_event = lazy_function(f"{__name__}.worker_signals.send_worker_signals")
 _prepare_celery_worker = lazy_function(f"{__name__}.brokers.prepare_celery_worker")
+_protect_forks = lazy_function("django_pgbroker.runtime.forks.protect_forks")
 _register_tasks = lazy_function(f"{__name__}.job_types.register_tasks")
 _revoke_cancelled = lazy_function(f"{__name__}.revocations.revoke_cancelled")
 
@@ -95,7 +96,11 @@ def _on_configured(sender: Any, **_: Any) -> None:
 def _on_worker_init(sender: Any, **_: Any) -> None:
     if not hasattr(sender, "consumer_cls"):  # pgbroker_worker sends this signal too.
         return
-    if is_pgbroker_url(sender.app.conf.broker_read_url):
+    is_consumer = is_pgbroker_url(sender.app.conf.broker_read_url)
+    # Celery's main process can use the database at any time, for example to send the errback of a lost task.
+    if hasattr(os, "fork") and (is_consumer or uses_pgbroker(sender.app) or get_settings().celery_record):
+        _protect_forks()
+    if is_consumer:
         _add_step(sender)
         return
     if uses_pgbroker(sender.app):

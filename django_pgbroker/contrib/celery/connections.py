@@ -14,12 +14,20 @@ from typing import Any
 
 import kombu.exceptions
 from asgiref.sync import AsyncToSync
-from django.db import InterfaceError, OperationalError, connections
+from django.db import Error, InterfaceError, OperationalError, connections
 from psycopg.pq import TransactionStatus
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.runtime.django_connections import has_open_transaction, is_readable, simulated, transaction_status
-from django_pgbroker.store.errors import BrokerUnavailable, wrap_database_error
+from django_pgbroker.runtime.django_connections import (
+    discard_connection,
+    has_open_transaction,
+    is_readable,
+    simulated,
+    transaction_status,
+)
+from django_pgbroker.runtime.interruptions import finish_interrupted_statement
+from django_pgbroker.runtime.refusals import find_refusal, is_write_refused
+from django_pgbroker.store.errors import BrokerUnavailable, is_read_only, wrap_database_error
 
 #: How long async code waits for the thread of its request, which may itself be waiting for the event loop.
 _BUSY_SECONDS = 1.0
@@ -30,6 +38,9 @@ _IDLE_SECONDS = 1.0
 #: How long a task's retry or next step waits for the database.
 _OUTAGE_SECONDS = 60
 _RECONNECT_SECONDS = 0.5
+
+#: ``use_database`` or ``run_in_background``.
+type Use[T] = Callable[[Callable[[], T]], T]
 
 
 class BrokerConnectionError(BrokerUnavailable, kombu.exceptions.OperationalError):  # type: ignore[misc]
@@ -48,15 +59,45 @@ def use_database[T](function: Callable[[], T]) -> T:
 
 
 def outlast_outage[T](function: Callable[[], T]) -> T:
-    """Like ``use_database()``, but try again for a while if the database is unavailable."""
+    """Like ``use_database()``, but try again for a while if the database is unavailable or refuses the write."""
+    return _retry(function, use_database, (BrokerUnavailable, _Refused))
+
+
+def outlast_refusal[T](function: Callable[[], T], use: Use[T]) -> T:
+    """Return ``use(function)``, but only try again if nothing was written. A lost connection may have committed."""
+    return _retry(function, use, (_Refused,))
+
+
+class _Refused(Exception):
+    """The database is down, read-only or full. Nothing was written, and no transaction is open."""
+
+
+def _retry[T](function: Callable[[], T], use: Use[T], errors: tuple[type[Exception], ...]) -> T:
     deadline = time.monotonic() + _OUTAGE_SECONDS
-    while True:
-        try:
-            return use_database(function)
-        except BrokerUnavailable:
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(_RECONNECT_SECONDS)
+    while time.monotonic() < deadline:
+        with suppress(*errors):
+            return use(partial(_try_write, function))
+        time.sleep(_RECONNECT_SECONDS)
+    return use(function)
+
+
+def _try_write[T](function: Callable[[], T]) -> T:
+    wrappers = [connections[alias] for alias in get_settings().databases]
+    if any(each.connection is not None and has_open_transaction(each) for each in wrappers):
+        return function()
+    try:
+        wrappers[0].ensure_connection()
+    except OperationalError as error:
+        raise _Refused from error
+    try:
+        return function()
+    except Error as error:
+        if not (is_write_refused(error) or find_refusal(error)):
+            raise
+        if is_read_only(error):  # After a failover, this server stays a standby.
+            for wrapper in wrappers:
+                discard_connection(wrapper)
+        raise _Refused from error
 
 
 def run_in_background[T](function: Callable[[], T]) -> T:
@@ -114,6 +155,7 @@ def _start_thread(_process_id: int) -> SimpleQueue[tuple[Future[Any], Callable[[
 def _call[T](function: Callable[[], T]) -> T:
     wrappers, is_manual = [connections[alias] for alias in get_settings().databases], False
     for wrapper in wrappers:
+        finish_interrupted_statement(wrapper)
         _close_if_broken(wrapper)
         is_manual = is_manual or not wrapper.settings_dict["AUTOCOMMIT"]
     try:

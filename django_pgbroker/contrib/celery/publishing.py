@@ -11,7 +11,7 @@ from kombu.serialization import prepare_accept_content
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery import brokers
 from django_pgbroker.contrib.celery.app import get_app, read_setting
-from django_pgbroker.contrib.celery.connections import run_in_background, use_database
+from django_pgbroker.contrib.celery.connections import outlast_refusal, run_in_background, use_database
 from django_pgbroker.contrib.celery.job_types import find_job_type, to_timeout
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import make_key, queue_name, task_tag
@@ -21,6 +21,7 @@ from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.options import HIGHEST_PRIORITY, LOWEST_PRIORITY, NO_OPTIONS, JobOptions
 from django_pgbroker.operations.enqueue.pipeline import run_pipeline
 from django_pgbroker.operations.enqueue.prepare import prepare_job
+from django_pgbroker.runtime.running_job import running_claim
 
 #: Marks a job as a Celery task. ``ClaimedJob.first_run``, which ``revocations`` reads, needs a header.
 CELERY_HEADER = "pgbroker.celery"
@@ -48,7 +49,12 @@ def publish(message: TaskMessage) -> None:
         brokers.send_directly(broker, message)
     else:
         store = partial(brokers.store_in_outbox, broker, message) if broker else partial(_enqueue, message)
-        (run_in_background if must_outlast_task else use_database)(store)
+        use = run_in_background if must_outlast_task else use_database
+        # Keep a short outage from failing a task that has done its work, and only has to send the next step.
+        if running_claim.get() or get_app().current_worker_task:
+            outlast_refusal(store, use)
+        else:
+            use(store)
 
 
 def _continues_current_task(message: TaskMessage) -> bool:

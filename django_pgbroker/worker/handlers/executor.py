@@ -186,6 +186,7 @@ class Executor:
         """Return the handler's arguments, or raise ``NotStarted`` if the job must not start."""
         self._refuse_repeat(job_type, claim)
         try:
+            self._connection_waits.require_login()
             return self._arguments.load(job_type, claim)
         except Exception:
             self._unstarted.add(claim.lease_token)
@@ -346,6 +347,7 @@ class Executor:
                 postponed := self._connection_waits.postpone(self._directory.identify(claim), claim, error)
             ):
                 return postponed
+            self._connection_waits.note(error)
             result = self._classify_error(job_type, claim, error, run_microseconds)
         except BaseException as broken:
             error = broken

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from functools import cache, partial
+from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Any
 
@@ -18,7 +18,6 @@ import psycopg
 from asgiref.sync import SyncToAsync, ThreadSensitiveContext
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
-from psycopg.pq import TransactionStatus
 
 from django_pgbroker.domain.failures.tracebacks import summarize_traceback
 from django_pgbroker.runtime.connections import IDLE_SECONDS
@@ -31,13 +30,8 @@ from django_pgbroker.runtime.django_connections import (
     roll_back_read_transaction,
     transaction_status,
 )
-from django_pgbroker.runtime.django_internals import commit_callbacks, connection_pools
-
-#: The timeout of a cancel request.
-_CANCEL_SECONDS = 2.0
-
-#: Connections that a fork inherited. Kept so that no destructor closes the parent's session.
-_inherited: list[Any] = []
+from django_pgbroker.runtime.django_internals import commit_callbacks
+from django_pgbroker.runtime.interruptions import cancel_statement, finish_interrupted_statement
 
 
 class OpenTransaction(Exception):
@@ -65,6 +59,8 @@ def clean_up_connections(error: BaseException | None = None, *, closes_all: bool
             wrapper.queries_log.clear()
         if wrapper.connection is None and not wrapper.in_atomic_block:
             continue
+        if error is None and not closes_all:
+            finish_interrupted_statement(wrapper)
         roll_back_read_transaction(wrapper)
         if has_open_transaction(wrapper):
             left_open.append(wrapper.alias)
@@ -116,13 +112,6 @@ def _check_pooled(pool: Any, connection: psycopg.Connection[Any]) -> None:
         connection.close()
         drain_pool(pool)  # The pool would wait longer after each further dead connection.
         raise psycopg.OperationalError("The server has closed this connection.")
-
-
-def cancel_statement(wrapper: BaseDatabaseWrapper) -> None:
-    """Cancel the connection's running statement, which would outlive its client. Safe from any thread."""
-    if transaction_status(wrapper) == TransactionStatus.ACTIVE:
-        with suppress(Exception):
-            wrapper.connection.cancel_safe(timeout=_CANCEL_SECONDS)
 
 
 def _discard(wrapper: BaseDatabaseWrapper) -> None:
@@ -199,21 +188,6 @@ def replace_asyncio_thread(thread: ThreadPoolExecutor) -> Iterator[None]:
         yield
     finally:
         assign_sync_thread(_cleanup_context, previous)
-
-
-@cache
-def protect_forks() -> None:
-    """Make forked processes open their own connections. Using or closing an inherited one corrupts the parent's."""
-    os.register_at_fork(after_in_child=detach_inherited_connections)
-
-
-def detach_inherited_connections() -> None:
-    for wrapper in connections.all(initialized_only=True):
-        _inherited.append(wrapper)
-        if pools := connection_pools(wrapper):
-            _inherited.append(pools.copy())
-            pools.clear()
-        del connections[wrapper.alias]
 
 
 def end_fork(process_id: int) -> None:

@@ -1,15 +1,14 @@
-"""Postpone a job, without counting an attempt, if this worker lacks its encryption key or a database connection."""
+"""Postpone a job, without counting an attempt, if its encryption key is missing or the database refuses it."""
 
 import math
 import random
 import time
 from contextlib import suppress
 
-from django.db import Error
+from django.db import connections
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import REASON_LIMIT
-from django_pgbroker.domain.directives import Directive
 from django_pgbroker.domain.failures.tracebacks import walk_leaves
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.payload import sanitise_text
@@ -17,6 +16,7 @@ from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.sensitive import WAITING_FOR_KEY
 from django_pgbroker.domain.states import WAITING_FOR_CONNECTION, JobState, Outcome, OutcomeCause
 from django_pgbroker.runtime.connections import is_out_of_connections
+from django_pgbroker.runtime.refusals import find_refusal, find_refused_alias
 
 #: How long the job keeps its slot. Otherwise the slots without a connection would take most jobs, and fail them fast.
 _PAUSE_SECONDS = 1.0
@@ -27,7 +27,6 @@ _MAX_DELAY_SECONDS = 60.0
 
 _KEY_DELAY_SECONDS = (30, 60)
 _LOG_INTERVAL_SECONDS = 60.0
-_MAX_CAUSES = 10
 
 
 class KeyMissing(Exception):
@@ -53,17 +52,29 @@ class KeyWaits:
 
 
 class ConnectionWaits:
-    """Postpone the jobs that found no free connection, and log the shortage at most once a minute."""
+    """Postpone the jobs that the database has refused, and log the cause at most once a minute."""
 
     def __init__(self) -> None:
         self._first_at = self._last_at = self._logged_at = -math.inf
+        self._refused_alias: str | None = None
+
+    def note(self, error: BaseException) -> None:
+        """Remember a refused login that failed a job which can't be repeated."""
+        if (refusal := find_refusal(error)) is not None and (alias := find_refused_alias(refusal)):
+            self._refused_alias = alias
+
+    def require_login(self) -> None:
+        """Raise while that login is still refused, so that the next such job doesn't start only to fail."""
+        if alias := self._refused_alias:
+            connections[alias].ensure_connection()
+            self._refused_alias = None
 
     def postpone(self, about: JobIdentity, claim: ClaimedJob, error: BaseException) -> AttemptResult | None:
         """Return the job's outcome, or ``None`` if the error has another cause."""
-        refusals = [_find_refusal(each) for each in walk_leaves(error)]
-        if any(each is None for each in refusals):
+        refusals = [find_refusal(each) for each in walk_leaves(error)]
+        if (refusal := refusals[0]) is None or any(each is None for each in refusals):
             return None
-        now, problem = time.monotonic(), str(refusals[0]).strip()
+        now, problem = time.monotonic(), str(refusal).strip()
         if now - self._last_at > 2 * _MAX_DELAY_SECONDS:
             self._first_at = now
         self._last_at = now
@@ -72,8 +83,12 @@ class ConnectionWaits:
             with suppress(Exception):
                 message = (
                     "Jobs are waiting for database connections. Raise the limit, or give workers and web servers fewer "
-                    f"threads. Error: {problem}"
+                    "threads."
+                    if is_out_of_connections(refusal)
+                    else "Jobs are waiting because the database refuses a login or a write. If its password has "
+                    "changed, restart the worker with the new one."
                 )
+                message += f" Error: {problem}"
                 telemetry.warning("job.connection_unavailable", message, about=about)
         delay = min(max((now - self._first_at) / 4, _MIN_DELAY_SECONDS), _MAX_DELAY_SECONDS)
         delay *= random.uniform(0.5, 1)  # noqa: S311 - jitter, not a secret
@@ -90,15 +105,3 @@ def _postpone(claim: ClaimedJob, delay: float, cause: OutcomeCause, reason: str)
 def pause_seconds(result: AttemptResult) -> float:
     """Return how long a slot waits before it delivers this outcome."""
     return _PAUSE_SECONDS if result.cause is OutcomeCause.NO_CONNECTION else 0.0
-
-
-def _find_refusal(error: BaseException | None) -> BaseException | None:
-    """Return the refusal of a Django connection that caused the error. A handler's own directive takes precedence."""
-    for _ in range(_MAX_CAUSES):
-        # Not isinstance(): an exception can override __class__.
-        if error is None or issubclass(type(error), Directive):
-            break
-        if issubclass(type(error), Error) and is_out_of_connections(error):
-            return error
-        error = error.__cause__
-    return None

@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any
 
 import psycopg
+from django.db import OperationalError
 
 from django_pgbroker import telemetry
 from django_pgbroker.contrib.celery.consumer.link import (
@@ -28,6 +29,7 @@ from django_pgbroker.contrib.celery.retries import make_cursor, read_attempt
 from django_pgbroker.contrib.celery.revocations import is_revoked
 from django_pgbroker.domain.attempt_results import decide_after_child_death, decide_after_error, release
 from django_pgbroker.domain.executor_kinds import ExecutorKind
+from django_pgbroker.domain.failures.classification import name_class
 from django_pgbroker.domain.failures.no_retry import forbid_retry, refuse_repeat
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import Outcome
@@ -94,6 +96,8 @@ class CeleryPool:
         self._succeeded: list[ClaimedJob] = []
         self._gateway: Gateway | None = None
         self._used_at = self._report_at = 0.0
+        #: Whether a task has failed with what may be a refused login. The next tasks wait until a login succeeds.
+        self._is_login_in_doubt = False
         self._is_failing = self._is_closed = self._has_worker_exited = False
 
     # -------------------------------------------------------------------------------------------- the Pool interface
@@ -235,6 +239,10 @@ class CeleryPool:
         if not claims:
             return True
         try:
+            if self._is_login_in_doubt:
+                self._disconnect()
+                self._connect()
+                self._is_login_in_doubt = False
             loaded = [each for claim in claims.copy() if (each := self._load(claim, claims))]
             unrecorded = [claim for claim in claims if not claim.has_begun]
             if unrecorded:
@@ -311,6 +319,8 @@ class CeleryPool:
                 already_reported.append(claim.id)
             # Celery has logged the error, and a second one would reach the project's error tracker too.
             log_outcome(self._directory.identify(claim), claim, result, is_muted=finished.is_reported)
+        if result.error and result.error.error_class == name_class(OperationalError):
+            self._is_login_in_doubt = True
         if finished.retry:
             self._queue_retry(claim, arguments, finished.retry, result)
         else:

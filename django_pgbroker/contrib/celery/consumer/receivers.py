@@ -5,15 +5,11 @@ message. Celery returns the signal's ``ExceptionInfo`` to that process, so it ca
 """
 
 import sys
-from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any
 
 from celery import signals
-from django.db import connections
 
-from django_pgbroker.conf import get_settings
-from django_pgbroker.contrib.celery.connections import outlast_outage
 from django_pgbroker.contrib.celery.consumer.link import Finished
 from django_pgbroker.contrib.celery.job_types import NO_RETRY_REASON
 from django_pgbroker.contrib.celery.messages import TaskMessage
@@ -24,7 +20,6 @@ from django_pgbroker.domain.failures.backoff import Exponential
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.runtime.running_job import enter_job, running_claim
-from django_pgbroker.store.errors import BrokerUnavailable
 from django_pgbroker.tenancy import active_scope
 
 #: The message property with the job's claim and options. Its values are plain, in case a project serializes a request.
@@ -63,7 +58,6 @@ def connect_receivers() -> None:
     signals.task_postrun.connect(_leave)
     signals.task_failure.connect(_report_failure)
     signals.task_retry.connect(_report_retry)
-    signals.before_task_publish.connect(_wait_for_database)
 
 
 def read_claim(request: Any) -> ClaimedJob | None:
@@ -103,13 +97,6 @@ def _leave(task: Any, **_: Any) -> None:
     finally:
         running_claim.set(None)
         active_scope.set(attempt.outer_scope)
-
-
-def _wait_for_database(headers: dict[str, Any], **_: Any) -> None:
-    """Keep a short outage from failing a task that has done its work, and only has to send the next step."""
-    if (attempt := _attempt.get()) and headers.get("id") != attempt.request.id:
-        with suppress(BrokerUnavailable):  # Publishing raises it too.
-            outlast_outage(lambda: connections[get_settings().database].ensure_connection())  # noqa: PLW0108
 
 
 def _report_failure(sender: Any, exception: BaseException, einfo: Any, **_: Any) -> None:

@@ -39,7 +39,6 @@ from django_pgbroker.runtime.lifecycle import worker_event
 from django_pgbroker.runtime.notifier import flush_notifications
 from django_pgbroker.runtime.stopping import exit_after
 from django_pgbroker.store.celery_messages import Subscription
-from django_pgbroker.worker.handlers.hygiene import detach_inherited_connections
 from django_pgbroker.worker.options import MAX_SLOTS, QueueShare, WorkerOptions
 from django_pgbroker.worker.worker import Worker
 
@@ -122,7 +121,6 @@ def prepare_process(app: Any, title: str) -> None:
     gc.freeze()  # Collecting the inherited objects would copy the memory that they share with the worker.
     sys.setswitchinterval(_SWITCH_SECONDS)
     set_title(title)
-    detach_inherited_connections()
     registry.load_later(None)
     worker_event.disconnect(adapter._on_worker_event)
     register_imported_tasks(app)

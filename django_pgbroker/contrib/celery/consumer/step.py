@@ -34,6 +34,7 @@ from django_pgbroker.contrib.celery.publishing import find_job_queue
 from django_pgbroker.contrib.celery.transport import Transport
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.management.startup.checks import check_database
+from django_pgbroker.runtime.forks import close_pools
 from django_pgbroker.runtime.stopping import exit_after
 from django_pgbroker.worker.platforms import refuse_windows
 
@@ -93,6 +94,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         check_platform()
         for alias in get_settings().databases:
             check_database(alias)
+        close_pools()
         worker.steps.insert(0, self)
         return True
 

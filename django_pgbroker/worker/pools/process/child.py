@@ -36,6 +36,7 @@ from django_pgbroker.domain.states import OutcomeCause
 from django_pgbroker.domain.stops import JobStopped, Stop
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.discovery import discover
+from django_pgbroker.runtime.forks import protect_forks
 from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
 from django_pgbroker.runtime.network_timeouts import add_network_timeouts
 from django_pgbroker.runtime.notifier import share_connections
@@ -44,7 +45,7 @@ from django_pgbroker.runtime.tracing import flush_spans
 from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.worker.handlers.debugger import is_debugging_allowed, is_paused, keep_running
 from django_pgbroker.worker.handlers.executor import Executor
-from django_pgbroker.worker.handlers.hygiene import check_pooled_connections, protect_forks, wait_for_work
+from django_pgbroker.worker.handlers.hygiene import check_pooled_connections, wait_for_work
 from django_pgbroker.worker.handlers.interruption import StatementCanceller, release_logging_locks
 from django_pgbroker.worker.handlers.job_log import job_log
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, find_deadline
