@@ -49,7 +49,7 @@ def wait_for_new_jobs(harness, *processes):
     wait_until(have_completed, "new jobs complete")
 
 
-@pytest.mark.extended(except_ids=["0.4.0"])
+@pytest.mark.extended(except_ids=["0.1.0"])
 def test_an_upgrade_under_load_keeps_all_data_and_the_new_code_finishes_it(shop, release, owner_crew, tmp_path):
     old, new = shop(release), shop(ROOT)
     old.run("shop migrate populate crash")
