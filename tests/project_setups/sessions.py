@@ -1,5 +1,6 @@
 """Read the state of a database session, including the custom settings that ``pg_settings`` leaves out."""
 
+import json
 import re
 from functools import cache
 from pathlib import Path
@@ -19,7 +20,7 @@ select jsonb_strip_nulls(jsonb_build_object(
     'prepared', (select jsonb_agg(statement) from pg_prepared_statements where name <> ''),
     'channels', (select jsonb_agg(channel) from pg_listening_channels() as channel),
     'locks', (select jsonb_agg(objid) from pg_locks where locktype = 'advisory' and pid = pg_backend_pid())
-))
+))::text
 """
 
 
@@ -30,8 +31,8 @@ def _list_custom_settings():
     return sorted({name for path in files for name in re.findall(r"['\"](pgbroker\.\w+)['\"]", path.read_text())})
 
 
-def read_session(connection, ignored=()):
+def read_session(connection, ignored):
     """Return how a psycopg connection's session differs from a new one, apart from the ``ignored`` settings."""
     # A plain cursor, which neither the package nor a tool has wrapped.
     with psycopg.ClientCursor(connection) as cursor:
-        return cursor.execute(_STATE, [list(ignored), _list_custom_settings()]).fetchone()[0]
+        return json.loads(cursor.execute(_STATE, [list(ignored), _list_custom_settings()]).fetchone()[0])

@@ -5,6 +5,7 @@ from django.contrib.auth.models import Group
 
 from django_pgbroker import JobState
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job
+from tests.pgbouncer.session_state import TRACKED
 from tests.project_setups.project import read_pool
 from tests.row_level_security.roles import run_sql
 
@@ -25,8 +26,12 @@ SETUPS = [
 
 COUNT_JOBS = "from django_pgbroker.models import Job; print(Job.objects.count())"
 
-LISTENERS = """
-select count(*) from pg_stat_activity where datname = current_database() and application_name like 'pgbroker listener%'
+HAVE_LISTENERS = """
+select exists (
+    select from pg_stat_activity
+    where datname = current_database() and application_name = left('pgbroker listener ' || worker.name, 63)
+)
+from pgbroker.worker
 """
 
 JOB_IDS = "select arguments ->> 'name', job_id from pgbroker.job_payload where arguments ->> 'name' is not null"
@@ -36,7 +41,8 @@ JOB_IDS = "select arguments ->> 'name', job_id from pgbroker.job_payload where a
 @pytest.mark.parametrize("setup", SETUPS)
 def test_enqueue_run_fail_redrive_and_purge(project):
     project.start_site()
-    [session, *_] = project.request("sessions")
+    ignored = sorted(TRACKED) if project.bouncer else []
+    [session, *_] = project.request("sessions", ignored=ignored)
 
     # Enqueue.
     ids = project.request("enqueue", prefix="inside", ending="commit")
@@ -75,11 +81,11 @@ def test_enqueue_run_fail_redrive_and_purge(project):
 
     assert project.request("is_in_effect")
     if project.setup == "pgbouncer_session":
-        assert run_sql(LISTENERS) == [(len(project.workers),)]
+        assert run_sql(HAVE_LISTENERS) == [(True,), (True,)]
     if project.setup == "pgbouncer_transaction":
         assert [state for state in read_pool(project.bouncer) if state] == []
     project.stop_workers()
-    assert [state for state in project.request("sessions") if state != session] == []
+    assert [state for state in project.request("sessions", ignored=ignored) if state != session] == []
     if project.bouncer:
         project.site.kill()
         assert [state for state in read_pool(project.bouncer) if state] == []

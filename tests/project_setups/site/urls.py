@@ -89,15 +89,15 @@ def read(ids):
 
 
 @step
-def sessions():
+def sessions(ignored):
     """Return the state of the site's session, or of every session in Django's pool."""
     if not connection.pool:
         connection.ensure_connection()
-        return [read_session(connection.connection)]
+        return [read_session(connection.connection, ignored)]
     connection.pool.open(wait=True)
     with ExitStack() as held:
         size = connection.pool.get_stats()["pool_size"]
-        return [read_session(held.enter_context(connection.pool.connection())) for _ in range(size)]
+        return [read_session(held.enter_context(connection.pool.connection()), ignored) for _ in range(size)]
 
 
 step(setups.is_in_effect)
