@@ -2,6 +2,7 @@
 
 import signal
 
+import celery
 import pytest
 from celery.contrib.testing.worker import start_worker
 from celery.exceptions import TaskRevokedError, TimeLimitExceeded, WorkerLostError
@@ -74,6 +75,7 @@ def test_the_worker_is_celerys_own(site):
     assert site.call("session") == site.call("session") == ["0", None]
     assert site.call("alarm") == "alarm"
     assert "alarm cleaned up" in site.records
+    wait_until(lambda: worker.has_logged("Soft time limit (0.3s) exceeded"), "Celery logs the limit")
 
     batch = [site.send("batch", number) for number in range(3)]
     assert {final_state(each) for each in batch} == {JobState.COMPLETED}
@@ -86,6 +88,7 @@ def test_the_worker_is_celerys_own(site):
     assert site.records.count("task_revoked") == 1
 
 
+@pytest.mark.oldest
 @pytest.mark.extended
 def test_lost_children_and_time_limits(site):
     site.start("-c 3 --max-tasks-per-child 2", QUARANTINE_TYPE_AFTER_DEATHS=2)
@@ -101,10 +104,20 @@ def test_lost_children_and_time_limits(site):
     broker.redrive_jobs(job_of(lost[1]).id, actor="test")
     assert final_state(lost[1]) is JobState.COMPLETED
 
-    limited = site.send("wait", "limited", time_limit=0.5)
-    with pytest.raises(TimeLimitExceeded):
-        limited.get(**WAIT)
-    assert [each.outcome for each in attempts_of(limited)] == [Outcome.TIMED_OUT]
+    for name in ("overrun", "overrun_late"):
+        limited = site.send(name, name, time_limit=0.5)
+        with pytest.raises(TimeLimitExceeded):
+            limited.get(**WAIT)
+        site.wait_for(f"{name} on_timeout soft=False 0.5")
+        assert [each.outcome for each in attempts_of(limited)] == [Outcome.TIMED_OUT]
+        assert final_state(limited) is JobState.DEAD
+        # Celery 5.5 doesn't call it after a hard limit on any broker.
+        assert site.records.count(f"{name} on_failure TimeLimitExceeded") == (celery.VERSION >= (5, 7))
+
+    warned = site.send("overrun", "soft", soft_time_limit=0.5)
+    assert [each.error_class for each in attempts_of(warned)] == ["billiard.exceptions.SoftTimeLimitExceeded"]
+    assert (final_state(warned), warned.state) == (JobState.DEAD, "FAILURE")
+    assert {"soft on_timeout soft=True 0.5", "soft on_failure SoftTimeLimitExceeded"} <= set(site.records)
 
 
 @pytest.mark.extended

@@ -1,6 +1,8 @@
 """The private and undocumented parts of Celery that the adapter uses, and proof that it patches nothing else."""
 
 import json
+from inspect import signature
+from signal import SIGTERM
 from types import SimpleNamespace
 
 import pytest
@@ -10,7 +12,7 @@ from celery import Celery, signals
 from celery.utils.dispatch import Signal
 from celery.worker import WorkController
 from celery.worker import state as worker_state
-from celery.worker.request import create_request_cls
+from celery.worker.request import Request, create_request_cls
 from django.db import connections
 from kombu.serialization import dumps, loads
 
@@ -18,10 +20,12 @@ from django_pgbroker.contrib.celery import worker_signals
 from django_pgbroker.contrib.celery.app import list_all_apps
 from django_pgbroker.contrib.celery.connections import use_database
 from django_pgbroker.contrib.celery.consumer.delivery import Delivery
-from django_pgbroker.contrib.celery.consumer.link import Deliver
+from django_pgbroker.contrib.celery.consumer.link import Deliver, Terminate
 from django_pgbroker.contrib.celery.consumer.receivers import REPORT
 from django_pgbroker.contrib.celery.internals import list_receivers, list_task_names, without_django_fixups
+from django_pgbroker.contrib.celery.recording.outcomes import Attempt
 from django_pgbroker.contrib.celery.reporting import find_message
+from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.runtime.lifecycle import WorkerEvent
 from django_pgbroker.testing import run_jobs
 from tests.celery_broker.conftest import app, echo
@@ -113,6 +117,27 @@ def test_a_pool_gets_the_callbacks_that_are_set_on_a_request(app, echo):
 
     assert {options[name].__self__ for name in ("callback", "error_callback", "timeout_callback")} == {delivery}
     assert delivery._is_requeued
+
+
+@pytest.mark.parametrize("wrapper", [Delivery, Attempt])
+@pytest.mark.parametrize("name", ["on_failure", "on_timeout"])
+def test_a_wrapped_callback_takes_celerys_keywords(wrapper, name):
+    ours, celerys = signature(getattr(wrapper, f"_{name}")), signature(getattr(Request, name))
+    ours.bind(**dict.fromkeys(celerys.parameters))
+
+
+def test_a_hard_limit_stores_no_state_after_the_lease_is_lost(app, echo):
+    result, finished = echo.delay(), []
+    message = find_message(job_of(result).id)
+    claim = ClaimedJob._make([1] * len(ClaimedJob._fields))
+    delivery = Delivery(None, Deliver(claim, message, False), lambda _, outcome: finished.append(outcome))
+    delivery.follow(request := message.to_request(echo))
+    request.time_start = 1
+    delivery.terminate(SimpleNamespace(terminate_job=lambda *_: None), Terminate(1, SIGTERM, is_revoked=False))
+
+    request.on_timeout(soft=False, timeout=1)
+
+    assert (result.state, [each.is_reported for each in finished]) == ("PENDING", [False])
 
 
 def test_an_exception_info_carries_a_report_between_processes():

@@ -45,7 +45,7 @@ def note(name):
 @app.task(name="fail")
 def fail(order_id):
     try:
-        {}[order_id]
+        raise KeyError(order_id)
     except KeyError as error:
         raise ValueError(f"No order {order_id}.") from error
 
@@ -147,6 +147,28 @@ def alarm():
     signal.alarm(100)
     signal.alarm(0)
     return wait("alarm")
+
+
+class RecordingRequest(Request):
+    def on_timeout(self, soft, timeout):
+        super().on_timeout(soft, timeout)
+        record(f"{self.args[0]} on_timeout soft={soft} {timeout}")
+
+
+class RecordingTask(Task):
+    Request = RecordingRequest
+
+    def on_failure(self, exc, task_id, args, kwargs, einfo):
+        record(f"{args[0]} on_failure {type(exc).__name__}")
+
+
+def overrun(name):
+    while True:
+        time.sleep(0.01)
+
+
+app.task(name="overrun", base=RecordingTask)(overrun)
+app.task(name="overrun_late", base=RecordingTask, acks_late=True)(overrun)
 
 
 @app.task(name="session")

@@ -126,22 +126,25 @@ class Delivery:
             else:
                 self._finish(self._complete(None if self.request.ignore_result or value == "None" else value))
 
-    def _on_failure(self, info: Any, *args: Any, **options: Any) -> None:
-        if self._is_given_up:  # Celery must store no state, because another worker may be running the task.
-            worker_state.task_ready(self.request)
-            self._on_finish(self, Finished(results.interrupt(self.claim, LEASE_NOT_RENEWED.reason), is_reported=False))
+    def _on_failure(self, exc_info: Any, *args: Any, **options: Any) -> None:
+        if self._is_given_up:
+            self._finish_given_up()
             return
         try:
-            self._callbacks[1](info, *args, **options)
+            self._callbacks[1](exc_info, *args, **options)
         finally:
-            self._on_finish(self, self._read_failure(info))
+            self._on_finish(self, self._read_failure(exc_info))
 
-    def _on_timeout(self, is_soft: bool, seconds: float) -> None:
+    def _on_timeout(self, soft: bool, timeout: float) -> None:
+        """The prefork pool passes the arguments by keyword. After a hard limit, it calls ``_on_failure()`` first."""
+        if self._is_given_up and not soft:
+            self._finish_given_up()
+            return
         try:
-            self._callbacks[2](is_soft, seconds)
+            self._callbacks[2](soft, timeout)
         finally:
-            if not is_soft:
-                self._finish(self._decide_timeout(seconds))
+            if not soft:
+                self._finish(self._decide_timeout(timeout))
 
     def _on_reject(self, logger: Any, errors: Any, requeue: bool = False) -> None:
         """The channel only learns of this in a later turn of Celery's event loop."""
@@ -152,6 +155,11 @@ class Delivery:
 
     def _finish(self, result: AttemptResult) -> None:
         self._on_finish(self, Finished(result))
+
+    def _finish_given_up(self) -> None:
+        """Celery must store no state, because another worker may be running the task."""
+        worker_state.task_ready(self.request)
+        self._on_finish(self, Finished(results.interrupt(self.claim, LEASE_NOT_RENEWED.reason), is_reported=False))
 
     def _complete(self, text: str | None = None) -> AttemptResult:
         return results.decide_after_return(self.claim, text, 0, get_settings().result_limit_bytes)

@@ -92,11 +92,11 @@ class Attempt:
             else:
                 self._finish(Outcome.COMPLETED, JobState.COMPLETED, result=value, seconds=seconds)
 
-    def _on_failure(self, info: Any, *args: Any, **options: Any) -> Any:
+    def _on_failure(self, exc_info: Any, *args: Any, **options: Any) -> Any:
         try:
-            return self._callbacks[1](info, *args, **options)
+            return self._callbacks[1](exc_info, *args, **options)
         finally:
-            self._fail(info)
+            self._fail(exc_info)
 
     def _on_timeout(self, soft: bool, timeout: float) -> None:
         try:
