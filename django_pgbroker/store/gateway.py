@@ -276,8 +276,8 @@ class CallerGateway:
                 for _ in range(1 if name in SINGLE_INSERTS else 2):
                     cursor.nextset()
                 return list(cursor.fetchall())
-        self.run_unwrapped(f"savepoint {_SAVEPOINT}")
         try:
+            self.run_unwrapped(f"savepoint {_SAVEPOINT}")
             rows = self.fetch(name, params)
         except (DatabaseError, InterfaceError):
             self._roll_back_to_savepoint()

@@ -46,13 +46,15 @@ def simulate_autocommit(wrapper: BaseDatabaseWrapper) -> Iterator[None]:
         # For errors that bypass execute wrappers, such as those of COPY.
         savepoints.contain_errors("pgbroker_job"),
         mock.patch.multiple(wrapper, **replacements),
-        wrapper.execute_wrapper(savepoints.execute),
     ):
+        # The outermost wrapper, so that it sees each statement before other packages add their own.
+        wrapper.execute_wrappers.insert(0, savepoints.execute)
         simulated.add(wrapper)
         try:
             yield
         finally:
             simulated.discard(wrapper)
+            wrapper.execute_wrappers.remove(savepoints.execute)
             # The executor discards a connection on which the handler left a transaction open.
             connections[wrapper.alias] = wrapper
             savepoints.rollback()

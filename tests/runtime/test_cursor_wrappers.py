@@ -6,7 +6,7 @@ The real packages run in ``tests/project_setups``. These stand-ins add the combi
 from contextlib import contextmanager, nullcontext
 
 import pytest
-from django.db import connection, transaction
+from django.db import DataError, connection, transaction
 from django.db.backends.postgresql.base import Cursor
 from django.test.utils import CaptureQueriesContext
 
@@ -15,6 +15,7 @@ from django_pgbroker.models import Job
 from django_pgbroker.store.errors import BrokerDatabaseError
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.personal_data.rows import snapshot
+from django_pgbroker.testing import run_jobs
 from tests.row_level_security.roles import run_sql
 from tests.worker.handlers import declare
 
@@ -94,6 +95,23 @@ def test_a_failed_enqueue_leaves_the_transaction_usable(declare):
             send.enqueue()
         assert Job.objects.get().pk == first.id
         transaction.set_rollback(True)
+
+
+@pytest.mark.usefixtures("_wrapped")
+def test_enqueueing_does_not_hide_an_earlier_failure(declare):
+    with transaction.atomic():
+        with pytest.raises(DataError):
+            run_sql("select 1 / 0")
+        with pytest.raises(BrokerDatabaseError):
+            declare("tests.send")(lambda: None).enqueue()
+        assert connection.needs_rollback
+
+
+def test_run_jobs_inside_a_transaction(declare):
+    successor = declare("tests.successor")(lambda: None)
+    declare("tests.first")(lambda: successor.using(queue="new").enqueue().id).enqueue()
+    with transaction.atomic(), connection.execute_wrapper(add_context):
+        assert [run.state for run in run_jobs()] == [JobState.COMPLETED] * 2
 
 
 @pytest.mark.usefixtures("_wrapped")

@@ -3,6 +3,7 @@
 import os
 import threading
 from contextlib import nullcontext
+from unittest.mock import patch
 
 import pytest
 from django.db import connections, transaction
@@ -14,15 +15,14 @@ pytestmark = [pytest.mark.oldest, pytest.mark.filterwarnings("ignore:.*fork.*:De
 
 
 @pytest.fixture(params=[{}, {"pool": {"min_size": 1, "max_size": 1}}], ids=["plain", "pool"])
-def wrapper(request, broker_database, monkeypatch):
+def wrapper(request, broker_database):
     protect_forks()
     wrapper = connections["default"]
     wrapper.close()
-    monkeypatch.setitem(wrapper.settings_dict, "CONN_MAX_AGE", 0)
-    monkeypatch.setitem(wrapper.settings_dict, "OPTIONS", request.param)
-    yield wrapper
-    wrapper.close()
-    wrapper.close_pool()
+    with patch.dict(wrapper.settings_dict, CONN_MAX_AGE=0, OPTIONS=request.param):
+        yield wrapper
+        wrapper.close()
+        wrapper.close_pool()
 
 
 def read_process_id():

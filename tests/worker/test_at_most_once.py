@@ -15,6 +15,7 @@ from django_pgbroker.maintenance.reclaim import OverdueJobMonitor, Reclaimer
 from django_pgbroker.models import ArchivedJob, Job
 from django_pgbroker.operations.failures.retry_preview import preview_retries
 from django_pgbroker.registry import JobType, registry
+from django_pgbroker.runtime import refusals
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.store.claim import claim_one_job
 from django_pgbroker.testing import run_jobs
@@ -127,7 +128,7 @@ def test_job_whose_arguments_fail_to_load_is_retried(declare, monkeypatch):
 @pytest.mark.django_db
 @pytest.mark.parametrize(("retry_on", "state"), [((), JobState.DEAD), (OperationalError, JobState.SCHEDULED)])
 def test_handler_without_a_connection_is_not_postponed(declare, monkeypatch, retry_on, state):
-    monkeypatch.setattr(postponing, "is_out_of_connections", lambda error: True)
+    monkeypatch.setattr(refusals, "is_out_of_connections", lambda error: True)
     monkeypatch.setattr(postponing, "_PAUSE_SECONDS", 0)
 
     @declare(retry_on=retry_on, **ONCE)

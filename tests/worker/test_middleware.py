@@ -16,7 +16,7 @@ from django_pgbroker.middleware import ContextLogFilter
 from django_pgbroker.models import DeadLetter, Execution, JobPayload, Worker
 from django_pgbroker.operations.queries.job_logs import read_records
 from django_pgbroker.registry import JobType
-from django_pgbroker.runtime import django_connections
+from django_pgbroker.runtime import shared_sessions
 from django_pgbroker.worker.handlers.middleware import load_chain
 from tests.messages import mentioning
 from tests.worker import middleware
@@ -260,7 +260,7 @@ def test_connection_hygiene_middleware_resets_session_settings(declare, run_unti
 
 @pytest.mark.parametrize("atomic", [False, True])
 def test_connection_hygiene_middleware_ends_the_session_state(declare, run_until_empty, use, monkeypatch, atomic):
-    monkeypatch.setattr(django_connections, "_RESETTABLE_ENGINES", [connection.settings_dict["ENGINE"]])
+    monkeypatch.setattr(shared_sessions, "_RESETTABLE_ENGINES", [connection.settings_dict["ENGINE"]])
     use(BUILT_IN + "ConnectionHygieneMiddleware")
 
     @declare(atomic=atomic)
