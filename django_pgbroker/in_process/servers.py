@@ -35,6 +35,7 @@ from django_pgbroker.worker.platforms import find_green_threads, refuse_windows
 # Commands need none of these modules, and only the elected process needs the worker.
 _elected = lazy_function("django_pgbroker.in_process.election.elected")
 _make_workers = lazy_function("django_pgbroker.in_process.runner.InProcessWorkers")
+_protect_forks = lazy_function("django_pgbroker.runtime.forks.protect_forks")
 _add_network_timeouts = lazy_function("django_pgbroker.runtime.network_timeouts.add_network_timeouts")
 _share_connections = lazy_function("django_pgbroker.runtime.notifier.share_connections")
 
@@ -111,6 +112,7 @@ def install() -> None:
     """Call this during ``django.setup()``. Raises ``ConfigurationError`` if the server can't run a worker."""
     request_started.connect(_on_request)
     if hasattr(os, "register_at_fork"):
+        _protect_forks()  # With --preload, the workers would otherwise share a pool that an import has opened.
         os.register_at_fork(after_in_child=_after_fork)
     callers = {frame.f_globals.get("__name__") for frame, _ in walk_stack(sys._getframe())}
     is_runserver = "django.core.management" in callers and sys.argv[1:2] == ["runserver"]

@@ -27,6 +27,11 @@ _CANCEL = "cancel:"
 #: The payload for a change to a circuit breaker or a quarantine. Workers of earlier releases expect this text.
 BREAKERS_CHANGED = "gates:"
 
+POLLING_ADVICE = (
+    "LISTEN is not available through a pooler, so this worker only polls. Set PGBROKER['LISTEN_DATABASE'] to a direct "
+    "connection for lower latency."
+)
+
 #: How often to check an idle connection. A half-open connection never raises an error by itself.
 _PROBE_SECONDS = 10.0
 
@@ -104,7 +109,7 @@ class Listener(threading.Thread):
         try:
             self._listen()
         except Exception as error:
-            if not (self._is_lost or self._stopped.is_set()):
+            if not (self._is_lost or self.is_pooled or self._stopped.is_set()):
                 telemetry.warning(
                     "listener.lost", f"Lost the LISTEN connection. Polling until it is restored. Error: {error}".strip()
                 )
@@ -138,7 +143,7 @@ class Listener(threading.Thread):
         if not self.is_pooled:
             connection.execute(f"listen {self._channel}", prepare=False)
         elif not was_pooled and self._channel == CHANNEL:
-            _log_polling()
+            telemetry.info("listener.none", POLLING_ADVICE)
         self._backoff.reset()
         if (self._is_lost or was_pooled) and not self.is_pooled:
             telemetry.info("listener.back", "LISTEN connection restored.")
@@ -168,16 +173,6 @@ def make_listener(settings: Settings, alias: str, name: str, wake: Callable[[str
         return None
     listening_alias = settings.listening_alias(alias)
     if listening_alias is None:
-        _log_polling()
+        telemetry.info("listener.none", POLLING_ADVICE)
         return None
     return Listener(listening_alias, name, wake)
-
-
-def _log_polling() -> None:
-    telemetry.info(
-        "listener.none",
-        (
-            "LISTEN is not available through a pooler, so this worker only polls. Set "
-            "PGBROKER['LISTEN_DATABASE'] to a direct connection for lower latency."
-        ),
-    )

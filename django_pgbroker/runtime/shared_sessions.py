@@ -9,26 +9,30 @@ from psycopg.pq import TransactionStatus
 from django_pgbroker.conf import get_settings
 from django_pgbroker.runtime.connections import find_pooler
 from django_pgbroker.runtime.django_connections import transaction_status
-from django_pgbroker.runtime.poolers import is_direct
+from django_pgbroker.runtime.poolers import Pooler, is_direct
 
 #: Other backends may set up a session in ways that only reconnecting repeats.
 _RESETTABLE_ENGINES = ("django.db.backends.postgresql", "django.contrib.gis.db.backends.postgis")
 
-_is_shared: WeakKeyDictionary[Any, bool] = WeakKeyDictionary()
+_poolers: WeakKeyDictionary[Any, Pooler] = WeakKeyDictionary()
+
+
+def read_pooler(wrapper: BaseDatabaseWrapper) -> Pooler:
+    """Return the pooler of a PostgreSQL connection. The first call for a connection runs a query."""
+    if (declared := get_settings().declared_pooler(wrapper.alias)) is not None:
+        return Pooler.TRANSACTION if declared else Pooler.NONE
+    wrapper.ensure_connection()
+    raw = wrapper.connection
+    if raw not in _poolers:
+        if transaction_status(wrapper) not in (TransactionStatus.IDLE, TransactionStatus.INTRANS):
+            return Pooler.UNKNOWN
+        with wrapper.wrap_database_errors:
+            _poolers[raw] = find_pooler(wrapper.alias, raw)
+    return _poolers[raw]
 
 
 def is_shared(wrapper: BaseDatabaseWrapper) -> bool:
-    """Return whether a PostgreSQL connection may share its session. The first call for a connection runs a query."""
-    if (declared := get_settings().declared_pooler(wrapper.alias)) is not None:
-        return declared
-    wrapper.ensure_connection()
-    raw = wrapper.connection
-    if raw not in _is_shared:
-        if transaction_status(wrapper) not in (TransactionStatus.IDLE, TransactionStatus.INTRANS):
-            return True
-        with wrapper.wrap_database_errors:
-            _is_shared[raw] = find_pooler(wrapper.alias, raw).shares_sessions
-    return _is_shared[raw]
+    return read_pooler(wrapper).shares_sessions
 
 
 def is_proxied(wrapper: BaseDatabaseWrapper) -> bool:

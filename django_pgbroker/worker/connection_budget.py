@@ -9,7 +9,8 @@ from django.db import connections
 from django_pgbroker.domain.errors import ConfigurationError, InvalidOption
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.shared_sessions import is_shared
+from django_pgbroker.runtime.poolers import Pooler
+from django_pgbroker.runtime.shared_sessions import read_pooler
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.sessions import ConnectionLimit, find_connection_limits
 from django_pgbroker.worker.handlers.events import has_outcome_callbacks
@@ -45,6 +46,7 @@ class Budget:
     limits: Sequence[ConnectionLimit] = ()
     #: How many of them the workers do without if the server has none left.
     optional: int = 0
+    pooler: Pooler = Pooler.NONE
 
     def check(self) -> None:
         """Raise ``ConfigurationError`` if more connections are needed than a limit allows."""
@@ -94,10 +96,11 @@ def make_budget(
         needed = _count(options, _size_pools(options), processes, with_maintenance=with_maintenance)
     else:
         needed = processes * (options.max_connections - options.spare_connections)
-    is_known = query_limits and not is_shared(connections[options.database])
+    pooler = read_pooler(connections[options.database]) if query_limits else Pooler.NONE
+    is_known = query_limits and not pooler.shares_sessions
     limits = find_connection_limits(CallerGateway(options.database)) if is_known else ()
     optional = processes * options.start_connections
-    return Budget(needed + optional, limits, optional)
+    return Budget(needed + optional, limits, optional, pooler)
 
 
 def fit_connections(options: WorkerOptions, *, with_maintenance: bool, with_metrics: bool = False) -> WorkerOptions:

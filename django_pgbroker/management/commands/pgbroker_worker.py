@@ -32,7 +32,9 @@ from django_pgbroker.management.startup.reloading import DRAIN_SECONDS, Reloadin
 from django_pgbroker.management.startup.report import checking_setup, report_job_types
 from django_pgbroker.metrics.exporter import Exporter
 from django_pgbroker.runtime.connections import describe_error
+from django_pgbroker.runtime.listener import POLLING_ADVICE
 from django_pgbroker.runtime.notifier import flush_notifications
+from django_pgbroker.runtime.poolers import Pooler
 from django_pgbroker.runtime.stopping import exit_after, ignore_signals
 from django_pgbroker.runtime.tracing import exit_delay, flush_spans
 from django_pgbroker.worker.connection_budget import MAINTENANCE_PROCESSES, fit_connections
@@ -218,6 +220,10 @@ class Command(PrintableCommand):
             f"pgbroker {label} {options.name}: {size} on {options.describe_queues()}{where}. {budget}. Stop it with "
             "Ctrl-C or SIGTERM."
         )
+        # A declared pooler is no news, and scripts may read this output.
+        if budget.pooler is not Pooler.NONE and not options.settings.is_pooled(options.database):
+            only_polls = budget.pooler is Pooler.TRANSACTION and options.can_share_listener
+            self.stdout.write(budget.pooler.description + (f" {POLLING_ADVICE}" if only_polls else ""))
         self.stdout.flush()
         if warning := budget.warning():
             self.stderr.write(self.style.WARNING(f"pgbroker {label} {options.name}: {warning}"))
