@@ -15,6 +15,7 @@ pytest_plugins = [
     "tests.fixtures.schedules",
     "tests.fixtures.statistics",
     "tests.fixtures.hidden_work",
+    "tests.fixtures.worker_logs",
 ]
 
 # No deadlines and no randomness. Use `--hypothesis-profile default` to search for new examples.

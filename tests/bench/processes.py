@@ -8,6 +8,7 @@ from typing import Any
 
 from django.db import connection
 
+from tests.fixtures.worker_logs import WatchedProcess
 from tests.maintenance.waiting import wait_until
 
 PROJECT = Path(__file__).parent.parent.parent
@@ -15,7 +16,7 @@ PROJECT = Path(__file__).parent.parent.parent
 
 def start_bench(*arguments: str) -> subprocess.Popen[str]:
     """Start a benchmark in a new process session."""
-    return subprocess.Popen(
+    return WatchedProcess(
         [sys.executable, "manage.py", "pgbroker_bench", *arguments],
         cwd=PROJECT,
         stdin=subprocess.DEVNULL,

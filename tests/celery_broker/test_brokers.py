@@ -79,6 +79,7 @@ def start_celery(app, redis, tmp_path, settings):
         shared = {
             "CELERY_RESULT_BACKEND": redis.url,
             "CELERY_TASK_QUEUE_MAX_PRIORITY": 9,
+            "CELERY_WORKER_PROC_ALIVE_TIMEOUT": 60,
             "CELERY_IMPORTS": ["tests.celery_broker.moving_tasks"],
             "CELERY_EVENTS": str(tmp_path / "events"),
             "LOGGING": {},  # The scenario's setting would disable Celery's loggers.

@@ -45,6 +45,7 @@ def start(app, tmp_path, events):
 
 
 @pytest.mark.oldest
+@pytest.mark.expects_errors("job.dead")
 def test_a_worker_from_start_to_shutdown(app, start, events):
     worker = start(DRAIN_SECONDS=0.2)
     assert app.send_task("add", [1, 2], queue="new:queue").get(**WAIT) == 3
@@ -65,6 +66,7 @@ def test_a_worker_from_start_to_shutdown(app, start, events):
 
 @pytest.mark.extended(except_ids=["child"])
 @pytest.mark.parametrize("victim", ["worker", "child"])
+@pytest.mark.expects_errors("job.dead")
 def test_only_a_task_with_acks_late_runs_again_after_a_crash(app, start, events, victim):
     results = {}
     for name in (f"kill_{victim}", f"kill_{victim}_late"):
@@ -90,6 +92,7 @@ def test_only_a_task_with_acks_late_runs_again_after_a_crash(app, start, events,
 
 @pytest.mark.extended
 @pytest.mark.parametrize("name", ["out_of_memory", "out_of_memory_late"])
+@pytest.mark.expects_errors("job.dead")
 def test_crashes_quarantine_neither_a_task_nor_its_name(app, start, name):
     start(QUARANTINE_TYPE_AFTER_DEATHS=2, QUARANTINE_AFTER_DEATHS=2)
     for result in [app.send_task(name, [True]) for _ in range(3)]:
@@ -99,6 +102,7 @@ def test_crashes_quarantine_neither_a_task_nor_its_name(app, start, name):
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("job.dead")
 def test_a_task_that_a_shutdown_interrupts_is_not_run_again(app, start, events):
     worker = start(DRAIN_SECONDS=0.2)
     result = app.send_task("sleep", ["sleep"])
@@ -111,6 +115,7 @@ def test_a_task_that_a_shutdown_interrupts_is_not_run_again(app, start, events):
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("job.dead")
 def test_the_time_limit_of_a_call_and_terminate(app, start, events):
     start()
     with pytest.raises(TimeLimitExceeded):

@@ -17,6 +17,7 @@ from tests.celery_broker.test_brokers import broker, rabbitmq, redis
 from tests.celery_recording.totals import totals
 from tests.celery_worker.workers import WAIT, processes_of
 from tests.fault_injection.proxy import Proxy
+from tests.fixtures.worker_logs import KILLED_CHILD_ERRORS, TIME_LIMIT_ERRORS
 from tests.maintenance.waiting import wait_until
 from tests.worker_processes.processes import database_of_this_run
 
@@ -69,6 +70,7 @@ def recorder_of(worker):
     return rows.get()
 
 
+@pytest.mark.expects_errors("KeyError", "OSError")
 def test_two_workers_record_outcomes_and_redrive_to_the_broker(broker, site, make_fleet):
     fleet = make_fleet(broker.url)
     fleet.start("-c 2")
@@ -115,6 +117,7 @@ def test_failures_are_grouped_and_alerted_without_another_process(broker, make_f
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors(*KILLED_CHILD_ERRORS, *TIME_LIMIT_ERRORS)
 def test_outcomes_that_only_the_main_process_sees(broker, site, make_fleet):
     fleet = make_fleet(broker.url)
     fleet.start("-c 2")
@@ -183,6 +186,7 @@ def test_the_recorder_outlives_a_killed_worker_until_it_has_written_everything(s
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("celery.sidecar_exited")
 def test_a_frozen_recorder_stops_no_task_and_a_dead_one_stops_the_worker(site, fleet):
     worker = fleet.start("-P solo")
     process_id = recorder_of(worker).process_id

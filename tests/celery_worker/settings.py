@@ -12,4 +12,5 @@ LOGGING = {}  # Celery sets logging up.
 
 CELERY_BROKER_URL = "pgbroker://"
 CELERY_WORKER_LOST_WAIT = 0.1
+CELERY_WORKER_PROC_ALIVE_TIMEOUT = 60  # On a busy machine, Celery would kill a new child and log an error.
 globals().update(json.loads(os.environ["SCENARIO_CELERY"]))

@@ -15,6 +15,7 @@ from django_pgbroker import JobState, jobs_for
 from django_pgbroker.models import ArchivedJob, Job
 from tests.celery_worker.workers import processes_of, sidecar_of
 from tests.fault_injection.test_outages import stop
+from tests.fixtures.worker_logs import CONNECTION_ERRORS, KILLED_CHILD_ERRORS, LEASE_ERRORS
 from tests.maintenance.waiting import wait_until
 from tests.worker_processes.processes import SHORT_LEASE
 
@@ -90,6 +91,9 @@ class Drill:
         return {name: dead[each.id] for name in self.tasks for each in jobs_for(f"celery:{name}") if each.id in dead}
 
 
+@pytest.mark.expects_errors(
+    "job.dead", "celery.sidecar_exited", *KILLED_CHILD_ERRORS, *CONNECTION_ERRORS, *LEASE_ERRORS
+)
 def test_kills_and_restarts_lose_no_task_and_leave_no_process(server, site, capsys):
     started_at = time.monotonic()
     drill = Drill(site, server)

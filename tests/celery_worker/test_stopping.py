@@ -42,6 +42,7 @@ def test_a_warm_shutdown_waits_for_running_tasks(site, pool):
 
 @pytest.mark.extended(except_ids=["worker"])
 @pytest.mark.parametrize("victim", ["worker", "sidecar", "all", "cold"])
+@pytest.mark.expects_errors("job.dead", "celery.sidecar_exited")
 def test_only_a_task_with_acks_late_runs_again(site, victim):
     worker = site.start("-c 2", **SHORT_LEASE)
     early, late, waiting = site.begin("early"), site.begin("late", "wait_late"), site.send("add", 1, 1)
@@ -61,6 +62,7 @@ def test_only_a_task_with_acks_late_runs_again(site, victim):
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("job.dead")
 def test_a_crash_leaves_at_most_one_task_per_slot_in_doubt(site):
     tasks, kills, slots = 3000, 3, 4
     with transaction.atomic():

@@ -14,6 +14,7 @@ from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution, JobType, Worker
 from tests.celery_broker.helpers import job_of
 from tests.celery_worker.workers import WAIT, final_state
+from tests.fixtures.worker_logs import KILLED_CHILD_ERRORS, TIME_LIMIT_ERRORS
 from tests.maintenance.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -90,6 +91,7 @@ def test_the_worker_is_celerys_own(site):
 
 @pytest.mark.oldest
 @pytest.mark.extended
+@pytest.mark.expects_errors(*KILLED_CHILD_ERRORS, *TIME_LIMIT_ERRORS, "SoftTimeLimitExceeded")
 def test_lost_children_and_time_limits(site):
     site.start("-c 3 --max-tasks-per-child 2", QUARANTINE_TYPE_AFTER_DEATHS=2)
     lost = [site.send("die", f"die {number}") for number in range(3)]
@@ -142,6 +144,7 @@ def test_a_retry_in_another_queue_is_a_new_job(site):
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("ContentDisallowed")
 def test_a_message_that_celery_refuses_is_a_dead_letter(app, site):
     site.start()
     app.conf.accept_content = ["json", "pickle"]
@@ -189,6 +192,7 @@ def test_embedded_beat_and_autoscale(site):
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("job.dead")
 def test_both_kinds_of_worker_serve_one_queue(site):
     first = site.start()
     retried = site.send("retry", [], countdown=0)

@@ -11,6 +11,8 @@ from io import BytesIO
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 
+from tests.fixtures.worker_logs import starts_worker, watch
+
 ROOT = Path(__file__).parents[2]
 
 #: The commits that the working tree must stay compatible with, oldest first.
@@ -79,6 +81,8 @@ class Shop:
         }
         process = Process([sys.executable, "-u", "-m", *command.split()], self.folder, environment)
         self.cleanup.callback(process.close)
+        if self.package == ROOT and starts_worker(command):
+            watch(lambda: process.output)
         return process
 
     def run(self, command: str) -> str:

@@ -68,6 +68,7 @@ def assert_delivered(webhook, batches):
 
 @pytest.mark.extended(except_ids=["0.4.0-upgrade"])
 @pytest.mark.parametrize("direction", ["upgrade", "rollback"])
+@pytest.mark.expects_errors("job.dead")
 def test_the_other_version_finishes_the_stored_jobs(old, new, owner_crew, second_crew, webhook, direction):  # noqa: PLR0917
     writer, reader = (old, new) if direction == "upgrade" else (new, old)
     writer.run("shop billing.migrate")

@@ -40,6 +40,7 @@ def read_finished(folder):
 
 
 @pytest.mark.parametrize("direction", ["upgrade", "rollback"])
+@pytest.mark.expects_errors("job.dead", "KeyError", "ValueError")
 def test_the_other_version_finishes_the_stored_tasks(mailroom, release, owner_crew, tmp_path, direction):
     old, new = mailroom(release), mailroom(ROOT)
     writer, reader = (old, new) if direction == "upgrade" else (new, old)

@@ -11,6 +11,7 @@ import pytest
 
 from django_pgbroker.domain.states import Outcome
 from tests.database_configurations.project.configurations import CONFIGURATIONS, ROLE
+from tests.fixtures.worker_logs import watch
 from tests.worker_processes.processes import PROJECT, database_of_this_run
 
 #: Together, they use every configuration.
@@ -57,6 +58,7 @@ def run_project(postgres_server, tmp_path):
             capture_output=True, text=True, timeout=120, check=False,
         )  # fmt: skip
         sys.stderr.write(done.stderr)
+        watch(lambda: done.stderr)
         assert done.returncode == 0, done.stderr[-1500:]
         return json.loads(done.stdout)
 
@@ -75,6 +77,7 @@ def run_project(postgres_server, tmp_path):
         *(pytest.param(each, marks=pytest.mark.drill) for each in CONFIGURATIONS),
     ],
 )
+@pytest.mark.expects_errors("job.dead", "QueryCanceled", "OperationalError")
 def test_jobs_and_commands_work(run_project, names):
     report = run_project(names)
 

@@ -11,7 +11,12 @@ from pathlib import Path
 import psutil
 from django.conf import settings
 
+from tests.fixtures.worker_logs import watch
+
 MANAGE = settings.BASE_DIR / "manage.py"
+
+#: What the demo's worker logs about broken source files and the busy catalogue.
+SOURCE_ERRORS = ("job.dead", "TokenError", "SyntaxError", "IndentationError", "UnicodeDecodeError", "CatalogueBusy")
 
 
 def eventually(condition: Callable[[], bool], what: str, seconds: float = 60) -> None:
@@ -39,6 +44,7 @@ class Demo:
                 stderr=subprocess.STDOUT,
                 start_new_session=True,
             )
+        watch(output.read_text)
 
     def lines(self) -> list[str]:
         return self.output.read_text().splitlines()

@@ -16,6 +16,7 @@ from django_pgbroker.models import ArchivedJob, Execution, Job, Schedule
 from example_project.documents.comparison import compare
 from example_project.documents.ingest import broken_sources, find_sources
 from example_project.documents.models import Batch, CatalogueEntry, Document
+from tests.demo.demo_process import SOURCE_ERRORS
 from tests.messages import Mentions
 
 from .demo_process import MANAGE, Demo, all_gone, eventually
@@ -132,6 +133,7 @@ def test_a_killed_demo_leaves_no_process(demo: StartDemo, folder: Path) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors(*SOURCE_ERRORS)
 def test_the_demo_ends_when_its_worker_does_and_shows_why(demo: StartDemo, folder: Path) -> None:
     running = demo(str(folder))
     running.wait_for(RUNS_ON)

@@ -30,6 +30,7 @@ def manage(*arguments):
     return process
 
 
+@pytest.mark.expects_errors("job.dead", "JobFailed")
 def test_a_worker_and_its_children_run_only_the_discovered_tasks(broker_database):
     producer = manage("shell", "-c", ENQUEUE)
     in_child, redirected, listed, crashed, late = (JobHandle(int(each)) for each in producer.lines[-1].split())

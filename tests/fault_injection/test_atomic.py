@@ -6,6 +6,7 @@ import pytest
 
 from tests.fault_injection import crash_points, jobs
 from tests.fault_injection.proxy import Proxy
+from tests.fixtures.worker_logs import CONNECTION_ERRORS
 from tests.maintenance.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -85,6 +86,7 @@ def proxy(harness):
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors(*CONNECTION_ERRORS)
 def test_connection_cut_during_commit_pays_exactly_once(harness, proxy):
     """The server still commits. The worker gets no response and reports a failure, which the fencing token rejects."""
     harness.run(IN_COMMIT)

@@ -10,6 +10,7 @@ from django_pgbroker.worker.leases import LEASES_NOT_KEPT
 from tests.fault_injection import crash_points, jobs
 from tests.fault_injection.harness import DrillHarness
 from tests.fault_injection.proxy import Proxy
+from tests.fixtures.worker_logs import CONNECTION_ERRORS, LEASE_ERRORS
 from tests.maintenance.waiting import wait_until
 from tests.worker_processes.processes import ManageProcess
 
@@ -73,6 +74,7 @@ def freeze_and_thaw(harness: DrillHarness, zombie: ManageProcess, count: int) ->
         zombie.send(signal.SIGCONT)
 
 
+@pytest.mark.expects_errors(*LEASE_ERRORS)
 def test_outcomes_from_a_worker_frozen_past_its_leases_are_rejected(harness):
     zombie = harness.start_worker("--concurrency", "4", "--no-maintenance")
     harness.start_worker("--concurrency", "4")
@@ -128,6 +130,7 @@ def restart_if_exited(harness: DrillHarness, proxy: Proxy, partitioned: ManagePr
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors(*CONNECTION_ERRORS, *LEASE_ERRORS)
 def test_partitioned_worker_loses_its_jobs_and_then_exits_or_continues(harness, proxy):
     partitioned = start_behind_proxy(harness, proxy)
     healthy = harness.start_worker("--concurrency", "4").wait_until_ready()
@@ -149,6 +152,7 @@ def test_partitioned_worker_loses_its_jobs_and_then_exits_or_continues(harness, 
 
 
 @pytest.mark.drill
+@pytest.mark.expects_errors(*CONNECTION_ERRORS, *LEASE_ERRORS)
 def test_repeated_freezes_and_partitions_under_load_lose_nothing(harness, proxy):
     zombies = [harness.start_worker("--concurrency", "4", "--no-maintenance") for _ in range(2)]
     harness.start_worker("--concurrency", "4")
@@ -164,6 +168,7 @@ def test_repeated_freezes_and_partitions_under_load_lose_nothing(harness, proxy)
 
 
 @pytest.mark.drill
+@pytest.mark.expects_errors(*LEASE_ERRORS)
 def test_jobs_of_a_worker_frozen_mid_transaction_are_taken_over_within_a_minute(harness):
     """The server treats an unfinished pipeline as active, so only transaction_timeout ends it."""
     if connection.pg_version < 170_000:

@@ -10,6 +10,7 @@ import pytest
 from tests.dev_environment.clones import Clone
 from tests.fault_injection import jobs
 from tests.fault_injection.harness import DrillHarness
+from tests.fixtures.worker_logs import CONNECTION_ERRORS, LEASE_ERRORS
 from tests.maintenance.waiting import wait_until
 from tests.worker_processes.processes import LONG_LEASE, SHORT_LEASE
 
@@ -57,6 +58,7 @@ def finish(harness: DrillHarness, producers: list, seconds: float = 60) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors(*CONNECTION_ERRORS)
 def test_fast_and_immediate_shutdowns_lose_no_confirmed_job(server_harness, server):
     server_harness.settings = LONG_LEASE  # A worker exits if an outage outlasts its leases.
     producers = start_at_work(server_harness, 200, workers=2)
@@ -75,6 +77,7 @@ def test_fast_and_immediate_shutdowns_lose_no_confirmed_job(server_harness, serv
     assert len(server_harness.job_ids) == 400
 
 
+@pytest.mark.expects_errors(*CONNECTION_ERRORS)
 def test_backends_that_are_terminated_under_load_lose_nothing(harness):
     harness.settings = {"LEASE_SECONDS": 60, "HEARTBEAT_SECONDS": 5}  # No lease may expire by accident.
     worker = harness.start_worker("--concurrency", "4")
@@ -94,6 +97,7 @@ def test_backends_that_are_terminated_under_load_lose_nothing(harness):
 
 
 @pytest.mark.drill
+@pytest.mark.expects_errors(*CONNECTION_ERRORS, *LEASE_ERRORS)
 def test_repeated_server_restarts_under_load_lose_nothing(server_harness, server):
     draw = random.Random(1)
     producers = start_at_work(server_harness, 3000, workers=3)
@@ -113,6 +117,7 @@ def test_repeated_server_restarts_under_load_lose_nothing(server_harness, server
 
 
 @pytest.mark.drill
+@pytest.mark.expects_errors(*CONNECTION_ERRORS, *LEASE_ERRORS)
 def test_every_kind_of_backend_is_terminated_at_random_under_thousands_of_jobs(harness):
     draw = random.Random(2)
     for _ in range(3):

@@ -50,6 +50,7 @@ def publish_slowly(published, may_commit):
     connection.close()
 
 
+@pytest.mark.expects_errors("DeliveryFailed")
 def test_messages_survive_worker_and_broker_crashes(harness, settings, tmp_path):
     def count_delivered():
         return harness.one("select count(*) from pgbroker.archived_job")

@@ -11,6 +11,9 @@ from tests.worker_processes import jobs as scenario
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.expects_errors(
+    "job.dead", "SystemExit", "CancelledError", "GeneratorExit", "KeyboardInterrupt", "CustomBaseException"
+)
 def test_base_exceptions_are_recorded_and_retried_as_failures(start_process, tracker, rows):
     worker = start_process("--concurrency", "2", "--settings", "tests.known_bugs.settings")
     handles = {how: tracker.enqueue(jobs.leave, how=how) for how in jobs.EXITS}

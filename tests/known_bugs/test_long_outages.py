@@ -29,6 +29,7 @@ def pass_a_minute(poll=lambda: None):
     wait_until(lambda: poll() or time.monotonic() > until, "a minute", 2 * MINUTE)
 
 
+@pytest.mark.expects_errors("job.dead")
 def test_minute_long_outage_uses_little_cpu_logs_little_and_recovers(server):
     database = database_of(server)
     migrate = ManageProcess(("migrate", "--verbosity", "0"), {}, database)

@@ -7,6 +7,7 @@ import pytest
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Execution, Job
+from tests.fixtures.worker_logs import LEASE_ERRORS
 from tests.known_bugs.processes import start_through
 from tests.maintenance.waiting import wait_until
 from tests.worker_processes import jobs
@@ -54,6 +55,7 @@ def test_committed_claim_is_run_or_released_and_the_worker_exits_cleanly(tracker
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors(*LEASE_ERRORS)
 def test_job_is_reclaimed_if_the_worker_exits_while_the_database_is_unreachable(tracker, proxy, start_process):
     """The worker can't reconnect to find out what was committed, so another worker runs the job."""
     with start_through(proxy, **RARE_POLLS, **SHORT_LEASE, DRAIN_SECONDS=0.2) as worker:

@@ -26,6 +26,7 @@ def wide(rows):
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("job.dead", "ValueError")
 def test_workers_and_admin_pages_handle_64_bit_ids(wide, start_process, tracker, rows, operator):
     workers = [start_process("--concurrency", "1", settings=SHORT_LEASE, wait=False) for _ in range(3)]
     for worker in workers:

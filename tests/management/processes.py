@@ -10,6 +10,8 @@ from urllib.parse import quote, urlencode
 
 from django.db import connections
 
+from tests.fixtures.worker_logs import WatchedProcess
+
 PROJECT = Path(__file__).parent.parent.parent
 
 
@@ -23,7 +25,7 @@ def database_url() -> str:
 @contextmanager
 def manage(*arguments: str) -> Iterator[subprocess.Popen[str]]:
     """Start ``manage.py``, and kill it at the end of the block if it is still running."""
-    process = subprocess.Popen(
+    process = WatchedProcess(
         [sys.executable, "manage.py", *arguments],
         cwd=PROJECT,
         env={**os.environ, "DATABASE_URL": database_url()},

@@ -62,6 +62,7 @@ def test_commands_reject_a_non_postgresql_database(command, sqlite_alias):
 
 @pytest.mark.extended(except_ids=["15"])
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.expects_errors("job.dead")
 def test_runs_until_a_signal_and_exits_with_status_zero(rows, number):
     job = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=3, max_attempts=3)
     with manage("pgbroker_reaper") as process:

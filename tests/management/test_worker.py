@@ -129,6 +129,7 @@ def test_too_few_free_connections_is_a_warning(rows, narrow_role):
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("job.dead")
 def test_worker_runs_maintenance_unless_disabled(rows):
     expired = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=3, max_attempts=3)
     with manage("pgbroker_worker", "--no-maintenance") as process:

@@ -12,7 +12,7 @@ import yaml
 from django.db import connection
 
 from tests.demo.conftest import demo, environment, folder
-from tests.demo.demo_process import MANAGE
+from tests.demo.demo_process import MANAGE, SOURCE_ERRORS
 from tests.fixtures.server import embedded_binaries
 from tests.maintenance.waiting import wait_until
 from tests.metrics.scraping import RULES, dashboard_queries, fetch, find_program
@@ -72,6 +72,7 @@ def standby(pytestconfig, cleanup):
 
 
 @pytest.mark.usefixtures("standby")
+@pytest.mark.expects_errors(*SOURCE_ERRORS)
 def test_the_dashboard_has_data_and_stopping_the_workers_fires_alerts(
     demo, environment, folder, other_gateway, cleanup
 ):

@@ -16,6 +16,8 @@ from django.core.management import call_command
 from django.db import connections
 from psycopg import sql
 
+from tests.fixtures.worker_logs import WatchedProcess
+
 ROOT = Path(__file__).parents[2]
 SECONDS = 180
 SQLITE = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
@@ -135,7 +137,7 @@ class Project:
             "PYTHONPATH": f"{self.folder}{os.pathsep}{ROOT}",
             "DJANGO_SETTINGS_MODULE": "project_settings",
         }
-        return subprocess.Popen(
+        return WatchedProcess(
             [sys.executable, *arguments],
             env=environment,
             cwd=self.folder,

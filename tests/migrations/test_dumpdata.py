@@ -87,6 +87,7 @@ def shop(project):
     return project
 
 
+@pytest.mark.expects_errors("job.dead", "TypeError")
 def test_every_kind_of_dump_loads_and_leaves_the_jobs_alone(shop):
     shown = shop.run("-c", ROUND_TRIPS)
 

@@ -8,6 +8,7 @@ from django.db import connections, transaction
 from django_pgbroker import JobState
 from django_pgbroker.models import ArchivedJob, Execution, Job, Worker
 from tests.fixtures.database import run_on_server
+from tests.fixtures.worker_logs import CONNECTION_ERRORS
 from tests.maintenance.waiting import wait_until
 from tests.worker_processes.processes import SHORT_LEASE, ManageProcess, database_of_this_run
 
@@ -77,6 +78,7 @@ def test_a_worker_killed_between_the_two_commits_creates_no_duplicates(bounce, w
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors(*CONNECTION_ERRORS)
 def test_jobs_wait_out_an_outage_of_their_database(bounce, worker, jobs_database_name):
     connections["jobs"].close()
     run_on_server(f'alter database "{jobs_database_name}" allow_connections false')

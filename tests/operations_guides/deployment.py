@@ -13,6 +13,7 @@ import psycopg
 from example_project.embedded import server, users
 from example_project.embedded.directory import ServerDirectory, make_private_folder
 from tests.compatibility.release import ROOT, Process
+from tests.fixtures.worker_logs import starts_worker, watch
 from tests.maintenance.waiting import wait_until
 
 SETTINGS = """
@@ -107,6 +108,8 @@ class Deployment:
         }
         process = Process(["sh", "-ec", script], self.folder, environment)
         self.cleanup.callback(process.close)
+        if self.package == ROOT and starts_worker(script):
+            watch(lambda: process.output)
         return process
 
     def run(self, script):

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from tests.fixtures.worker_logs import CONNECTION_ERRORS
 from tests.maintenance.waiting import wait_until
 from tests.operations_guides.deployment import stop
 from tests.stateful.test_job_lifecycle import DRILL_SECONDS
@@ -85,6 +86,7 @@ class Faults:
         return any(start <= at <= end + 1 for start, end in self.outages)
 
 
+@pytest.mark.expects_errors(*CONNECTION_ERRORS)
 def test_faults_stay_within_the_error_budget(deploy):
     site = deploy()
     site.configure("PGBROKER = {}")

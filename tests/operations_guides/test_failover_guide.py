@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.fixtures.worker_logs import CONNECTION_ERRORS, LEASE_ERRORS
 from tests.maintenance.waiting import wait_until
 from tests.operations_guides.deployment import read_block
 
@@ -35,6 +36,7 @@ def fail_over(site, standby):
     site.db = standby
 
 
+@pytest.mark.expects_errors(*CONNECTION_ERRORS, *LEASE_ERRORS)
 def test_a_synchronous_failover_loses_nothing(site, standby):
     site.db.sql(read_block("run/postgresql", "Make replication synchronous", "sql"))
     wait_until(lambda: site.db.sql("select sync_state from pg_stat_replication") == ["sync"], "it is synchronous")
@@ -50,6 +52,7 @@ def test_a_synchronous_failover_loses_nothing(site, standby):
     assert site.finish() == set()
 
 
+@pytest.mark.expects_errors(*CONNECTION_ERRORS, *LEASE_ERRORS, "worker.database_replaced")
 def test_an_asynchronous_failover_loses_only_transactions_that_were_not_replicated(site, standby):
     replicated = site.list_committed()
     wait_until(lambda: replicated <= set(standby.sql("select id from orders")), "the standby catches up")

@@ -5,6 +5,7 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
+from tests.fixtures.worker_logs import CONNECTION_ERRORS
 from tests.maintenance.waiting import wait_until
 from tests.operations_guides.deployment import read_block
 from tests.operations_guides.network import SUBNET, make_network
@@ -70,6 +71,7 @@ def wait_for_every_slot(server, since, seconds):
     return find_first_beats(server, since)
 
 
+@pytest.mark.expects_errors(*CONNECTION_ERRORS, "job.dead")
 def test_every_slot_works_again_soon_after_the_promotion(network, deploy):
     clients, first, second = network
     with first.entered():

@@ -13,6 +13,7 @@ from redis import Redis as RedisClient
 
 from django_pgbroker import DeliveryFailed, Discard
 from django_pgbroker.testing import assert_enqueued
+from tests.fixtures.worker_logs import watch
 from tests.maintenance.waiting import wait_until
 from tests.outbox.brokers import RabbitMQ, Redis, Server
 from tests.outbox.sending import JOB_TYPE, deliver, dump_tables, publish
@@ -196,6 +197,7 @@ def test_a_celery_worker_runs_the_task(broker, configure, tmp_path):
         }
         options = f"-A celery_app -b {broker.url} worker --pool solo --without-mingle --without-gossip"
         worker = celery.spawn(sys.executable, "-m", "celery", *options.split())
+        watch(celery.log.read_text)
         wait_until(lambda: result.exists() or worker.poll() is not None, "the task runs")
 
     assert result.exists(), celery.log.read_text()

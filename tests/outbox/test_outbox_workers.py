@@ -98,6 +98,7 @@ def test_a_message_stays_in_the_queue_that_its_worker_polls(harness, endpoint):
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("job.dead")
 def test_rejected_messages_do_not_open_the_breaker(harness, endpoint):
     endpoint.respond = lambda request: request.reply(request.payload)
     for status in [400, 422] * 10:

@@ -8,6 +8,7 @@ import pytest
 
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution
+from tests.fixtures.worker_logs import CONNECTION_ERRORS
 from tests.maintenance.waiting import wait_until
 from tests.pgbouncer.session_state import CLEAN, read_session_states
 from tests.worker_processes import jobs
@@ -131,6 +132,7 @@ def test_the_job_of_a_killed_worker_completes_elsewhere(bouncer, start, tracker)
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors(*CONNECTION_ERRORS, "ProtocolViolation")
 def test_no_job_is_lost_when_pooler_restarts_under_load(bouncer, start, tracker):
     workers = [start(bouncer, "--concurrency", "4", wait=False) for _ in range(2)]
     for worker in workers:
@@ -151,6 +153,7 @@ def test_no_job_is_lost_when_pooler_restarts_under_load(bouncer, start, tracker)
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors(*CONNECTION_ERRORS, "ProtocolViolation")
 def test_no_job_is_lost_when_server_connections_are_killed(bouncer, start, tracker, rows):
     worker = start(bouncer, "--concurrency", "4")
     handles = [tracker.enqueue(jobs.sleepy, seconds=0.02) for _ in range(150)]

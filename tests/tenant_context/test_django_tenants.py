@@ -56,6 +56,7 @@ def run(database, jobs, *flags, **settings):
     return [name for (name,) in rows]
 
 
+@pytest.mark.expects_errors("job.dead")
 def test_a_schema_never_reaches_the_next_job_and_middleware_can_choose_it(database):
     manage(database, "shell", "-c", SET_UP, TENANCY=True)
 

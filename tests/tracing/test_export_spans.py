@@ -83,6 +83,7 @@ def shop(project, exported):
 
 
 @pytest.mark.parametrize("max_jobs", [None, 1])
+@pytest.mark.expects_errors("ConnectionError")
 def test_every_process_exports_its_spans_before_it_exits(shop, exported, monkeypatch, max_jobs):
     monkeypatch.setenv("OTEL_BSP_SCHEDULE_DELAY", "600000")
     (shop.folder / "shop/apps.py").write_text(APPS.replace("Provider()", "Provider(shutdown_on_exit=False)"))
@@ -103,6 +104,7 @@ def test_every_process_exports_its_spans_before_it_exits(shop, exported, monkeyp
 
 
 @pytest.mark.parametrize("state", ["dead", "hanging"])
+@pytest.mark.expects_errors("ConnectionError")
 def test_a_broken_collector_blocks_neither_jobs_nor_the_exit(shop, monkeypatch, state):
     """An export outlasts the test's timeout, and the SDK's own shutdown would wait for it."""
     monkeypatch.setenv("OTEL_BSP_SCHEDULE_DELAY", "1")

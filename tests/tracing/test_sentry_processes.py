@@ -91,6 +91,7 @@ def sentry(project, monkeypatch):
         server.shutdown()
 
 
+@pytest.mark.expects_errors("job.dead", "ConnectionError")
 def test_child_processes_report_each_failure_once_in_the_trace_of_the_request(project, sentry):
     project.run("-c", REQUEST)
     [request] = sentry.spans("http.server")
@@ -107,6 +108,7 @@ def test_child_processes_report_each_failure_once_in_the_trace_of_the_request(pr
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("job.dead", "ConnectionError")
 def test_muted_errors_of_child_processes_are_neither_reported_nor_logged_as_errors(project, sentry):
     project.run("-c", REQUEST)
     assert "job.dead" in project.run(*WORKER)
@@ -121,6 +123,7 @@ def test_muted_errors_of_child_processes_are_neither_reported_nor_logged_as_erro
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("job.dead", "handler.abandoned")
 def test_a_killed_child_process_is_reported_once(project, sentry):
     project.run("-c", "import django; django.setup(); from shop.jobs import stuck; stuck.enqueue()")
     assert "handler.abandoned" in project.run(*WORKER)
@@ -143,6 +146,7 @@ with (getattr(sentry_sdk, "start_transaction", None) or sentry_sdk.start_span)(n
 
 @pytest.mark.extended
 @pytest.mark.parametrize("has_integration", [True, False])
+@pytest.mark.expects_errors("job.dead")
 def test_the_url_of_a_webhook_is_never_sent(project, sentry, has_integration):
     def respond(request):
         request.rfile.read(int(request.headers["Content-Length"]))

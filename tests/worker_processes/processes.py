@@ -11,6 +11,7 @@ from typing import Any
 
 from django.db import connections
 
+from tests.fixtures.worker_logs import watch
 from tests.maintenance.waiting import wait_until
 
 PROJECT = Path(__file__).parent.parent.parent
@@ -88,6 +89,7 @@ class ManageProcess:
         self.lines: list[str] = []
         self._reader = threading.Thread(target=self._read, daemon=True)
         self._reader.start()
+        watch(lambda: self.output, lambda: self.is_alive)
 
     def _read(self) -> None:
         assert self.process.stdout is not None

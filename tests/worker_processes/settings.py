@@ -17,7 +17,11 @@ PGBROKER = {"REINDEX_HOUR": None, **json.loads(os.environ["SCENARIO_PGBROKER"])}
 
 LOGGING = {
     "version": 1,
+    "disable_existing_loggers": False,
     "formatters": {"plain": {"format": "%(levelname)s %(message)s"}},
     "handlers": {"console": {"class": "logging.StreamHandler", "formatter": "plain"}},
-    "loggers": {"django_pgbroker": {"handlers": ["console"], "level": "INFO"}},
+    "loggers": {
+        "django": {"handlers": ["console"], "level": "ERROR"},
+        "django_pgbroker": {"handlers": ["console"], "level": "INFO"},
+    },
 }

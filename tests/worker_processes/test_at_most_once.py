@@ -51,6 +51,7 @@ SLOTS = 3
 @pytest.mark.extended(except_ids=["threads-unaware reclaimer"])
 @pytest.mark.parametrize("reclaimer", ["aware reclaimer", "unaware reclaimer"])
 @pytest.mark.parametrize("pool", ["threads", "children", "async"])
+@pytest.mark.expects_errors("job.dead")
 def test_a_crash_leaves_only_the_jobs_with_a_slot_in_doubt(  # noqa: PLR0917
     start, tracker, rows, gateway, tmp_path, monkeypatch, executor_jobs, pool, reclaimer
 ):
@@ -82,6 +83,7 @@ def test_a_crash_leaves_only_the_jobs_with_a_slot_in_doubt(  # noqa: PLR0917
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("job.dead")
 def test_job_whose_child_dies_is_dead_until_it_is_redriven(start, tracker):
     start("--child-processes", "1", settings=IN_CHILDREN)
     dying = tracker.enqueue(jobs.once, then="die")
@@ -98,6 +100,7 @@ def test_job_whose_child_dies_is_dead_until_it_is_redriven(start, tracker):
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("job.dead")
 def test_shutdown_releases_the_jobs_that_wait_inside_a_stuck_child(start, tracker, tmp_path):
     path = tmp_path / "starts"
     stuck = enqueue_backlog(tracker, path, "hold the GIL")
@@ -114,6 +117,7 @@ def test_shutdown_releases_the_jobs_that_wait_inside_a_stuck_child(start, tracke
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("job.dead", "handler.abandoned")
 def test_job_whose_child_is_killed_after_a_timeout_is_dead(start, tracker):
     start("--child-processes", "1", settings=IN_CHILDREN)
     handle = tracker.enqueue(jobs.once.using(timeout=1), then="ignore stops")

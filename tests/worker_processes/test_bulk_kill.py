@@ -18,6 +18,7 @@ COUNT = 4_000
 KILLS = 3
 
 
+@pytest.mark.expects_errors("job.dead")
 def test_each_dead_letter_is_redriven_once_despite_worker_kills(start, rows):
     add_dead_letters(rows, COUNT, queue="mail", job_type="scenario.hopeless")
     rows.run("update pgbroker.archived_job set max_attempts = 1, attempt = 1")

@@ -207,6 +207,9 @@ def test_children_know_a_django_task_that_only_the_urlconf_imports(site):
 
 @pytest.mark.extended
 @pytest.mark.parametrize(("launcher", "cause"), [("in memory", "made_up"), ("configure", "DJANGO_SETTINGS_MODULE")])
+@pytest.mark.expects_errors(
+    "child.failed_to_start", "worker.job_types_skipped", "ModuleNotFoundError", "ConfigurationError"
+)
 def test_a_worker_takes_no_process_jobs_if_children_cannot_load_the_settings(site, launcher, cause):
     site.write(jobs=BOTH + CELERY)
     in_child, in_thread = site.enqueue("in_child"), site.enqueue("in_thread")
@@ -222,6 +225,7 @@ def test_a_worker_takes_no_process_jobs_if_children_cannot_load_the_settings(sit
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("child.failed_to_start", "worker.job_types_skipped", "ModuleNotFoundError")
 def test_celery_tasks_wait_for_a_worker_whose_children_can_load_them(site):
     task = "@app.task(name='work')\ndef work(): print('ran')\nif 'made_up' in sys.modules: "
     site.write(jobs=CELERY, site_urls=f"from site_setup.jobs import app\n{task}app.send_task('work')")
@@ -246,6 +250,7 @@ def test_a_worker_warns_if_children_get_other_settings(site):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("failure", ["raise ImportError('no such thing')", "os._exit(7)"])
+@pytest.mark.expects_errors("child.failed_to_start", "worker.job_types_skipped", "ImportError")
 def test_jobs_wait_until_children_can_start_again(site, failure):
     site.write(jobs=BOTH, site_urls=f"if IS_CHILD and not (HERE / 'fixed').exists(): {failure}")
     in_child = site.enqueue("in_child")
@@ -264,6 +269,7 @@ def test_jobs_wait_until_children_can_start_again(site, failure):
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("worker.job_types_skipped")
 def test_only_the_job_type_that_children_lack_is_skipped(site):
     site.write(jobs=BOTH, fragile="assert not IS_CHILD, 'the cause'\njob('fragile', executor='process')(lambda: None)")
     launcher = """
@@ -284,6 +290,7 @@ def test_only_the_job_type_that_children_lack_is_skipped(site):
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("worker.job_types_skipped")
 def test_a_job_type_that_a_deploy_removes_is_left_to_other_workers(site):
     site.write(jobs="job('old', executor='process')(lambda: (HERE / 'site_setup/jobs.py').write_text(''))")
     job_ids = [site.enqueue("old") for _ in range(3)]

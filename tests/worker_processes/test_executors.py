@@ -144,6 +144,7 @@ BUSY_CASES = [
 
 @pytest.mark.extended
 @pytest.mark.parametrize("stop", ["timed out", "cancelled"])
+@pytest.mark.expects_errors("job.dead", "handler.abandoned", "QueryCanceled", "OperationalError")
 def test_busy_handlers_stop_on_timeout_or_cancel_and_the_worker_continues(
     start_worker, tracker, rows, stop, executor_jobs
 ):

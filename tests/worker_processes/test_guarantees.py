@@ -53,6 +53,7 @@ def test_an_outage_keeps_finished_work_and_requeues_running_jobs(start, tracker,
     assert worker.is_alive
 
 
+@pytest.mark.expects_errors("job.dead")
 def test_a_dead_letter_outlives_the_history(start, tracker, schedules):
     dead, completed = tracker.enqueue(jobs.hopeless, left=0), jobs.quick.enqueue()
     assert start("--until-empty", wait=False).wait() == 0

@@ -105,6 +105,7 @@ def test_replaced_gunicorn_process_takes_over_without_another_request(site, trac
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("was sent SIGKILL")
 def test_another_process_takes_over_after_a_crash_but_not_after_an_operator_drains(site, tracker):
     site.start(f"{GUNICORN} --workers 2")
     wait_until(Worker.objects.exists, "a worker starts")
@@ -117,6 +118,7 @@ def test_another_process_takes_over_after_a_crash_but_not_after_an_operator_drai
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("SyntaxError")
 def test_runserver_runs_no_jobs_while_the_project_fails_to_load(site, tracker, tmp_path):
     (tmp_path / "broken.py").write_text(BROKEN_APP)
     handle = tracker.enqueue(jobs.quick)

@@ -43,6 +43,7 @@ def query_one(server, text):
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("job.dead")
 def test_workers_survive_an_outage_and_handle_signals_during_it(server):
     database = database_of(server)
     leaver, stayer = (ManageProcess(("pgbroker_worker", "--concurrency", "2"), {}, database) for _ in range(2))

@@ -74,6 +74,7 @@ def test_memory_limit_is_checked_after_a_job(start, tracker):
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("handler.abandoned", "worker.too_many_hung")
 def test_too_many_hanging_handlers_end_the_process(start, tracker, rows):
     handle = tracker.enqueue(jobs.stubborn)
     worker = start("--concurrency", "2", settings={"STOP_GRACE_SECONDS": 0.2})

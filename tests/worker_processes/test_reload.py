@@ -107,6 +107,7 @@ def run_word(declare):
 
 
 @pytest.mark.extended
+@pytest.mark.expects_errors("SyntaxError")
 def test_edits_restart_the_worker_and_a_syntax_error_keeps_the_old_one(project, run_word):
     worker = project.start()
     project.wait_for_worker(1)
