@@ -1,10 +1,15 @@
-"""In the child processes of both workers, a task gets the network timeouts and a clean session."""
+"""In the child processes of both workers, a task gets a working connection with timeouts and a clean session."""
 
 from contextlib import closing
+from secrets import token_hex
 
 import pytest
 
+from django_pgbroker import JobState
+from tests.celery_worker.workers import final_state
 from tests.fault_injection.proxy import Proxy
+from tests.maintenance.waiting import wait_until
+from tests.row_level_security.roles import run_sql
 from tests.worker_processes.processes import database_of_this_run
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended]
@@ -21,3 +26,29 @@ def test_the_connection_of_a_child(site, worker, options):
             site.run(worker, "--child-processes", "1", program=("manage.py",), database=database)
 
         assert [site.call("use_session") for _ in range(2)] == ["15000"] * 2
+
+
+def test_a_task_sends_its_successors_after_a_soft_limit_interrupts_a_query(site, app):
+    site.start()
+    site.send("query", "select pg_sleep(600)", "delayed", soft_time_limit=1)
+    site.send(
+        "query", "select pg_sleep(600)", soft_time_limit=1, link=app.signature("note", ["linked"], immutable=True)
+    )
+    site.wait_for("delayed")
+    site.wait_for("linked")
+
+
+@pytest.mark.expects_errors("OperationalError")
+def test_tasks_wait_after_one_has_failed_to_log_in(site):
+    user, password = f"pgbroker_{token_hex(6)}", token_hex(8)
+    run_sql(f"create role {user} superuser login password '{password}'")
+    try:
+        worker = site.start(database={**database_of_this_run(), "USER": user, "PASSWORD": password})
+        site.call("add", 1, 1)
+        run_sql(f"alter role {user} nologin")
+        results = [site.send("query", "select 1") for _ in range(4)]
+        wait_until(lambda: worker.has_logged("celery.delivery_failed"), "the worker says why it waits")
+        run_sql(f"alter role {user} login")
+        assert [final_state(each) for each in results[1:]] == [JobState.COMPLETED] * 3
+    finally:
+        run_sql(f"reassign owned by {user} to current_user; drop role {user}")

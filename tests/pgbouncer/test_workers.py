@@ -84,12 +84,15 @@ def test_direct_listener_wakes_worker_before_next_poll(bouncer, start, tracker, 
     assert_not_logged([worker], *FAULTS, "listener.none")
 
 
-def test_worker_without_listener_logs_once_and_polls(bouncer, start, tracker, rows):
-    worker = start(bouncer, "--concurrency", "1")
+@pytest.mark.extended(except_ids=["None"])
+@pytest.mark.parametrize("declared", [None, True])
+def test_worker_without_listener_logs_once_and_polls(bouncer, start, tracker, rows, declared):
+    worker = start(bouncer, "--concurrency", "1", TRANSACTION_POOLER=declared)
     for _ in range(3):
         handle = tracker.enqueue(jobs.quick)
         wait_until(lambda handle=handle: handle.status() is JobState.COMPLETED, "it polls")
-    assert worker.output.count("listener.none") == 1
+    wait_until(lambda: worker.has_logged("listener.none"), "it has tested the pooler")
+    assert (worker.output.count("listener.none"), worker.output.count("pooler=transaction")) == (1, 1)
     listening = "select count(*) from pg_stat_activity where datname = current_database() and query ilike 'listen%%'"
     assert rows.one(listening) == 0
     assert_not_logged([worker], *FAULTS)

@@ -37,6 +37,7 @@ from pgbroker.worker
 JOB_IDS = "select arguments ->> 'name', job_id from pgbroker.job_payload where arguments ->> 'name' is not null"
 
 
+@pytest.mark.expects_errors("job.dead")
 @pytest.mark.parametrize("has_tenants", [False, True], ids=["no_tenants", "tenants"])
 @pytest.mark.parametrize("setup", SETUPS)
 def test_enqueue_run_fail_redrive_and_purge(project):

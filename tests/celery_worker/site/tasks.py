@@ -4,6 +4,7 @@ import logging
 import os
 import signal
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import billiard
@@ -251,3 +252,10 @@ def use_session():
     with connection.cursor() as cursor:
         cursor.execute("create temp table mine ()")
     return connection.connection.info.get_parameters().get("tcp_user_timeout")
+
+
+@app.task(name="query")
+def query(text, successor=None):
+    with suppress(SoftTimeLimitExceeded):
+        connection.cursor().execute(text)
+    return successor and note.delay(successor).id
