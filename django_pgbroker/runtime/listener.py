@@ -3,6 +3,7 @@
 import os
 import select
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
@@ -73,6 +74,7 @@ class Listener(threading.Thread):
         self._is_lost = False
         #: Whether the latest connection can't listen, because it shares its session.
         self.is_pooled = False
+        self._connected_at = 0.0
         self._lock = threading.Lock()
         self._gateway: Gateway | None = None
 
@@ -126,9 +128,8 @@ class Listener(threading.Thread):
                     self._receive(notify)
                 if not is_readable:
                     require_primary(gateway.connection)
-                if not is_readable and pooler_of(gateway) is Pooler.UNKNOWN:
+                if pooler_of(gateway) is Pooler.UNKNOWN and time.monotonic() > self._connected_at + _PROBE_SECONDS:
                     self._disconnect()  # Test the pooler again.
-                    is_readable = True
                     continue
                 fileno = pgconn.socket
             is_readable = self._wait(fileno)
@@ -136,7 +137,7 @@ class Listener(threading.Thread):
     def _connect(self) -> Gateway:
         self._gateway = open_gateway(self.alias, self._label, statement_timeout=_PROBE_TIMEOUT)
         connection, was_pooled = self._gateway.connection, self.is_pooled
-        self.is_pooled = pooler_of(self._gateway).shares_sessions
+        self.is_pooled, self._connected_at = pooler_of(self._gateway).shares_sessions, time.monotonic()
         # Notifications can also arrive during a statement. psycopg's own handling of those differs between versions.
         connection.pgconn.notify_handler = self._receive
         require_primary(connection)
