@@ -147,3 +147,11 @@ def test_a_shared_log_is_checked_in_parts(tmp_path):
     assert failed == ["test_sample.py::test_undeclared", "test_sample.py::test_shutdown"], done.stdout
     assert "job.dead: Second." in done.stdout
     assert "First." not in done.stdout
+
+
+def test_only_known_exceptions_of_other_packages_may_be_ignored_by_python():
+    ignored = "Exception ignored while calling deallocator <function {}.__del__ at 0x1>:\n" + format_error(
+        lambda: len(1)
+    )
+    assert list_names(ignored.format("ConnectionPool")) == []
+    assert list_names(ignored.format("Worker")) == ["TypeError"]

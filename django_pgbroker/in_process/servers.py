@@ -242,6 +242,9 @@ def _run_server(command: list[str], **options: Any) -> subprocess.Popen[bytes]:
     finally:
         try:
             process.terminate()
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(_EXIT_SECONDS)
+            process.terminate()  # Django's handler raises SystemExit, which is lost during garbage collection.
             process.wait(_EXIT_SECONDS)
         finally:
             process.kill()

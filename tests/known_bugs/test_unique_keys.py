@@ -103,6 +103,7 @@ def test_a_dead_or_discarded_job_frees_its_key(declare, run_until_empty):
 
 
 @pytest.mark.slow
+@pytest.mark.expects_errors("job.dead")
 def test_a_job_that_dies_with_its_worker_frees_its_key(start_process, tracker, rows):
     arguments = ("--concurrency", "1", "--settings", "tests.known_bugs.settings")
     worker = start_process(*arguments)

@@ -51,10 +51,10 @@ class Project:
         return process
 
     def run(self, *command, database=None):
-        """Run a management command, and return the last line of its output."""
+        """Run a management command, and return the lines of its output."""
         process = self.start(command, database or self.databases["operator"])
         assert process.wait() == 0, process.output
-        return process.lines[-1]
+        return process.lines
 
     def start_site(self):
         self.site = site = self.start((), self.databases["operator"], program=("-m", SITE))

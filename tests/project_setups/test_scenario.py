@@ -24,7 +24,7 @@ SETUPS = [
     ),
 ]  # fmt: skip
 
-COUNT_JOBS = "from django_pgbroker.models import Job; print(Job.objects.count())"
+COUNT_JOBS = "from django_pgbroker.models import Job; print(f'{Job.objects.count()} jobs')"
 
 HAVE_LISTENERS = """
 select exists (
@@ -56,7 +56,7 @@ def test_enqueue_run_fail_redrive_and_purge(project):
     of_globex = project.request("enqueue_unserved", tenant="globex")
     assert_site_reads_its_jobs(project)
     if project.has_tenants:
-        assert project.run("shell", "--command", COUNT_JOBS) == "0"
+        assert "0 jobs" in project.run("shell", "--command", COUNT_JOBS)
 
     # Run and fail.
     project.start_workers()
