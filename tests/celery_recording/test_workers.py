@@ -205,8 +205,8 @@ def test_a_frozen_recorder_stops_no_task_and_a_dead_one_stops_the_worker(site, f
     wait_until(lambda: totals().total() == 2 + 6 + len(later), "every task is counted or dropped")
     assert (totals()["dropped"] >= 5, DeadLetter.objects.count()) == (True, 1)
     os.kill(process_id, signal.SIGKILL)
-    wait_until(lambda: process_id not in processes_of(worker), "the recorder dies")
-    fleet.send("note", "last")
+    # Its other threads keep the socket open for a moment, so one task may not be enough.
+    wait_until(lambda: fleet.send("note", "last") and not worker.is_alive, "the worker notices")
     assert worker.wait() == 1
 
 

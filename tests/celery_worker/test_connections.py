@@ -1,5 +1,6 @@
 """In the child processes of both workers, a task gets a working connection with timeouts and a clean session."""
 
+import signal
 from contextlib import closing
 from secrets import token_hex
 
@@ -50,5 +51,7 @@ def test_tasks_wait_after_one_has_failed_to_log_in(site):
         wait_until(lambda: worker.has_logged("celery.delivery_failed"), "the worker says why it waits")
         run_sql(f"alter role {user} login")
         assert [final_state(each) for each in results[1:]] == [JobState.COMPLETED] * 3
+        worker.send(signal.SIGTERM)
+        assert worker.wait() == 0
     finally:
         run_sql(f"reassign owned by {user} to current_user; drop role {user}")

@@ -51,6 +51,7 @@ def assert_not_logged(workers, *faults):
             assert not worker.has_logged(fault), worker.output
 
 
+@pytest.mark.extended
 def test_200_jobs_run_once_and_leave_no_session_state(bouncer, start, tracker, rows):
     workers = [start(bouncer, "--concurrency", "4", wait=False) for _ in range(4)]
     for worker in workers:

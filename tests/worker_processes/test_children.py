@@ -392,7 +392,7 @@ def test_the_replacement_does_not_wait_for_exit_hooks(site):
     site.wait_until_completed(*job_ids)
     (site.folder / "gate").touch()
 
-    wait_until(lambda: worker.lines.count("finished atexit") == 2, "both children finish their hooks")
+    wait_until(lambda: worker.output.count("finished atexit") == 2, "both children finish their hooks")
 
 
 @pytest.mark.extended
