@@ -26,7 +26,7 @@ from django_pgbroker.runtime.django_connections import (
     transaction_status,
 )
 from django_pgbroker.runtime.interruptions import finish_interrupted_statement
-from django_pgbroker.runtime.refusals import find_refusal, is_write_refused
+from django_pgbroker.runtime.refusals import is_write_refused
 from django_pgbroker.store.errors import BrokerUnavailable, is_read_only, wrap_database_error
 
 #: How long async code waits for the thread of its request, which may itself be waiting for the event loop.
@@ -92,7 +92,8 @@ def _try_write[T](function: Callable[[], T]) -> T:
     try:
         return function()
     except Error as error:
-        if not (is_write_refused(error) or find_refusal(error)):
+        # Not a failed login: after a lost COMMIT, atomic() reconnects and raises that error instead.
+        if not is_write_refused(error):
             raise
         if is_read_only(error):  # After a failover, this server stays a standby.
             for wrapper in wrappers:
