@@ -50,6 +50,7 @@ def wait_until_ready(*workers):
 
 
 @pytest.mark.parametrize("direction", ["upgrade", pytest.param("rollback", marks=pytest.mark.extended)])
+@pytest.mark.expects_errors("job.dead")
 def test_the_other_version_finishes_the_work_of_crashed_workers(versions, owner_crew, tmp_path, direction):
     old, new = versions
     writer, reader = (old, new) if direction == "upgrade" else (new, old)
