@@ -24,6 +24,7 @@ sentry_sdk.init(
     auto_enabling_integrations=False,  # They import Celery and boto3, which takes seconds.
     traces_sample_rate=1.0,
     release="1",
+    shutdown_timeout=60,
     _experiments={{"transport_compression_algo": "gzip"}},
 )
 INSTALLED_APPS += ["shop"]
@@ -60,6 +61,8 @@ from django.core.wsgi import get_wsgi_application
 from django.test import RequestFactory
 response = get_wsgi_application()(RequestFactory().post("/checkout/").environ, lambda *args: None)
 list(response), response.close()
+import sentry_sdk
+sentry_sdk.flush(60)
 """
 DJANGO = ("-m", "django")
 WORKER = (*DJANGO, "pgbroker_worker", "--until-empty", "--no-maintenance", "--child-processes", "1")
