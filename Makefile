@@ -69,7 +69,7 @@ test-oldest: oldest-environment ## Run the core tests on the oldest supported Py
 	@$(OLDEST_PYTEST) -m "(not slow or oldest) and not drill" $(OLDEST_IN_CI) $(PYTEST_ARGS)
 
 drill: ## Run all drills, or one part with `make drill-PART` (for longer random runs: DRILL_SECONDS=3600)
-	@$(MAKE) --no-print-directory --keep-going $(DRILLS:%=drill-%) drill-other drill-extended drill-oldest
+	@$(MAKE) --no-print-directory --keep-going $(DRILLS:%=drill-%) drill-other drill-extended drill-oldest drill-released
 
 # Each of these drills can keep several cores busy.
 $(DRILLS:%=drill-%) drill-other: drill-%: compile-tests
@@ -77,6 +77,9 @@ $(DRILLS:%=drill-%) drill-other: drill-%: compile-tests
 
 drill-extended: compile-tests
 	@$(PYTEST) -m "drill and extended" -o faulthandler_timeout=600 $(PYTEST_ARGS)
+
+drill-released: environment ## Run the last release's own tests on this code (or an earlier one's: ARGS=--release=0.3.0)
+	@$(RUN) -m tests.compatibility.released_tests $(ARGS) $(PYTEST_ARGS)
 
 drill-oldest: oldest-environment
 	@$(OLDEST_PYTEST) -m "(not slow and not drill) or (oldest and (extended or not drill))" \

@@ -24,8 +24,8 @@ RELEASES = {
 }
 
 
-def extract_release(commit: str, folder: Path) -> Path:
-    command = ["git", "archive", commit, "django_pgbroker", "docs", "pyproject.toml"]
+def extract_release(commit: str, folder: Path, paths=("django_pgbroker", "docs", "pyproject.toml")) -> Path:
+    command = ["git", "archive", commit, *paths]
     git = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
     if git.returncode:
         raise RuntimeError(

@@ -1,0 +1,1 @@
+"""Run the tests of a release against the working tree. See "Compatibility" in docs/contributing.md."""

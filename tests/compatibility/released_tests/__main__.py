@@ -1,0 +1,53 @@
+"""Extract a release from git, replace its package with the working tree's, and run pytest there."""
+
+import argparse
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from tests.compatibility.release import RELEASES, ROOT, extract_release
+from tests.fixtures.server import embedded_binaries
+
+#: Taken from the working tree: the package, this drill, and the fixtures that must follow the package's internals.
+CURRENT = """
+django_pgbroker pytest_pgbroker tests/compatibility tests/fixtures tests/maintenance/connections.py
+tests/worker/workers.py
+"""
+
+#: These test the repository, the schema or internals, even where they import nothing private.
+INTERNAL = """
+bench compatibility demo deploy dev_environment migrations private_names query_plans runtime store admin/test_translation.py
+known_bugs/test_b052_unknown_handlers.py row_level_security/test_policy_plans.py test_architecture.py
+test_lazy_loading.py test_links.py test_logging_docs.py test_reference.py test_requirements.py test_startup.py
+"""
+
+#: These would take the drill beyond ten minutes.
+TOO_SLOW = """
+browser fault_injection operations_guides stateful admin/test_lists_at_size.py outbox/test_outbox_brokers.py
+row_level_security/test_isolation_under_load.py
+"""
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, epilog="Other arguments go to pytest.")
+    parser.add_argument("--release", choices=list(RELEASES)[2:], default=list(RELEASES)[-1])
+    options, others = parser.parse_known_args()
+    with TemporaryDirectory(prefix="pgbroker-release-") as name:
+        folder = extract_release(RELEASES[options.release], Path(name), paths=())
+        for path in CURRENT.split():
+            if (ROOT / path).is_dir():
+                shutil.rmtree(folder / path)
+                shutil.copytree(ROOT / path, folder / path)
+            else:
+                shutil.copy(ROOT / path, folder / path)
+        command = [
+            *(sys.executable, "-m", "pytest", "-n", "auto", "-m", "not drill", "-rfEs"),
+            *("-p", f"{__package__}.plugin", f"--release={options.release}", f"--postgres-bin={embedded_binaries()}"),
+            *(f"--ignore=tests/{each}" for each in (INTERNAL + TOO_SLOW).split()),
+        ]
+        return subprocess.run([*command, *others], cwd=folder, check=False).returncode
+
+
+sys.exit(main())
