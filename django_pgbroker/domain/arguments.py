@@ -13,7 +13,7 @@ from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.options import OPTION_NAMES, find_replacement
 from django_pgbroker.domain.payload import RESERVED_KEYS
 from django_pgbroker.domain.typed.annotations import is_typed
-from django_pgbroker.domain.wrappers import find_parameters, inspect_signature
+from django_pgbroker.domain.wrappers import find_parameters, has_open_wrapper, inspect_signature
 
 CONTEXT_ARGUMENT = "ctx"
 
@@ -51,6 +51,7 @@ class HandlerSignature:
         accepts_kwargs: Whether the handler has ``**kwargs``.
         takes_context: Whether the handler has a ``ctx`` parameter.
         other_annotations: The annotations of ``**kwargs`` and the return value.
+        keys_omit_none: Whether keys leave out a required argument that is ``None``. Stored keys depend on this.
     """
 
     parameters: tuple[Parameter, ...]
@@ -58,6 +59,7 @@ class HandlerSignature:
     accepts_kwargs: bool
     takes_context: bool
     other_annotations: tuple[tuple[str, object], ...] = ()
+    keys_omit_none: bool = False
 
     @property
     def names(self) -> list[str]:
@@ -118,6 +120,7 @@ def read_signature(handler: Callable[..., Any]) -> HandlerSignature:
             ("return", return_annotation),
             *(("**", each.annotation) for each in given if each.kind is each.VAR_KEYWORD),
         ),
+        keys_omit_none=has_open_wrapper(handler),
     )
 
 

@@ -1,12 +1,14 @@
 """Find the parameters of a handler that is wrapped by decorators.
 
 ``functools.wraps()`` makes a wrapper report the parameters of the function inside it. They are wrong if the decorator
-supplies or consumes an argument. So a wrapper that takes ``**kwargs`` accepts any names, unless it has a
-``__signature__``.
+supplies or consumes an argument. Accepting anything would stop the checks for decorators that do neither, such as
+``transaction.atomic``. Only the wrapper's source shows which kind it is. Without it, any names are accepted.
 """
 
+import ast
 import inspect
 import sys
+import textwrap
 from collections.abc import Callable
 from contextlib import ContextDecorator
 from inspect import Parameter
@@ -34,9 +36,26 @@ def inspect_signature(handler: Callable[..., Any], *, follow_wrapped: bool = Tru
 
 def find_parameters(handler: Any) -> list[Parameter]:
     """Return the parameters that a caller of the outermost wrapper can pass."""
+    parameters = _unwrap(handler)
+    if not hasattr(handler, "__wrapped__"):
+        return parameters
+    # Only a wrapper can supply a positional-only parameter. If one might, it has been made optional.
+    return [each for each in parameters if each.kind is not Parameter.POSITIONAL_ONLY or each.default is each.empty]
+
+
+def has_open_wrapper(handler: Any) -> bool:
+    """Return whether a decorator other than a context manager passes the arguments on as ``**kwargs``."""
+    if hasattr(handler, "__signature__") or type(handler) is not FunctionType or not hasattr(handler, "__wrapped__"):
+        return False
+    if handler.__code__ is _CONTEXT_WRAPPER:
+        return has_open_wrapper(handler.__wrapped__)
+    return bool(handler.__code__.co_flags & inspect.CO_VARKEYWORDS)
+
+
+def _unwrap(handler: Any) -> list[Parameter]:
     if not hasattr(handler, "__wrapped__") or hasattr(handler, "__signature__") or inspect.ismethod(handler):
         return list(inspect_signature(handler).parameters.values())
-    inner = find_parameters(handler.__wrapped__)
+    inner = _unwrap(handler.__wrapped__)
     if type(handler) is not FunctionType:
         return _relax(inner)
     if handler.__code__ is _CONTEXT_WRAPPER:
@@ -46,18 +65,61 @@ def find_parameters(handler: Any) -> list[Parameter]:
     if not own or own[-1].kind is not Parameter.VAR_KEYWORD:
         positional = {each.name: each.kind for each in inner if each.kind is Parameter.POSITIONAL_OR_KEYWORD}
         return [each.replace(kind=positional.get(name, each.kind)) for name, each in named.items()] or own
+    supplied, is_certain = _read_wrapper(handler, [each.name for each in own if each.kind in _VARIADIC], inner)
+    passed = [each for each in inner if each.name not in supplied or each.name in named]
     merged = {name: each for name, each in named.items() if each.kind is not Parameter.KEYWORD_ONLY}
-    for each in _relax(inner):
+    for each in passed if is_certain else _relax(passed):
         merged[each.name] = each.replace(default=named[each.name].default) if each.name in named else each
     return [*merged.values(), *(each for name, each in named.items() if name not in merged)]
 
 
 def _relax(parameters: list[Parameter]) -> list[Parameter]:
-    """Make every parameter optional and accept any other name. Only the wrapper can supply a positional-only one."""
+    """Make every parameter optional and accept any other name."""
     relaxed = [
         each.replace(default=None) if each.default is each.empty and each.kind not in _VARIADIC else each
         for each in parameters
-        if each.kind is not Parameter.POSITIONAL_ONLY
     ]
     is_open = any(each.kind is Parameter.VAR_KEYWORD for each in parameters)
     return relaxed if is_open else [*relaxed, Parameter("_others", Parameter.VAR_KEYWORD)]
+
+
+def _read_wrapper(wrapper: Any, variadic: list[str], inner: list[Parameter]) -> tuple[set[str], bool]:
+    """Return the arguments that a wrapper always supplies, and whether it passes on all others untouched."""
+    try:
+        nodes = list(ast.walk(ast.parse(textwrap.dedent(inspect.getsource(wrapper.__code__)))))
+        closure = inspect.getclosurevars(wrapper).nonlocals
+    except (OSError, SyntaxError, ValueError):
+        return set(), False
+    calls = [
+        node
+        for node in nodes
+        if isinstance(node, ast.Call) and closure.get(ast.unparse(node.func)) is wrapper.__wrapped__
+    ]
+    if not calls:
+        return set(), False
+    supplied = [_list_supplied(call, inner) for call in calls]
+    passed = [each for call in calls for each in (*call.args, *call.keywords)]
+    unpacked = [
+        ast.unparse(each.value)
+        for each in passed
+        if isinstance(each, ast.Starred) or (isinstance(each, ast.keyword) and each.arg is None)
+    ]
+    # The wrapper can change kwargs wherever it uses it, but args only by assigning to it.
+    uses = [
+        node.id
+        for node in nodes
+        if isinstance(node, ast.Name) and node.id in (variadic if isinstance(node.ctx, ast.Store) else variadic[-1:])
+    ]
+    is_untouched = [each for each in unpacked if each not in variadic[:-1]] == uses == variadic[-1:] * len(calls)
+    is_certain = is_untouched and all(each == supplied[0] for each in supplied)
+    # The wrapper may take an argument out of kwargs by name and pass it on in another way.
+    values = (
+        [] if is_certain else [*closure.values(), *(node.value for node in nodes if isinstance(node, ast.Constant))]
+    )
+    return set.intersection(*supplied) - {each for each in values if type(each) is str}, is_certain
+
+
+def _list_supplied(call: ast.Call, inner: list[Parameter]) -> set[str]:
+    """Workers pass arguments by keyword, so the wrapper's ``*args`` is empty."""
+    count = sum(not isinstance(each, ast.Starred) for each in call.args)
+    return {each.name for each in inner[:count]} | {each.arg for each in call.keywords if each.arg}

@@ -93,15 +93,50 @@ def stacked(function):
     return transaction.atomic(supplies_first(transaction.atomic(function)))
 
 
+def changes_args(function):
+    @wraps(function)
+    def wrapper(*args, **kwargs):
+        args = ("client", *args)
+        return function(*args, **kwargs)
+
+    return wrapper
+
+
+def unpacks_others(function, others=("client",)):
+    @wraps(function)
+    def wrapper(*args, **kwargs):
+        return function(*others, *args, **kwargs)
+
+    return wrapper
+
+
+def passes_on(function):
+    @wraps(function)
+    def wrapper(*args, **kwargs):
+        return function(*args, **kwargs)
+
+    return wrapper
+
+
+def supplies_to_unknown(function):
+    return supplies_first(unpacks_others(function, others=()))
+
+
+SUPPLYING = [supplies_first, supplies_keyword, explicit, consumes_context, stacked]
+
+
 def test_a_decorator_can_supply_or_consume_arguments(declare, run_until_empty):
     def send_by_position(client, /, order_id, note=""):
         return send(client, order_id, note)
 
-    handles = [declare(f"tests.{each.__name__}")(each(send)).enqueue(7) for each in (explicit, consumes_context)]
-    handles += [declare("tests.by_position")(supplies_first(send_by_position)).enqueue(7)]
+    handles = [declare(f"tests.{each.__name__}")(each(send)).enqueue(7) for each in SUPPLYING]
     handles += [
-        declare(f"tests.{each.__name__}")(each(send)).enqueue(order_id=7)
-        for each in (supplies_first, supplies_keyword, stacked)
+        declare(f"tests.keyword.{each.__name__}")(each(send)).enqueue(order_id=7)
+        for each in (*SUPPLYING, changes_args, unpacks_others)
+    ]
+    handles += [
+        declare(f"tests.position.{each.__name__}")(each(send_by_position)).enqueue(7)
+        for each in (supplies_first, stacked, changes_args, unpacks_others, supplies_to_unknown)
     ]
     handles += [
         declare(f"tests.{each.__name__}")(each(send)).enqueue(order_id=7, account="client")
@@ -110,7 +145,7 @@ def test_a_decorator_can_supply_or_consume_arguments(declare, run_until_empty):
 
     run_until_empty()
 
-    assert [each.result() for each in handles] == [["client", 7, ""]] * 9
+    assert [each.result() for each in handles] == [["client", 7, ""]] * 20
 
 
 def declares_signature(function):
@@ -119,19 +154,25 @@ def declares_signature(function):
     return wrapper
 
 
-@pytest.mark.parametrize("decorator", [explicit, declares_signature, transaction.atomic])
+@pytest.mark.parametrize("decorator", [*SUPPLYING, passes_on, declares_signature, transaction.atomic])
 @pytest.mark.parametrize("arguments", [{}, {"order_id": "7"}, {"order_id": 7, "nite": ""}])
-def test_arguments_are_checked_if_the_wrapper_has_a_known_signature(declare, decorator, arguments):
+def test_the_other_arguments_are_still_checked(declare, decorator, arguments):
     with pytest.raises(InvalidArguments):
         declare()(decorator(send)).s(**arguments)
 
 
-def test_a_call_is_treated_alike_with_and_without_the_source_of_the_decorator(declare):
+def test_any_names_are_accepted_without_the_source_of_the_decorator(declare):
     namespace = {"wraps": wraps}
     exec(inspect.getsource(supplies_first), namespace)
 
-    for name, decorator in (("tests.source", supplies_first), ("tests.no_source", namespace["supplies_first"])):
-        assert declare(name)(decorator(send)).s(nite="").arguments == {"nite": ""}
+    assert declare()(namespace["supplies_first"](send)).s(nite="").arguments == {"nite": ""}
+
+
+def test_the_unique_key_is_the_same_whether_or_not_the_decorator_is_understood(declare, broker_database):
+    first = declare(unique=True)(unpacks_others(send, others=())).enqueue(None, 7)
+    registry.forget("tests.send")
+
+    assert declare(unique=True)(passes_on(send)).enqueue(None, 7).id == first.id
 
 
 def test_argument_forwarded_by_decorator_keeps_its_position(declare):
