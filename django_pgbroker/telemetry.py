@@ -101,11 +101,6 @@ def end_error_loop(record: logging.LogRecord) -> bool:
     """A log filter that lowers an error to a warning if it is about the report of a failed report."""
     if record.levelno < logging.ERROR or not _is_about_last_report.get():
         return True
-    return lower_to_warning(record)
-
-
-def lower_to_warning(record: logging.LogRecord) -> bool:
-    """Make the record a warning, and return whether its logger takes warnings."""
     record.levelno, record.levelname = logging.WARNING, logging.getLevelName(logging.WARNING)
     return logging.getLogger(record.name).isEnabledFor(logging.WARNING)
 
@@ -114,7 +109,7 @@ logger = get_logger("django_pgbroker")
 logger.addFilter(end_error_loop)
 
 
-def find_handlers(found: logging.Logger, skip: type = logging.NullHandler) -> list[logging.Handler]:
+def find_handlers(found: logging.Logger, skip: type | tuple[()] = logging.NullHandler) -> list[logging.Handler]:
     """Return the handlers that receive a logger's records."""
     inherited = find_handlers(found.parent, skip) if found.propagate and found.parent else []
     return [handler for handler in found.handlers if not isinstance(handler, skip)] + inherited

@@ -9,6 +9,7 @@ import logging
 import sys
 from collections.abc import Mapping, Sequence
 from functools import cache
+from types import FunctionType
 from typing import TYPE_CHECKING, Any
 from weakref import ReferenceType
 
@@ -114,10 +115,14 @@ def has_receivers(name: str) -> bool:
 
 
 def is_logged() -> bool:
-    """Return whether a logging handler would take the framework's INFO and DEBUG records.
+    """Return whether anything would see the framework's INFO and DEBUG records.
 
     With Django's default logging and ``DEBUG`` off, they are created and then dropped, which costs more than a job.
     """
+    # Error trackers and monitoring agents replace this method to read records without a handler.
+    method = logging.Logger.callHandlers
+    if type(method) is not FunctionType or method.__globals__ is not vars(logging):
+        return True
     for logger in LOGGERS:
         for handler in find_handlers(logger) if logger.isEnabledFor(logging.INFO) else ():
             if handler.level <= logging.INFO and (RequireDebugTrue not in map(type, handler.filters) or settings.DEBUG):

@@ -10,6 +10,7 @@ from typing import Any
 from asgiref.sync import iscoroutinefunction, sync_to_async
 from django.db import transaction
 from django.utils import timezone
+from django.utils.log import AdminEmailHandler
 
 from django_pgbroker import telemetry
 from django_pgbroker.backend.framework import (
@@ -44,19 +45,29 @@ from django_pgbroker.signals import job_dead
 from django_pgbroker.worker.handlers.context import JobContext
 from django_pgbroker.worker.handlers.executor import take_value
 
-reports_dead_letters = lazy_function("django_pgbroker.operations.alerts.channels.reports_dead_letters")
+_mails_dead_letters = lazy_function("django_pgbroker.operations.alerts.channels.mails_dead_letters")
 
 
 def _leave_to_alerts(record: logging.LogRecord) -> bool:
-    """Lower the framework's error about one of our tasks to a warning, or ``ADMINS`` get an email for each task."""
-    if (
-        record.levelno >= logging.ERROR
-        and record.exc_info
-        and record.exc_info[0] is JobFailed
-        and reports_dead_letters()
-    ):
-        return telemetry.lower_to_warning(record)
+    """Keep the framework's error about a dead letter from Django's error emails, if an alert is mailed for it."""
+    error = record.exc_info[1] if record.exc_info else None
+    if isinstance(error, JobFailed) and error.state == JobState.DEAD.label and _mails_dead_letters():
+        record.pgbroker_has_alert = True
+        handlers = telemetry.find_handlers(logging.getLogger(record.name))
+        for handler in handlers:
+            handlers += getattr(getattr(handler, "listener", None), "handlers", ())  # Of a QueueHandler.
+            if _mails_admins(type(handler)):
+                handler.addFilter(_has_no_alert)
     return True
+
+
+def _mails_admins(kind: type) -> bool:
+    """A subclass that overrides these methods may send its messages elsewhere."""
+    return all(getattr(kind, name, None) is getattr(AdminEmailHandler, name) for name in ("emit", "send_mail"))
+
+
+def _has_no_alert(record: logging.LogRecord) -> bool:
+    return not hasattr(record, "pgbroker_has_alert")
 
 
 # The Tasks framework and its backport log each failed task as an error.

@@ -1,8 +1,12 @@
 """Error mail that is sent by a failing job doesn't cause more error mail forever."""
 
 import logging
+from logging.handlers import QueueHandler, QueueListener
+from queue import Queue
 
+import django
 import pytest
+from django.utils.log import AdminEmailHandler
 
 from django_pgbroker import job, outbox
 from django_pgbroker.testing import run_jobs
@@ -70,14 +74,50 @@ def test_mail_loop_through_outbox_is_bounded(settings, mail_errors):
 
 
 @pytest.mark.parametrize(
-    ("alerts", "errors"),
-    [({"enabled": True}, 0), ({"enabled": False}, 3), ({"enabled": True, "exclude": ["dead_letters"]}, 3)],
+    ("alerts", "emails"),
+    [
+        ({}, 0),
+        ({"enabled": False}, 3),
+        ({"exclude": ["dead_letters"]}, 3),
+        ({"recipients": [], "webhooks": ["https://chat.example.com/hook"]}, 3),
+    ],
 )
-def test_failed_tasks_send_no_email_each_if_alerts_report_them(settings, configure, caplog, alerts, errors):
-    settings.PGBROKER = {**settings.PGBROKER, "ALERTS": {"recipients": ["ops@example.com"], **alerts}}
+@pytest.mark.parametrize("is_queued", [False, True])
+def test_a_failed_task_is_an_error_but_is_not_mailed_twice(
+    settings, configure, monkeypatch, mailoutbox, *, alerts, emails, is_queued
+):
+    settings.PGBROKER = {**settings.PGBROKER, "ALERTS": {"recipients": ["ops@example.com"], "enabled": True, **alerts}}
+    settings.ADMINS = ["ops@example.com"] if django.VERSION >= (6, 0) else [("Ops", "ops@example.com")]
     configure(max_attempts=1)
+    posted = []
+
+    class ChatHandler(AdminEmailHandler):
+        def emit(self, record):
+            posted.append(record.levelno)
+
+    handlers, queued = [AdminEmailHandler(), ChatHandler()], QueueHandler(Queue())
+    queued.listener = QueueListener(queued.queue, *handlers)
+    for each in (*handlers, queued):
+        each.setLevel(logging.ERROR)
+    monkeypatch.setattr(logging.getLogger(PACKAGE), "handlers", [queued] if is_queued else handlers)
+    monkeypatch.setattr(logging.getLogger(PACKAGE), "propagate", False)
     for _ in range(3):
         task(functions.send_email).enqueue("text")
+
     assert count_dead_letters() == 3
-    levels = [each.levelno for each in caplog.records if each.name == PACKAGE and each.exc_info]
-    assert (len(levels), levels.count(logging.ERROR)) == (3, errors)
+    queued.listener.start()
+    queued.listener.stop()
+    assert (posted, len(mailoutbox)) == ([logging.ERROR] * 3, emails)
+
+
+def test_an_agent_that_patches_logging_sees_a_task_succeed(configure, monkeypatch, caplog):
+    configure()
+    seen = []
+    caplog.set_level(logging.INFO, PACKAGE)
+    monkeypatch.setattr(logging.getLogger(PACKAGE), "propagate", False)
+    monkeypatch.setattr(logging.Logger, "callHandlers", lambda _logger, record: seen.append(record.name))
+
+    task(functions.add).enqueue(1, 2)
+    run_jobs()
+
+    assert seen.count(PACKAGE) == 2

@@ -3,14 +3,17 @@
 import logging
 import logging.handlers
 import queue
-from contextlib import contextmanager
+import threading
+from contextlib import contextmanager, nullcontext
 from copy import copy
 from itertools import count
 
 import pytest
-from django.utils.log import RequireDebugTrue
+from django.core.cache import cache
+from django.utils.log import CallbackFilter, RequireDebugTrue
 
 from django_pgbroker.worker.handlers.context import JobLogger
+from django_pgbroker.worker.handlers.job_log import job_log
 from django_pgbroker.worker.handlers.log_capture import JobLogHandler, LogTarget, log_target
 
 names = (f"shop.module{number}" for number in count())
@@ -222,3 +225,115 @@ def test_a_filter_sees_the_caller_of_ctx_logger():
         ctx_logger.warning("warning")
 
     assert callers == ["test_a_filter_sees_the_caller_of_ctx_logger"] * 2
+
+
+@pytest.mark.parametrize("verbosity", [nullcontext, job_log.enabled], ids=["default", "verbose"])
+def test_a_job_can_call_basic_config(logger, verbosity):
+    with job() as (_, saved), verbosity():
+        logger.warning("before")
+        logging.basicConfig(handlers=[output := Output(mask)], level=logging.INFO)
+        logger.info("hunter2")
+
+    assert (output.lines, saved) == (["***"], ["before", "***"])
+
+
+@pytest.mark.parametrize("propagate", [True, False])
+def test_each_job_can_add_a_handler_to_a_new_logger_unless_it_has_one(propagate):
+    output = Output()
+    with job() as (_, saved):
+        logger = logging.getLogger(next(names))
+        logger.propagate = propagate
+        for message in ("first", "second"):
+            if not logger.hasHandlers():
+                logger.addHandler(output)
+            logger.warning(message)
+            logger.removeHandler(output)
+            JobLogHandler.attach()
+
+    assert output.lines == saved == ["first", "second"]
+
+
+def test_a_record_with_handlers_on_several_loggers_is_saved_once(logger):
+    logger.addHandler(Output())
+    with job() as (_, saved):
+        logger.warning("first")
+        logging.root.addHandler(Output(mask))
+        logger.warning("hunter2")
+
+    assert saved == ["first", "***"]
+
+
+SEEN = set()
+
+
+class InInstance(logging.Filter):
+    def __init__(self):
+        self.lock, self.seen = threading.Lock(), {}
+
+    def filter(self, record):
+        with self.lock:
+            return self.count(record.getMessage()) == 1
+
+    def count(self, message):
+        times = self.seen.setdefault(message, [])
+        times.append(1)
+        return len(times)
+
+
+class InBaseClassWithMask(InInstance):
+    def filter(self, record):
+        return mask(record) and super().filter(record)
+
+
+class InClass(logging.Filter):
+    last = None
+
+    def filter(self, record):
+        last, type(self).last = self.last, record.getMessage()
+        return last != self.last
+
+
+def in_global(record):
+    is_new = record.getMessage() not in SEEN
+    SEEN.add(record.getMessage())
+    return is_new
+
+
+def in_closure():
+    seen = {}
+
+    def is_new(record):
+        seen[record.msg] = seen.get(record.msg, 0) + 1
+        return seen[record.msg] == 1
+
+    return is_new
+
+
+def in_cache(record):
+    record.is_new = cache.add(record.getMessage(), 1)
+    return record.is_new
+
+
+@pytest.mark.parametrize(
+    "make_filter",
+    [InInstance, InBaseClassWithMask, InClass, in_closure, lambda: in_global, lambda: CallbackFilter(in_cache)],
+)
+@pytest.mark.parametrize("place", ["handler", "behind a queue", "logger"])
+def test_a_filter_that_drops_repeats_lets_the_first_through(monkeypatch, make_filter, place):
+    messages, filters = [next(names) for _ in range(20)], [make_filter(), mask]
+    output, queued = Output(*[] if place == "logger" else filters), logging.handlers.QueueHandler(queue.Queue())
+    queued.listener = logging.handlers.QueueListener(queued.queue, output)
+
+    with job(queued if place == "behind a queue" else output) as (ctx_logger, saved):
+        if place == "logger":
+            monkeypatch.setattr(ctx_logger.logger, "filters", filters)
+        ctx_logger.info("hunter2")
+        for message in messages:
+            ctx_logger.info(message)
+            ctx_logger.error(message)
+            ctx_logger.error(message)
+    queued.listener.start()
+    queued.listener.stop()
+
+    assert output.lines == messages
+    assert set(saved) == {"***", *messages}

@@ -23,7 +23,6 @@ from django_pgbroker.contrib.celery.publishing import find_job_queue
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.runtime.lifecycle import WorkerEvent
 from django_pgbroker.runtime.names import declare_names
-from django_pgbroker.worker.handlers.job_log import job_log
 
 if TYPE_CHECKING:
     from django_pgbroker.worker.options import WorkerOptions
@@ -124,7 +123,7 @@ def _set_up_logging(app: Any) -> None:
 
 def _print_if_unhandled(logger: logging.Logger, formatter: logging.Formatter) -> None:
     """Python prints warnings that have no handler, but Celery gives its loggers a ``NullHandler``."""
-    if all(each is job_log.root_console for each in telemetry.find_handlers(logger)):
+    if not telemetry.find_handlers(logger):
         handler = logging.StreamHandler()
         handler.setFormatter(formatter)
         logger.addHandler(handler)

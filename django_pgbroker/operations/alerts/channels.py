@@ -127,8 +127,9 @@ def are_alerts_enabled() -> bool:
     return not (django_settings.DEBUG or are_tests_running()) if enabled is None else enabled
 
 
-def reports_dead_letters() -> bool:
-    return are_alerts_enabled() and AlertKind.DEAD_LETTERS in get_alert_settings().kinds and bool(list_channels())
+def mails_dead_letters() -> bool:
+    has_email = any(isinstance(each, EmailChannel) for each in list_channels())
+    return are_alerts_enabled() and AlertKind.DEAD_LETTERS in get_alert_settings().kinds and has_email
 
 
 class Delivery:

@@ -38,7 +38,7 @@ from django_pgbroker.runtime.running_job import enter_job
 from django_pgbroker.runtime.session_limits import find_exceeded, limit_sessions
 from django_pgbroker.runtime.tracing import find_tracer
 from django_pgbroker.tenancy import Scoped, scope_of_chunk
-from django_pgbroker.worker.handlers import log_capture
+from django_pgbroker.worker.handlers import log_capture, log_tap
 from django_pgbroker.worker.handlers.atomic import AtomicLink, run_atomic
 from django_pgbroker.worker.handlers.changed_code import ArgumentLoader, NotStarted, may_have_old_limit_keys
 from django_pgbroker.worker.handlers.chunk import ChunkJob, ChunkResults
@@ -315,7 +315,7 @@ class Executor:
     def _log_target_of(self, claim: ClaimedJob) -> log_capture.LogTarget | None:
         if self._add_log_line is None:
             return None
-        log_capture.JobLogHandler.attach()
+        log_tap.JobLogHandler.attach()
         return log_capture.LogTarget(self._add_log_line, claim)
 
     def _context_of(self, job_type: JobType, claim: ClaimedJob) -> JobContext:

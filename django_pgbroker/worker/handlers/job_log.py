@@ -2,11 +2,12 @@
 
 import logging
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
+from django_pgbroker.worker.handlers import log_tap
 from django_pgbroker.worker.handlers.context import JobContext
 from django_pgbroker.worker.handlers.link import Directory
 
@@ -16,35 +17,46 @@ class _Console(logging.StreamHandler):  # type: ignore[type-arg]
 
     def filter(self, record: logging.LogRecord) -> bool:
         handlers = telemetry.find_handlers(logging.getLogger(record.name))
-        if any(each.level <= record.levelno for each in handlers if not isinstance(each, _Console)):
-            return False
-        return self is next((each for each in handlers if isinstance(each, _Console)), self)
+        return not any(each.level <= record.levelno for each in handlers if each is not self)
+
+
+def _misses_root(record: logging.LogRecord) -> bool:
+    logger = logging.getLogger(record.name)
+    while logger.propagate and logger.parent:
+        logger = logger.parent
+    return logger is not logging.root
 
 
 class JobLog:
     """Callers check ``is_enabled`` first. A logging handler that raises never affects a job."""
 
     is_enabled = False
-    root_console: logging.Handler | None = None
 
     @contextmanager
     def enabled(self) -> Iterator[None]:
         """Log at INFO in this process. Use standard error if the project has no logging handler for a message."""
-        self.root_console = _Console()
-        self.root_console.setFormatter(logging.Formatter(logging.BASIC_FORMAT))
-        consoles = {telemetry.logger: _Console(), logging.getLogger(): self.root_console}
-        former_levels = {logger: logger.level for logger in consoles}
-        for logger, console in consoles.items():
-            logger.addHandler(console)
-            logger.setLevel(min(logger.getEffectiveLevel(), logging.INFO))
-        self.is_enabled = True
-        try:
+        own_console, root_console = _Console(), _Console()
+        root_console.setFormatter(logging.Formatter(logging.BASIC_FORMAT))
+
+        def print_others(record: logging.LogRecord) -> None:
+            if not _misses_root(record):
+                root_console.handle(record)
+
+        with ExitStack() as undo:
+            for logger in (telemetry.logger, logging.root):
+                undo.callback(logger.setLevel, logger.level)
+                logger.setLevel(min(logger.getEffectiveLevel(), logging.INFO))
+            telemetry.logger.addHandler(own_console)
+            undo.callback(telemetry.logger.removeHandler, own_console)
+            log_tap.observers[print_others] = lambda _handler: None
+            undo.callback(log_tap.observers.pop, print_others)
+            log_tap.JobLogHandler.attach()
+            if fallback := logging.lastResort:  # It would print the warnings a second time.
+                fallback.addFilter(_misses_root)
+                undo.callback(fallback.removeFilter, _misses_root)
+            self.is_enabled = True
+            undo.callback(setattr, self, "is_enabled", False)
             yield
-        finally:
-            self.is_enabled = False
-            for logger, console in consoles.items():
-                logger.setLevel(former_levels[logger])
-                logger.removeHandler(console)
 
     def started(self, ctx: JobContext) -> None:
         message = f"{ctx.job_type} started (attempt {ctx.attempt} of {ctx.max_attempts})."

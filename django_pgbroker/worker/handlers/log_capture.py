@@ -1,4 +1,4 @@
-"""Copy the log records of a running job to its worker, with a logging handler that runs after the project's own."""
+"""Copy the log records of a running job to its worker, as the project's filters leave them."""
 
 import logging
 import threading
@@ -17,6 +17,8 @@ from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.redaction import redact
 from django_pgbroker.domain.text import abridge
+from django_pgbroker.worker.handlers.log_filters import copy_filter
+from django_pgbroker.worker.handlers.log_tap import JobLogHandler, TapFilter, observers
 
 #: The logger of ``ctx.logger`` has this prefix, followed by the job type.
 LOGGER_PREFIX = "django_pgbroker.jobs."
@@ -34,48 +36,17 @@ class LogTarget(NamedTuple):
 log_target: ContextVar[LogTarget | None] = ContextVar("pgbroker_log_target", default=None)
 
 
-class JobLogHandler(logging.NullHandler):
-    """The last handler of the root logger, and of each logger that doesn't propagate.
+def _observe(record: logging.LogRecord) -> None:
+    if record.name != telemetry.logger.name:
+        _save(record, was_dispatched=True)
 
-    It is a ``NullHandler`` because it prints nothing and needs no lock, and libraries that look for output skip those.
-    """
 
-    _logger_count = 0
+def _watch_filters(handler: logging.Handler) -> None:
+    if handler.filters and type(handler.filters[-1]) is not _Passed:
+        handler.filters = [*_own_filters(handler), _Passed()]
 
-    def __init__(self, logger: logging.Logger) -> None:
-        super().__init__()
-        self._logger = logger
 
-    @classmethod
-    def attach(cls) -> None:
-        """Call this before each job, because imports and earlier jobs can configure logging again."""
-        loggers = telemetry.get_named_loggers()
-        if len(loggers) == cls._logger_count and cls._is_last(logging.root):
-            return
-        cls._logger_count = len(loggers)
-        for logger in (logging.root, *list(loggers.values())):
-            if not isinstance(logger, logging.Logger):
-                continue
-            for handler in logger.handlers:
-                if handler.filters and _Passed not in map(type, handler.filters):
-                    handler.addFilter(_Passed())
-            if _ends_propagation(logger) and not cls._is_last(logger):
-                # A new list, because other threads may be iterating over this one.
-                logger.handlers = [*(each for each in logger.handlers if type(each) is not cls), cls(logger)]
-
-    @classmethod
-    def _is_last(cls, logger: logging.Logger) -> bool:
-        return cls in map(type, logger.handlers[-1:])
-
-    def handle(self, record: logging.LogRecord) -> bool:
-        if _ends_propagation(self._logger):
-            # Python only prints a record that finds no handler, and it counts this one.
-            fallback = logging.lastResort
-            if fallback and record.levelno >= fallback.level and not _find_handlers(record):
-                fallback.handle(record)
-            if record.name != telemetry.logger.name:
-                _save(record, was_dispatched=True)
-        return True
+observers[_observe] = _watch_filters
 
 
 class JobLogOnly(logging.Logger):
@@ -98,20 +69,17 @@ class _Passed(threading.local):
         return True
 
 
-def _ends_propagation(logger: logging.Logger) -> bool:
-    return not (logger.propagate and logger.parent)
-
-
-def _find_handlers(record: logging.LogRecord) -> list[logging.Handler]:
-    return telemetry.find_handlers(logging.getLogger(str(record.name)), skip=JobLogHandler)
+def _own_filters(filterer: logging.Filterer) -> list[Any]:
+    return [each for each in filterer.filters if not isinstance(each, _Passed | TapFilter)]
 
 
 def _save(record: logging.LogRecord, *, was_dispatched: bool) -> None:
     if (target := log_target.get()) is None:
         return
     try:
-        filtered: Any = record if was_dispatched else logging.getLogger(record.name).filter(record)
-        filtered = filtered and _apply_filters(filtered, _find_handlers(record), was_dispatched)
+        logger = logging.getLogger(str(record.name))
+        filtered = record if was_dispatched else _run_filters(logger, record)
+        filtered = filtered and _apply_filters(filtered, telemetry.find_handlers(logger, JobLogHandler), was_dispatched)
     except Exception as error:
         filtered = _with_message(record, f"Could not filter a message: {type(error).__name__}")
     if filtered:
@@ -142,12 +110,12 @@ def _apply_filters(
     return filtered if is_accepted else None
 
 
-def _run_filters(handler: logging.Handler, record: logging.LogRecord) -> logging.LogRecord | None:
-    """Use copies, so that a filter doesn't count a record that its handler never received."""
-    if not handler.filters:
+def _run_filters(owner: logging.Filterer, record: logging.LogRecord) -> logging.LogRecord | None:
+    """Use copies, so that a filter doesn't count a record twice, or one that its handler never received."""
+    if not (filters := _own_filters(owner)):
         return record
     filterer = logging.Filterer()
-    filterer.filters = [copy(each) for each in handler.filters if not isinstance(each, _Passed)]
+    filterer.filters = [each for each in map(copy_filter, filters) if each is not None]
     return cast("logging.LogRecord", filterer.filter(copy(record))) or None
 
 
