@@ -14,6 +14,7 @@ from django_pgbroker.checks import check_settings
 from django_pgbroker.in_process.runner import InProcessWorkers
 from django_pgbroker.management.startup import report
 from django_pgbroker.models import Schedule
+from django_pgbroker.operations.schedules import working_copy
 from django_pgbroker.operations.schedules.health import lacks_scheduler
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.connections import open_connection
@@ -84,6 +85,59 @@ def test_a_process_syncs_with_debug_and_warns_without(declare, settings, caplog,
 
     assert stored() == ({"changed": "0 0 2 1 *", "new": "0 0 1 1 *"} if debug else before)
     assert len(logged(caplog, "schedule.out_of_sync")) == (not debug)
+
+
+@pytest.fixture
+def start_in(declare, settings, monkeypatch, tmp_path):
+    """Return a function that acts as a new process of a working copy: a worker with ``DEBUG``, or ``migrate``."""
+    settings.DEBUG = True
+
+    def start_in(folder, kind="scheduler", **days):
+        monkeypatch.setattr(working_copy, "_synced", {})
+        monkeypatch.setattr(working_copy, "cache_from_source", str)
+        monkeypatch.setattr("example_project.settings.__file__", str(tmp_path / folder / "settings.py"))
+        declare(**{name: DAILY | {"cron": f"0 0 {day} 1 *"} for name, day in days.items()})
+        if kind == "migrate":
+            sync_schedules()
+        else:
+            with running(kind):
+                pass
+        return {name: int(cron.split()[2]) for name, cron in stored().items()}
+
+    return start_in
+
+
+@pytest.mark.parametrize("has_run_before", [False, True])
+def test_older_code_with_debug_undoes_nothing_and_warns(start_in, caplog, has_run_before):
+    start_in("old" if has_run_before else "new", changed=1, removed=1)
+    deployed = start_in("new", "migrate", changed=2, added=1)
+
+    for kind in ("worker", "scheduler"):
+        assert start_in("old", kind, changed=1, removed=1) == deployed == {"changed": 2, "added": 1}
+    assert len(logged(caplog, "schedule.out_of_sync")) == 2
+
+
+def test_a_developers_edits_take_effect_beside_the_schedules_of_others(start_in):
+    start_in("mine", changed=1, removed=1)
+    start_in("theirs", changed=1, removed=1, other=1)
+
+    assert start_in("mine", changed=2, added=1) == {"changed": 2, "added": 1, "other": 1}
+    assert start_in("mine", removed=3) == {"removed": 3, "other": 1}
+    assert start_in("mine") == {"other": 1}
+
+
+def test_a_schedule_that_only_migrate_has_seen_is_changed_but_not_removed(start_in):
+    start_in("mine", "migrate", changed=1, newer=1)
+
+    assert start_in("mine", changed=2) == {"changed": 2, "newer": 1}
+
+
+def test_a_damaged_record_removes_nothing(start_in, tmp_path):
+    start_in("mine", kept=1)
+    [record] = tmp_path.rglob("*.json")
+    record.write_text("[[1")
+
+    assert start_in("mine", added=1) == {"kept": 1, "added": 1}
 
 
 def test_removing_the_last_schedule_takes_effect(declare):

@@ -21,7 +21,7 @@ from django_pgbroker.operations.doctor.schedules import compare_declared_schedul
 from django_pgbroker.operations.doctor.workers import find_unserved_queues, list_undeclared_types
 from django_pgbroker.operations.schedules.health import lacks_scheduler
 from django_pgbroker.operations.schedules.occurrences import find_queues
-from django_pgbroker.operations.schedules.sync import list_declared
+from django_pgbroker.operations.schedules.sync import list_declared, sync_edits
 from django_pgbroker.operations.schedules.sync_report import describe_sync
 from django_pgbroker.operations.setup.installation import try_to_sync_schedules
 from django_pgbroker.registry import registry
@@ -105,7 +105,7 @@ def _sync_if_debugging(databases: Sequence[str], disconnect: Callable[[], None],
     for database in databases:
         # The worker reports an unreachable database, and waits for it.
         with suppress(Error), all_tenants(), committing(database):
-            for line in describe_sync(try_to_sync_schedules(database)):
+            for line in describe_sync(try_to_sync_schedules(database, sync=sync_edits)):
                 write(line)
     disconnect()
 

@@ -27,6 +27,7 @@ from django_pgbroker.operations.schedules.changes import (
 )
 from django_pgbroker.operations.schedules.occurrences import check_target, find_queues, require_local_queues
 from django_pgbroker.operations.schedules.sync_report import SyncReport as SyncReport  # noqa: PLC0414
+from django_pgbroker.operations.schedules.working_copy import WorkingCopy
 from django_pgbroker.registry import registry
 from django_pgbroker.store.errors import EnqueueConflict, is_lock_timeout
 from django_pgbroker.store.schedules.definitions import (
@@ -74,7 +75,7 @@ def _belongs_in(database: str, declared: DeclaredSchedule) -> bool:
 def sync_schedules(*, using: str | None = None, source: str = "code") -> SyncReport:
     """Sync the schedules declared in code to the database, in one transaction.
 
-    `migrate` calls this for you, and so does a worker that starts with `DEBUG` on.
+    `migrate` calls this for you.
 
     It only changes schedules that belong to this project's `SCHEDULE_OWNER`, never ones created manually. Disabled
     schedules stay disabled. If a schedule's run times change, they apply from now on. A schedule that has ended can
@@ -101,15 +102,23 @@ def sync_schedules(*, using: str | None = None, source: str = "code") -> SyncRep
     return total
 
 
-def _sync_database(alias: str, requester: Actor) -> SyncReport:
+def sync_edits(*, using: str) -> SyncReport:
+    """Create missing schedules, but change or remove only those that were edited in this working copy."""
+    return _sync_database(using, read_actor(get_settings().schedule_owner, "code", None), only_edits=True)
+
+
+def _sync_database(alias: str, requester: Actor, *, only_edits: bool = False) -> SyncReport:
     declared, gateway = list_declared(alias), open_caller_gateway(alias)
     run = ActionRun(actions.SYNC_SCHEDULE, requester, gateway)
-    report = _sync_skipping_locked(run, declared) or _sync_skipping_locked(run, declared)
+    working_copy = WorkingCopy(alias)
+    edits = working_copy if only_edits else None
+    report = _sync_skipping_locked(run, declared, edits) or _sync_skipping_locked(run, declared, edits)
     if report is None:
         raise EnqueueConflict(
             "A schedule with the same name was created after this transaction took its snapshot. Roll back and retry "
             "the transaction."
         )
+    working_copy.remember(declared, report, is_worker=only_edits)
     for name, reason in report.refused.items():
         telemetry.warning("schedule.refused", f"Schedule {name!r} was not synced. {reason}", schedule=name)
     for name in report.held:
@@ -123,17 +132,21 @@ def _sync_database(alias: str, requester: Actor) -> SyncReport:
     return report
 
 
-def _sync_skipping_locked(run: ActionRun, declared: Sequence[DeclaredSchedule]) -> SyncReport | None:
+def _sync_skipping_locked(
+    run: ActionRun, declared: Sequence[DeclaredSchedule], edits: WorkingCopy | None
+) -> SyncReport | None:
     """Sync all schedules. If a lock times out, try again and skip the locked ones."""
     try:
-        return _sync_all(run, declared, waits=True)
+        return _sync_all(run, declared, edits, waits=True)
     except EnqueueConflict as error:
         if not is_lock_timeout(error):
             raise
-    return _sync_all(run, declared, waits=False)
+    return _sync_all(run, declared, edits, waits=False)
 
 
-def _sync_all(run: ActionRun, declared: Sequence[DeclaredSchedule], *, waits: bool) -> SyncReport | None:
+def _sync_all(
+    run: ActionRun, declared: Sequence[DeclaredSchedule], edits: WorkingCopy | None, *, waits: bool
+) -> SyncReport | None:
     """Sync in one transaction. Roll back and return ``None`` if another transaction has just taken one of the names."""
     report = SyncReport()
     timeout = LOCK_TIMEOUT_MILLISECONDS if waits else _SHORT_LOCK_TIMEOUT_MILLISECONDS
@@ -148,10 +161,13 @@ def _sync_all(run: ActionRun, declared: Sequence[DeclaredSchedule], *, waits: bo
                 former = [other for other in _list_former_keys(each) if other not in names]
                 if any(other in busy for other in (key, *former)):
                     continue
+                if edits and key in by_key and by_key[key].owner == run.actor.name and not edits.has_edited(each):
+                    continue
                 if key not in by_key and (old := next((other for other in former if other in by_key), None)):
                     by_key[key] = _rename(run, by_key.pop(old), each.name)
                 _sync(run, each, by_key.get(key), report, waits=waits)
-            _remove(run, [found for key, found in by_key.items() if key not in names], report)
+            undeclared = [key for key in by_key if key not in names and (not edits or edits.may_remove(key))]
+            _remove(run, [by_key[key] for key in undeclared], report)
     except IntegrityError:
         return None
     return report

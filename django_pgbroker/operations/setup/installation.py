@@ -116,11 +116,13 @@ def _sync_limits(alias: str) -> None:
             raise
 
 
-def try_to_sync_schedules(alias: str, on_error: Callable[[str], object] = lambda message: None) -> SyncReport:
+def try_to_sync_schedules(
+    alias: str, on_error: Callable[[str], object] = lambda message: None, sync: Callable[..., SyncReport] = _sync
+) -> SyncReport:
     """Log a failure instead of raising it, because an invalid schedule must not stop a deploy or a worker."""
     try:
         if alias in get_settings().databases and (declares_schedules() or _has_synced_schedules(alias)):
-            return _sync(using=alias)
+            return sync(using=alias)
     except (PgbrokerError, DatabaseError) as error:
         message = f"Schedules declared in code were not synced: {error}"
         telemetry.warning("schedule.not_synced", message, database=alias)
