@@ -8,8 +8,10 @@ from hashlib import sha256
 from typing import Any
 
 import boto3  # type: ignore[import-untyped]
+from botocore.exceptions import ClientError  # type: ignore[import-untyped]
 from kombu.transport import SQS
 
+from django_pgbroker import telemetry
 from django_pgbroker.domain.errors import DeliveryFailed, MessageRejected
 from django_pgbroker.outbox.message import TOKEN, Message, find_queue, is_complete_task
 from django_pgbroker.outbox.senders.kombu_client import VirtualSender, open_connection
@@ -38,13 +40,22 @@ class _Channel(SQS.Channel):  # type: ignore[misc]
         return {}
 
     def _create_queue(self, queue_name: str, attributes: dict[str, str]) -> Any:
-        """With a wrong name, region or account, a new queue would take messages that nobody reads."""
+        missing = (
+            f"The SQS queue {queue_name!r} does not exist in {self.region}. Create it, or check the destination's "
+            "queue, region and account."
+        )
         if _CREATION_OPTIONS.isdisjoint(self.transport_options):
-            raise _MissingQueue(
-                f"The SQS queue {queue_name!r} does not exist in {self.region}. Create it, or check the destination's "
-                "queue, region and account."
-            )
-        return super()._create_queue(queue_name, attributes)
+            raise _MissingQueue(missing)
+        try:
+            created = super()._create_queue(queue_name, attributes)
+        except ClientError as error:
+            raise _MissingQueue(f"{missing} It could not be created: {error}") from error
+        telemetry.warning(
+            "outbox.queue_created",
+            f"Created the SQS queue {queue_name!r} in {self.region}. If it should have existed, check the "
+            "destination's queue, region and account.",
+        )
+        return created
 
 
 class _Transport(SQS.Transport):  # type: ignore[misc]
@@ -62,6 +73,9 @@ class SqsSender(VirtualSender):
             for name, queue in (given.get("predefined_queues") or {}).items()
         }
         options["region"] = self._choose_region(options["predefined_queues"].values())
+        # A platform sets AWS_REGION to where the code runs, which need not be where the queue's consumers look.
+        if given.get("region") or self.destination.address.hostname or options["region"] == boto3.Session().region_name:
+            options.setdefault("sqs-creation-attributes", {})
         return open_connection(self.destination, options, transport=_Transport)
 
     def _choose_region(self, queues: Collection[Mapping[str, Any]]) -> str | None:
