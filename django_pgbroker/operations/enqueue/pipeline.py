@@ -1,10 +1,11 @@
 """Store prepared jobs in the caller's transaction, then notify workers. ``store_jobs()`` lists the steps."""
 
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import nullcontext, suppress
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
+from contextvars import ContextVar
 
 from django.core.exceptions import SynchronousOnlyOperation
-from django.db import DatabaseError, IntegrityError, InterfaceError, OperationalError
+from django.db import DatabaseError, IntegrityError, InterfaceError, InternalError, OperationalError, transaction
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.job_spec import NewJob
@@ -35,6 +36,8 @@ from django_pgbroker.tenancy import Scope, require_tenant, unless_active
 _NO_CONTEXT = nullcontext()
 
 _store_inline: Callable[[Sequence[NewJob]], Stored] = lazy_function("django_pgbroker.inline.gateway.store_jobs")
+
+_committing_with_receivers: ContextVar[str | None] = ContextVar("pgbroker_committing_with_receivers", default=None)
 
 
 def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
@@ -144,10 +147,24 @@ def send_job_enqueued(alias: str, jobs: Sequence[NewJob], ids: Sequence[int]) ->
     if not job_enqueued.receivers:
         return
     for (spec, *_), job_id in zip(jobs, ids, strict=True):
-        job_enqueued.send_robust(
-            registry.find(spec.job_type), job_id=job_id, job_type=spec.job_type, queue=spec.queue, tenant=spec.tenant,
-            attempt=0, using=alias,
-        )  # fmt: skip
+        with ExitStack() as stack:
+            if alias == _committing_with_receivers.get():
+                stack.enter_context(suppress(InternalError))  # After a failed query, atomic() rolls back and raises it.
+                stack.enter_context(transaction.atomic(alias))
+            job_enqueued.send_robust(
+                registry.find(spec.job_type), job_id=job_id, job_type=spec.job_type, queue=spec.queue,
+                tenant=spec.tenant, attempt=0, using=alias,
+            )  # fmt: skip
+
+
+@contextmanager
+def committing_with_receivers(gateway: CallerGateway) -> Iterator[None]:
+    """Commit the block's jobs together with what ``job_enqueued`` writes. A receiver's failed query loses no job."""
+    with ExitStack() as stack:
+        if job_enqueued.receivers and not gateway.connection.in_atomic_block and gateway.connection.get_autocommit():
+            stack.enter_context(gateway.all_or_nothing())
+            stack.callback(_committing_with_receivers.reset, _committing_with_receivers.set(gateway.alias))
+        yield
 
 
 def _store_tags(gateway: CallerGateway, jobs: Sequence[NewJob], stored: Stored) -> None:

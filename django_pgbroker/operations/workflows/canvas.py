@@ -1,7 +1,6 @@
 """``chain()``, ``group()`` and ``chord()``, which build workflows and store them as jobs with dependencies."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import Any, Never
@@ -16,6 +15,7 @@ from django_pgbroker.domain.options import describe_unknown
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Dependency, read_failure_policy
 from django_pgbroker.operations.databases import alias_for_tenant, open_caller_gateway
 from django_pgbroker.operations.enqueue.api import enqueue_jobs
+from django_pgbroker.operations.enqueue.pipeline import committing_with_receivers
 from django_pgbroker.operations.enqueue.prepare import prepare_job, resolve_options
 from django_pgbroker.operations.enqueue.routing import choose_workflow_connection
 from django_pgbroker.operations.handles import JobHandle
@@ -298,7 +298,8 @@ def _store_all(step: Step, using: str | None) -> Tail:
     alias = using or _choose_database(step)
     # Consecutive signatures are enqueued by one call, which is atomic by itself.
     is_one_call = isinstance(step, Chain) and all(isinstance(each, Signature) for each in step.steps)
-    with nullcontext() if is_one_call else open_caller_gateway(alias).all_or_nothing():
+    gateway = open_caller_gateway(alias)
+    with committing_with_receivers(gateway) if is_one_call else gateway.all_or_nothing():
         return _WorkflowWriter(alias).store(step)
 
 
