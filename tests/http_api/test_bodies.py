@@ -11,7 +11,7 @@ from asgiref.sync import async_to_sync
 from django.core.management import CommandError, call_command
 from django.test import AsyncClient, Client
 
-from django_pgbroker import create_schedule, edit_schedule
+from django_pgbroker import ArgumentTypeWarning, InvalidArguments, clone_job, create_schedule, edit_job, edit_schedule
 from django_pgbroker.models import Job, JobPayload, Schedule
 from tests.admin.pages import list_url
 from tests.http_api.api import call, configure, enqueue
@@ -197,3 +197,27 @@ def test_an_edit_keeps_a_value_that_code_enqueued(taking):
     edit_schedule(number, definition | {"arguments": arguments}, actor="ada")
 
     assert JobPayload.objects.get().arguments == Schedule.objects.get(pk=number).definition["arguments"] == arguments
+
+
+@pytest.mark.parametrize("function", [create_schedule, edit_schedule, edit_job, clone_job])
+def test_code_gets_a_warning_for_a_nested_value_that_enqueue_accepts(taking, function):
+    job_type = taking(list[str])
+    definition = {"job": job_type.name, "every": 60, "arguments": {"value": []}}
+    is_job = function in (edit_job, clone_job)
+    target = job_type.enqueue([]).id if is_job else create_schedule("old", definition, actor="ada")
+
+    def store(value, **options):
+        change = {"arguments": {"value": value}}
+        if is_job:
+            return function(target, **change, actor="ada", **options)
+        return function("new" if function is create_schedule else target, definition | change, actor="ada", **options)
+
+    with pytest.raises(InvalidArguments):
+        store([1, None], source="command")
+    with pytest.raises(InvalidArguments):
+        store(7)
+    with pytest.warns(ArgumentTypeWarning, match=r"value\[0\]"):
+        store([1, None])
+
+    stored = JobPayload.objects.last().arguments if is_job else Schedule.objects.latest("pk").definition["arguments"]
+    assert stored == {"value": [1, None]}

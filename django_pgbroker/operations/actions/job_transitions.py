@@ -191,7 +191,7 @@ def _release(gateway: CallerGateway, jobs: Sequence[LockedJob], _options: Option
     return BatchResult(changed, {"state": JobState.PENDING.label}, woken=_queues_of(jobs))
 
 
-def _edit(gateway: CallerGateway, jobs: Sequence[LockedJob], options: Options, _actor: Actor) -> BatchResult:
+def _edit(gateway: CallerGateway, jobs: Sequence[LockedJob], options: Options, actor: Actor) -> BatchResult:
     [job] = jobs
     declared = registry.get(job.job_type)
     stored = store.find_job_to_clone(gateway, job, get_settings().default_timeout_seconds)
@@ -199,7 +199,7 @@ def _edit(gateway: CallerGateway, jobs: Sequence[LockedJob], options: Options, _
         return BatchResult([], {}, unchanged="payload no longer exists")
     if reason := _check_version(declared, stored):
         return BatchResult([], {}, unchanged=reason)
-    arguments = _encode(declared, stored, options["arguments"])
+    arguments = _encode(declared, stored, options["arguments"], actor)
     payloads = (stored.arguments, stored.spec.version), (arguments, declared.version)
     if reason := _check_sequence(declared, stored, arguments) or exchange_key(gateway, job, *payloads):
         return BatchResult([], {}, unchanged=reason)
@@ -246,7 +246,8 @@ def _clone(gateway: CallerGateway, jobs: Sequence[LockedJob], options: Options, 
         declared = registry.get(job.job_type)
         if reason := _check_version(declared, clone):
             return BatchResult([], {}, unchanged=reason)
-        arguments, spec = _encode(declared, clone, options["arguments"]), spec._replace(version=declared.version)
+        arguments = _encode(declared, clone, options["arguments"], actor)
+        spec = spec._replace(version=declared.version)
         clone = clone._replace(headers=_with_sequence(clone.headers, job.job_type, arguments))
     else:
         arguments = encrypt_payload(job.job_type, read_payload(clone.arguments), job.tenant)
@@ -267,14 +268,16 @@ def _with_sequence(headers: str | None, job_type: str, arguments: str) -> str | 
     return write_json({**json.loads(headers or "{}"), SEQUENCE_HEADER: sequence})
 
 
-def _encode(job_type: JobType, stored: NewJob, arguments: Mapping[str, object]) -> str:
+def _encode(job_type: JobType, stored: NewJob, arguments: Mapping[str, object], actor: Actor) -> str:
     """Check new arguments for a job against its handler, and return them as JSON text."""
     tenant = stored.spec.tenant
     has_redacted = any(isinstance(value, str) and value == REDACTED for value in arguments.values())
     if has_redacted and has_secrets(job_type, stored.arguments):
         former = load_for_editing(job_type, stored.arguments, stored.spec.version, tenant)
         arguments = keep_secrets(arguments, former, job_type.sensitive)
-    bound = read_entered(job_type, arguments, load_former=lambda: [load_key_arguments(job_type, stored.arguments)])
+    bound = read_entered(
+        job_type, arguments, load_former=lambda: [load_key_arguments(job_type, stored.arguments)], source=actor.source
+    )
     if job_type.check_change:
         job_type.check_change(load_key_arguments(job_type, stored.arguments), bound)
     return dump_arguments(job_type, bound, get_settings(), tenant)

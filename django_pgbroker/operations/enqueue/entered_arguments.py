@@ -4,7 +4,13 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.errors import InvalidArguments, InvalidPayload, PayloadTooLarge
+from django_pgbroker.domain.errors import (
+    ArgumentTypeWarning,
+    InvalidArguments,
+    InvalidPayload,
+    PayloadTooLarge,
+    warn_caller,
+)
 from django_pgbroker.domain.payload import MAX_DEPTH, TYPES_KEY
 from django_pgbroker.domain.sensitive import hiding_invalid, read_encrypted
 from django_pgbroker.domain.typed.serialization import without_types
@@ -19,6 +25,7 @@ def read_entered(
     allow_stored_form: bool = True,
     load_former: Callable[[], Iterable[Mapping[str, Any]]] = tuple,
     warn: bool = True,
+    source: str | None = None,
 ) -> dict[str, object]:
     """Return arguments as their annotated types, after checking every value inside them.
 
@@ -26,6 +33,8 @@ def read_entered(
         allow_stored_form: Whether to accept class names and ciphertext. An argument whose type is named is not checked
             in depth, so the stored form can express whatever ``enqueue()`` accepts.
         load_former: Returns the arguments that are being edited. An unchanged one is not checked in depth either.
+        source: The action's origin. For ``"code"``, what only fails the check in depth is a warning, because
+            ``enqueue()`` accepts it.
 
     Raises:
         InvalidArguments: An argument is missing, unknown or of the wrong type.
@@ -40,14 +49,20 @@ def read_entered(
         if not isinstance(values, dict):
             raise InvalidPayload("arguments", f"{TYPES_KEY!r} must be an object that maps arguments to their types.")
     converted = {}
+    mismatches: list[InvalidArguments] = []
     for name, value in values.items():
         try:
             converted[name] = job_type.convert(name, value, in_depth=not (isinstance(named, dict) and name in named))
-        except InvalidArguments:
-            if not any(name in each and _is_same(each[name], value) for each in load_former()):
+        except InvalidArguments as error:
+            is_unchanged = any(name in each and _is_same(each[name], value) for each in load_former())
+            if not is_unchanged and source != "code":
                 raise
             converted[name] = job_type.convert(name, value)
-    return job_type.bind((), converted, warn=warn)
+            mismatches += [] if is_unchanged else [error]
+    bound = job_type.bind((), converted, warn=warn)
+    for mismatch in mismatches:
+        warn_caller(f"{mismatch} Convert the value or change the annotation.", ArgumentTypeWarning)
+    return bound
 
 
 def _is_same(former: object, value: object) -> bool:

@@ -78,7 +78,7 @@ def create_schedule(
     if not isinstance(is_enabled, bool):
         raise InvalidOption(f"is_enabled must be True or False, got {show_value(is_enabled)}.")
     spec = read_schedule(definition)
-    queues = check_entered_target(spec, owner, checked_name)
+    queues = check_entered_target(spec, owner, checked_name, source=source)
     require_for_queues(requester, actions.CREATE_SCHEDULE, owner, queues)
     gateway = open_caller_gateway(alias_for_queue(min(queues, default=None), using))
     require_local_queues(queues, gateway.alias)
@@ -137,7 +137,7 @@ def edit_schedule(
                 "can still disable it."
             )
         spec = read_schedule(keep_definition_secrets(spec.as_json(), json.loads(locked.definition)))
-        queues = check_entered_target(spec, locked.tenant, locked.name, json.loads(locked.definition))
+        queues = check_entered_target(spec, locked.tenant, locked.name, json.loads(locked.definition), source)
         require_for_queues(run.actor, action, locked.tenant, queues)
         require_local_queues(queues, run.gateway.alias)
         return replace_definition(run, locked, spec)

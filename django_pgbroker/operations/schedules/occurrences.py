@@ -102,11 +102,13 @@ def check_target(spec: ScheduleSpec, tenant: str, name: str) -> frozenset[str]:
     return frozenset(queues)
 
 
-def check_entered_target(spec: ScheduleSpec, tenant: str, name: str, former: Any = None) -> frozenset[str]:
+def check_entered_target(
+    spec: ScheduleSpec, tenant: str, name: str, former: Any = None, source: str | None = None
+) -> frozenset[str]:
     """Like ``check_target()``, but also check the arguments' types. ``former`` is the definition being edited."""
     unchanged = [plan["arguments"] for plan in list_planned_jobs(former)]
     for plan in _plans_of(spec):
-        read_entered(registry.get(plan.job), plan.arguments, load_former=lambda: unchanged, warn=False)
+        read_entered(registry.get(plan.job), plan.arguments, load_former=lambda: unchanged, warn=False, source=source)
     return check_target(spec, tenant, name)
 
 
