@@ -35,6 +35,7 @@ from django_pgbroker.worker.platforms import find_green_threads, refuse_windows
 # Commands need none of these modules, and only the elected process needs the worker.
 _elected = lazy_function("django_pgbroker.in_process.election.elected")
 _make_workers = lazy_function("django_pgbroker.in_process.runner.InProcessWorkers")
+_make_connection_wait = lazy_function("django_pgbroker.in_process.connections.ConnectionWait")
 _protect_forks = lazy_function("django_pgbroker.runtime.forks.protect_forks")
 _add_network_timeouts = lazy_function("django_pgbroker.runtime.network_timeouts.add_network_timeouts")
 _share_connections = lazy_function("django_pgbroker.runtime.notifier.share_connections")
@@ -65,6 +66,7 @@ class _Lifecycle:
         self._is_started = False
         self._stopped = threading.Event()
         self._workers: Any = None
+        self.connection_wait: Any = None
 
     def start(self, is_ready: Callable[[], bool] = apps.ready_event.is_set, *, is_known_server: bool = True) -> None:
         """Start once ``is_ready``. Not ``apps.ready``, which runserver also sets if the project failed to load."""
@@ -90,6 +92,8 @@ class _Lifecycle:
             return
         _add_network_timeouts()  # Requests share the settings and pools with jobs, so all processes get them alike.
         _share_connections()
+        self.connection_wait = _make_connection_wait()
+        self.connection_wait.read_limit()
         with _elected(self._stopped):
             if not self._stopped.is_set():
                 self._workers = _make_workers()
@@ -160,6 +164,8 @@ def _on_request(sender: object, **_: object) -> None:
     # The test client, which also works in a shell, has other handlers.
     if isinstance(sender, type) and issubclass(sender, WSGIHandler | ASGIHandler):
         _lifecycle.start(is_known_server=False)
+        if _lifecycle.connection_wait:
+            _lifecycle.connection_wait.wait()
 
 
 def _after_fork() -> None:

@@ -1,8 +1,10 @@
 """Tell whether other clients can get the server session of one of Django's connections."""
 
+from collections.abc import Sequence
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.pq import TransactionStatus
 
@@ -10,6 +12,8 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.runtime.connections import find_pooler
 from django_pgbroker.runtime.django_connections import transaction_status
 from django_pgbroker.runtime.poolers import Pooler, is_direct
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.sessions import ConnectionLimit, find_connection_limits
 
 #: Other backends may set up a session in ways that only reconnecting repeats.
 _RESETTABLE_ENGINES = ("django.db.backends.postgresql", "django.contrib.gis.db.backends.postgis")
@@ -47,3 +51,9 @@ def is_proxied(wrapper: BaseDatabaseWrapper) -> bool:
 def can_reset_fully(wrapper: BaseDatabaseWrapper) -> bool:
     """Return whether more than the settings can be reset. Behind a pooler, the session may be another client's."""
     return wrapper.settings_dict["ENGINE"] in _RESETTABLE_ENGINES and not is_shared(wrapper)
+
+
+def read_limits(alias: str) -> tuple[Pooler, Sequence[ConnectionLimit]]:
+    """Return the pooler and the server's connection limits. They aren't queried behind a pooler, which owns them."""
+    pooler = read_pooler(connections[alias])
+    return pooler, () if pooler.shares_sessions else find_connection_limits(CallerGateway(alias))

@@ -10,9 +10,8 @@ from django_pgbroker.domain.errors import ConfigurationError, InvalidOption
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.poolers import Pooler
-from django_pgbroker.runtime.shared_sessions import read_pooler
-from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.sessions import ConnectionLimit, find_connection_limits
+from django_pgbroker.runtime.shared_sessions import read_limits
+from django_pgbroker.store.sessions import ConnectionLimit
 from django_pgbroker.worker.handlers.events import has_outcome_callbacks
 from django_pgbroker.worker.options import WorkerOptions
 
@@ -91,14 +90,12 @@ class Budget:
 def make_budget(
     options: WorkerOptions, processes: int = 1, *, with_maintenance: bool, query_limits: bool = True
 ) -> Budget:
-    """Count the connections of ``processes`` workers. Limits are not queried behind a pooler, which owns them."""
+    """Count the connections of ``processes`` workers."""
     if options.max_connections is None:
         needed = _count(options, _size_pools(options), processes, with_maintenance=with_maintenance)
     else:
         needed = processes * (options.max_connections - options.spare_connections)
-    pooler = read_pooler(connections[options.database]) if query_limits else Pooler.NONE
-    is_known = query_limits and not pooler.shares_sessions
-    limits = find_connection_limits(CallerGateway(options.database)) if is_known else ()
+    pooler, limits = read_limits(options.database) if query_limits else (Pooler.NONE, ())
     optional = processes * options.start_connections
     return Budget(needed + optional, limits, optional, pooler)
 
