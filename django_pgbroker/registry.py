@@ -105,6 +105,8 @@ class JobType:
 
     #: Whether crashes can quarantine the type or a job. Otherwise such a job becomes a dead letter.
     can_be_quarantined: ClassVar[bool] = True
+    #: ``migrate`` doesn't import Celery's task modules.
+    is_stored_by_migrate: ClassVar[bool] = True
 
     name: str
     handler: Callable[..., Any]

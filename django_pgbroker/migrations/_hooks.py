@@ -8,9 +8,11 @@ from typing import Any, TextIO
 
 from django.apps import AppConfig
 from django.conf import settings
+from django.core.checks import run_checks
 from django.db import connections, router
 from django.db.migrations.loader import MigrationLoader
 from django.db.migrations.recorder import MigrationRecorder
+from django.db.models.signals import post_migrate
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.schema_locks import MIGRATE_LOCK
@@ -26,8 +28,10 @@ from django_pgbroker.operations.setup.installation import (
     loading_only_schedules,
     prepare_database,
 )
+from django_pgbroker.runtime.django_internals import are_tests_running
 
 _forget_inline_jobs = lazy_function("django_pgbroker.inline.memory.forget_all")
+_save_migrated_rows = lazy_function("django_pgbroker.testing.migrated_rows.save_migrated_rows")
 
 
 def reconcile_schema(*, sender: AppConfig, using: str, **_: Any) -> None:
@@ -38,6 +42,8 @@ def reconcile_schema(*, sender: AppConfig, using: str, **_: Any) -> None:
     """
     if not _is_ours(sender, using):
         return
+    if are_tests_running():
+        post_migrate.connect(_save_migrated_rows)  # Only now, so that it follows the project's receivers.
     is_migrated = (
         sender.label not in settings.MIGRATION_MODULES
         or sender.label in MigrationLoader(None, ignore_no_migrations=True).migrated_apps
@@ -86,6 +92,10 @@ def prepare_migrated_schema(
         report = prepare_database(using, on_sync_error=write)
     for line in describe_sync(report):
         write(line)
+    if get_settings().celery_beat:
+        for message in run_checks(tags=["pgbroker_beat"], include_deployment_checks=True):
+            if not message.is_silenced():
+                write(f"{message.msg} {message.hint}")
 
 
 def _is_ours(sender: AppConfig, using: str) -> bool:

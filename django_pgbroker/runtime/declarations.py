@@ -3,6 +3,10 @@
 Limits and fair queues are stored in the database after ``migrate`` and when a worker starts.
 """
 
+from contextlib import suppress
+
+from django.db import DatabaseError
+
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.failures.breakers import DeclaredBreaker, collect_breakers
 from django_pgbroker.domain.limits.declared import list_setting_limits
@@ -11,9 +15,15 @@ from django_pgbroker.lazy import lazy_function
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.enqueue_rules import sync_enqueue_rules
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.limits.definitions import declare_limits, has_limits, lock_limits
+from django_pgbroker.store.limits.definitions import (
+    add_limits,
+    declare_limits,
+    find_missing_limits,
+    has_limits,
+    lock_limits,
+)
 from django_pgbroker.store.limits.fair_queues import set_fair_queues
-from django_pgbroker.store.names import Names, add_names
+from django_pgbroker.store.names import Names, add_names, find_missing_names
 
 # Every migrate imports this module, and few projects need these.
 _share_quarantine = lazy_function("django_pgbroker.store.failures.quarantine.share_quarantine")
@@ -44,6 +54,21 @@ def sync_limits(alias: str) -> None:
         if job_type.upcasters and job_type.deduplication:
             _update_older_keys(gateway, job_type)
     sync_enqueue_rules(gateway)
+
+
+def declare_late_types(gateway: CallerGateway) -> None:
+    """Store the job types and limits that ``migrate`` leaves to workers, in case none has started yet."""
+    # A command can still show what is stored if its role can only read, or a task module needs a missing package.
+    with suppress(DatabaseError, ImportError):
+        if not (late := [each for each in registry.all() if not each.is_stored_by_migrate]):
+            return
+        with gateway.all_or_nothing(read_committed=True):
+            names = find_missing_names(gateway, Names(job_types=[each.name for each in late]))
+            limits = find_missing_limits(gateway, [limit for each in late for limit in each.limits])
+            if names or limits:
+                lock_limits(gateway)
+                add_names(gateway, names)
+                add_limits(gateway, limits, get_settings().schedule_owner)
 
 
 def _store_limits(gateway: CallerGateway) -> None:

@@ -16,6 +16,11 @@ def are_tests_running() -> bool:
     return hasattr(getattr(sys.modules.get("django.test.utils"), "_TestState", None), "saved_data")
 
 
+def is_serialized(connection: Any) -> bool:
+    """Return whether the test runner has saved the database's rows for ``serialized_rollback``."""
+    return hasattr(connection, "_test_serialized_contents")
+
+
 def atomic_blocks(connection: Any) -> list[Any]:
     """Return the ``atomic()`` blocks that are open, the outermost first."""
     blocks: list[Any] = connection.atomic_blocks

@@ -18,6 +18,7 @@ from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.testing.clock import is_frozen, set_clock
 from django_pgbroker.testing.database import is_test_database, require_test_databases
+from django_pgbroker.testing.migrated_rows import restore_migrated_rows
 
 _FIND_TABLES = """
 select relname from pg_class
@@ -70,6 +71,7 @@ def reset_for_flush(alias: str) -> None:
         require_test_databases("flush", alias)
         # A test class can start one worker for all its tests.
         with _emptied(alias, _KNOWN_TO_WORKERS if CallerGateway(alias).run_sql(_HAS_WORKER) else ()):
+            restore_migrated_rows(alias)
             declare_in_database(alias)
     flushed.add(alias)
 

@@ -8,9 +8,11 @@ from decimal import Decimal
 
 import pytest
 from asgiref.sync import async_to_sync
-from celery import Celery, Task, chain, chord, exceptions, group, signals
+from celery import Celery, Task, chain, chord, group, signals
+from celery.backends.cache import CacheBackend
+from celery.contrib.abortable import AbortableAsyncResult
 from celery.exceptions import Ignore, MaxRetriesExceededError, Reject, TaskRevokedError
-from celery.result import AsyncResult
+from celery.result import AsyncResult, GroupResult
 from django.contrib.auth.models import Group
 from django.db import OperationalError as DatabaseUnavailable
 from django.db import connection, connections, transaction
@@ -73,8 +75,23 @@ def test_delay_on_commit(echo):
         lambda t: t.app.send_task(t.name),
         lambda t: t.app.AsyncResult(t.delay().id),
         lambda t: t.app.ResultSet([t.delay()]),
+        lambda t: AsyncResult(t.delay().id),
+        lambda t: AbortableAsyncResult(t.delay().id),
+        lambda t: GroupResult("id", [AsyncResult(t.delay().id)]),
     ],
-    ids=["delay", "chain", "chunks", "group", "chord", "send_task", "by ID", "set"],
+    ids=[
+        "delay",
+        "chain",
+        "chunks",
+        "group",
+        "chord",
+        "send_task",
+        "by ID",
+        "set",
+        "own class",
+        "abortable",
+        "own group",
+    ],
 )
 def test_waiting_inside_the_transaction_raises_instead_of_hanging(echo, send):
     with transaction.atomic():
@@ -109,9 +126,12 @@ def test_an_app_on_another_broker_keeps_its_result_classes(app):
         assert (other.conf.broker_url, other.AsyncResult.get) == ("memory://", AsyncResult.get)
 
 
-def test_celerys_own_result_class_waits_inside_the_transaction(echo):
-    with transaction.atomic(), pytest.raises(exceptions.TimeoutError):
-        AsyncResult(echo.delay().id).get(timeout=0.01, interval=0.01)
+def test_the_backend_keeps_its_name_and_survives_pickling(app):
+    assert type(app.backend).__name__ == "CacheBackend"
+    assert type(pickle.loads(pickle.dumps(app.backend))) is CacheBackend
+    with pickle.loads(pickle.dumps(app)) as spawned:
+        spawned.conf.broker_url = "memory://"  # Later tests must not find it.
+        assert isinstance(spawned.backend, CacheBackend)
 
 
 def test_results_can_be_pickled(echo):

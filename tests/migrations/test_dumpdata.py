@@ -59,6 +59,9 @@ call_command("loaddata", "named.json", database="other")
 TESTS = """
 from django.contrib.auth.models import Permission
 from django.test import TransactionTestCase
+from django_pgbroker import delete_schedule
+from django_pgbroker.models import Schedule
+from django_pgbroker.testing import run_jobs
 from shop.jobs import add
 
 class First(TransactionTestCase):
@@ -66,12 +69,28 @@ class First(TransactionTestCase):
 
     def test_one(self):
         self.assertTrue(Permission.objects.filter(codename="view_job").exists())
+        delete_schedule(Schedule.objects.get(name="nightly").pk, actor="test")
+        self.assertEqual(len(run_jobs()), 1)
         add.enqueue(1, 2)
 
     test_two = test_one
 
 class Second(First):
     reset_sequences = True
+"""
+
+DATA_MIGRATION = """
+from django.db import migrations
+from django_pgbroker import create_schedule
+from shop.jobs import add
+
+def fill(*_):
+    create_schedule("nightly", {"job": "shop.add", "arguments": {"a": 1, "b": 2}, "cron": "0 0 1 1 *"}, actor="shop")
+    add.using(tenant="acme", tags=["100%"]).enqueue(40, 2)
+
+class Migration(migrations.Migration):
+    dependencies = [("django_pgbroker", "__latest__")]
+    operations = [migrations.RunPython(fill)]
 """
 
 
@@ -102,6 +121,10 @@ def test_every_kind_of_dump_loads_and_leaves_the_jobs_alone(shop):
 
 @pytest.mark.extended
 def test_serialized_rollback_works_in_cloned_test_databases(shop):
+    (migrations := shop.folder / "shop/migrations").mkdir()
+    (migrations / "__init__.py").touch()
+    (migrations / "0001_fill.py").write_text(DATA_MIGRATION)
+
     shown = shop.run("-m", "django", "test", "--noinput", "--parallel=2")
 
     assert "Cloning" in shown

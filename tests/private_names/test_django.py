@@ -186,3 +186,12 @@ def test_backend_connects_through_its_database_attribute(db, monkeypatch):
         patch.setitem(connection.settings_dict, "OPTIONS", {"pool": {"connection_class": Recording}})
         open_connection("default", "test").close()
     assert opened == [Recording]
+
+
+def test_the_test_runner_marks_a_serialized_database():
+    from inspect import getsource
+
+    from django.db.backends.base.creation import BaseDatabaseCreation
+    from django.test.utils import setup_databases
+
+    assert "._test_serialized_contents = " in getsource(setup_databases) + getsource(BaseDatabaseCreation)

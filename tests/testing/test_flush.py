@@ -3,14 +3,16 @@
 from io import StringIO
 
 import pytest
+from django.apps import apps
 from django.core.management import call_command
 from django.core.management.sql import emit_post_migrate_signal
+from django.db import connection
 from django.db.models.signals import post_migrate
 
 from django_pgbroker import create_schedule, every, job, pause_queue
 from django_pgbroker.models import Job, JobType, Queue, Schedule, Tenant
 from django_pgbroker.runtime.connections import open_connection
-from django_pgbroker.testing import cleanup, database, run_jobs
+from django_pgbroker.testing import cleanup, database, migrated_rows, run_jobs
 from tests import factories
 from tests.messages import mentions
 from tests.testing.support import query
@@ -111,3 +113,23 @@ def test_the_pytest_plugin_resets_only_what_flush_has_missed(tick):
     tick.enqueue()
     cleanup.reset_if_installed()
     assert Job.objects.exists()
+
+
+@pytest.mark.parametrize("is_serialized", [False, True])
+def test_serialized_rollback_restores_the_rows_of_data_migrations(tick, monkeypatch, is_serialized):
+    def read():
+        return [*Job.objects.values(), *Schedule.objects.filter(owner=None).values()]
+
+    create_schedule("migrated", {"job": "t.tick", "every": 60}, actor="test")
+    migrated = read()
+    monkeypatch.setattr(migrated_rows, "_migrated", set())
+    for config in apps.get_app_configs():
+        migrated_rows.save_migrated_rows(sender=config, using="default")
+    if is_serialized:
+        monkeypatch.setattr(connection, "_test_serialized_contents", "[]", raising=False)
+
+    for _ in range(2):
+        run_jobs()
+        create_schedule("own", {"job": "t.tick", "every": 60}, actor="test")
+        flush(inhibit_post_migrate=True)
+        assert read() == (migrated if is_serialized else [])

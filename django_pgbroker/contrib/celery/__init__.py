@@ -37,6 +37,7 @@ _add_step = lazy_function(f"{__name__}.consumer.step.add_step")
 _connect_receivers = lazy_function(f"{__name__}.consumer.receivers.connect_receivers")
 _connect_recording = lazy_function(f"{__name__}.recording.outcomes.connect_receivers")
 _check_celery = lazy_function(f"{__name__}.checks.check_celery")
+_check_late_entries = lazy_function(f"{__name__}.checks.check_late_entries")
 _guard_results = lazy_function(f"{__name__}.uncommitted.guard_results")
 _on_worker_event = lazy_function(f"{__name__}.worker_signals.send_worker_signals")
 _prepare_celery_worker = lazy_function(f"{__name__}.brokers.prepare_celery_worker")
@@ -50,6 +51,7 @@ def install() -> None:
     TRANSPORT_ALIASES[SCHEME] = TRANSPORT
     registry.load_later(_load)
     register(_check)
+    register(_check_beat, "pgbroker_beat", deploy=True)
     waiting_jobs_cancelled.connect(_on_cancelled)
     signals.beat_init.connect(_on_beat_init)
     signals.worker_init.connect(_on_worker_init)
@@ -73,6 +75,10 @@ def _load() -> None:
 
 def _check(**_: Any) -> list[CheckMessage]:
     return _check_celery() if list_apps() or is_in_settings() else []
+
+
+def _check_beat(**_: Any) -> list[CheckMessage]:
+    return _check_late_entries() if get_settings().celery_beat else []
 
 
 def _on_cancelled(jobs: list[Any], using: str, **_: Any) -> None:

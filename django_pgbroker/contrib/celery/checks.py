@@ -27,6 +27,7 @@ from django_pgbroker.contrib.celery import beat
 from django_pgbroker.contrib.celery.app import SCHEME, is_pgbroker_url, list_all_apps, list_apps
 from django_pgbroker.contrib.celery.internals import list_receivers, list_task_names
 from django_pgbroker.contrib.celery.job_types import has_own_strategy, uses_child_processes
+from django_pgbroker.registry import registry
 
 #: The major and minor version of the newest Celery that the tests run on.
 NEWEST_TESTED = (5, 7)
@@ -80,6 +81,22 @@ def check_celery() -> list[CheckMessage]:
     ]
     locks = [CheckWarning(message, hint=hint, id="django_pgbroker.W026") for message, hint in _find_locks(conf)]
     return [*errors, *ignored, *locks, *_check_version()]
+
+
+def check_late_entries() -> list[CheckMessage]:
+    """Import the task modules, because they can add periodic tasks. Only ``migrate`` and ``--deploy`` run this."""
+    try:
+        registry.all()
+    except Exception as error:  # A task module may need the database.
+        problems = [
+            (
+                f"The periodic tasks weren't checked, because importing the tasks failed: {error!r}.",
+                "Run `migrate` to check them.",
+            )
+        ]
+    else:
+        problems = [each for app in list_apps()[:1] for each in beat.find_problems(app)]
+    return [CheckWarning(message, hint=hint, id="django_pgbroker.W028") for message, hint in problems]
 
 
 def _check_version() -> Iterator[CheckMessage]:

@@ -49,6 +49,7 @@ class TaskJobType(JobType):
 
     #: Celery's callers wait for a result, and a quarantine would give them none.
     can_be_quarantined = False
+    is_stored_by_migrate = False
 
 
 def import_tasks(app: Any) -> None:

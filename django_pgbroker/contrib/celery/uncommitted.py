@@ -2,9 +2,11 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from functools import cache, wraps
+from functools import cache, update_wrapper, wraps
+from operator import getitem
 from typing import Any, NamedTuple
 
+from celery.app.backends import by_url
 from django.db import connections
 
 from django_pgbroker.conf import get_settings
@@ -43,10 +45,49 @@ def _find_task_ids(connection: Any) -> set[object] | None:
 
 @cache
 def guard_results(app: Any) -> None:
-    """Give an app subclasses of its result classes, which refuse to wait for an uncommitted task."""
+    """Give an app subclasses of its backend and result classes, which refuse to wait for an uncommitted task.
+
+    The backend covers results of any class, but Celery keeps one that it has already created.
+    """
+    path = _BackendPath(f"{__name__}:make_backend")
+    path.original, app.backend_cls = app.backend_cls, path
     for name, methods in _WAITING_METHODS.items():
         with suppress(AttributeError):  # A subclass of Celery has its own, read-only property.
             setattr(app, name, _make_subclass(getattr(app, name), methods))
+
+
+class _BackendPath(str):
+    """An app's ``backend_cls``. It is pickled as the original, because Celery unpickles it as ``result_backend``."""
+
+    original: Any
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return getitem, ([self.original], 0)
+
+
+def make_backend(app: Any, **_: Any) -> Any:
+    base, url = by_url(app.backend_cls.original or app.conf.result_backend, app.loader)
+    return (_guard_backend(base) if isinstance(base, type) else base)(app=app, url=url)
+
+
+@cache
+def _guard_backend(base: Any) -> Any:
+    class Backend(base):  # type: ignore[misc]
+        def wait_for_pending(self, result: Any, *args: Any, **kwargs: Any) -> Any:
+            _refuse_uncommitted(result)
+            return super().wait_for_pending(result, *args, **kwargs)
+
+        def iter_native(self, result: Any, *args: Any, **kwargs: Any) -> Any:
+            _refuse_uncommitted(result)
+            return super().iter_native(result, *args, **kwargs)
+
+        def __reduce__(self, *args: Any, **kwargs: Any) -> tuple[Any, ...]:
+            """A pickled result contains its backend."""
+            restore, arguments, *state = super().__reduce__(*args, **kwargs)
+            restore, *arguments = (base if each is Backend else each for each in (restore, *arguments))
+            return restore, tuple(arguments), *state
+
+    return update_wrapper(Backend, base, updated=())  # Monitors recognize a backend by its name.
 
 
 def _make_subclass(base: Any, methods: tuple[str, ...]) -> Any:

@@ -14,6 +14,7 @@ from django_pgbroker.operations.actions.runner import ActionRun, performing
 from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
 from django_pgbroker.operations.databases import committing, on_each_database, open_caller_gateway
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.declarations import declare_late_types
 from django_pgbroker.runtime.notifier import notify_breakers_on_commit, notify_each_on_commit
 from django_pgbroker.store.failures.quarantine import (
     LockedJobType,
@@ -160,6 +161,7 @@ def release_in_background(*, fingerprint: str, using: str, ctx: Any) -> dict[str
 def _perform_on_type(action: Action, name: str, requester: Actor, using: str | None) -> bool:
     name = check_job_type_name(name)
     with performing(action, requester, using, f"change the quarantine of job type {name!r}") as run:
+        declare_late_types(run.gateway)
         # Jobs stored under an alias run the same handler.
         rows = {each: lock_job_type(run.gateway, each) for each in sorted(registry.names_of(name))}
         if rows[name] is None:

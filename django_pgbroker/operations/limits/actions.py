@@ -24,6 +24,7 @@ from django_pgbroker.domain.validation import Duration, plain, read_integer
 from django_pgbroker.operations.actions.runner import ActionRun, performing
 from django_pgbroker.operations.actors import Actor, ActorLike, read_actor
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.declarations import declare_late_types
 from django_pgbroker.runtime.notifier import notify_each_on_commit
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits import definitions
@@ -150,6 +151,7 @@ def _changing(action: Action, name: str, actor: Actor, using: str | None) -> Ite
     check_limit_name(name)
     with performing(action, actor, using, f"change limit {show_value(name)}", **queue_or_tenant(name)) as run:
         definitions.lock_limits(run.gateway)
+        declare_late_types(run.gateway)
         name = _resolve_alias(run.gateway, name)
         stored = find_limits(run.gateway, name)
         if not (stored or _is_target(run.gateway, name)):

@@ -34,6 +34,18 @@ def declare_limits(gateway: CallerGateway, limits: Collection[Limit], owner: str
         gateway.execute(name, params)
 
 
+def find_missing_limits(gateway: CallerGateway, limits: Collection[Limit]) -> list[Limit]:
+    """Return those of these limits of job types that aren't stored."""
+    stored = {(each.name, each.kind) for each in _find_job_type_limits(gateway)}
+    return [each for each in limits if (each.name, each.value.kind) not in stored]
+
+
+def add_limits(gateway: CallerGateway, limits: Collection[Limit], owner: str) -> None:
+    """Like ``declare_limits()`` for rate limits, but remove no other limit."""
+    for name in ("declare_limits", "attach_limits"):
+        gateway.execute(name, {"limits": _limits_as_json(limits), "owner": owner})
+
+
 def _follow_renames(gateway: CallerGateway, declared: Collection[Limit]) -> None:
     """Give limits the current names of their job types, and apply an operator's limit to all names of its job type."""
     stored, known = _find_job_type_limits(gateway), {*registry.names()}
