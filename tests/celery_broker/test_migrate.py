@@ -1,7 +1,10 @@
 """``migrate``, ``flush`` and the system checks don't import task modules, and keep what workers declared."""
 
 import json
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from importlib.util import find_spec
+from io import StringIO
 
 import pytest
 from django.core.checks import run_checks
@@ -13,6 +16,7 @@ from django_pgbroker.contrib.celery import beat
 from django_pgbroker.models import Schedule
 from django_pgbroker.registry import registry
 from tests.celery_broker.helpers import declare
+from tests.management.commands import run
 from tests.worker.handlers import gate
 from tests.worker.workers import start
 from tests.worker_processes.processes import ManageProcess, database_of_this_run
@@ -56,11 +60,12 @@ def test_migrate_and_flush_import_no_tasks():
 
 @pytest.mark.parametrize("celery_beat", [False, True])
 @pytest.mark.usefixtures("broken_tasks")
-def test_checks_import_no_tasks(settings, celery_beat):
+def test_only_the_deployment_check_of_periodic_tasks_imports_tasks(settings, celery_beat):
     registry.load_later(None)  # Changing the setting would load the tasks.
     settings.PGBROKER = {"CELERY_BEAT": celery_beat}
     restart()
-    run_checks(include_deployment_checks=True)
+    run_checks()
+    assert ("django_pgbroker.W028" in [each.id for each in run_checks(include_deployment_checks=True)]) is celery_beat
 
 
 @pytest.mark.skipif(not find_spec("django.tasks"), reason="Django 5.2 has no Tasks framework")
@@ -93,6 +98,36 @@ def test_workers_declare_rate_limits_and_migrate_keeps_them(app, start):
         assert [row[2] for row in read_limits()] == periods
 
 
+@pytest.mark.parametrize(
+    "command",
+    ["limits set TASK --burst 2", "limits show TASK", "limits list", "types quarantine TASK", "types show TASK"],
+)
+@pytest.mark.parametrize("is_sent", [False, True])
+def test_commands_find_a_task_before_any_worker_has_started(app, command, is_sent):
+    task = declare(app, name="shop.limited", rate_limit="1/m")(lambda: None)
+    if is_sent:
+        task.delay()
+    restart(task.name)
+
+    result = run(*f"pgbroker_{command}".replace("TASK", task.name).split())
+
+    assert (result.status, task.name in result.out) == (0, True)
+    assert [row[1:4] for row in read_limits()] == [(task.name, 60, 60)]
+
+
+def test_commands_that_find_a_task_at_once_store_its_limit_once(app):
+    task = declare(app, name="shop.limited", rate_limit="1/m")(lambda: None)
+    registry.all()
+
+    def use(arguments):
+        with closing(connection):
+            return run("pgbroker_limits", *arguments, task.name).status
+
+    with ThreadPoolExecutor(4) as pool:
+        assert set(pool.map(use, [["show"], ["set", "--burst=2"], ["show"], ["set", "--burst=3"]])) == {0}
+    assert len(read_limits()) == 1
+
+
 def test_migrate_syncs_the_periodic_tasks_that_task_modules_add(app, settings, caplog):
     def add(sender, **_):
         sender.add_periodic_task(30, sender.signature("shop.echo"), name="often")
@@ -102,8 +137,11 @@ def test_migrate_syncs_the_periodic_tasks_that_task_modules_add(app, settings, c
     settings.PGBROKER = {"CELERY_BEAT": True}
     app.on_after_finalize.connect(add)
     restart(beat.JOB_TYPE)
-    migrate()
+    call_command("migrate", stdout=(printed := StringIO()), skip_checks=False)
 
+    [warning] = [each for each in run_checks(include_deployment_checks=True) if each.id == "django_pgbroker.W028"]
+    assert "too often" in warning.msg
+    assert warning.msg in printed.getvalue()
     assert Schedule.objects.filter(name__contains="often").get().name == "celery:often"
     [refused] = [each for each in caplog.records if getattr(each, "event", "") == "schedule.refused"]
     assert "too often" in refused.getMessage()

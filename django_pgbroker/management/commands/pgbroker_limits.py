@@ -13,10 +13,12 @@ from django_pgbroker.management.action_command import SHOWN_ENTRIES, ActionComma
 from django_pgbroker.management.output.audit import encode_entry
 from django_pgbroker.management.output.rendering import write_page
 from django_pgbroker.management.output.text import write_json, write_rows
+from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.limits.overview import LimitOverview, find_limit, list_limits, read_job_types
 from django_pgbroker.operations.queries.audit_log import AuditQuery, read_audit
 from django_pgbroker.presenters.limits import describe_busiest, describe_count, limit_sections
 from django_pgbroker.presenters.text import describe_value
+from django_pgbroker.runtime.declarations import declare_late_types
 
 _COLUMNS = ("limit", "kind", "value", "declared", "by", "usage", "parked")
 
@@ -47,6 +49,7 @@ manage.py pgbroker_limits reset stripe
         parser.add_argument("target", metavar="NAME", help=text)
 
     def list_all(self, options: Namespace) -> None:
+        declare_late_types(open_caller_gateway(options.database))
         overviews = list_limits(options.database)
         if options.json:
             write_json(self.stdout, {"limits": [_encode(each) for each in overviews]})
@@ -56,6 +59,7 @@ manage.py pgbroker_limits reset stripe
         write_rows(self.stdout, _COLUMNS, rows, empty="No limits are declared or set.", full_width=True)
 
     def show(self, options: Namespace) -> None:
+        declare_late_types(open_caller_gateway(options.database))
         overviews = find_limit(options.target, options.database)
         history = read_audit(AuditQuery(limit=options.target), limit=SHOWN_ENTRIES, using=options.database).rows
         if options.json:

@@ -61,6 +61,8 @@ from django_pgbroker.runtime.schedule_secrets import redact_definition
 
 _EXAMPLE = "--job shop.report --cron '0 7 * * mon-fri' --tz Europe/Berlin"
 
+_FORMER_NAMES = {"status": "standing"}
+
 
 class Command(ActionCommand):
     subject = "schedule"
@@ -177,7 +179,7 @@ manage.py pgbroker_schedules sync
             write_json(self.stdout, {"schedules": schedules, "next_after": page.next_before})
         else:
             rows = [schedule_row(each) for each in page.rows]
-            write_rows(self.stdout, SCHEDULE_COLUMNS, rows, empty="No schedules found.")
+            write_rows(self.stdout, SCHEDULE_COLUMNS, rows, empty="No schedules found.", former_names=_FORMER_NAMES)
         write_next_page_hint(self.stderr, page)
 
     def show(self, options: Namespace) -> None:
@@ -196,7 +198,13 @@ manage.py pgbroker_schedules sync
             write_json(self.stdout, {"schedules": [encode_schedule(each) for each in found]})
         else:
             rows = [upcoming_row(each) for each in found]
-            write_rows(self.stdout, UPCOMING_COLUMNS, rows, empty="No schedules are due in this period.")
+            write_rows(
+                self.stdout,
+                UPCOMING_COLUMNS,
+                rows,
+                empty="No schedules are due in this period.",
+                former_names=_FORMER_NAMES,
+            )
 
     def check_definition(self, options: Namespace) -> None:
         """Preview the run times of a definition."""

@@ -8,7 +8,9 @@ from django.core.management.base import CommandParser
 from django_pgbroker.domain.action_types import Action
 from django_pgbroker.management.action_command import ActionCommand
 from django_pgbroker.management.output.text import format_time, write_json, write_rows
+from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.queries.job_types import TypeOverview, find_type, list_types
+from django_pgbroker.runtime.declarations import declare_late_types
 
 _COLUMNS = ("job type", "quarantined", "by", "reason", "crashes", "breakers", "declared")
 
@@ -35,19 +37,26 @@ manage.py pgbroker_types release shop.charge
         parser.add_argument("target", metavar="JOB_TYPE", help="The job type.")
 
     def list_all(self, options: Namespace) -> None:
+        declare_late_types(open_caller_gateway(options.database))
         types = list_types(options.database, quarantined_only=options.quarantined)
         if options.json:
             write_json(self.stdout, {"job_types": [_as_json(each) for each in types]})
         else:
             empty = "No job types are quarantined." if options.quarantined else "No job types yet."
-            write_rows(self.stdout, _COLUMNS, [_row(each) for each in types], empty=empty)
+            write_rows(
+                self.stdout, _COLUMNS, [_row(each) for each in types], empty=empty, former_names={"crashes": "deaths"}
+            )
 
     def show(self, options: Namespace) -> None:
+        declare_late_types(open_caller_gateway(options.database))
         found = find_type(options.target, options.database)
         if options.json:
             write_json(self.stdout, _as_json(found))
         else:
-            write_rows(self.stdout, ("field", "value"), list(zip(_COLUMNS, _row(found), strict=True)), full_width=True)
+            fields = dict(zip(_COLUMNS, _row(found), strict=True))
+            if not self.stdout.isatty():
+                fields["deaths"] = fields["crashes"]
+            write_rows(self.stdout, ("field", "value"), list(fields.items()), full_width=True)
 
 
 def _as_json(job_type: TypeOverview) -> dict[str, object]:
