@@ -30,6 +30,8 @@ class ConnectionHygieneMiddleware:
 
     sync_capable = True
     async_capable = True
+    #: Set this in a subclass to undo only `SET`.
+    resets_only_settings = False
 
     def __init__(self, call_next: Callable[[JobContext], Any]) -> None:
         self._call_next = call_next
@@ -43,7 +45,7 @@ class ConnectionHygieneMiddleware:
         try:
             return self._call_next(ctx)
         finally:
-            reset_sessions(is_shared=get_settings().inline)
+            reset_sessions(is_shared=self.resets_only_settings or get_settings().inline)
 
     async def _acall(self, ctx: JobContext) -> Any:
         try:

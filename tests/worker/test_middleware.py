@@ -282,6 +282,25 @@ def test_connection_hygiene_middleware_ends_the_session_state(declare, run_until
     assert second.result() == first.result()
 
 
+def test_connection_hygiene_middleware_can_undo_only_set(declare, run_until_empty, use, monkeypatch):
+    monkeypatch.setattr(shared_sessions, "_RESETTABLE_ENGINES", [connection.settings_dict["ENGINE"]])
+    monkeypatch.setattr(BUILT_IN + "ConnectionHygieneMiddleware.resets_only_settings", True)
+    use(BUILT_IN + "ConnectionHygieneMiddleware")
+
+    @declare()
+    def spoil():
+        with connection.cursor() as cursor:
+            cursor.execute("select to_regclass('pg_temp.scratch') is not null, current_setting('work_mem') = '7MB'")
+            found = list(cursor.fetchone())
+            cursor.execute("create temp table if not exists scratch (); set work_mem = '7MB'")
+        return found
+
+    _, second = spoil.enqueue(), spoil.enqueue()
+    run_until_empty(concurrency=1, types=("tests.*",))
+
+    assert second.result() == [True, False]
+
+
 def test_logging_middleware_logs_start_and_finish_with_job_id(declare, run_until_empty, use, caplog):
     use(BUILT_IN + "LoggingMiddleware")
 
