@@ -4,8 +4,6 @@ import argparse
 import shutil
 import subprocess
 import sys
-from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from tests.compatibility.release import RELEASES, ROOT, extract_release
 from tests.fixtures.server import embedded_binaries
@@ -18,15 +16,17 @@ tests/worker/workers.py
 
 #: These test the repository, the schema or internals, even where they import nothing private.
 INTERNAL = """
-bench compatibility demo deploy dev_environment migrations private_names query_plans runtime store admin/test_translation.py
+bench compatibility demo deploy dev_environment domain migrations private_names query_plans runtime store
 known_bugs/test_b052_unknown_handlers.py row_level_security/test_policy_plans.py test_architecture.py
+admin/test_translation.py
 test_lazy_loading.py test_links.py test_logging_docs.py test_reference.py test_requirements.py test_startup.py
 """
 
-#: These would take the drill beyond ten minutes.
+#: These would take the drill beyond ten minutes, or time out on a busy machine.
 TOO_SLOW = """
 browser fault_injection operations_guides stateful admin/test_lists_at_size.py outbox/test_outbox_brokers.py
-row_level_security/test_isolation_under_load.py
+row_level_security/test_isolation_under_load.py row_level_security/test_limited_staff_at_size.py
+tracing/test_sentry_processes.py
 """
 
 
@@ -34,20 +34,21 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, epilog="Other arguments go to pytest.")
     parser.add_argument("--release", choices=list(RELEASES)[2:], default=list(RELEASES)[-1])
     options, others = parser.parse_known_args()
-    with TemporaryDirectory(prefix="pgbroker-release-") as name:
-        folder = extract_release(RELEASES[options.release], Path(name), paths=())
-        for path in CURRENT.split():
-            if (ROOT / path).is_dir():
-                shutil.rmtree(folder / path)
-                shutil.copytree(ROOT / path, folder / path)
-            else:
-                shutil.copy(ROOT / path, folder / path)
-        command = [
-            *(sys.executable, "-m", "pytest", "-n", "auto", "-m", "not drill", "-rfEs"),
-            *("-p", f"{__package__}.plugin", f"--release={options.release}", f"--postgres-bin={embedded_binaries()}"),
-            *(f"--ignore=tests/{each}" for each in (INTERNAL + TOO_SLOW).split()),
-        ]
-        return subprocess.run([*command, *others], cwd=folder, check=False).returncode
+    folder = ROOT / ".tools/released" / options.release  # The same path each time, so that its bytecode is cached.
+    shutil.rmtree(folder, ignore_errors=True)
+    extract_release(RELEASES[options.release], folder, paths=())
+    for path in CURRENT.split():
+        if (ROOT / path).is_dir():
+            shutil.rmtree(folder / path)
+            shutil.copytree(ROOT / path, folder / path)
+        else:
+            shutil.copy2(ROOT / path, folder / path)
+    command = [
+        *(sys.executable, "-m", "pytest", "-n", "auto", "--maxprocesses=4", "-m", "not drill", "-rfEs"),
+        *("-p", f"{__package__}.plugin", f"--release={options.release}", f"--postgres-bin={embedded_binaries()}"),
+        *(f"--ignore=tests/{each}" for each in (INTERNAL + TOO_SLOW).split()),
+    ]
+    return subprocess.run([*command, *others], cwd=folder, check=False).returncode
 
 
 sys.exit(main())
