@@ -35,7 +35,7 @@ class ConnectionWait:
     def read_limit(self) -> None:
         """Call this in a background thread."""
         connection, limits = connections[DEFAULT_DB_ALIAS], []
-        with suppress(Error), closing(connection):
+        with suppress(Exception), closing(connection):  # The worker starts next, and reports what is wrong.
             if self.wait():
                 limits = [each.allowed for each in read_limits(DEFAULT_DB_ALIAS)[1]]
         self._is_low = any(each <= _TIGHT_LIMIT for each in limits)

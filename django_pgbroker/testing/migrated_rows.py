@@ -44,6 +44,8 @@ def save_migrated_rows(*, sender: AppConfig, using: str, **_: Any) -> None:
     if using in _migrated or sender is not [each for each in apps.get_app_configs() if each.models_module][-1]:
         return
     _migrated.add(using)
+    if is_serialized(connections[using]):  # A test is migrating, in a process of --parallel.
+        return
     if using not in get_settings().databases or connections[using].vendor != "postgresql" or not is_installed(using):
         return
     if not is_test_database(using, connections[using].connection.info.dbname) or read_migration_state(using).missing:

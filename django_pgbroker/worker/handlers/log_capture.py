@@ -70,7 +70,7 @@ class _Passed(threading.local):
 
 
 def _own_filters(filterer: logging.Filterer) -> list[Any]:
-    return [each for each in filterer.filters if not isinstance(each, _Passed | TapFilter)]
+    return [each for each in filterer.filters if type(each) not in (_Passed, TapFilter)]
 
 
 def _save(record: logging.LogRecord, *, was_dispatched: bool) -> None:
@@ -99,7 +99,7 @@ def _apply_filters(
         if was_dispatched and handler.level <= record.levelno and isinstance(last, _Passed):
             result = last.record if last.record and last.record.created >= record.created else None
         else:
-            result = _run_filters(handler, filtered)
+            result = _run_filters(handler, copy(filtered)) if handler.filters else filtered
         if result and (listener := getattr(handler, "listener", None)):  # Of a QueueHandler.
             result = _apply_filters(result, listener.handlers, was_dispatched=False)
         if result:
@@ -112,11 +112,9 @@ def _apply_filters(
 
 def _run_filters(owner: logging.Filterer, record: logging.LogRecord) -> logging.LogRecord | None:
     """Use copies, so that a filter doesn't count a record twice, or one that its handler never received."""
-    if not (filters := _own_filters(owner)):
-        return record
     filterer = logging.Filterer()
-    filterer.filters = [each for each in map(copy_filter, filters) if each is not None]
-    return cast("logging.LogRecord", filterer.filter(copy(record))) or None
+    filterer.filters = [each for each in map(copy_filter, _own_filters(owner)) if each is not None]
+    return cast("logging.LogRecord", filterer.filter(record)) or None
 
 
 def _with_message(record: logging.LogRecord, message: str) -> logging.LogRecord:

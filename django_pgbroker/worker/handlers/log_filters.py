@@ -49,7 +49,7 @@ def copy_filter(original: Any) -> Any:
         return None
     if isinstance(original, MethodType):
         return MethodType(original.__func__, _copy(original.__self__, known[1]))
-    return _copy(original, known[1])
+    return original if type(original) is FunctionType else _copy(original, known[1])
 
 
 def _copy(original: object, changes: _Changes) -> object:

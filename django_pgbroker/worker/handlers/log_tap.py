@@ -24,7 +24,7 @@ class TapFilter:
 
     def filter(self, record: logging.LogRecord) -> bool:
         handlers = telemetry.find_handlers(self._logger, skip=())
-        if all(type(each) is logging.NullHandler for each in handlers):
+        if not handlers or all(type(each) is logging.NullHandler for each in handlers):
             _report(record)
             return True
         for prepare in list(observers.values()):
