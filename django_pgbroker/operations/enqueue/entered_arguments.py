@@ -33,8 +33,8 @@ def read_entered(
         allow_stored_form: Whether to accept class names and ciphertext. An argument whose type is named is not checked
             in depth, so the stored form can express whatever ``enqueue()`` accepts.
         load_former: Returns the arguments that are being edited. An unchanged one is not checked in depth either.
-        source: The action's origin. For ``"code"``, what only fails the check in depth is a warning, because
-            ``enqueue()`` accepts it.
+        source: The action's origin. Unless it is a command or the admin, what only fails the check in depth is a
+            warning, because ``enqueue()`` accepts it.
 
     Raises:
         InvalidArguments: An argument is missing, unknown or of the wrong type.
@@ -55,7 +55,7 @@ def read_entered(
             converted[name] = job_type.convert(name, value, in_depth=not (isinstance(named, dict) and name in named))
         except InvalidArguments as error:
             is_unchanged = any(name in each and _is_same(each[name], value) for each in load_former())
-            if not is_unchanged and source != "code":
+            if not is_unchanged and source in (None, "command", "ui"):
                 raise
             converted[name] = job_type.convert(name, value)
             mismatches += [] if is_unchanged else [error]
