@@ -25,6 +25,7 @@ import django_pgbroker as broker
 from django_pgbroker import JobState
 from django_pgbroker.contrib import celery as adapter
 from django_pgbroker.contrib.celery.messages import TaskMessage
+from django_pgbroker.contrib.celery.uncommitted import guard_results
 from django_pgbroker.models import ArchivedJob, Execution, Job
 from django_pgbroker.registry import registry
 from django_pgbroker.testing import run_jobs
@@ -132,6 +133,12 @@ def test_the_backend_keeps_its_name_and_survives_pickling(app):
     with pickle.loads(pickle.dumps(app)) as spawned:
         spawned.conf.broker_url = "memory://"  # Later tests must not find it.
         assert isinstance(spawned.backend, CacheBackend)
+
+
+def test_threads_that_guard_an_app_at_once_leave_a_working_backend(app):
+    guard_results.__wrapped__(app)  # As a thread does that missed the cache.
+
+    assert isinstance(app.backend, CacheBackend)
 
 
 def test_results_can_be_pickled(echo):

@@ -50,7 +50,9 @@ def guard_results(app: Any) -> None:
     The backend covers results of any class, but Celery keeps one that it has already created.
     """
     path = _BackendPath(f"{__name__}:make_backend")
-    path.original, app.backend_cls = app.backend_cls, path
+    current = app.backend_cls  # Another thread may have replaced it, because @cache takes no lock.
+    path.original = current.original if isinstance(current, _BackendPath) else current
+    app.backend_cls = path
     for name, methods in _WAITING_METHODS.items():
         with suppress(AttributeError):  # A subclass of Celery has its own, read-only property.
             setattr(app, name, _make_subclass(getattr(app, name), methods))
