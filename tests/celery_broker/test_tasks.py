@@ -136,6 +136,7 @@ def test_the_backend_keeps_its_name_and_survives_pickling(app):
 
 
 def test_threads_that_guard_an_app_at_once_leave_a_working_backend(app):
+    guard_results(app)
     guard_results.__wrapped__(app)  # As a thread does that missed the cache.
 
     assert isinstance(app.backend, CacheBackend)
