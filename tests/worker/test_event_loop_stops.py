@@ -19,6 +19,9 @@ __all__ = ["make_harness"]
 #: Ends the blocking call that a stop cannot interrupt.
 RELEASED = threading.Event()
 
+#: Not an event, because the interrupt could arrive while its lock is held.
+SPINNING = set()
+
 
 async def wait_by_await():
     await asyncio.sleep(60)
@@ -34,6 +37,7 @@ async def wait_by_sleep_in_a_thread():
 
 async def loop_in_a_thread():
     def spin():
+        SPINNING.add(threading.get_ident())
         while True:
             pass
 
@@ -57,8 +61,11 @@ def test_awaiting_handler_stops_on_first_interrupt_and_frees_its_thread(broker_d
 
     harness = make_harness(handler, sync_threads=1)
     RELEASED.clear()
+    SPINNING.clear()
     harness.give(1)
     wait_until(harness.pool.running_ids, "it runs")
+    if way is loop_in_a_thread:
+        wait_until(lambda: SPINNING, "its thread is in the loop")
     if "sql" in way.__name__ or "to_thread" in way.__name__:
         wait_until(
             lambda: rows.one("select count(*) from pg_stat_activity where query = 'select pg_sleep(60)'"), "it waits"
