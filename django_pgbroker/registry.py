@@ -107,6 +107,9 @@ class JobType:
     can_be_quarantined: ClassVar[bool] = True
     #: ``migrate`` doesn't import Celery's task modules.
     is_stored_by_migrate: ClassVar[bool] = True
+    #: Whether a job that is stored with the longest timeout gets that of the worker's own job type instead.
+    has_workers_timeout: ClassVar[bool] = False
+    has_strict_priority: ClassVar[bool] = False
 
     name: str
     handler: Callable[..., Any]

@@ -49,6 +49,12 @@ _MAX_WAIT_SECONDS = 366 * 86_400.0
 _RETRY_STATES = (JobState.SCHEDULED, JobState.PENDING)
 
 
+class HandedOver(str):
+    """The return value of a handler whose outcome has the cause ``HANDED_OVER``."""
+
+    __slots__ = ()
+
+
 def decide_after_return(
     claim: ClaimedJob, value: object, run_microseconds: int, limit: int, classes: KnownClasses | None = None
 ) -> AttemptResult:
@@ -62,6 +68,10 @@ def decide_after_return(
     """
     result = reason = None
     if value is not None:
+        if type(value) is HandedOver:
+            return decide_after_return(claim, str(value), run_microseconds, limit)._replace(
+                cause=OutcomeCause.HANDED_OVER
+            )
         try:
             result = encode_result(value, limit, classes)
         except PgbrokerError as error:

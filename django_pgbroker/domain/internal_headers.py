@@ -11,6 +11,13 @@ SCHEDULE_HEADER = "pgbroker.schedule"
 #: The job's sequence key. The SQL fragment ``insert_jobs`` reads it.
 SEQUENCE_HEADER = "pgbroker.sequence"
 
+#: Whether the job's priority is strict (1) or ages (0). Without it, only a Celery task's is.
+STRICT_HEADER = "pgbroker.strict"
+
+#: Marks a Celery task. It is 2 if the sender knew Celery's name for the default queue, and otherwise 1.
+#: Middleware can see it, so it is not in ``INTERNAL_HEADERS``.
+CELERY_HEADER = "pgbroker.celery"
+
 #: How a task of Django's Tasks framework was enqueued.
 TASK_HEADER = "pgbroker.task"
 
@@ -38,6 +45,7 @@ INTERNAL_HEADERS = frozenset(
         SENTRY_CHECK_IN_HEADER,
         SENTRY_TRACE_HEADER,
         SEQUENCE_HEADER,
+        STRICT_HEADER,
         TASK_HEADER,
         UPCAST_HEADER,
     }

@@ -16,6 +16,7 @@ class Queue(models.Model):
     name = models.TextField(_("name"), unique=True)
     ageing_seconds = models.IntegerField(default=60)
     is_fair = models.BooleanField(default=False)
+    celery_name = models.TextField(null=True, blank=True)
     paused_at = UTCDateTimeField(null=True, blank=True)
     paused_by = models.TextField(null=True, blank=True)
     pause_reason = models.TextField(null=True, blank=True)

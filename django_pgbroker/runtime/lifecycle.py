@@ -9,7 +9,7 @@ class WorkerEvent(Enum):
     """``READY``, ``HEARTBEAT`` and ``DRAINING`` are sent from the signal thread, so they can't delay the worker."""
 
     STARTING = auto()
-    #: The worker is connected, and creates the rows of its queues.
+    #: The worker is connected, and creates the rows of its queues. A receiver can return more queues to serve.
     DECLARING = auto()
     READY = auto()
     HEARTBEAT = auto()
@@ -24,3 +24,6 @@ worker_event = Signal()
 
 #: Passes ``jobs`` and ``using``, before the commit. No worker will report these jobs, because none had claimed them.
 waiting_jobs_cancelled = Signal()
+
+#: Passes ``using``, after ``migrate`` or a worker has created the rows of the declared queues.
+names_declared = Signal()

@@ -14,6 +14,7 @@ from django_pgbroker.conf import Settings, get_settings
 from django_pgbroker.domain.job_spec import JobSpec
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.lifecycle import names_declared
 from django_pgbroker.store.errors import BrokerUnavailable, EnqueueConflict, find_sqlstate
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.names import Names, add_names, add_names_separately, find_lock_timeout, find_missing_names
@@ -97,6 +98,7 @@ def declare_names(alias: str, queues: Iterable[str] = ()) -> None:
         tenants=(DEFAULT_TENANT,),
     )
     _add(CallerGateway(alias), names)
+    names_declared.send(None, using=alias)
 
 
 def _is_needed(queue: str, alias: str, settings: Settings) -> bool:

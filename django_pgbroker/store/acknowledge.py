@@ -35,7 +35,7 @@ def send_acknowledge_jobs(
             "results": array_of_texts(_unless_null(return_values)),
             "errors": array_of_texts([error and _encode_error(error) for error in _unless_null(errors)]),
             "reasons": array_of_texts(_unless_null(reasons)),
-            "causes": array_of_integers(causes if min(next_states) < JobState.COMPLETED else ()),
+            "causes": array_of_integers(causes if min(next_states) < JobState.COMPLETED or any(causes) else ()),
             "lapsed": only_expired,
             "spared": array_of_integers(spared),
         },

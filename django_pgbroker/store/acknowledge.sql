@@ -200,10 +200,10 @@ returned as (
         claim_order = case
             when (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] in ({{ outcome.released }}, {{ outcome.interrupted }}) then claim_order
             when id = any (%(spared)s::bigint[]) then claim_order
-            else {{ claim_order(
+            else {{ job_order(
                 pgbroker.clock() + (%(delays)s::float8[])[width_bucket(id, %(ids)s::bigint[])] * interval '1 second',
                 priority,
-                {{ queue_ageing }}
+                job.queue_id
             ) }}
         end,
         lease_token = null,
@@ -219,6 +219,7 @@ measured as not materialized (
         (date_part('epoch', leased_at - available_at) * 1000000)::bigint as waited
     from locked
     where outcome > {{ outcome.released }}
+      and (%(causes)s::smallint[])[position] is distinct from {{ outcome_cause.handed_over }}
 ),
 counted as (
     {{ count_executions(measured) }}

@@ -277,7 +277,7 @@ returning id;
 update pgbroker.job
 set queue_id = (select id from pgbroker.queue where name = %(queue)s::text),
     fair_tenant_id = case when (select is_fair from pgbroker.queue where name = %(queue)s::text) then tenant_id end,
-    claim_order = {{ claim_order(available_at, priority, (select ageing_seconds from pgbroker.queue where name = %(queue)s::text)) }}
+    claim_order = {{ job_order(available_at, priority, (select id from pgbroker.queue where name = %(queue)s::text)) }}
 where id = any (%(ids)s::bigint[])
   and state <> {{ job.running }}
   and queue_id <> (select id from pgbroker.queue where name = %(queue)s::text)
@@ -294,7 +294,7 @@ returning id;
 update pgbroker.job as job
 set state = {{ job.scheduled }},
     available_at = %(run_at)s::timestamptz,
-    claim_order = {{ claim_order(%(run_at)s::timestamptz, priority, {{ queue_ageing }}) }}
+    claim_order = {{ job_order(%(run_at)s::timestamptz, priority, job.queue_id) }}
 where id = any (%(ids)s::bigint[]) and state in ({{ job.pending }}, {{ job.scheduled }}) and expires_at > %(run_at)s::timestamptz
 returning id;
 
@@ -337,7 +337,7 @@ returning id;
 update pgbroker.job as job
 set state = {{ job.pending }},
     available_at = pgbroker.clock(),
-    claim_order = {{ claim_order(pgbroker.clock(), priority, {{ queue_ageing }}) }}
+    claim_order = {{ job_order(pgbroker.clock(), priority, job.queue_id) }}
 where id = any (%(ids)s::bigint[]) and state not in ({{ job.pending }}, {{ job.running }}, {{ job.blocked }}, {{ job.parked }})
 returning id;
 
@@ -355,6 +355,6 @@ set state = case when parked_on > 0 and priority < %(priority)s::int then {{ job
     parked_reason = case when parked_on < 0 or priority > %(priority)s::int then parked_reason end,
     parked_on = case when parked_on < 0 or priority > %(priority)s::int then parked_on end,
     priority = %(priority)s::int,
-    claim_order = {{ claim_order(available_at, %(priority)s::int, {{ queue_ageing }}) }}
+    claim_order = {{ job_order(available_at, %(priority)s::int, job.queue_id) }}
 where id = any (%(ids)s::bigint[]) and state <> {{ job.running }} and priority <> %(priority)s::int
 returning id;

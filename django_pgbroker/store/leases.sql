@@ -224,6 +224,7 @@ cross join lateral (
 -- moves:
 -- locks:   none
 -- index:   job_running
+-- In Celery's worker, only Celery enforces the time limits of tasks.
 select id, lease_token, attempt, max_attempts, worker_id,
     (select name from pgbroker.queue where queue.id = job.queue_id),
     (select name from pgbroker.job_type where job_type.id = job.job_type_id),
@@ -234,5 +235,9 @@ select id, lease_token, attempt, max_attempts, worker_id,
 from pgbroker.job
 where state = {{ job.running }}
   and started_at < pgbroker.clock() - (timeout_seconds + %(margin)s::float8) * interval '1 second'
+  and (
+      (select is_celery from pgbroker.worker where worker.id = job.worker_id)
+      and (select headers ? 'pgbroker.celery' from pgbroker.job_payload where job_payload.job_id = job.id)
+  ) is not true
 order by id
 limit %(batch)s::bigint;

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from django_pgbroker.store.arrays import array_of_integers, array_of_texts
-from django_pgbroker.store.gateway import CallerGateway, Gateway, separate_transaction
+from django_pgbroker.store.gateway import CallerGateway, Gateway, autocommit, separate_transaction
 
 LOCK_TIMEOUT_MILLISECONDS = 2000
 
@@ -79,3 +79,14 @@ def find_other_queues(gateway: Gateway, known_ids: Iterable[int]) -> dict[str, i
 def find_job_type_ids(gateway: Gateway, names: Iterable[str]) -> dict[str, int]:
     """Map job type names to IDs. Unknown names are left out."""
     return dict(gateway.fetch("find_job_type_ids", {"names": array_of_texts(names)}))
+
+
+def set_celery_name(gateway: CallerGateway, queue: str, name: str) -> None:
+    """Store Celery's name for a queue. The first name stays."""
+    with gateway.all_or_nothing(read_committed=True):
+        gateway.fetch("set_celery_name", {"queue": queue, "name": name})
+
+
+def find_celery_name(gateway: CallerGateway, queue: str) -> str | None:
+    with autocommit(gateway.connection):
+        return next((name for (name,) in gateway.fetch_guarded("find_celery_name", {"queue": queue})), None)

@@ -96,3 +96,23 @@ select name, id from pgbroker.queue where id <> all (%(ids)s::bigint[]) order by
 -- locks:   none
 -- index:   job_type_name_key
 select name, id from pgbroker.job_type where name = any (%(names)s::text[]);
+
+
+-- name: set_celery_name
+-- purpose: store Celery's name for the default queue, unless it has one
+-- params:  queue text, name text
+-- returns: the queue's ID, if it was changed
+-- moves:
+-- locks:   the queue's row, only the first time
+-- index:   queue_name_key
+update pgbroker.queue set celery_name = %(name)s::text where name = %(queue)s::text and celery_name is null returning id;
+
+
+-- name: find_celery_name
+-- purpose: read Celery's name for the default queue
+-- params:  queue text
+-- returns: the name; no row if none is stored
+-- moves:
+-- locks:   none
+-- index:   queue_name_key
+select celery_name from pgbroker.queue where name = %(queue)s::text and celery_name is not null;

@@ -57,3 +57,10 @@ def delete_steps(gateway: CallerGateway, job_id: int) -> int:
 def archive_progress(gateway: CallerGateway, job_id: int) -> None:
     """Move progress that the completing transaction could not see to the archived job."""
     gateway.execute("archive_progress", {"id": job_id})
+
+
+def record_cursor(gateway: CallerGateway, job_id: int, lease_token: int, cursor: str) -> bool:
+    """Like ``record_step()``, without the help of the job's worker. Don't call it in a handler's transaction."""
+    with gateway.all_or_nothing(read_committed=True):
+        gateway.execute("mark_tracked", {"id": job_id, "token": lease_token})
+        return record_step(gateway, job_id, lease_token, CURSOR, cursor)

@@ -124,3 +124,15 @@ where id = (select job_id from progress)
   and state = {{ job.completed }}
   and finished_at > pgbroker.clock() - interval '24 hours'
   and finished_at <= pgbroker.clock();
+
+
+-- name: mark_tracked
+-- purpose: have a running job's steps deleted with it, for a process that can't leave that to the job's worker
+-- params:  id bigint, token bigint
+-- returns: nothing
+-- moves:
+-- locks:   the job's row, waited for
+-- index:   job_pkey
+update pgbroker.job
+set is_tracked = true
+where id = %(id)s::bigint and state = {{ job.running }} and lease_token = %(token)s::bigint and not is_tracked;

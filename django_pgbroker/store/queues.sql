@@ -149,7 +149,7 @@ returning true;
 with seen as materialized (
     select job.id, own.id is not null
         and claim_order <> {{ front_of_queue }}
-        and claim_order <> {{ claim_order(available_at, priority, own.ageing_seconds) }} as is_astray
+        and claim_order <> {{ job_order(available_at, priority, own.id) }} as is_astray
     from (
         select id, queue_id, claim_order, available_at, priority
         from pgbroker.job
@@ -157,7 +157,7 @@ with seen as materialized (
         order by id
         limit %(batch)s::bigint
     ) as job
-    left join (select id, ageing_seconds from pgbroker.queue where name = %(queue)s) as own on own.id = job.queue_id
+    left join (select id from pgbroker.queue where name = %(queue)s) as own on own.id = job.queue_id
 ),
 held as materialized (
     select id
@@ -167,7 +167,7 @@ held as materialized (
 ),
 moved as (
     update pgbroker.job as job
-    set claim_order = {{ claim_order(available_at, priority, {{ queue_ageing }}) }}
+    set claim_order = {{ job_order(available_at, priority, job.queue_id) }}
     where id = any (array(select id from held))
     returning id
 )

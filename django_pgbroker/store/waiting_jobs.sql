@@ -60,7 +60,7 @@ promoted as (
     set state = {{ job.pending }},
         claim_order = case
             when attempt = 0 or (select retries from budget) >= (select count(*) from due where is_retry) then claim_order
-            else {{ claim_order(pgbroker.clock(), priority, {{ queue_ageing }}) }}
+            else {{ job_order(pgbroker.clock(), priority, job.queue_id) }}
         end
     where id = any (array(select id from ranked where is_granted))
     returning id

@@ -270,10 +270,10 @@ def _claimed_ids(found: Sequence[PollResult]) -> set[int]:
 def _split_successes(results: Sequence[AttemptResult]) -> tuple[Sequence[AttemptResult], Sequence[AttemptResult]]:
     """Return the outcomes for ``acknowledge_successes``, and those for ``acknowledge_jobs``."""
     completed = JobState.COMPLETED
-    others = [each for each in results if each.next_state is not completed]
+    others = [each for each in results if each.next_state is not completed or each.cause]
     if others and len(results) - len(others) < _MANY_SUCCESSES:
         return (), results
-    return [each for each in results if each.next_state is completed] if others else results, others
+    return [each for each in results if each.next_state is completed and not each.cause] if others else results, others
 
 
 def run_cycle_safely(  # noqa: PLR0917

@@ -139,7 +139,8 @@ class WorkerOptions:
     def position_of(self, queue: str) -> int:
         """Return the index in ``queues`` of the entry that covers a served queue."""
         names = [share.name for share in self.queues]
-        return names.index(queue if queue in names else ALL_QUEUES)
+        other = ALL_QUEUES if self.serves_all_queues else self.settings.default_queue
+        return names.index(queue if queue in names else other)
 
     def weight_of(self, queue: str) -> int:
         return self.queues[self.position_of(queue)].weight

@@ -69,6 +69,8 @@ class Session:
     #: Identifies the worker's row, because a restore or a failover can give ``worker_id`` to another worker.
     registration: str | None = None
     register: Callable[[Gateway], tuple[int, float]] | None = None
+    #: Queues to serve once they exist, because their tasks used to be in the default queue.
+    implied_queues: frozenset[str] = frozenset()
 
     def __post_init__(self) -> None:
         self._has_unrecorded_queues = False
@@ -122,14 +124,23 @@ class Session:
         telemetry.warning("worker.registered_again", message, worker=self.worker_id)
         return True
 
+    @property
+    def expects_queues(self) -> bool:
+        return self.options.serves_all_queues or not self.implied_queues.issubset(self.directory.queues.values())
+
+    def accepts(self, queue: str | None) -> bool:
+        return self.options.serves_all_queues or queue in self.implied_queues
+
     def add_new_queues(self) -> list[QueuePoller]:
         """Start to serve the queues that were created since the last call, and return their pollers."""
         pollers = []
-        if queue_ids := find_other_queues(self.gateway, self.directory.queues):
+        others = find_other_queues(self.gateway, self.directory.queues)
+        if queue_ids := {name: each for name, each in others.items() if self.accepts(name)}:
             # Replaced and not changed, because other threads read it.
             self.directory.queues = {**self.directory.queues, **{each: name for name, each in queue_ids.items()}}
             pollers = _make_pollers(self.options, self.directory, queue_ids, self._skipped)
-            self.pollers += pollers
+            kinds = self.kinds
+            self.pollers += (pollers := [each for each in pollers if each.kind in kinds])
             self._has_unrecorded_queues = True
             telemetry.info("worker.queues_added", "Serving new queues.", queues=", ".join(queue_ids))
         return pollers
@@ -260,12 +271,14 @@ def open_session(options: WorkerOptions) -> Session:
     """
     _check_queues(options)
     require_worker_access(CallerGateway(options.database))
-    _declare(options)
+    implied = _declare(options)
     gateway = _open(options)
     if (pooler := pooler_of(gateway)) is not Pooler.NONE:
         telemetry.info("worker.pooler_found", pooler.description, pooler=pooler.value)
     queue_ids = (
-        find_other_queues(gateway, ()) if options.serves_all_queues else find_queue_ids(gateway, options.named_queues)
+        find_other_queues(gateway, ())
+        if options.serves_all_queues
+        else find_queue_ids(gateway, [*options.named_queues, *implied])
     )
     directory = Directory(
         job_types=_find_job_types(gateway, options),
@@ -298,16 +311,18 @@ def open_session(options: WorkerOptions) -> Session:
     wake_known_jobs(gateway, _WAKE_BATCH)
     count = len(directory.job_types)
     telemetry.info("worker.started", "Worker started.", worker=worker_id, name=options.name, job_types=count)
-    return Session(options, gateway, worker_id, directory, pollers, clock, breakers, registration, register)
+    return Session(options, gateway, worker_id, directory, pollers, clock, breakers, registration, register, implied)
 
 
-def _declare(options: WorkerOptions) -> None:
+def _declare(options: WorkerOptions) -> frozenset[str]:
+    """Store what the code declares, and return the implied queues."""
     with all_tenants():
         declare_names(options.database, queues=options.named_queues)
-        worker_event.send(None, event=WorkerEvent.DECLARING, options=options)
+        responses = worker_event.send(None, event=WorkerEvent.DECLARING, options=options)
         sync_limits(options.database)
     if not connections[options.database].in_atomic_block:
         connections[options.database].close()
+    return frozenset(name for _, names in responses for name in names or ())
 
 
 def _find_job_types(gateway: Gateway, options: WorkerOptions) -> dict[int, JobType]:

@@ -152,7 +152,7 @@ class Worker:
     def _start(self, session: Session) -> None:
         """Create the components that need a session, and start their threads and child processes."""
         options, settings, state = self.options, self.options.settings, self._state
-        self._session = session
+        self._session, self._directory = session, session.directory
         state.attach(session.directory)
         self._keeper = keeper = LeaseKeeper(session, state, self._after_heartbeat)
         link = WorkerLink(session, state, keeper)
@@ -317,15 +317,15 @@ class Worker:
         release_waiting(self._pools, self._state.in_flight)
 
     def _is_queue_check_due(self, session: Session, wakes: Sequence[Wake]) -> bool:
-        if not self.options.serves_all_queues:
+        if not session.expects_queues:
             return False
         known = session.directory.queues.values()
         is_late = time.monotonic() - self._queues_checked_at >= self.options.settings.poll_max_seconds
-        return is_late or any(wake.queue not in known for wake in wakes)
+        return is_late or any(wake.queue not in known and session.accepts(wake.queue) for wake in wakes)
 
     def _add_new_queues(self, session: Session) -> bool:
-        """With ``--queues '*'``, look for new queues and return whether there are any."""
-        if not self.options.serves_all_queues:
+        """Look for new queues, as for ``--queues '*'``, and return whether there are any."""
+        if not session.expects_queues:
             return False
         self._queues_checked_at = time.monotonic()
         if pollers := session.add_new_queues():
@@ -447,8 +447,8 @@ class Worker:
         for found in waiting:
             found.update_poller(now)
             self.claim_stats.add(found.poll.poller.name, found.claims, now)
-            self._state.in_flight.add(found.claims)
-            self._dispatcher.give(self._suspects.hold(found.poll.poller, found.claims), is_early=found.poll.is_early)
+            self._state.in_flight.add(claims := self._directory.apply_timeouts(found.claims))
+            self._dispatcher.give(self._suspects.hold(found.poll.poller, claims), is_early=found.poll.is_early)
 
     def _may_begin(self, claim: ClaimedJob) -> bool:
         """Return whether a job may start. Called by the pools, from their threads, just before each handler."""

@@ -11,7 +11,7 @@ from django_pgbroker.contrib import celery as adapter
 from django_pgbroker.contrib.celery import app as finder
 from django_pgbroker.contrib.celery import handler, job_types
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.lifecycle import worker_event
+from django_pgbroker.runtime.lifecycle import names_declared, worker_event
 from django_pgbroker.signals import job_cancelled
 from tests.celery_broker.helpers import declare
 
@@ -29,6 +29,8 @@ def app(broker_database, settings, monkeypatch):
     monkeypatch.setattr(_state._tls, "current_app", None)
     monkeypatch.setattr(_state, "_on_app_finalizers", set(_state._on_app_finalizers))
     monkeypatch.setattr(finder, "_found", None)
+    monkeypatch.setattr("django_pgbroker.runtime.default_queue._names", {})
+    monkeypatch.setattr(names_declared, "receivers", [])
     for signal in vars(signals).values():
         if isinstance(signal, Signal):
             monkeypatch.setattr(signal, "receivers", [])

@@ -23,5 +23,5 @@ def test_records_go_to_the_database_of_their_queue(redis, site, make_fleet, jobs
 
     redrive_jobs([DeadLetter.objects.using("jobs").get().id], actor="ops")
 
-    wait_until(lambda: totals("jobs")["completed"] == 2, "the job and the task are counted")
+    wait_until(lambda: totals("jobs")["completed"] == 1, "the task is counted")
     assert (site.records.count("a"), totals()) == (2, {})

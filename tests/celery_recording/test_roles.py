@@ -26,5 +26,5 @@ def test_each_tenant_sees_and_redrives_its_own_dead_letter(redis, site, roles, m
             redrive_jobs([DeadLetter.objects.get().id], actor="ops")
         site.wait_for(name, times=2)
 
-    wait_for_totals(failed=2, dead=2, completed=4)
+    wait_for_totals(failed=2, dead=2, completed=2)
     assert not worker.has_logged("permission denied")

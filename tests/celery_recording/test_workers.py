@@ -143,14 +143,14 @@ def test_a_warm_shutdown_records_the_last_task(site, fleet, pool):
     fleet.send("fail_once", "again")
     wait_for_totals(failed=1, dead=1)
     redrive_jobs([DeadLetter.objects.get().id], actor="ops")
-    wait_for_totals(failed=1, dead=1, completed=2)
+    wait_for_totals(failed=1, dead=1, completed=1)
     site.begin("last", queue=fleet.queue)
 
     drain_worker(recorder_of(worker).id, actor="ops")
     wait_until(lambda: worker.has_logged("Warm shutdown"), "the worker begins to stop")
     site.finish("last")
 
-    assert (worker.wait(), totals()["completed"]) == (0, 3)
+    assert (worker.wait(), totals()["completed"]) == (0, 2)
 
 
 @pytest.mark.extended

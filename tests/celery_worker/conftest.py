@@ -1,9 +1,5 @@
 """Run ``celery worker`` for the project in ``site``. The test's own app only sends tasks by name."""
 
-import os
-import signal
-from contextlib import suppress
-
 import pytest
 from django.db import connection
 
@@ -20,11 +16,7 @@ __all__ = ["app", "echo"]
 def site(app, tmp_path):
     site = Site(app, tmp_path)
     yield site
-    for worker in site.workers:
-        with suppress(ProcessLookupError):
-            os.killpg(worker.pid, signal.SIGKILL)
-        worker.kill()
-        print(worker.output)  # noqa: T201 - shown by pytest where a test fails
+    site.close()
 
 
 @pytest.fixture

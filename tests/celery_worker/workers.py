@@ -1,6 +1,8 @@
 """Start and observe Celery's workers."""
 
 import json
+import os
+import signal
 from contextlib import suppress
 from pathlib import Path
 
@@ -75,6 +77,13 @@ class Site:
         wait_until(lambda: worker.has_logged(f"{node} ready.") or not worker.is_alive, "the worker starts")
         assert worker.is_alive, worker.output
         return worker
+
+    def close(self):
+        for worker in self.workers:
+            with suppress(ProcessLookupError):
+                os.killpg(worker.pid, signal.SIGKILL)
+            worker.kill()
+            print(worker.output)  # noqa: T201 - shown by pytest where a test fails
 
     def send(self, name, *args, **options):
         return self.app.send_task(name, args, **options)

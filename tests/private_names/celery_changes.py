@@ -30,6 +30,7 @@ def read_attributes():
 
 def print_changes(before):
     changed = [name for name, value in read_attributes().items() if before.get(name, before) is not value]
+    changed = [name for name in changed if ".__annotat" not in name]  # Python caches annotations on first use.
     print(json.dumps(sorted(set(changed) - OWN_STATE)))  # noqa: T201
 
 

@@ -18,12 +18,12 @@ from kombu.serialization import dumps, loads
 
 from django_pgbroker.contrib.celery import worker_signals
 from django_pgbroker.contrib.celery.app import list_all_apps
+from django_pgbroker.contrib.celery.attempts import Attempt
 from django_pgbroker.contrib.celery.connections import use_database
 from django_pgbroker.contrib.celery.consumer.delivery import Delivery
 from django_pgbroker.contrib.celery.consumer.link import Deliver, Terminate
-from django_pgbroker.contrib.celery.consumer.receivers import REPORT
 from django_pgbroker.contrib.celery.internals import list_receivers, list_task_names, without_django_fixups
-from django_pgbroker.contrib.celery.recording.outcomes import Attempt
+from django_pgbroker.contrib.celery.receivers import REPORT
 from django_pgbroker.contrib.celery.reporting import find_message
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.runtime.lifecycle import WorkerEvent
@@ -105,24 +105,22 @@ def test_async_code_reaches_the_thread_that_called_it(broker_database):
 
 def test_a_pool_gets_the_callbacks_that_are_set_on_a_request(app, echo):
     options = {}
-    pool = SimpleNamespace(apply_async=lambda *args, **kwargs: options.update(kwargs))
+    pool = SimpleNamespace(apply_async=lambda *args, **kwargs: options.update(kwargs), is_green=False)
     message = find_message(job_of(echo.delay()).id)
     plain = message.to_request(echo)
     request = create_request_cls(type(plain), echo, pool, "host", None, app=app)(plain.message, app=app)
-    delivery = Delivery(None, Deliver(SimpleNamespace(id=1, lease_token=1), message, False), None)
+    attempt = Attempt(request, None)
 
-    delivery.follow(request)
     request.execute_using_pool(pool)
     request.reject(requeue=True)
 
-    assert {options[name].__self__ for name in ("callback", "error_callback", "timeout_callback")} == {delivery}
-    assert delivery._is_requeued
+    assert {options[name].__self__ for name in ("callback", "error_callback", "timeout_callback")} == {attempt}
+    assert attempt._is_requeued
 
 
-@pytest.mark.parametrize("wrapper", [Delivery, Attempt])
 @pytest.mark.parametrize("name", ["on_failure", "on_timeout"])
-def test_a_wrapped_callback_takes_celerys_keywords(wrapper, name):
-    ours, celerys = signature(getattr(wrapper, f"_{name}")), signature(getattr(Request, name))
+def test_a_wrapped_callback_takes_celerys_keywords(name):
+    ours, celerys = signature(getattr(Attempt, name)), signature(getattr(Request, name))
     ours.bind(**dict.fromkeys(celerys.parameters))
 
 

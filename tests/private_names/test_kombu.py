@@ -12,7 +12,7 @@ from django_pgbroker.domain.errors import DeliveryFailed
 from django_pgbroker.outbox.senders import sqs
 
 
-def test_a_virtual_channel_calls_the_methods_that_a_transport_implements(monkeypatch):
+def test_a_virtual_channel_calls_the_methods_that_a_transport_implements(broker_database, monkeypatch):
     monkeypatch.setattr("django_pgbroker.contrib.celery.transport._purge", len)
     with Connection(transport=Transport) as connection:
         channel = connection.channel()
@@ -21,7 +21,7 @@ def test_a_virtual_channel_calls_the_methods_that_a_transport_implements(monkeyp
             channel.basic_get("mail")
 
 
-def test_a_virtual_channel_looks_up_the_queues_of_a_routing_key():
+def test_a_virtual_channel_looks_up_the_queues_of_a_routing_key(broker_database):
     with Connection(transport=Transport) as connection:
         channel = connection.channel()
         Queue("mail", Exchange("shop", "topic"), "mail.*")(channel).declare()

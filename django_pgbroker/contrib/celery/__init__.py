@@ -4,6 +4,7 @@ Celery stays the API. ``transport`` receives its messages, and ``publishing`` st
 ``job_types``. ``consumer`` hands the jobs to Celery's own worker, and ``relay`` carries its commands and events.
 In ``pgbroker_worker``, ``handler`` passes the message to Celery's tracer, and ``control`` answers from the database.
 ``brokers`` keeps queues on other brokers, and ``recording`` stores the outcomes of their tasks.
+On any broker, ``attempts`` follows a task to its outcome, and ``receivers`` add what only the task's process knows.
 
 Every process that uses Celery imports this module, so it loads the others only when they are needed.
 """
@@ -27,17 +28,17 @@ from django_pgbroker.contrib.celery.app import (
 )
 from django_pgbroker.lazy import lazy_function
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.lifecycle import waiting_jobs_cancelled, worker_event
+from django_pgbroker.runtime.lifecycle import names_declared, waiting_jobs_cancelled, worker_event
 
 TRANSPORT = f"{__name__}.transport:Transport"
 
 _add_network_timeouts = lazy_function("django_pgbroker.runtime.network_timeouts.add_network_timeouts")
 _add_recording_step = lazy_function(f"{__name__}.recording.step.add_step")
 _add_step = lazy_function(f"{__name__}.consumer.step.add_step")
-_connect_receivers = lazy_function(f"{__name__}.consumer.receivers.connect_receivers")
-_connect_recording = lazy_function(f"{__name__}.recording.outcomes.connect_receivers")
+_connect_receivers = lazy_function(f"{__name__}.receivers.connect_receivers")
 _check_celery = lazy_function(f"{__name__}.checks.check_celery")
 _check_late_entries = lazy_function(f"{__name__}.checks.check_late_entries")
+_declare_default_name = lazy_function(f"{__name__}.queues.declare_default_name")
 _guard_results = lazy_function(f"{__name__}.uncommitted.guard_results")
 _on_worker_event = lazy_function(f"{__name__}.worker_signals.send_worker_signals")
 _prepare_celery_worker = lazy_function(f"{__name__}.brokers.prepare_celery_worker")
@@ -53,6 +54,7 @@ def install() -> None:
     register(_check)
     register(_check_beat, "pgbroker_beat", deploy=True)
     waiting_jobs_cancelled.connect(_on_cancelled)
+    names_declared.connect(_on_names_declared)
     signals.beat_init.connect(_on_beat_init)
     signals.worker_init.connect(_on_worker_init)
     for app in list_all_apps():  # A chain or a chord creates its results before it publishes anything.
@@ -62,8 +64,6 @@ def install() -> None:
     if os.environ.get("FORKED_BY_MULTIPROCESSING"):  # A child process that Celery has spawned instead of forking it.
         _connect_receivers()
         _add_network_timeouts()
-        if get_settings().celery_record:
-            _connect_recording()
 
 
 def _load() -> None:
@@ -84,6 +84,11 @@ def _check_beat(**_: Any) -> list[CheckMessage]:
 def _on_cancelled(jobs: list[Any], using: str, **_: Any) -> None:
     if find_app():
         _revoke_cancelled(jobs, using)
+
+
+def _on_names_declared(using: str, **_: Any) -> None:
+    if list_apps():
+        _declare_default_name(using)
 
 
 def _on_beat_init(**_: Any) -> None:

@@ -84,7 +84,7 @@ def get_app() -> Any:
     if (app := find_app()) is None:
         raise ConfigurationError(
             "No Celery app has the broker URL 'pgbroker://'. Import the module that creates your app in your "
-            "project's __init__.py, or add it to PGBROKER['JOB_MODULES']."
+            "project's __init__.py, or add it to PGBROKER['JOB_MODULES']. For the celery program, pass `-A proj`."
         )
     return app
 

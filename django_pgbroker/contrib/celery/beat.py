@@ -29,13 +29,17 @@ _KEEP_BEAT = "remove PGBROKER['CELERY_BEAT'] and keep running `celery beat`"
 _UTC_NAMES = ("Etc/UTC", "Etc/GMT", "GMT")
 
 
+class _BeatJobType(JobType):
+    has_strict_priority = True
+
+
 def register_schedules(app: Any) -> None:
     """Register the job type that sends periodic tasks, with a schedule for each entry."""
     schedules, problems = _convert_entries(app)
     for message, hint in problems:  # The system checks don't see the entries that task modules add.
         telemetry.warning("schedule.refused", f"{message} {hint}")
     registry.register(
-        JobType(
+        _BeatJobType(
             JOB_TYPE,
             send_periodic_task,
             priority=HIGHEST_PRIORITY,  # A backlog in its queue must not delay the tasks of other queues.

@@ -27,6 +27,8 @@ from django_pgbroker.contrib.celery import beat
 from django_pgbroker.contrib.celery.app import SCHEME, is_pgbroker_url, list_all_apps, list_apps
 from django_pgbroker.contrib.celery.internals import list_receivers, list_task_names
 from django_pgbroker.contrib.celery.job_types import has_own_strategy, uses_child_processes
+from django_pgbroker.contrib.celery.priorities import CHOOSE_ORDER, UNKNOWN_ORDER, read_order
+from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.registry import registry
 
 #: The major and minor version of the newest Celery that the tests run on.
@@ -51,8 +53,6 @@ _WORKER_SETTINGS = {
     "worker_soft_shutdown_timeout": "Use PGBROKER['DRAIN_SECONDS'].",
     "worker_state_db": "Revocations are stored in the database.",
 }
-
-_HIGHER_FIRST = "Remove it. A higher priority always runs first, so reverse your priorities if they were for Redis."
 
 _USE_CELERY_WORKER = "For Celery's behavior, run `celery worker` instead."
 
@@ -80,7 +80,7 @@ def check_celery() -> list[CheckMessage]:
         for subject, hint in _find_ignored(conf)
     ]
     locks = [CheckWarning(message, hint=hint, id="django_pgbroker.W026") for message, hint in _find_locks(conf)]
-    return [*errors, *ignored, *locks, *_check_version()]
+    return [*errors, *ignored, *locks, *_check_priorities(conf), *_check_version()]
 
 
 def check_late_entries() -> list[CheckMessage]:
@@ -97,6 +97,17 @@ def check_late_entries() -> list[CheckMessage]:
     else:
         problems = [each for app in list_apps()[:1] for each in beat.find_problems(app)]
     return [CheckWarning(message, hint=hint, id="django_pgbroker.W028") for message, hint in problems]
+
+
+def _check_priorities(conf: Any) -> Iterator[CheckMessage]:
+    """The priority of a task or a call is reported when it is first sent."""
+    tables = [each for each in (conf.task_routes, conf.task_annotations) if isinstance(each, dict)]
+    is_used = any(isinstance(each, dict) and each.get("priority") for table in tables for each in table.values())
+    try:
+        if read_order(conf) is None and (is_used or conf.task_default_priority):
+            yield CheckWarning(UNKNOWN_ORDER, hint=CHOOSE_ORDER, id="django_pgbroker.W029")
+    except ConfigurationError as error:
+        yield Error(str(error), id="django_pgbroker.E024")
 
 
 def _check_version() -> Iterator[CheckMessage]:
@@ -135,10 +146,10 @@ def _find_ignored(conf: Any) -> Iterator[tuple[str, str]]:
     if _uses_other_brokers(conf):
         return
     options = conf.broker_transport_options or {}
-    if conf.task_queue_max_priority:
-        yield "Celery's setting task_queue_max_priority", _HIGHER_FIRST
-    if "priority_steps" in options:
-        yield "'priority_steps' in Celery's broker_transport_options", _HIGHER_FIRST
+    if conf.task_queue_max_priority and "priority_order" not in options:
+        yield "Celery's setting task_queue_max_priority", CHOOSE_ORDER
+    if "priority_steps" in options and "priority_order" not in options:
+        yield "'priority_steps' in Celery's broker_transport_options", CHOOSE_ORDER
     if options.get("queue_order_strategy", "round_robin") != "round_robin":
         hint = "Give urgent queues their own worker, and remove the option."
         yield "'queue_order_strategy' in Celery's broker_transport_options", hint

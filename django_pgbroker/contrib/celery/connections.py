@@ -47,6 +47,27 @@ class BrokerConnectionError(BrokerUnavailable, kombu.exceptions.OperationalError
     """The database cannot be reached. Celery code catches kombu's exception for that."""
 
 
+class ConnectFailed(BrokerConnectionError):
+    """Nothing was sent, so kombu may try again."""
+
+
+def check_connection() -> None:
+    """Raise ``ConnectFailed`` if no database with queues is reachable. This leaves no new connection open."""
+
+    def connect(alias: str) -> None:
+        if connections[alias].connection is None:
+            connections[alias].ensure_connection()
+            connections[alias].close()
+
+    for alias in (aliases := get_settings().databases):
+        try:
+            return use_database(partial(connect, alias))
+        except BrokerConnectionError as error:
+            if alias == aliases[-1]:
+                raise ConnectFailed.of(error, str(error)) from error
+    return None
+
+
 def use_database[T](function: Callable[[], T]) -> T:
     """Call a function that runs queries. In async code, this blocks the event loop, as any Celery broker does."""
     if not _is_in_event_loop():

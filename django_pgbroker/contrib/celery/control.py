@@ -23,9 +23,10 @@ from django_pgbroker.contrib.celery.app import get_app
 from django_pgbroker.contrib.celery.connections import use_database
 from django_pgbroker.contrib.celery.job_types import import_tasks
 from django_pgbroker.contrib.celery.names import node_name, task_tag
-from django_pgbroker.contrib.celery.publishing import CELERY_HEADER, find_job_queue
+from django_pgbroker.contrib.celery.queues import find_job_queue, load_default_name
 from django_pgbroker.contrib.celery.recording.queues import is_recorder
 from django_pgbroker.contrib.celery.reporting import make_request, read_message
+from django_pgbroker.domain.internal_headers import CELERY_HEADER
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.worker_status import LOST_AFTER_HEARTBEATS
 from django_pgbroker.models import Job, JobPayload, Worker
@@ -206,6 +207,7 @@ def _stats(nodes: Nodes, **_: Any) -> Mapping[str, Any]:
 
 def _active_queues(nodes: Nodes, **_: Any) -> Mapping[str, Any]:
     app = get_app()
+    load_default_name()
     celery_names = defaultdict(list)
     for name in dict.fromkeys((*app.amqp.queues, app.conf.task_default_queue)):
         celery_names[find_job_queue(name)].append(name)
@@ -221,6 +223,7 @@ def _active_queues(nodes: Nodes, **_: Any) -> Mapping[str, Any]:
 
 def _find_waiting(celery_queue: str) -> QuerySet[Job]:
     """Return the tasks in a queue that are due but have not started. Other jobs in the same queue are left out."""
+    use_database(load_default_name)
     queue = find_job_queue(celery_queue)
     is_task = Exists(JobPayload.objects.filter(job_id=OuterRef("pk"), headers__has_key=CELERY_HEADER))
     queue_id = Subquery(JobQueue.objects.filter(name=queue).values("pk")[:1])

@@ -1,7 +1,7 @@
 """The job handler that runs a task through Celery's tracer, and turns the task's state into the job's outcome."""
 
 from collections.abc import Mapping
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from datetime import UTC, datetime
 from functools import cache, partial
 from typing import Any, NoReturn
@@ -11,13 +11,20 @@ from celery import exceptions, signals, states
 from celery.app import trace
 from celery.app.task import Context
 
-from django_pgbroker.contrib.celery.connections import outlast_outage
+from django_pgbroker.contrib.celery.connections import outlast_outage, run_in_background, use_database
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import node_name
 from django_pgbroker.contrib.celery.publishing import hold_message, publish
 from django_pgbroker.contrib.celery.recording.redrive import send_to_broker
-from django_pgbroker.contrib.celery.reporting import read_context, report_lost, report_revoked
-from django_pgbroker.contrib.celery.retries import list_job_options, make_cursor, make_directive, read_attempt
+from django_pgbroker.contrib.celery.reporting import describe_expected, read_context, report_lost, report_revoked
+from django_pgbroker.contrib.celery.retries import (
+    is_next_attempt,
+    list_job_options,
+    make_cursor,
+    make_directive,
+    read_attempt,
+    save_retry,
+)
 from django_pgbroker.contrib.celery.revocations import is_revoked
 from django_pgbroker.contrib.celery.sessions import ending_sessions
 from django_pgbroker.contrib.celery.time_limits import enforce_time_limits
@@ -25,6 +32,7 @@ from django_pgbroker.contrib.celery.worker_signals import Sender
 from django_pgbroker.domain.directives import Cancel, Retry, Snooze
 from django_pgbroker.domain.errors import PayloadTooLarge
 from django_pgbroker.domain.stops import JobStopped
+from django_pgbroker.operations.databases import list_open_transactions
 from django_pgbroker.store.errors import BrokerUnavailable
 from django_pgbroker.worker.handlers.context import JobContext
 
@@ -37,8 +45,15 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
     _prepare_process(task.app)
     request = _receive(ctx, task, message)
     successors: list[TaskMessage] = []
+    is_next = partial(is_next_attempt, ctx._claim, list_job_options(message), message.headers["retries"])
+    is_saved = False
 
     def hold(successor: TaskMessage) -> bool:
+        nonlocal is_saved
+        if ctx._worker_id and not successors and is_next(successor):
+            is_saved = save_retry(
+                ctx._claim, successor, run_in_background if list_open_transactions() else use_database
+            )
         successors.append(successor)
         return True
 
@@ -51,8 +66,11 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
         hold_message.set(None)
 
     try:
-        if failure and failure.state == states.RETRY and len(successors) == 1:
-            _try_as_next_attempt(ctx, arguments, message, successors[0], failure.retval)
+        if failure and failure.state == states.RETRY and len(successors) == 1 and is_next(successors[0]):
+            with suppress(PayloadTooLarge):  # It needs a job of its own.
+                if not is_saved:
+                    _save_cursor(ctx, make_cursor(ctx._claim, arguments, successors[0]))
+                raise make_directive(successors[0], failure.retval.exc) from failure.retval.exc
         for each in successors:
             publish(each)
     except Retry:
@@ -67,6 +85,8 @@ def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | 
         return str(failure.retval) or None
     if failure.state == states.REJECTED:
         _reject(request, failure.retval, info)
+    if failure.state == states.FAILURE and (expected := describe_expected(task, failure.retval)):
+        return expected
     raise failure.retval
 
 
@@ -112,19 +132,6 @@ def _trace(ctx: JobContext, request: Any) -> tuple[Any, Any, str | None]:
         report_lost(request, f"The task raised {type(error).__name__}.")
         raise
     return info, failure, text
-
-
-def _try_as_next_attempt(
-    ctx: JobContext, arguments: Mapping[str, str], current: TaskMessage, retry: TaskMessage, reason: Any
-) -> None:
-    """Raise ``Retry``, so that all attempts are in one job. Return if the retry needs a job of its own."""
-    if list_job_options(current) != list_job_options(retry) or ctx.attempt >= ctx.max_attempts:
-        return
-    try:
-        _save_cursor(ctx, make_cursor(ctx._claim, arguments, retry))
-    except PayloadTooLarge:
-        return
-    raise make_directive(retry, reason.exc) from reason.exc
 
 
 def _save_cursor(ctx: JobContext, value: object) -> None:

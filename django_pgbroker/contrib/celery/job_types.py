@@ -50,6 +50,7 @@ class TaskJobType(JobType):
     #: Celery's callers wait for a result, and a quarantine would give them none.
     can_be_quarantined = False
     is_stored_by_migrate = False
+    has_workers_timeout = True
 
 
 def import_tasks(app: Any) -> None:
@@ -88,11 +89,17 @@ def find_job_type(task_name: str) -> JobType:
     return found
 
 
-def register_remote_task(task_name: str, repeats: bool) -> JobType:
+def register_remote_task(task_name: str, repeats: bool, rate_limit: Any) -> JobType:
     """Return the job type of a task in Celery's worker, which may have got it after it forked this process."""
     return registry.find_loaded(job_type_name(task_name)) or registry.register(
-        replace(_describe_foreign_task(task_name), at_most_once=not repeats)
+        replace(
+            _describe_foreign_task(task_name), at_most_once=not repeats, rate_limit=read_rate(task_name, rate_limit)
+        )
     )
+
+
+def list_options(task: Any) -> tuple[bool, Any]:
+    return may_repeat(task), task.rate_limit
 
 
 def may_repeat(task: Any) -> bool:
@@ -129,19 +136,19 @@ def _describe_task(task_name: str, task: Any) -> JobType:
         at_most_once=not may_repeat(task),
         timeout_seconds=to_timeout(getattr(task, "time_limit", None) or app.conf.task_time_limit),
         retry_on_timeout=False,
-        rate_limit=None if task is None or app.conf.worker_disable_rate_limits else _read_rate_limit(task),
+        rate_limit=read_rate(task_name, getattr(task, "rate_limit", None)),
         executor=ExecutorKind.PROCESS if uses_child_processes(app) else ExecutorKind.THREAD,
         on_dead=_on_dead,
         payload_limit_bytes=MAX_MESSAGE_BYTES,
     )
 
 
-def _read_rate_limit(task: Any) -> RateLimit | None:
+def read_rate(task_name: str, value: Any) -> RateLimit | None:
     try:
-        per_second = rate(task.rate_limit)
+        per_second = not get_app().conf.worker_disable_rate_limits and rate(value)
     except (ValueError, KeyError):
         raise ConfigurationError(
-            f"Celery task {task.name!r} has the invalid rate_limit {task.rate_limit!r}. Use a value such as '10/m'."
+            f"Celery task {task_name!r} has the invalid rate_limit {value!r}. Use a value such as '10/m'."
         ) from None
     if not per_second:
         return None

@@ -10,21 +10,22 @@ from kombu.serialization import prepare_accept_content
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery import brokers
-from django_pgbroker.contrib.celery.app import get_app, read_setting
+from django_pgbroker.contrib.celery.app import get_app
 from django_pgbroker.contrib.celery.connections import outlast_refusal, run_in_background, use_database
 from django_pgbroker.contrib.celery.job_types import find_job_type, to_timeout
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import make_key, queue_name, task_tag
+from django_pgbroker.contrib.celery.priorities import to_job_priority
+from django_pgbroker.contrib.celery.queues import find_job_queue, load_default_name, own_queue
 from django_pgbroker.contrib.celery.uncommitted import remember_until_commit
 from django_pgbroker.domain.destinations import DIRECT
+from django_pgbroker.domain.internal_headers import CELERY_HEADER, STRICT_HEADER
 from django_pgbroker.domain.job_spec import NewJob
-from django_pgbroker.domain.options import HIGHEST_PRIORITY, LOWEST_PRIORITY, NO_OPTIONS, JobOptions
+from django_pgbroker.domain.options import NO_OPTIONS, JobOptions
 from django_pgbroker.operations.enqueue.pipeline import run_pipeline
-from django_pgbroker.operations.enqueue.prepare import prepare_job
+from django_pgbroker.operations.enqueue.prepare import prepare_job, resolve_options
+from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.running_job import running_claim
-
-#: Marks a job as a Celery task. ``ClaimedJob.first_run``, which ``revocations`` reads, needs a header.
-CELERY_HEADER = "pgbroker.celery"
 
 _PICKLE = "application/x-python-serialize"
 
@@ -68,33 +69,39 @@ def _continues_current_task(message: TaskMessage) -> bool:
     return (message.task_id == task.request.id and has_more("retries")) or has_more("replaced_task_nesting")
 
 
-def find_queue(celery_queue: str, app: Any = None) -> str | None:
-    """Return the queue for one of Celery's. Its default queue is left to our own settings."""
-    return None if celery_queue == read_setting(app or get_app(), "task_default_queue") else queue_name(celery_queue)
-
-
-def find_job_queue(celery_queue: str, app: Any = None) -> str:
-    return find_queue(celery_queue, app) or get_settings().default_queue
+def _choose_queue(celery_queue: str, job_type: JobType) -> str | None:
+    """``ROUTES`` and a tenant's queue apply to the tasks of Celery's default queue. ``None`` leaves it to them."""
+    settings, queue = get_settings(), find_job_queue(celery_queue)
+    if queue_name(celery_queue) != own_queue():
+        return queue
+    is_default = queue == settings.default_queue
+    return (
+        None if is_default or resolve_options(job_type, NO_OPTIONS, settings).queue != settings.default_queue else queue
+    )
 
 
 def _enqueue(message: TaskMessage) -> None:
-    job = prepare_task(message)
+    job = prepare_task(message, knows_queues=load_default_name())
     run_pipeline([job])
     remember_until_commit(message.task_id, job.using)
 
 
-def prepare_task(message: TaskMessage, using: str | None = None, **overrides: Any) -> NewJob:
-    hard_limit = message.time_limits[0]
+def prepare_task(
+    message: TaskMessage, using: str | None = None, *, knows_queues: bool = False, **overrides: Any
+) -> NewJob:
+    job_type = find_job_type(message.task_name)
     given: dict[str, Any] = {
-        "queue": find_queue(message.queue),
-        "priority": min(max(message.priority, LOWEST_PRIORITY), HIGHEST_PRIORITY) or None,
+        "queue": _choose_queue(message.queue, job_type),
+        "priority": to_job_priority(message.priority, is_sent=not using) or None,
         "run_at": message.eta,
-        "timeout": to_timeout(hard_limit) if hard_limit else None,
         **overrides,
     }
     options = JobOptions(**given) if any(given.values()) else NO_OPTIONS
-    job_type = find_job_type(message.task_name)
-    job = prepare_job(job_type, message.to_arguments(), options, using, own_headers={CELERY_HEADER: 1})
+    headers = {CELERY_HEADER: 2 if knows_queues else 1}
+    if get_settings().default_priority and not message.priority:
+        headers[STRICT_HEADER] = 0
+    job = prepare_job(job_type, message.to_arguments(), options, using, own_headers=headers)
     # These differ for every task, and as options they would bypass the cached defaults.
-    spec = job.spec._replace(correlation_id=make_key(message.headers.get("root_id") or message.task_id))
+    root = make_key(message.headers.get("root_id") or message.task_id)
+    spec = job.spec._replace(correlation_id=root, timeout_seconds=to_timeout(message.time_limits[0]))
     return job._replace(spec=spec, tags=(task_tag(message.task_id),))

@@ -15,7 +15,9 @@ from celery.exceptions import WorkerLostError
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.app import get_app
 from django_pgbroker.contrib.celery.messages import TaskMessage
+from django_pgbroker.contrib.celery.retries import send_saved_retry
 from django_pgbroker.contrib.celery.time_limits import find_time_limits
+from django_pgbroker.domain.failures.tracebacks import quote_error
 from django_pgbroker.domain.records import JobFailure
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.operations.databases import open_caller_gateway
@@ -49,6 +51,11 @@ def read_context(request: Any) -> dict[str, Any]:
     return {**request.request_dict, "is_eager": False, **(request.message.payload[2] or {})}
 
 
+def describe_expected(task: Any, error: BaseException) -> str | None:
+    """Return the job's result if the task's ``throws`` lists this error. Such a job completes."""
+    return f"Raised expected {quote_error(error)}" if task.throws and isinstance(error, task.throws) else None
+
+
 def report_revoked(request: Any, reason: str = "revoked", *, terminated: bool = False, expired: bool = False) -> None:
     task, context = request.task, Context(read_context(request))
     task.backend.mark_as_revoked(request.id, reason, request=context, store_result=request.store_errors)
@@ -57,7 +64,9 @@ def report_revoked(request: Any, reason: str = "revoked", *, terminated: bool = 
 
 def report_dead(failure: JobFailure) -> None:
     """The ``on_dead`` hook of every task."""
-    if failure.outcome is Outcome.FAILED or (request := _find_unfinished(failure.job_id)) is None:
+    if failure.outcome is Outcome.FAILED or send_saved_retry(failure.job_id):
+        return
+    if (request := _find_unfinished(failure.job_id)) is None:
         return
     if failure.outcome is Outcome.TIMED_OUT:
         request.on_timeout(False, find_time_limits(request)[0])

@@ -5,10 +5,10 @@ import threading
 from collections.abc import Callable
 from functools import cached_property, partial
 from queue import Empty, SimpleQueue
-from typing import Any, ClassVar
+from typing import Any, ClassVar, NoReturn
 
 from amqp.protocol import queue_declare_ok_t
-from celery import current_app
+from celery import current_app, current_task
 from kombu.common import Broadcast
 from kombu.serialization import dumps
 from kombu.transport import virtual
@@ -17,6 +17,7 @@ from kombu.utils import json
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.app import SCHEME, find_app, get_app
 from django_pgbroker.contrib.celery.brokers import forward_command
+from django_pgbroker.contrib.celery.connections import ConnectFailed, check_connection
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.publishing import publish
 from django_pgbroker.domain.version import __version__
@@ -74,6 +75,13 @@ class Channel(virtual.Channel):  # type: ignore[misc]
     def __init__(self, connection: Any, **options: Any) -> None:
         super().__init__(connection, **options)
         self._queues_by_tag: dict[str, str] = {}
+
+    @property
+    def client(self) -> NoReturn:
+        raise AttributeError(
+            "pgbroker:// has no Redis client. For a queue's length, use channel.queue_declare(name, passive=True)"
+            ".message_count. For anything else, connect to Redis yourself."
+        )
 
     def basic_publish(self, message: dict[str, Any], exchange: str, routing_key: str, **_: Any) -> None:
         message["properties"]["delivery_info"].update(exchange=exchange, routing_key=routing_key)
@@ -137,8 +145,9 @@ class Channel(virtual.Channel):  # type: ignore[misc]
     def _deserialize(self, text: str) -> Any:
         return self.Message(json.loads(text), channel=self)
 
-    def _receive(self, callback: Callable[[Any], object], text: str) -> None:
-        callback(self._deserialize(text))
+    def _receive(self, callback: Callable[[Any], object], text: str) -> Any:
+        callback(message := self._deserialize(text))
+        return message
 
     def _receive_reply(self, callback: Callable[[Any], object], text: str) -> None:
         if tasks := _replies.waiting_tasks:
@@ -225,6 +234,7 @@ class _DeclaredQueue:
 class Transport(virtual.Transport):  # type: ignore[misc]
     Channel = Channel
     driver_type = driver_name = SCHEME
+    connection_errors = (*virtual.Transport.connection_errors, ConnectFailed)
     default_connection_params: ClassVar[dict[str, Any]] = {}  # kombu would warn that the URL has no host.
     implements = virtual.Transport.implements.extend(
         asynchronous=True, exchange_type=frozenset(["direct", "topic", "fanout"])
@@ -237,6 +247,13 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         super().__init__(client, **options)
         self.receive_reply: Callable[[str], None] | None = None
         self.events: SimpleQueue[Callable[[], None]] = SimpleQueue()
+
+    def establish_connection(self) -> Any:
+        """Workers and tasks wait for the database themselves, and the queues of other brokers don't need it."""
+        settings = get_settings()
+        if not (self.worker or current_task or settings.inline or settings.celery_brokers):
+            check_connection()
+        return super().establish_connection()
 
     def driver_version(self) -> str:
         return __version__

@@ -19,7 +19,7 @@ from django_pgbroker.contrib.celery.checks import check_pgbroker_worker
 from django_pgbroker.contrib.celery.internals import without_django_fixups
 from django_pgbroker.contrib.celery.job_types import find_job_type
 from django_pgbroker.contrib.celery.names import node_name
-from django_pgbroker.contrib.celery.publishing import find_job_queue
+from django_pgbroker.contrib.celery.queues import find_job_queue, load_default_name
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.runtime.lifecycle import WorkerEvent
 from django_pgbroker.runtime.names import declare_names
@@ -37,7 +37,7 @@ class Sender(NamedTuple):
     hostname: str = node_name()
 
 
-def send_worker_signals(*, event: WorkerEvent, options: "WorkerOptions | None" = None, **_: Any) -> None:
+def send_worker_signals(*, event: WorkerEvent, options: "WorkerOptions | None" = None, **_: Any) -> set[str]:
     app, hostname = get_app(), node_name()
     sender = Sender(app)
     match event:
@@ -57,7 +57,7 @@ def send_worker_signals(*, event: WorkerEvent, options: "WorkerOptions | None" =
                     telemetry.warning("celery.unsupported", f"{each.msg} {each.hint}", check=each.id)
         case WorkerEvent.DECLARING:
             assert options is not None
-            _declare_queues(app, options)
+            return _declare_queues(app, options)
         case WorkerEvent.READY:
             signals.worker_ready.send(sender=sender)
         case WorkerEvent.HEARTBEAT:
@@ -76,25 +76,31 @@ def send_worker_signals(*, event: WorkerEvent, options: "WorkerOptions | None" =
             _register_late_tasks(app)
         case WorkerEvent.CHILD_STOPPING:
             signals.worker_process_shutdown.send(sender=hostname, pid=os.getpid(), exitcode=0)
+    return set()
 
 
 def _check_queues(app: Any, options: "WorkerOptions") -> None:
     """``--queues celery`` would serve a queue that stays empty."""
     settings, name = get_settings(), app.conf.task_default_queue
     is_used = name in (settings.default_queue, *settings.routes.values(), *(settings.queues or ()))
+    load_default_name()
+    is_used = is_used or find_job_queue(name) == name
     if name in options.named_queues and not is_used and not options.serves_all_queues:
         raise ConfigurationError(
             f"Celery's default queue {name!r} is called {settings.default_queue!r} here. Use that name in --queues."
         )
 
 
-def _declare_queues(app: Any, options: "WorkerOptions") -> None:
+def _declare_queues(app: Any, options: "WorkerOptions") -> set[str]:
     """Serve the queues in ``task_queues`` before their first task, because health checks ask for them."""
+    settings, alias = options.settings, options.database
     if options.serves_all_queues:
-        settings, alias = options.settings, options.database
         names = {find_job_queue(name) for name in app.amqp.queues}
         allowed = names if settings.queues is None else names & settings.queues.keys()
         declare_names(alias, [name for name in allowed if settings.database_of(name, alias) == alias])
+    # "--queues default" covers both of these, even where they are separate queues.
+    defaults = (app.conf.task_default_queue, settings.default_queue)
+    return {find_job_queue(name) for name in defaults if settings.default_queue in options.named_queues}
 
 
 def _register_late_tasks(app: Any) -> None:

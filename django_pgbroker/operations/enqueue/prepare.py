@@ -13,7 +13,13 @@ from django_pgbroker.conf.declarations import MAX_ATOMIC_SECONDS, MAX_ATTEMPTS, 
 from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, UnknownQueue
 from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.failures.stored_policy import write_retry
-from django_pgbroker.domain.internal_headers import INTERNAL_HEADERS, RETRY_HEADER, SCHEDULE_HEADER, SEQUENCE_HEADER
+from django_pgbroker.domain.internal_headers import (
+    INTERNAL_HEADERS,
+    RETRY_HEADER,
+    SCHEDULE_HEADER,
+    SEQUENCE_HEADER,
+    STRICT_HEADER,
+)
 from django_pgbroker.domain.job_spec import JobSpec, NewJob
 from django_pgbroker.domain.limits.deduplication import JobKey, hash_request, make_idempotency_key
 from django_pgbroker.domain.names import INTERNAL_JOB_TYPES, check_queue_name, find_route, suggest
@@ -74,6 +80,8 @@ def prepare_job(
     text = dump_arguments(job_type, arguments, settings, spec.tenant)
     if job_type.sequence is not None:
         own_headers = {**own_headers, SEQUENCE_HEADER: job_type.sequence.render(arguments, job_type.signature)}
+    if job_type.has_strict_priority:
+        own_headers = {**own_headers, STRICT_HEADER: 1}
     headers = None
     if settings.middleware or options.retry is not None or own_headers:
         headers = _collect_headers(settings, options.retry, own_headers)

@@ -8,7 +8,6 @@ case
     when available_at > pgbroker.clock() then {{ job.scheduled }}
     else {{ job.pending }}
 end as state,
-{{ claim_order(available_at, priority, ageing_seconds) }} as claim_order,
 coalesce(least(latest_start, deadline_at), 'infinity') as expires_at
 
 
@@ -52,7 +51,8 @@ insert into pgbroker.job (
 overriding $1 value
 select
     {{ kept_job_columns }},
-    state, claim_order, expires_at, deadline_at, unmet, attempt, deaths, interruptions, is_tracked,
+    state, {{ claim_order(available_at, priority, {{ ageing(priority, headers, ageing_seconds) }}) }},
+    expires_at, deadline_at, unmet, attempt, deaths, interruptions, is_tracked,
     case when is_fair then tenant_id end,
     {{ key_id(0, tenant_id, headers ->> 'pgbroker.sequence') }}
 

@@ -2,8 +2,8 @@
 
 
 -- fragment: claim_order
--- A job's position in its queue: each point of priority moves it ahead by the queue's ageing interval.
--- $1: when the job becomes available, $2: its priority, $3: the queue's ageing_seconds
+-- A job's position in its queue: each point of priority moves it ahead by its ageing interval.
+-- $1: when the job becomes available, $2: its priority, $3: its ageing interval in seconds
 ($1) - make_interval(secs => ($2) * ($3))
 
 
@@ -31,9 +31,24 @@ state,
 priority
 
 
--- fragment: queue_ageing
--- The ageing interval, in seconds, of the queue of the row named "job".
-(select ageing_seconds from pgbroker.queue where queue.id = job.queue_id)
+-- fragment: ageing
+-- A job's ageing interval in seconds. A strict priority, which Celery's tasks have, gets the longest possible one.
+-- $1: its priority, $2: its headers, $3: its queue's ageing_seconds, where 0 turns all priorities off
+case
+    when ($1) = 0 then 0
+    when coalesce($2 -> 'pgbroker.strict', $2 -> 'pgbroker.celery') <> '0' then 1000000 * least($3, 1)
+    else $3
+end
+
+
+-- fragment: job_order
+-- The claim_order of the row named "job". $1: when it becomes available, $2: its priority, $3: its queue's ID
+{{ claim_order($1, $2, case when ($2) = 0 then 0 else (
+    select {{ ageing($2, stored.headers, queue.ageing_seconds) }}
+    from pgbroker.queue
+    left join lateral (select headers from pgbroker.job_payload where job_id = job.id offset 0) as stored on true
+    where queue.id = $3
+) end) }}
 
 
 -- fragment: stored_jobs

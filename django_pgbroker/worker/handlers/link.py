@@ -1,7 +1,7 @@
 """The interface between a running job and its worker: names, stop requests, heartbeats and progress."""
 
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import cached_property
@@ -10,6 +10,7 @@ from typing import NamedTuple, Protocol
 from django.db import DEFAULT_DB_ALIAS
 
 from django_pgbroker import telemetry
+from django_pgbroker.conf.declarations import MAX_TIMEOUT_SECONDS
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import ClaimedJob
@@ -127,6 +128,15 @@ class Directory:
         return JobIdentity(
             claim.id, name, queue, claim.tenant_name, claim.attempt, self.worker_id, claim.correlation_id
         )
+
+    def apply_timeouts(self, claims: Sequence[ClaimedJob]) -> list[ClaimedJob]:
+        """Return the claims with the timeouts that their senders have left to the worker."""
+        return [self._apply_timeout(each) if each.timeout_seconds == MAX_TIMEOUT_SECONDS else each for each in claims]
+
+    def _apply_timeout(self, claim: ClaimedJob) -> ClaimedJob:
+        job_type = self.job_types[claim.job_type_id]
+        is_changed = job_type.has_workers_timeout and job_type.timeout_seconds != claim.timeout_seconds
+        return claim._replace(timeout_seconds=job_type.timeout_seconds) if is_changed else claim
 
     @property
     def omitting_successes(self) -> list[int]:

@@ -3,6 +3,7 @@
 import logging
 import os
 import signal
+import threading
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -259,3 +260,31 @@ def query(text, successor=None):
     with suppress(SoftTimeLimitExceeded):
         connection.cursor().execute(text)
     return successor and note.delay(successor).id
+
+
+@app.task(name="sell", throws=(LookupError,))
+def sell(item):
+    raise KeyError(item)
+
+
+@app.task(name="retry_and_wait", bind=True)
+def retry_and_wait(self, name):
+    if self.request.retries:
+        return record(f"retry {self.request.retries}")
+    with transaction.atomic():
+        try:
+            raise self.retry(countdown=0)
+        finally:
+            (FOLDER / "process").write_text(str(os.getpid()))
+            wait(name)
+
+
+@signals.worker_init.connect
+def start_thread(**kwargs):
+    def tick():
+        while True:
+            record(f"thread {os.getpid()}")
+            time.sleep(0.01)
+
+    if getattr(settings, "CELERY_STARTS_THREAD", False):
+        threading.Thread(target=tick, daemon=True).start()

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, Self
 
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
+from django_pgbroker.domain.states import JobState, Outcome
 
 _HEADER = struct.Struct("<I")
 _READ_BYTES = 65_536
@@ -98,10 +99,15 @@ class Link:
 
 
 class Consuming(NamedTuple):
-    """The job queues that the worker consumes, and for each of its tasks, whether it may run again after a crash."""
+    """The worker's queues, and for each of its tasks, whether it may run again after a crash, and its rate limit."""
 
     queues: frozenset[str]
-    tasks: dict[str, bool]
+    tasks: dict[str, tuple[bool, Any]]
+
+
+class RateLimitChanged(NamedTuple):
+    task_name: str
+    rate_limit: Any
 
 
 class Capacity(NamedTuple):
@@ -115,7 +121,13 @@ class Finished(NamedTuple):
 
     result: AttemptResult
     is_reported: bool = True
+    #: A retry that the task's process could not save.
     retry: TaskMessage | None = None
+
+    @classmethod
+    def of(cls, outcome: Outcome = Outcome.COMPLETED, state: JobState = JobState.COMPLETED, **fields: Any) -> Self:
+        """Return an outcome that belongs to no job yet. Its ``result`` is plain text."""
+        return cls(AttemptResult(0, 0, outcome, state, **fields))
 
 
 class Draining(NamedTuple):

@@ -6,7 +6,7 @@ import signal
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
 import psycopg
@@ -23,7 +23,6 @@ from django_pgbroker.contrib.celery.consumer.link import (
     Resize,
     Terminate,
 )
-from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.reporting import already_reported
 from django_pgbroker.contrib.celery.retries import make_cursor, read_attempt
 from django_pgbroker.contrib.celery.revocations import is_revoked
@@ -88,8 +87,8 @@ class CeleryPool:
         self._backlog: deque[ClaimedJob] = deque()
         #: By fencing token. The code that removes a job is responsible for its outcome.
         self._running: dict[int, Running] = {}
-        #: The jobs that occupy a slot, including abandoned ones, with their arguments.
-        self._delivered: dict[int, tuple[ClaimedJob, Mapping[str, str]]] = {}
+        #: The fencing tokens of the jobs that occupy a slot, including abandoned ones.
+        self._delivered: set[int] = set()
         self._retries: deque[tuple[ClaimedJob, str, AttemptResult]] = deque()
         self._results: list[AttemptResult] = []
         #: The latest successes whose slots no recorded start has taken yet.
@@ -249,10 +248,10 @@ class CeleryPool:
                 lease_seconds = self._options.settings.lease_seconds
                 recorded = record_starts(self._connect(), unrecorded, self._succeeded, lease_seconds)
                 self._succeeded = []
-                loaded = [each for each in loaded if each[0].claim.has_begun or each[0].claim.id in recorded]
-            for delivery, arguments in loaded:
-                self._track(delivery.claim, arguments)
-            self._link.send(*(delivery for delivery, _ in loaded))
+                loaded = [each for each in loaded if each.claim.has_begun or each.claim.id in recorded]
+            for delivery in loaded:
+                self._track(delivery.claim)
+            self._link.send(*loaded)
         finally:
             refused = [claim for claim in claims if claim.lease_token not in self._delivered]
             self._backlog.extendleft(reversed(refused))
@@ -271,8 +270,8 @@ class CeleryPool:
                 claims.append(claim)
         return claims
 
-    def _load(self, claim: ClaimedJob, claims: list[ClaimedJob]) -> tuple[Deliver, Mapping[str, str]] | None:
-        """Return a job's task and its arguments. If it must not start, finish it and remove it from ``claims``."""
+    def _load(self, claim: ClaimedJob, claims: list[ClaimedJob]) -> Deliver | None:
+        """Return a job's task. If it must not start, finish it and remove it from ``claims``."""
         job_type = self._directory.job_types[claim.job_type_id]
         if not (result := refuse_repeat(claim, job_type)):
             try:
@@ -280,7 +279,7 @@ class CeleryPool:
                 message = read_attempt(claim, arguments, lambda: self._read_cursor(claim))
                 with Scoped(scope_of_job(claim.tenant_name)):
                     revoked = is_revoked(message, claim, self._connect)
-                return Deliver(claim._replace(arguments=None, headers=None), message, revoked), arguments
+                return Deliver(claim._replace(arguments=None, headers=None), message, revoked)
             except (psycopg.Error, BrokerUnavailable):
                 raise
             except Exception as error:
@@ -293,8 +292,8 @@ class CeleryPool:
     def _read_cursor(self, claim: ClaimedJob) -> Any:
         return json.loads(find_steps(self._connect(), claim.id).get(CURSOR, "null"))
 
-    def _track(self, claim: ClaimedJob, arguments: Mapping[str, str]) -> None:
-        self._delivered[claim.lease_token] = (claim, arguments)
+    def _track(self, claim: ClaimedJob) -> None:
+        self._delivered.add(claim.lease_token)
         # Celery enforces the time limit. No other worker repeats an at-most-once task, so an outage needn't stop it.
         at_most_once = self._directory.job_types[claim.job_type_id].at_most_once
         self._running[claim.lease_token] = Running(claim._replace(timeout_seconds=None), time.monotonic(), at_most_once)
@@ -303,17 +302,17 @@ class CeleryPool:
 
     def _finish(self, finished: Finished) -> None:
         result = finished.result
-        delivered = self._delivered.pop(result.lease_token, None)
-        if (running := self._running.pop(result.lease_token, None)) is None or delivered is None:
+        self._delivered.discard(result.lease_token)
+        if (running := self._running.pop(result.lease_token, None)) is None:
             return
-        claim, arguments = delivered
+        claim = running.claim
         result = result._replace(run_microseconds=int((time.monotonic() - running.begun_at) * 1_000_000))
         if result.outcome is not Outcome.COMPLETED or claim.key_ids:
             self._report_at = 0.0
         if result.outcome is Outcome.COMPLETED:
             self._succeeded = [*self._succeeded, claim][-self.capacity :]
         elif result.outcome is not Outcome.RELEASED:
-            if not finished.is_reported:
+            if not finished.is_reported and result.outcome is not Outcome.SNOOZED:
                 result = forbid_retry(result, self._directory.job_types[claim.job_type_id])
             elif result.next_state.is_finished and result.outcome is not Outcome.FAILED:
                 already_reported.append(claim.id)
@@ -322,19 +321,14 @@ class CeleryPool:
         if result.error and result.error.error_class == name_class(OperationalError):
             self._is_login_in_doubt = True
         if finished.retry:
-            self._queue_retry(claim, arguments, finished.retry, result)
+            self._job_link.mark_has_steps(claim.id, claim.lease_token)
+            self._retries.append((claim, json.dumps(make_cursor(claim, {}, finished.retry)), result))
         else:
             self._results.append(result)
 
     def _decide_loss(self, claim: ClaimedJob) -> AttemptResult:
         job_type = self._directory.job_types[claim.job_type_id]
         return decide_after_child_death(claim, "with Celery's worker", 0, job_type.retry_policy, job_type=job_type.name)
-
-    def _queue_retry(
-        self, claim: ClaimedJob, arguments: Mapping[str, str], retry: TaskMessage, result: AttemptResult
-    ) -> None:
-        self._job_link.mark_has_steps(claim.id, claim.lease_token)
-        self._retries.append((claim, json.dumps(make_cursor(claim, arguments, retry)), result))
 
     def _save_retries(self) -> None:
         """Save each retry's message before its outcome. In an outage, both wait."""

@@ -3,12 +3,10 @@
 It is a fork of that worker, so it has the project's settings, logging and job types however they were loaded.
 """
 
-import gc
-import signal
 import sys
 import threading
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -17,25 +15,38 @@ from typing import Any, ClassVar
 
 from django.db import Error, connections
 
-from django_pgbroker import telemetry
+from django_pgbroker import all_tenants, reset_limit, set_limit, telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.conf.declarations import MAX_TIMEOUT_SECONDS
-from django_pgbroker.contrib import celery as adapter
 from django_pgbroker.contrib.celery import beat
-from django_pgbroker.contrib.celery.connections import BrokerConnectionError
-from django_pgbroker.contrib.celery.consumer.link import Command, Consuming, Draining, Link, Ready, Stopped
+from django_pgbroker.contrib.celery.connections import BrokerConnectionError, outlast_outage
+from django_pgbroker.contrib.celery.consumer.link import (
+    Command,
+    Consuming,
+    Draining,
+    Link,
+    RateLimitChanged,
+    Ready,
+    Stopped,
+)
 from django_pgbroker.contrib.celery.consumer.pool import CeleryPool
-from django_pgbroker.contrib.celery.job_types import TaskJobType, register_imported_tasks, register_remote_task
+from django_pgbroker.contrib.celery.job_types import (
+    TaskJobType,
+    find_job_type,
+    read_rate,
+    register_remote_task,
+)
+from django_pgbroker.contrib.celery.queues import collect_tasks, find_job_queue, log_renamed_queue
 from django_pgbroker.contrib.celery.relay import get_relay
+from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.executor_kinds import ExecutorKind
+from django_pgbroker.domain.limits.rules import MAX_RATE, RateLimit
 from django_pgbroker.domain.names import OUTBOX_QUEUE, find_route, is_built_in, is_delivery
 from django_pgbroker.management.startup.checks import check_database
 from django_pgbroker.management.startup.maintenance import MaintainedWorker
-from django_pgbroker.management.startup.processes import set_title
 from django_pgbroker.management.startup.report import checking_schedules
 from django_pgbroker.models import Worker as WorkerRow
 from django_pgbroker.registry import JobType, registry
-from django_pgbroker.runtime.lifecycle import worker_event
 from django_pgbroker.runtime.notifier import flush_notifications
 from django_pgbroker.runtime.stopping import exit_after
 from django_pgbroker.store.celery_messages import Subscription
@@ -45,11 +56,10 @@ from django_pgbroker.worker.worker import Worker
 #: The threads for built-in jobs, such as bulk actions and outbox deliveries.
 _THREADS = 4
 
-#: A busy thread passes the GIL on this soon. Celery's slots are idle while the pool's thread waits for it.
-_SWITCH_SECONDS = 0.0005
-
 #: How long the process may take to exit once it has given up its jobs.
 _EXIT_SECONDS = 10.0
+
+_COLLECT_SECONDS = 60
 
 
 @dataclass(frozen=True)
@@ -99,7 +109,8 @@ def make_options(
     node: str, alias: str, consuming: Consuming, kind: type[SidecarOptions] = SidecarOptions
 ) -> SidecarOptions:
     settings = get_settings()
-    task_queues = frozenset(name for name in consuming.queues if settings.database_of(name, alias) == alias)
+    names = map(find_job_queue, consuming.queues)
+    task_queues = frozenset(name for name in names if settings.database_of(name, alias) == alias)
     queues = task_queues | {_find_queue(name) for name in registry.names() if _is_own(name)}
     return kind(
         tuple(map(QueueShare, sorted(queues))),
@@ -110,26 +121,14 @@ def make_options(
         # Celery decides how long a shutdown waits for tasks.
         settings=replace(settings, drain_seconds=MAX_TIMEOUT_SECONDS),
         task_queues=task_queues,
-        task_types=frozenset(register_remote_task(*each).name for each in consuming.tasks.items()),
+        task_types=frozenset(register_remote_task(name, *each).name for name, each in consuming.tasks.items()),
     )
-
-
-def prepare_process(app: Any, title: str) -> None:
-    # These often reach the whole process group. The leases must be renewed until Celery's worker has stopped.
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT, signal.SIGHUP):
-        signal.signal(number, lambda _number, _frame: None)
-    gc.freeze()  # Collecting the inherited objects would copy the memory that they share with the worker.
-    sys.setswitchinterval(_SWITCH_SECONDS)
-    set_title(title)
-    registry.load_later(None)
-    worker_event.disconnect(adapter._on_worker_event)
-    register_imported_tasks(app)
 
 
 class Sidecar:
     """Run a worker for each database, each with its link. ``control`` carries everything that isn't about one job."""
 
-    def __init__(self, app: Any, node: str, links: Mapping[str, Link], control: Link) -> None:
+    def __init__(self, app: Any, node: str, control: Link, *links: Link) -> None:
         self._app = app
         self._node = node
         self._links = links
@@ -137,11 +136,11 @@ class Sidecar:
         self._workers: dict[str, Worker] = {}
         self._statuses: SimpleQueue[int] = SimpleQueue()
         self._has_worker_exited = threading.Event()
+        self._queues: frozenset[str] = frozenset()
 
     def run(self) -> None:
         """The main function of the process. Its exit status is 0 if it stopped on request and lost no job."""
-        prepare_process(self._app, f"pgbroker sidecar: {self._node}")
-        for alias, link in self._links.items():
+        for alias, link in zip(get_settings().databases, self._links, strict=True):
             options = make_options(self._node, alias, Consuming(frozenset(), {}))
             self._workers[alias] = Worker(options, make_process_pool=partial(CeleryPool, link))
             _start_thread(self._run_worker, self._workers[alias])
@@ -206,6 +205,10 @@ class Sidecar:
             case Consuming():
                 for alias, worker in self._workers.items():
                     worker.change_options(make_options(self._node, alias, message))
+                added, self._queues = message.queues - self._queues, self._queues | message.queues
+                _start_thread(_watch_queues, added)
+            case RateLimitChanged():
+                _store_rate_limit(*message)
             case Draining():
                 for worker in self._workers.values():
                     worker.stopping.request_drain()
@@ -215,6 +218,34 @@ class Sidecar:
 
 def _start_thread(function: Any, *args: object) -> None:
     threading.Thread(target=function, args=args, name="pgbroker-sidecar", daemon=True).start()
+
+
+def _watch_queues(celery_queues: frozenset[str]) -> None:
+    for name in celery_queues:
+        log_renamed_queue(name)
+    while True:
+        try:
+            with suppress(Error, PgbrokerError):
+                if not collect_tasks(celery_queues):
+                    return
+        finally:
+            connections.close_all()
+        time.sleep(_COLLECT_SECONDS)
+
+
+def _store_rate_limit(task_name: str, value: Any) -> None:
+    """Set the limit for all workers, as an operator would. A declared limit can only be raised out of reach."""
+    try:
+        job_type, rate = find_job_type(task_name), read_rate(task_name, value)
+        limit = rate or RateLimit(MAX_RATE, burst=MAX_RATE)
+        change = partial(set_limit, rate=limit.limit, per=limit.per_seconds, burst=limit.burst)
+        change = partial(reset_limit, kind="rate") if rate == job_type.rate_limit else change
+        with all_tenants():
+            for alias in get_settings().databases:
+                outlast_outage(partial(change, job_type.name, actor="celery", using=alias))
+    except (Error, PgbrokerError) as error:
+        telemetry.error("celery.rate_limit_failed", f"The rate limit of {task_name!r} wasn't changed. {error}")
+    connections.close_all()
 
 
 def _warn_of_unserved_jobs() -> None:

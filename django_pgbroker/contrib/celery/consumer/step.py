@@ -6,17 +6,17 @@ The worker's main process forks for as long as it runs, so it gets no thread and
 import os
 import select
 import signal
-import sys
 import threading
+import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
-import billiard
 from celery import bootsteps, signals
-from celery.exceptions import Reject, WorkerShutdown, WorkerTerminate
+from celery.exceptions import WorkerShutdown, WorkerTerminate
 from celery.worker import control as commands
 from celery.worker import state as worker_state
 from kombu.utils.compat import detect_environment
@@ -26,13 +26,15 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.app import is_pgbroker_url, use_app
 from django_pgbroker.contrib.celery.consumer import link as messages
 from django_pgbroker.contrib.celery.consumer.delivery import Delivery
+from django_pgbroker.contrib.celery.consumer.forking import fork
 from django_pgbroker.contrib.celery.consumer.link import Link
-from django_pgbroker.contrib.celery.consumer.receivers import connect_receivers, decide_failure
 from django_pgbroker.contrib.celery.consumer.sidecar import Sidecar
-from django_pgbroker.contrib.celery.job_types import may_repeat
-from django_pgbroker.contrib.celery.publishing import find_job_queue
+from django_pgbroker.contrib.celery.job_types import list_options
+from django_pgbroker.contrib.celery.queues import find_job_queue, load_default_name
+from django_pgbroker.contrib.celery.receivers import connect_receivers, describe_failure
 from django_pgbroker.contrib.celery.transport import Transport
 from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.management.startup.checks import check_database
 from django_pgbroker.runtime.forks import close_pools
 from django_pgbroker.runtime.stopping import exit_after
@@ -42,6 +44,9 @@ from django_pgbroker.worker.platforms import refuse_windows
 _MAX_HELD = 10_000
 
 _POLL_SECONDS = 0.5
+
+#: How long a warm shutdown waits for child processes to accept the tasks that they were sent.
+_ACCEPT_SECONDS = 10.0
 
 type Callback = Callable[[Any], object]
 
@@ -72,7 +77,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         self._worker = worker
         #: The channel and the callback of each queue that the worker consumes.
         self._queues: dict[str, tuple[Any, Callback]] = {}
-        self._command_receiver: Callable[[str], object] | None = None
+        self._command_receiver: Callable[[str], Any] | None = None
         self._commands: deque[str] = deque()
         self._deliveries: dict[str, Delivery] = {}
         #: The tags of the tasks that wait inside Celery without taking a slot, as for a batch.
@@ -92,6 +97,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         if not is_pgbroker_url(worker.app.conf.broker_read_url):
             return False
         check_platform()
+        load_default_name(worker.app)
         for alias in get_settings().databases:
             check_database(alias)
         close_pools()
@@ -104,19 +110,14 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         connect_receivers()
         signals.task_received.connect(self._follow)
         signals.task_revoked.connect(self._on_revoked)
-        signals.task_postrun.connect(self._on_postrun)
         self.control_queue = worker.app.control.mailbox.get_queue(worker.hostname).name
-        self._rate_limits = {name: task.rate_limit for name, task in worker.app.tasks.items() if task.rate_limit}
+        self._rate_limits = {name: task.rate_limit for name, task in worker.app.tasks.items()}
+        worker.consumer.disable_rate_limits = True  # Tasks wait for them in the database.
 
-        aliases = get_settings().databases
-        ours, (control, *theirs) = zip(*(Link.pair() for _ in range(1 + len(aliases))), strict=True)
+        ours, theirs = zip(*(Link.pair() for _ in range(1 + len(get_settings().databases))), strict=True)
         self._links, self._control, self._unready = list(ours), ours[0], len(ours)
         os.register_at_fork(after_in_child=self._forget_links)
-        sidecar = Sidecar(worker.app, worker.hostname, dict(zip(aliases, theirs, strict=True)), control)
-        self._process = billiard.get_context("fork").Process(target=sidecar.run, name="pgbroker")
-        self._process.start()
-        for link in (control, *theirs):
-            link.close()
+        self._process = fork(worker, "sidecar", list(theirs), partial(Sidecar, worker.app, worker.hostname))
         Transport.worker = self
         while self._unready:
             worker_state.maybe_shutdown()
@@ -131,17 +132,21 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
 
     def close(self, worker: Any) -> None:
         """Celery's event loop has ended, but its tasks can run for much longer, and can still be cancelled."""
-        self._is_closing, self._is_flushed_by_loop = True, False
+        is_prefork, self._is_closing, self._is_flushed_by_loop = self._is_flushed_by_loop, True, False
         for link in self._links:
             link.flush()
         self._control.send(messages.Draining())
+        # Celery is about to forget the tasks that no child has accepted yet, although the children would run them.
+        deadline = time.monotonic() + (_ACCEPT_SECONDS if is_prefork and not worker_state.should_terminate else 0)
+        with suppress(WorkerTerminate):
+            while time.monotonic() < deadline and any(not each.request.time_start for each in self._list_started()):
+                worker.hub.run_once()
         self._reader = threading.Thread(target=self._read_until_exit, name="pgbroker-shutdown", daemon=True)
         self._reader.start()
 
     def stop(self, worker: Any) -> None:
-        """The pool has stopped. After a cold shutdown, a task may have started without reporting that."""
-        is_cold, unfinished = worker_state.should_terminate, list(self._deliveries.values())
-        started = [each for each in unfinished if each.has_started or (is_cold and each.tag not in self._waiting)]
+        """The pool has stopped."""
+        started = self._list_started()
         self._deliveries.clear()
         Transport.worker = None
         for link in self._links[1:]:
@@ -152,6 +157,9 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         self._forget_links()
 
     terminate = stop
+
+    def _list_started(self) -> list[Delivery]:
+        return [each for each in list(self._deliveries.values()) if each.may_have_started]
 
     def _forget_links(self) -> None:
         """Also called in every fork, because the sidecar only sees the worker exit once all copies are closed."""
@@ -225,7 +233,10 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
     def _run_commands(self) -> None:
         """Commands can arrive before Celery listens for them."""
         while self._commands and self._command_receiver and not self._is_closing:
-            self._command_receiver(self._commands.popleft())
+            command = self._command_receiver(self._commands.popleft())
+            # The value may be this worker's current one, and still replace that of an operator.
+            if self._worker.consumer.task_buckets and command.payload["method"] == "rate_limit":
+                self._rate_limits[command.payload["arguments"]["task_name"]] = object()
             self._update()
 
     def _read_until_exit(self) -> None:
@@ -247,7 +258,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         delivery = Delivery(link, task, self._finish)
         self._deliveries[delivery.tag] = delivery
         if self._is_closing or not self._queues:
-            delivery.release()
+            delivery.finish(messages.Finished.of(Outcome.RELEASED, JobState.PENDING))
             return
         if task.is_revoked:
             worker_state.revoked.add(task.message.task_id)
@@ -256,9 +267,11 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         try:
             delivery.hand_over(channel, callback)
         except Exception as error:  # Celery would exit, and the next worker would get the same message.
-            if delivery.has_started:
+            if delivery.may_have_started and delivery.tag in self._deliveries:
                 raise
-            self._finish(delivery, messages.Finished(decide_failure(delivery.claim, error), is_reported=False))
+            delivery.finish(describe_failure(error)._replace(is_reported=False))
+        if any(self._worker.consumer.task_buckets.values()):  # The project's code has called reset_rate_limits().
+            self._update()
         if delivery.tag in self._deliveries and not self._has_slot(delivery):
             self._waiting.add(delivery.tag)
             self._update_capacity()
@@ -294,12 +307,17 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
     def _update(self) -> None:
         """Pass on what a control command, or the start of the worker, may have changed."""
         consumer, tasks = self._worker.consumer, self._worker.app.tasks
-        for name, rate_limit in self._rate_limits.items():
-            if name in tasks and tasks[name].rate_limit == rate_limit:
-                consumer.task_buckets[name] = None  # Otherwise the task would wait twice.
+        consumer.task_buckets.clear()
+        for name, task in list(tasks.items()):
+            if (
+                self._rate_limits.setdefault(name, task.rate_limit) != task.rate_limit
+                and not self._worker.disable_rate_limits
+            ):
+                self._rate_limits[name] = task.rate_limit
+                self._control.send(messages.RateLimitChanged(name, task.rate_limit))
         self._update_capacity()
-        repeats = {name: may_repeat(tasks[name]) for name in consumer.strategies if name in tasks}
-        consuming = messages.Consuming(frozenset(map(find_job_queue, self._queues)), repeats)
+        options = {name: list_options(tasks[name]) for name in consumer.strategies if name in tasks}
+        consuming = messages.Consuming(frozenset(self._queues), options)
         if consuming != self._consuming and not self._is_closing:
             self._consuming = consuming
             self._control.send(consuming)
@@ -308,7 +326,9 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         worker = self._worker
         if self._is_closing:
             return
-        slots = worker.autoscaler.max_concurrency if worker.autoscaler else worker.pool.num_processes
+        # In Celery 5.5, num_processes only counts the running greenlets.
+        slots = worker.pool.limit if worker.pool.is_green else worker.pool.num_processes
+        slots = worker.autoscaler.max_concurrency if worker.autoscaler else slots
         capacity = max(min(slots + len(self._waiting), worker.consumer.qos.value or _MAX_HELD), slots, 1)
         if capacity != self._capacity:
             self._capacity = capacity
@@ -321,14 +341,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         if self._deliveries and (delivery := self._deliveries.get(request.message.delivery_tag)):
             delivery.follow(request)
 
-    def _find(self, context: Any) -> Delivery | None:
-        return self._deliveries.get((context.properties or {}).get("delivery_tag", "")) if self._deliveries else None
-
     def _on_revoked(self, request: Any, terminated: bool, expired: bool, **_: Any) -> None:
-        if delivery := self._find(request):
-            delivery.cancel("expired" if expired else "terminated" if terminated else "revoked")
-
-    def _on_postrun(self, task: Any, **_: Any) -> None:
-        """If an exception escapes from Celery's tracer, a pool in this process calls none of the callbacks."""
-        if (delivery := self._find(task.request)) and isinstance(error := sys.exception(), MemoryError | Reject):
-            self._finish(delivery, messages.Finished(decide_failure(delivery.claim, error)))
+        if delivery := self._deliveries.get((request.properties or {}).get("delivery_tag", "")):
+            reason = "expired" if expired else "terminated" if terminated else "revoked"
+            delivery.finish(messages.Finished.of(Outcome.CANCELLED, JobState.CANCELLED, reason=reason))

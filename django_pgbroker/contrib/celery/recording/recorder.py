@@ -15,14 +15,14 @@ from typing import Any, ClassVar
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.conf.declarations import MAX_ATTEMPTS
-from django_pgbroker.contrib.celery.app import use_app
 from django_pgbroker.contrib.celery.brokers import TENANT_HEADER
 from django_pgbroker.contrib.celery.consumer.link import Consuming, Link
-from django_pgbroker.contrib.celery.consumer.sidecar import SidecarOptions, log_sync, make_options, prepare_process
-from django_pgbroker.contrib.celery.job_types import NO_RETRY_REASON, may_repeat
+from django_pgbroker.contrib.celery.consumer.sidecar import SidecarOptions, log_sync, make_options
+from django_pgbroker.contrib.celery.job_types import NO_RETRY_REASON, list_options
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import job_type_name
-from django_pgbroker.contrib.celery.publishing import find_job_queue, prepare_task
+from django_pgbroker.contrib.celery.publishing import prepare_task
+from django_pgbroker.contrib.celery.queues import find_job_queue, load_default_name
 from django_pgbroker.contrib.celery.recording.outcomes import Record
 from django_pgbroker.contrib.celery.recording.redrive import consumed_queues
 from django_pgbroker.contrib.celery.recording.writer import Writer
@@ -75,14 +75,14 @@ class _Workers(InProcessWorkers):
     def __init__(self, app: Any, node: str) -> None:
         super().__init__()
         self._name = f"{node} (recorder)"
-        self._tasks = {name: may_repeat(task) for name, task in app.tasks.items()}
-        self._celery_process_id = os.getpid()
+        self._tasks = {name: list_options(task) for name, task in app.tasks.items()}
+        self._celery_process_id = os.getppid()
 
     def serve(self, queue: str, celery_queue: str) -> None:
         declared = get_settings().queues
         if declared is None or queue in declared:
             _warn_of_limits(queue)
-            consumed_queues[queue] = celery_queue
+            consumed_queues.add(celery_queue)
             for alias, worker in list(self._workers.items()):
                 worker.change_options(self.choose_options(alias))
 
@@ -96,6 +96,7 @@ class _Workers(InProcessWorkers):
         return replace(options, settings=settings, max_connections=2 * options.concurrency)
 
     def run_worker(self, worker: Worker) -> None:
+        load_default_name()
         worker.change_options(self.choose_options(worker.options.database))  # In case serve() has just missed it.
         with checking_schedules(worker.options.database, log_sync):
             MaintainedWorker(worker).run()
@@ -107,19 +108,15 @@ class Recorder:
     """Reads outcomes from ``link`` until Celery's worker exits. Only its other threads wait for a database."""
 
     def __init__(self, app: Any, node: str, queues: Iterable[str], link: Link) -> None:
-        self._app = app
         self._node = node
         self._first_queues = queues
         self._link = link
         self._workers = _Workers(app, node)
         self.writers: dict[str, Writer] = {}
-        #: For each of Celery's queues, its name here and its database.
-        self._routes: dict[str, tuple[str, str]] = {}
+        self._served: set[str] = set()
         self._logged_at = -math.inf
 
     def run(self) -> None:
-        use_app(self._app)
-        prepare_process(self._app, f"pgbroker recorder: {self._node}")
         add_network_timeouts()
         for alias in get_settings().databases:
             self.writers[alias] = Writer(alias, self._node, partial(self._workers.find_id, alias))
@@ -147,11 +144,10 @@ class Recorder:
 
     def _route(self, celery_queue: str) -> tuple[str, str]:
         """``add_consumer`` can add a queue at any time."""
-        if celery_queue not in self._routes:
-            queue = find_job_queue(celery_queue)
-            self._routes[celery_queue] = queue, get_settings().database_of(queue)
-            self._workers.serve(queue, celery_queue)
-        return self._routes[celery_queue]
+        if celery_queue not in self._served:
+            self._served.add(celery_queue)
+            self._workers.serve(find_job_queue(celery_queue), celery_queue)
+        return (queue := find_job_queue(celery_queue)), get_settings().database_of(queue)
 
     def add(self, record: Record) -> None:
         queue, alias = self._route(record.queue)

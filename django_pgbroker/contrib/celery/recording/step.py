@@ -4,20 +4,23 @@ import os
 import select
 import signal
 import threading
+import time
 from collections import Counter
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any
 
-import billiard
 from celery import bootsteps, signals
 from celery.exceptions import NotRegistered
 
 from django_pgbroker import telemetry
+from django_pgbroker.contrib.celery.attempts import Attempt
 from django_pgbroker.contrib.celery.brokers import find_broker
+from django_pgbroker.contrib.celery.consumer.forking import fork
 from django_pgbroker.contrib.celery.consumer.link import Link
 from django_pgbroker.contrib.celery.consumer.step import check_declared, check_platform
-from django_pgbroker.contrib.celery.publishing import find_job_queue
-from django_pgbroker.contrib.celery.recording.outcomes import Attempt, Record, connect_receivers, copy_message
+from django_pgbroker.contrib.celery.queues import find_job_queue
+from django_pgbroker.contrib.celery.receivers import connect_receivers
+from django_pgbroker.contrib.celery.recording.outcomes import Record, copy_message, make_record
 from django_pgbroker.contrib.celery.recording.recorder import EXIT_SECONDS, Recorder
 from django_pgbroker.domain.attempt_results import record_error
 from django_pgbroker.domain.states import JobState, Outcome
@@ -56,10 +59,7 @@ class RecordOutcomes(bootsteps.StartStopStep):  # type: ignore[misc]
         self._link, theirs = Link.pair()
         self._link.setblocking(False)
         os.register_at_fork(after_in_child=self._forget_link)
-        recorder = Recorder(self._app, worker.hostname, self._queues, theirs)
-        self._process = billiard.get_context("fork").Process(target=recorder.run, name="pgbroker")
-        self._process.start()
-        theirs.close()
+        self._process = fork(worker, "recorder", [theirs], partial(Recorder, self._app, worker.hostname, self._queues))
         connect_receivers()
         signals.task_received.connect(self._on_received)
         signals.task_revoked.connect(self._on_revoked)
@@ -104,7 +104,8 @@ class RecordOutcomes(bootsteps.StartStopStep):  # type: ignore[misc]
 
     def _on_received(self, request: Any, **_: Any) -> None:
         if queue := self._find_queue(request.delivery_info):
-            Attempt(request, queue, self._report)
+            now = time.time()
+            Attempt(request, lambda finished: self._report(make_record(request, queue, now, finished)))
 
     def _on_revoked(self, sender: Any, request: Any, expired: bool, **_: Any) -> None:
         if queue := self._find_queue(request.delivery_info or {}):

@@ -1,0 +1,138 @@
+"""Follow a task through the main process of Celery's worker, on any broker, and report exactly one outcome."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from billiard.einfo import ExceptionWithTraceback
+from billiard.exceptions import Terminated
+from celery import states
+from celery.exceptions import Ignore, Reject, TaskRevokedError, TimeLimitExceeded, WorkerLostError
+
+from django_pgbroker.contrib.celery.consumer.link import Finished
+from django_pgbroker.contrib.celery.names import job_type_name
+from django_pgbroker.contrib.celery.receivers import REPORT, describe_failure
+from django_pgbroker.contrib.celery.reporting import find_state
+from django_pgbroker.domain.attempt_results import TIMED_OUT, WORKER_LOST, record_without_exception
+from django_pgbroker.domain.states import JobState, Outcome
+
+_WRAPPED = ("execute_using_pool", "terminate", "on_success", "on_failure", "on_timeout", "on_reject")
+
+
+class Attempt:
+    """Wraps the methods of one request, which Celery reads after it has sent ``task_received``."""
+
+    def __init__(self, request: Any, report: Callable[[Finished], None]) -> None:
+        self.request = request
+        #: Whether the pool has got the task, so that it may have started.
+        self.is_dispatched = False
+        #: If set, this is the outcome. Celery then stores no state, because another worker may be running the task.
+        self.given_up: Finished | None = None
+        self._reports = [report]
+        self._is_requeued = self._is_revoked = False
+        self._celerys = {name: getattr(request, name) for name in _WRAPPED}
+        for name in _WRAPPED:
+            setattr(request, name, getattr(self, name))
+
+    def execute_using_pool(self, pool: Any, **options: Any) -> Any:
+        """If an exception escapes from Celery's tracer, a pool in this process calls nothing back."""
+        self.is_dispatched = True
+        try:
+            running = self._celerys["execute_using_pool"](pool, **options)
+        except TaskRevokedError:  # task_revoked reports it.
+            raise
+        except Exception as error:
+            self._on_exit(error)
+            raise
+        if future := getattr(running, "f", None):
+            future.add_done_callback(self._on_thread_done)
+        elif pool.is_green:
+            running.link(lambda greenlet: self._on_exit(greenlet.exception or WorkerLostError("The greenlet exited.")))
+        return running
+
+    def terminate(self, *args: Any, **options: Any) -> None:
+        """The pool can report the task's end before Celery sends ``task_revoked``."""
+        self._is_revoked = True
+        self._celerys["terminate"](*args, **options)
+
+    def on_success(self, returned: Any, **options: Any) -> None:
+        """Celery calls this for failures too. Its pools with threads pass an ``ExceptionInfo`` if the task exits."""
+        if not isinstance(returned, tuple):
+            return self.on_failure(returned)
+        return self._call("on_success", lambda: self._read_return(*returned), returned, **options)
+
+    def on_failure(self, exc_info: Any, *args: Any, **options: Any) -> None:
+        self._call("on_failure", lambda: self._read_failure(exc_info), exc_info, *args, **options)
+
+    def on_timeout(self, soft: bool, timeout: float) -> None:
+        """The pool prefork passes the arguments by keyword. After a hard limit, it calls ``on_failure()`` first."""
+        self._call("on_timeout", None if soft else lambda: self._read_error(TimeLimitExceeded(timeout)), soft, timeout)
+
+    def on_reject(self, logger: Any, errors: Any, requeue: bool = False) -> None:
+        """The channel only learns of this in a later turn of Celery's event loop."""
+        self._is_requeued = requeue
+        self._celerys["on_reject"](logger, errors, requeue)
+
+    def _on_thread_done(self, future: Any) -> None:
+        if future.cancelled():
+            self._finish(lambda: Finished.of(Outcome.RELEASED, JobState.PENDING))
+        else:
+            self._on_exit(future.exception())
+
+    def _on_exit(self, error: BaseException) -> None:
+        self._is_requeued |= isinstance(error, Reject) and bool(error.requeue and self.request.task.acks_late)
+        self._finish(lambda: self._read_error(error)._replace(is_reported=False))
+
+    def _call(self, name: str, read: Callable[[], Finished] | None, *args: Any, **options: Any) -> None:
+        try:
+            if not self.given_up:
+                self._celerys[name](*args, **options)
+        finally:
+            if read:
+                self._finish(read)
+
+    def _finish(self, read: Callable[[], Finished]) -> None:
+        try:
+            report = self._reports.pop()  # Only one thread gets it.
+        except IndexError:
+            return
+        for name in _WRAPPED:  # Without the reference cycles, the message is freed at once.
+            vars(self.request).pop(name, None)
+        self.request.on_reject = self._celerys["on_reject"]
+        report(self.given_up or read())
+
+    def _read_return(self, has_failed: int, value: Any, seconds: float | None) -> Finished:
+        if has_failed is False:  # The tracer returns 0 or 1. This is from a greenlet that was killed.
+            return self._read_error(Terminated("killed by the worker"))
+        if has_failed:
+            return self._read_failure(value)
+        text = None if self.request.ignore_result or value == "None" else value
+        return Finished.of(result=text, run_microseconds=int((seconds or 0) * 1e6))
+
+    def _read_failure(self, info: Any) -> Finished:
+        error = info.exception.exc if isinstance(info.exception, ExceptionWithTraceback) else info.exception
+        report: Finished | None = None if self._is_requeued else vars(info).get(REPORT)
+        return report or self._read_error(error, info.traceback)
+
+    def _read_error(self, error: BaseException, traceback: str | None = None) -> Finished:
+        match error:
+            case Ignore():
+                return Finished.of(result=str(error) or None)
+            case TimeLimitExceeded(args=[int() | float() as seconds]):
+                return self._lose(Outcome.TIMED_OUT, TIMED_OUT, f"timeout of {seconds:g}s exceeded")
+            case Terminated() if self._is_revoked:
+                return Finished.of(Outcome.CANCELLED, JobState.CANCELLED, reason="terminated")
+            case Terminated() | WorkerLostError() | SystemExit() | KeyboardInterrupt():
+                with suppress(Exception):
+                    if find_state(self.request.task.backend, self.request.id) == states.SUCCESS:
+                        return Finished.of()
+                # A cold shutdown terminates a task without a final state, and leaves a late acknowledgement undone.
+                self._is_requeued |= (is_terminated := isinstance(error, Terminated))
+                return self._lose(Outcome.LOST, WORKER_LOST, str(error))._replace(is_reported=not is_terminated)
+        return describe_failure(error, traceback, is_requeued=self._is_requeued)
+
+    def _lose(self, outcome: Outcome, error_class: str, reason: str) -> Finished:
+        """Run the task again only if Celery has put its message back."""
+        error = record_without_exception(error_class, job_type_name(self.request.type), reason)
+        state = JobState.PENDING if self._is_requeued else JobState.DEAD
+        return Finished.of(outcome, state, error=error, reason=error.message)

@@ -1,0 +1,65 @@
+"""Decide which of Celery's queues is the default queue. The database stores that name, so that all apps agree on it.
+
+In these functions, ``own`` is the ``task_default_queue`` of this process. It stands in while no name is stored.
+"""
+
+import math
+import time
+from contextlib import suppress
+
+from django.db import DatabaseError, InterfaceError
+from psycopg.errors import UndefinedColumn
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.store.errors import find_sqlstate
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.names import find_celery_name, set_celery_name
+
+#: How often a process looks for a name that isn't stored yet. A stored name is read once.
+_RECHECK_SECONDS = 60
+
+#: By ``own`` and ``DEFAULT_QUEUE``, the stored name and when to read it again.
+_names: dict[tuple[str, str], tuple[str | None, float]] = {}
+
+
+def declare_name(own: str, alias: str) -> None:
+    """Store ``own``, unless another app was first."""
+    settings = get_settings()
+    try:
+        set_celery_name(CallerGateway(alias), settings.default_queue, own)
+    except DatabaseError as error:
+        if find_sqlstate(error) != UndefinedColumn.sqlstate:  # After migrating backwards.
+            raise
+    if alias == settings.database_of(settings.default_queue):
+        _names.pop((own, settings.default_queue), None)
+        load_name(own)
+
+
+def load_name(own: str) -> bool:
+    """Read the name if necessary, and return whether it is known. An outage is left to the caller's own query."""
+    settings = get_settings()
+    queue = settings.default_queue
+    name, expires_at = _names.get((own, queue), (None, 0.0))
+    if time.monotonic() >= expires_at and not settings.inline:
+        with suppress(DatabaseError, InterfaceError):
+            name = find_celery_name(CallerGateway(settings.database_of(queue)), queue)
+            _names[own, queue] = name, math.inf if name else time.monotonic() + _RECHECK_SECONDS
+    return name is not None
+
+
+def find_separate_queue(name: str, own: str) -> str:
+    """Return a queue that no other name of Celery's has. This runs no query."""
+    default = get_settings().default_queue
+    if name == (_names.get((own, default), (None,))[0] or own):
+        return default
+    return f"celery.{name}" if name == default else name
+
+
+def find_queue(name: str, own: str) -> str:
+    """Like ``find_separate_queue()``, but keep settings working that only provide for the default queue."""
+    settings, queue = get_settings(), find_separate_queue(name, own)
+    default = settings.default_queue
+    if queue == default or name not in (own, default):
+        return queue
+    is_declared = settings.queues is None or queue in settings.queues
+    return queue if is_declared and settings.database_of(queue) == settings.database_of(default) else default
