@@ -29,9 +29,10 @@ OLDEST_IN_CI := $(addprefix tests/, \
 	typed_arguments/test_jobs.py typed_arguments/test_values.py)
 
 # The folders of each part of `make drill`. Split a part before it takes 20 minutes.
-DRILLS := admin bench faults guides stateful plans processes setups
+DRILLS := admin bench celery faults guides stateful plans processes setups
 DRILL_admin := tests/admin tests/limit_management
 DRILL_bench := tests/bench
+DRILL_celery := tests/celery_differential
 DRILL_faults := tests/fault_injection tests/compatibility
 DRILL_guides := tests/operations_guides tests/metrics
 DRILL_stateful := tests/stateful tests/row_level_security

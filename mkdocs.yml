@@ -42,6 +42,7 @@ nav:
       - start/tutorial.md
       - start/local-development.md
       - start/celery.md
+      - start/celery-to-jobs.md
       - start/django-tasks.md
       - start/other-queues.md
       - start/recipes.md
@@ -65,6 +66,7 @@ nav:
       - advanced/tenants.md
       - advanced/personal-data.md
       - advanced/outbox.md
+      - advanced/celery-brokers.md
       - advanced/scaling.md
       - advanced/producers.md
   - Reference:
@@ -76,6 +78,7 @@ nav:
       - reference/metrics.md
       - reference/permissions.md
       - reference/api.md
+      - reference/celery.md
       - reference/guarantees.md
       - reference/performance.md
   - Contribute:

@@ -9,8 +9,10 @@ from contextlib import suppress
 
 from django.db import DatabaseError, InterfaceError
 from psycopg.errors import UndefinedColumn
+from psycopg.pq import TransactionStatus
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.runtime.django_connections import transaction_status
 from django_pgbroker.store.errors import find_sqlstate
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.names import find_celery_name, set_celery_name
@@ -36,13 +38,16 @@ def declare_name(own: str, alias: str) -> None:
 
 
 def load_name(own: str) -> bool:
-    """Read the name if necessary, and return whether it is known. An outage is left to the caller's own query."""
+    """Read the name if necessary, and return whether it is known. An error is left to the caller's own query."""
     settings = get_settings()
     queue = settings.default_queue
     name, expires_at = _names.get((own, queue), (None, 0.0))
     if time.monotonic() >= expires_at and not settings.inline:
+        gateway = CallerGateway(settings.database_of(queue))
+        if transaction_status(gateway.connection) == TransactionStatus.INERROR:
+            return False
         with suppress(DatabaseError, InterfaceError):
-            name = find_celery_name(CallerGateway(settings.database_of(queue)), queue)
+            name = find_celery_name(gateway, queue)
             _names[own, queue] = name, math.inf if name else time.monotonic() + _RECHECK_SECONDS
     return name is not None
 

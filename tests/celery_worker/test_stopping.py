@@ -4,6 +4,7 @@ import os
 import signal
 from collections import Counter
 
+import celery
 import pytest
 from celery.exceptions import TaskRevokedError, WorkerLostError
 from django.db import connection, transaction
@@ -43,6 +44,7 @@ def test_a_warm_shutdown_waits_for_running_tasks(site, pool):
 @pytest.mark.extended(except_ids=["worker"])
 @pytest.mark.parametrize("victim", ["worker", "sidecar", "all", "cold"])
 @pytest.mark.expects_errors("job.dead", "celery.sidecar_exited")
+@pytest.mark.expects_errors(*(("WorkerTerminate", "WorkerLostError", "exited with") if celery.VERSION < (5, 5) else ()))
 def test_only_a_task_with_acks_late_runs_again(site, victim):
     worker = site.start("-c 2", **SHORT_LEASE)
     early, late, waiting = site.begin("early"), site.begin("late", "wait_late"), site.send("add", 1, 1)
@@ -55,6 +57,7 @@ def test_only_a_task_with_acks_late_runs_again(site, victim):
 
     site.finish("late")
     site.start("-c 1", **SHORT_LEASE)
+    final_state(late)  # In a cold shutdown, Celery 5.4 stores a failure first.
     assert (late.get(**WAIT), waiting.get(**WAIT)) == ("late", 2)
     with pytest.raises(WorkerLostError):
         early.get(**WAIT)

@@ -1,4 +1,4 @@
-"""Run the django_pgbroker code in the blocks and tables of docs/start/celery.md."""
+"""Run the django_pgbroker code in the blocks and tables of the pages about Celery."""
 
 import re
 import shlex
@@ -14,12 +14,12 @@ from django_pgbroker.models import Job
 from django_pgbroker.registry import registry
 from django_pgbroker.testing import run_jobs
 
-PAGE = (Path(__file__).parents[2] / "docs/start/celery.md").read_text()
+PAGE = "\n".join(path.read_text() for path in sorted((Path(__file__).parents[2] / "docs").glob("*/celery*.md")))
 
 
 def table(heading):
     """Return the code that each cell starts with, or an empty string, for the rows under a heading."""
-    section = PAGE.split(f"\n### {heading}\n")[1].split("\n##")[0]
+    section = PAGE.split(f"## {heading}\n")[1].split("\n##")[0]
     rows = re.findall(r"^\|(.*)\|$", section, re.MULTILINE)[2:]
     assert rows
     return [[cell.split("`")[1] if cell.startswith(" `") else "" for cell in row.split("|")] for row in rows]

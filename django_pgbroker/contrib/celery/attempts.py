@@ -8,6 +8,7 @@ from billiard.einfo import ExceptionWithTraceback
 from billiard.exceptions import Terminated
 from celery import states
 from celery.exceptions import Ignore, Reject, TaskRevokedError, TimeLimitExceeded, WorkerLostError
+from celery.worker import state as worker_state
 
 from django_pgbroker.contrib.celery.consumer.link import Finished
 from django_pgbroker.contrib.celery.names import job_type_name
@@ -127,7 +128,10 @@ class Attempt:
                     if find_state(self.request.task.backend, self.request.id) == states.SUCCESS:
                         return Finished.of()
                 # A cold shutdown terminates a task without a final state, and leaves a late acknowledgement undone.
-                self._is_requeued |= (is_terminated := isinstance(error, Terminated))
+                is_terminated = isinstance(error, Terminated)
+                self._is_requeued |= is_terminated or bool(
+                    worker_state.should_terminate and self.request.task.acks_late
+                )
                 return self._lose(Outcome.LOST, WORKER_LOST, str(error))._replace(is_reported=not is_terminated)
         return describe_failure(error, traceback, is_requeued=self._is_requeued)
 

@@ -326,7 +326,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         worker = self._worker
         if self._is_closing:
             return
-        # In Celery 5.5, num_processes only counts the running greenlets.
+        # In Celery 5.4 and 5.5, num_processes only counts the running greenlets.
         slots = worker.pool.limit if worker.pool.is_green else worker.pool.num_processes
         slots = worker.autoscaler.max_concurrency if worker.autoscaler else slots
         capacity = max(min(slots + len(self._waiting), worker.consumer.qos.value or _MAX_HELD), slots, 1)
