@@ -13,7 +13,10 @@ import django_pgbroker as broker
 from django_pgbroker import JobState
 from django_pgbroker.contrib.celery import beat
 from django_pgbroker.contrib.celery.checks import check_celery
+from django_pgbroker.contrib.celery.connections import use_database
 from django_pgbroker.contrib.celery.job_types import find_job_type
+from django_pgbroker.contrib.celery.reporting import find_message
+from django_pgbroker.contrib.celery.retries import save_retry, send_saved_retry
 from django_pgbroker.domain.options import NO_OPTIONS
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job
@@ -22,6 +25,7 @@ from django_pgbroker.operations.enqueue.prepare import prepare_job
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime import default_queue
 from django_pgbroker.runtime.names import declare_names
+from django_pgbroker.runtime.running_job import running_claim
 from django_pgbroker.testing import run_jobs
 from tests.celery_broker.helpers import declare, job_of
 from tests.maintenance.waiting import wait_until
@@ -190,3 +194,25 @@ def test_the_redis_client_names_its_replacement(app, echo):
         with pytest.raises(AttributeError, match="queue_declare"):
             client.default_channel.client.llen("celery")
         assert client.default_channel.queue_declare("celery", passive=True).message_count == 1
+
+
+def test_a_saved_retry_is_sent_once_and_only_for_the_last_attempt(app):
+    claims = []
+    task = declare(app, name="die", bind=True)(lambda self: save_and_fail(self.request.id))
+
+    def save_and_fail(task_id):
+        claim = running_claim.get()
+        if claim.id not in claims:
+            assert save_retry(claim, find_message(claim.id), use_database)
+        claims.append(claim.id)
+        raise KeyError(task_id)
+
+    lost, redriven = (job_of(task.delay()).id for _ in range(2))
+    run_jobs(raise_errors=False)
+    broker.redrive_jobs(redriven, actor="test")
+    run_jobs(raise_errors=False)
+    assert not send_saved_retry(redriven)
+
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda _: (send_saved_retry(lost), connections.close_all()), range(4)))
+    assert (Job.objects.count(), ArchivedJob.objects.get(id=lost).state) == (1, JobState.CANCELLED)

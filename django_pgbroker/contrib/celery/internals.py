@@ -34,3 +34,8 @@ def list_task_names(app: Any) -> set[str]:
 
 def list_receivers(signal: Any) -> list[Any]:
     return list(signal._live_receivers(None))
+
+
+def count_slots(pool: Any) -> int:
+    """In Celery 5.4 and 5.5, ``num_processes`` only counts the running greenlets."""
+    return int(pool._pool.size if pool.is_green else pool.num_processes)

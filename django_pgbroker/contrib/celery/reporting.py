@@ -5,18 +5,22 @@ Celery's ``Request`` then stores the state, calls errbacks, updates a chord and 
 
 import json
 from collections import deque
+from contextlib import suppress
 from typing import Any
 
 from billiard.einfo import ExceptionInfo
 from celery import signals, states
 from celery.app.task import Context
 from celery.exceptions import WorkerLostError
+from django.db import Error
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.app import get_app
+from django_pgbroker.contrib.celery.connections import use_database
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.retries import send_saved_retry
 from django_pgbroker.contrib.celery.time_limits import find_time_limits
+from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.failures.tracebacks import quote_error
 from django_pgbroker.domain.records import JobFailure
 from django_pgbroker.domain.states import Outcome
@@ -64,8 +68,11 @@ def report_revoked(request: Any, reason: str = "revoked", *, terminated: bool = 
 
 def report_dead(failure: JobFailure) -> None:
     """The ``on_dead`` hook of every task."""
-    if failure.outcome is Outcome.FAILED or send_saved_retry(failure.job_id):
+    if failure.outcome is Outcome.FAILED:
         return
+    with suppress(Error, PgbrokerError):  # The job stays a dead letter, for example with the maintenance role.
+        if use_database(lambda: send_saved_retry(failure.job_id)):
+            return
     if (request := _find_unfinished(failure.job_id)) is None:
         return
     if failure.outcome is Outcome.TIMED_OUT:

@@ -15,7 +15,7 @@ from typing import Any, ClassVar
 
 from django.db import Error, connections
 
-from django_pgbroker import all_tenants, reset_limit, set_limit, telemetry
+from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.conf.declarations import MAX_TIMEOUT_SECONDS
 from django_pgbroker.contrib.celery import beat
@@ -46,10 +46,12 @@ from django_pgbroker.management.startup.checks import check_database
 from django_pgbroker.management.startup.maintenance import MaintainedWorker
 from django_pgbroker.management.startup.report import checking_schedules
 from django_pgbroker.models import Worker as WorkerRow
+from django_pgbroker.operations.limits.actions import reset_limit, set_limit
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.notifier import flush_notifications
 from django_pgbroker.runtime.stopping import exit_after
 from django_pgbroker.store.celery_messages import Subscription
+from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.worker.options import MAX_SLOTS, QueueShare, WorkerOptions
 from django_pgbroker.worker.worker import Worker
 

@@ -29,6 +29,7 @@ from django_pgbroker.contrib.celery.consumer.delivery import Delivery
 from django_pgbroker.contrib.celery.consumer.forking import fork
 from django_pgbroker.contrib.celery.consumer.link import Link
 from django_pgbroker.contrib.celery.consumer.sidecar import Sidecar
+from django_pgbroker.contrib.celery.internals import count_slots
 from django_pgbroker.contrib.celery.job_types import list_options
 from django_pgbroker.contrib.celery.queues import find_job_queue, load_default_name
 from django_pgbroker.contrib.celery.receivers import connect_receivers, describe_failure
@@ -37,6 +38,7 @@ from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.management.startup.checks import check_database
 from django_pgbroker.runtime.forks import close_pools
+from django_pgbroker.runtime.network_timeouts import add_network_timeouts
 from django_pgbroker.runtime.stopping import exit_after
 from django_pgbroker.worker.platforms import refuse_windows
 
@@ -82,7 +84,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         self._deliveries: dict[str, Delivery] = {}
         #: The tags of the tasks that wait inside Celery without taking a slot, as for a batch.
         self._waiting: set[str] = set()
-        #: The rate limits that the database applies.
+        #: Each task's rate limit, as the sidecar knows it.
         self._rate_limits: dict[str, Any] = {}
         self._links: list[Link] = []
         self._consuming: messages.Consuming | None = None
@@ -97,6 +99,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         if not is_pgbroker_url(worker.app.conf.broker_read_url):
             return False
         check_platform()
+        add_network_timeouts()
         load_default_name(worker.app)
         for alias in get_settings().databases:
             check_database(alias)
@@ -138,7 +141,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         self._control.send(messages.Draining())
         # Celery is about to forget the tasks that no child has accepted yet, although the children would run them.
         deadline = time.monotonic() + (_ACCEPT_SECONDS if is_prefork and not worker_state.should_terminate else 0)
-        with suppress(WorkerTerminate):
+        with suppress(Exception, WorkerTerminate):  # The tasks then count as lost.
             while time.monotonic() < deadline and any(not each.request.time_start for each in self._list_started()):
                 worker.hub.run_once()
         self._reader = threading.Thread(target=self._read_until_exit, name="pgbroker-shutdown", daemon=True)
@@ -233,6 +236,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
     def _run_commands(self) -> None:
         """Commands can arrive before Celery listens for them."""
         while self._commands and self._command_receiver and not self._is_closing:
+            self._worker.consumer.task_buckets.clear()  # The command rate_limit fills it, if it is for this worker.
             command = self._command_receiver(self._commands.popleft())
             # The value may be this worker's current one, and still replace that of an operator.
             if self._worker.consumer.task_buckets and command.payload["method"] == "rate_limit":
@@ -286,7 +290,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
 
     def _resize(self, concurrency: int) -> None:
         worker = self._worker
-        state, more = SimpleNamespace(consumer=worker.consumer), concurrency - worker.pool.num_processes
+        state, more = SimpleNamespace(consumer=worker.consumer), concurrency - count_slots(worker.pool)
         try:
             if worker.autoscaler:
                 commands.autoscale(state, concurrency, min(concurrency, worker.autoscaler.min_concurrency))
@@ -326,9 +330,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         worker = self._worker
         if self._is_closing:
             return
-        # In Celery 5.4 and 5.5, num_processes only counts the running greenlets.
-        slots = worker.pool.limit if worker.pool.is_green else worker.pool.num_processes
-        slots = worker.autoscaler.max_concurrency if worker.autoscaler else slots
+        slots = worker.autoscaler.max_concurrency if worker.autoscaler else count_slots(worker.pool)
         capacity = max(min(slots + len(self._waiting), worker.consumer.qos.value or _MAX_HELD), slots, 1)
         if capacity != self._capacity:
             self._capacity = capacity
