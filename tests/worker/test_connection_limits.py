@@ -183,6 +183,9 @@ def test_worker_that_cannot_renew_leases_waits_instead_of_claiming(declare, open
     quick = declare("tests.quick", max_attempts=1)(lambda: None)
     worker = start().worker
     wait_until(lambda: "lease.renewal_failed" in caplog.text, "a heartbeat fails")
+    asked, may_claim = [], worker._may_claim
+    worker._may_claim = lambda: asked.append(True) or may_claim()
+    wait_until(lambda: worker._state.inbox.wake() or asked, "the poll cycle from before the failure has ended")
     handle = quick.enqueue()
     failures = worker._keeper._failures
     wait_until(lambda: worker._keeper._failures > failures + 3, "more heartbeats fail")
