@@ -43,6 +43,7 @@ LAYERS = {
     "jobs": 6,
     "admin": 6,
     "management": 6,
+    "service": 6,
     "in_process": 6,
     "middleware": 6,
     "contrib": 6,

@@ -47,7 +47,7 @@ checks.run_checks()
 report |= {"check": loaded(), "all": list(sys.modules)}
 report["chain"] = type(charge.s(1) | charge.s(2)).__name__
 report["has_outbox"] = hasattr(django_pgbroker, "outbox")
-from django_pgbroker.management.startup.checks import load_lazy_modules
+from django_pgbroker.service.checks import load_lazy_modules
 load_lazy_modules()
 print(json.dumps(report | {"worker": loaded()}))
 """

@@ -33,6 +33,7 @@ INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes", "django_
 DATABASES = {{"default": {{"ENGINE": "django.db.backends.postgresql", "NAME": {name!r}, "OPTIONS": {options!r}}}}}
 CELERY_BROKER_URL = os.environ["BROKER"]
 CELERY_WORKER_POOL = os.environ["POOL"]
+CELERY_TASK_ACKS_LATE = bool(os.environ.get("ACKS_LATE"))
 import shop
 """
 
@@ -107,7 +108,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--tasks", type=int, default=10_000, help="Tasks per run (default: 10000).")
     parser.add_argument("--rounds", type=int, default=5, help="Runs per case (default: 5).")
+    parser.add_argument("--acks-late", action="store_true", help="Set task_acks_late.")
     options = parser.parse_args()
+    os.environ["ACKS_LATE"] = "1" * options.acks_late
     HOME.mkdir(parents=True, exist_ok=True)
     figures: dict[str, dict[str, list[float]]] = defaultdict(lambda: {case: [] for case in CASES})
     with postgres() as url, closing(Database(url)) as server, TemporaryDirectory() as directory:

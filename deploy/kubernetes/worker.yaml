@@ -63,7 +63,7 @@ metadata:
 spec:
   scaleTargetRef: {name: worker-default}
   minReplicaCount: 2
-  maxReplicaCount: 8  # Check this against PostgreSQL's max_connections.
+  maxReplicaCount: 8  # Each uses up to 12 connections: two, and one per slot. Check max_connections.
   triggers:
     - type: metrics-api
       name: age

@@ -4,6 +4,7 @@ import logging
 import os
 import threading
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from importlib import import_module
 from multiprocessing import connection, parent_process
@@ -25,7 +26,6 @@ from django_pgbroker.bench.handlers import (
 from django_pgbroker.bench.scratch import HELD_TYPE, JOB_TYPE, QUEUE, settings_for_bench
 from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.domain.limits.rules import Concurrency, RateLimit
-from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.maintenance.tables import Reindexer
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.worker.cycle import CycleReport
@@ -135,24 +135,17 @@ class ReportingWorker(Worker):
 def _run(worker: Worker, config: WorkerConfig) -> None:
     """Run the worker as ``pgbroker_worker`` does."""
     from django_pgbroker.maintenance.registry import ALL_TASKS  # noqa: PLC0415
+    from django_pgbroker.service.assembly import WorkerService  # noqa: PLC0415
 
-    finished = threading.Event()
     # Results must not depend on the hour, and a benchmark's failures must not alert anyone.
     tasks = [task for task in ALL_TASKS if task is not Reindexer and task.name != "alerter"]
-    runner = MaintenanceRunner(config.alias, tasks, finished, label=worker.options.name)
-    if config.runs_maintenance:
-        runner.start()
+    service = WorkerService(worker, tasks if config.runs_maintenance else ())
     if config.metrics_port:
         from django_pgbroker.metrics.exporter import Exporter  # noqa: PLC0415
 
-        exporter = Exporter(config.alias, elects=True, claims=worker.claim_stats, runner=runner)
+        exporter = Exporter(config.alias, elects=True, claims=worker.claim_stats, runner=service.runner)
         HealthServer(worker.health, "127.0.0.1", config.metrics_port, {"/metrics": exporter.metrics}).start()
-    try:
-        worker.run()
-    finally:
-        finished.set()
-        if config.runs_maintenance:
-            runner.join()
+    service.run(nullcontext())
 
 
 def _register(config: WorkerConfig, pipe: connection.Connection) -> None:

@@ -139,8 +139,8 @@ def _start(config: WorkerConfig) -> WorkerProcess:
 
 
 def _require_connections(gateway: Gateway, config: WorkerConfig, processes: int) -> None:
-    """Check that the server has connections for polling, heartbeats, listening, maintenance and ORM handlers."""
-    per_process = 2 + config.listens + config.runs_maintenance
+    """Check that the server has connections for the workers, maintenance and ORM handlers."""
+    per_process = 2 + config.runs_maintenance
     per_process += config.concurrency if config.handler in ("orm", "atomic") else 0
     [(available,)] = gateway.connection.execute(_FREE_CONNECTIONS, prepare=False).fetchall()
     if processes * per_process > available:
@@ -168,7 +168,7 @@ def _are_ready(gateway: Gateway, config: WorkerConfig, workers: list[WorkerProce
     """Return whether all workers are connected. A listener polls when it connects, so no later job is missed."""
     process_ids = [worker.process_id for worker in workers]
     [(registered,)] = gateway.connection.execute(_WORKERS, [process_ids]).fetchall()
-    roles = [f"pgbroker {role} %" for role in ("heartbeat", *(["listener"] if config.listens else []))]
+    roles = [f"pgbroker {role} %" for role in ("worker", "listener" if config.listens else "heartbeat")]
     [(sessions,)] = gateway.connection.execute(_SESSIONS, [roles]).fetchall()
     return bool(registered == len(workers) and sessions >= len(workers) * len(roles))
 

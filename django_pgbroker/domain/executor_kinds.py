@@ -4,9 +4,6 @@ from enum import StrEnum
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
 
-#: At most this many child processes of a worker open a second connection, to record starts faster.
-MAX_START_CONNECTIONS = 4
-
 
 class ExecutorKind(StrEnum):
     """A way to run handlers. A worker has a pool for each kind that its job types need."""

@@ -4,7 +4,8 @@ import math
 import sys
 import threading
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from contextvars import Context
 from dataclasses import replace
 
@@ -14,10 +15,10 @@ from django.db import connections
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import PgbrokerError
-from django_pgbroker.management.startup.checks import check_database, load_lazy_modules
-from django_pgbroker.management.startup.maintenance import MaintainedWorker
-from django_pgbroker.management.startup.report import checking_schedules, report_job_types
 from django_pgbroker.runtime.clocks import BackoffTimer
+from django_pgbroker.service.assembly import WorkerService
+from django_pgbroker.service.checks import load_lazy_modules
+from django_pgbroker.service.report import checking_schedules, report_job_types
 from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.worker.connection_budget import make_budget, shrink_pools
 from django_pgbroker.worker.options import ALL_QUEUES, QueueShare, WorkerOptions
@@ -91,25 +92,24 @@ class InProcessWorkers:
             self._stopped.wait(backoff.next_seconds())
 
     def _run_worker(self, alias: str) -> Worker:
-        options = self.choose_options(alias)
-        check_database(alias)
         # Unlike pgbroker_worker, don't end the process if a handler outlives its lease: it also serves requests.
-        worker = Worker(options, on_expiry=lambda: worker.stopping.request_abort())  # noqa: PLW0108
+        worker = Worker(self.choose_options(alias), on_expiry=lambda: worker.stopping.request_abort())  # noqa: PLW0108
         self._workers[alias] = worker
         if not self._stopped.is_set():
-            self.run_worker(worker)
+            WorkerService(worker).run(self.reporting(worker))
         return worker
 
     def choose_options(self, alias: str) -> WorkerOptions:
         return _choose_options(alias)
 
-    def run_worker(self, worker: Worker) -> None:
+    @contextmanager
+    def reporting(self, worker: Worker) -> Iterator[None]:
         options = worker.options
         budget = make_budget(options, with_maintenance=True, query_limits=False)
         _write(f"pgbroker worker {options.name}: {options.describe_capacity()} in this web process. {budget}.")
         report_job_types(options, _write, is_verbose=False)
         with checking_schedules(options.database, _write):
-            MaintainedWorker(worker).run()
+            yield
 
 
 def _choose_options(alias: str) -> WorkerOptions:

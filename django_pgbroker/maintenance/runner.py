@@ -4,9 +4,10 @@ import logging
 import math
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import psycopg
 from psycopg import errors
@@ -15,13 +16,16 @@ from django_pgbroker import telemetry
 from django_pgbroker.maintenance.base import GracePeriod, MaintenanceTask, TickResult
 from django_pgbroker.maintenance.timing import TaskTimer, WorkCheck
 from django_pgbroker.runtime.clocks import BackoffTimer
-from django_pgbroker.runtime.connections import open_gateway, require_primary
+from django_pgbroker.runtime.connections import is_out_of_connections, open_gateway, require_primary
 from django_pgbroker.runtime.notifier import notify_breakers, notify_workers
 from django_pgbroker.runtime.tracing import untraced
 from django_pgbroker.store.errors import is_read_only
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.maintenance import try_task_lock
 from django_pgbroker.tenancy import all_tenants
+
+if TYPE_CHECKING:
+    from django_pgbroker.maintenance.election import Election
 
 #: The number of full batches that a task may process in a row before the other tasks run.
 _MAX_CONSECUTIVE_TICKS = 10
@@ -34,6 +38,12 @@ _SHUTDOWN_WAIT_SECONDS = 3.0
 
 #: How often the main thread checks whether it should stop.
 _STOP_CHECK_SECONDS = 0.2
+
+#: The pause before a loop that can't renew a maintenance lease looks at it again.
+_STANDBY_SECONDS = 1.0
+
+#: How long to use the worker's shared connection after the server has refused another.
+_BORROW_SECONDS = 10.0
 
 #: A task that takes this long is stuck. Each of its statements times out much sooner.
 STALLED_SECONDS = 120.0
@@ -70,7 +80,7 @@ class MaintenanceRunner:
         tasks: The task classes.
         stopping: Set this to stop the loop.
         label: Shown in ``pg_stat_activity`` after ``pgbroker maintenance``.
-        has_one_connection: Disconnect while the scheduler uses a Django connection.
+        election: In a worker, decides whether to run the tasks or to stand by without a connection.
     """
 
     def __init__(
@@ -80,24 +90,26 @@ class MaintenanceRunner:
         stopping: threading.Event,
         *,
         label: str = "",
-        has_one_connection: bool = False,
+        election: "Election | None" = None,
     ) -> None:
         self._alias = alias
         self._label = label
+        self._election = election
+        self.is_elected: Callable[[], bool] = lambda: election is None or election.is_elected
         self._isolated: list[MaintenanceRunner] = []
         self._has_logged_stall = False
         self._timers = [TaskTimer(task()) for task in tasks]
         self._grace = GracePeriod()
         for timer in self._timers:
             timer.task.grace = self._grace
-            if has_one_connection:
-                timer.task.make_room = self._make_room
+            timer.task.make_room = self._make_room
         self._work_check = WorkCheck()
         self._stopping = stopping
         self._role = f"maintenance {label}".strip()
         self._gateway: Gateway | None = None
         self._is_disconnected = False
-        self._has_made_room = False
+        self._connection = ExitStack()
+        self._borrow_until = -math.inf
         self._succeeded_at = -math.inf
         self._busy_since = time.monotonic()
         self.totals = {timer.task.name: TaskTotals() for timer in self._timers}
@@ -113,6 +125,7 @@ class MaintenanceRunner:
             if timer.task.calls_service and len(self._timers) > 1:
                 self._timers.remove(timer)
                 runner = MaintenanceRunner(self._alias, [type(timer.task)], self._stopping, label=self._label)
+                runner.is_elected = self.is_elected
                 self._isolated.append(runner)
                 self.totals |= runner.totals
                 runner.start()
@@ -122,7 +135,7 @@ class MaintenanceRunner:
         """Return why maintenance is not running, or ``None``. Any thread can call this."""
         if self._is_disconnected:
             return "maintenance cannot write to the database"
-        failing = [timer.task.name for timer in self._timers if timer.is_failing]
+        failing = [timer.task.name for timer in self._timers if timer.is_failing and self.is_elected()]
         return f"maintenance tasks keep failing: {', '.join(failing)}" if failing else None
 
     def liveness_failure(self) -> str | None:
@@ -158,7 +171,8 @@ class MaintenanceRunner:
 
     def join(self, timeout_seconds: float = 10.0) -> bool:
         """Wait for the thread after ``stopping`` is set, cancelling a slow statement. Return whether it stopped."""
-        self._thread.join(min(_SHUTDOWN_WAIT_SECONDS, timeout_seconds))
+        if self._thread.is_alive():
+            self._thread.join(min(_SHUTDOWN_WAIT_SECONDS, timeout_seconds))
         gateway = self._gateway
         if self._thread.is_alive() and gateway is not None and not gateway.connection.closed:
             gateway.connection.cancel_safe(timeout=_SHUTDOWN_WAIT_SECONDS)
@@ -169,14 +183,38 @@ class MaintenanceRunner:
         try:
             while not self._stopping.is_set():
                 timer = min(self._timers, key=lambda each: each.due_at)
-                if not self._wait(timer.wait_seconds):
+                seconds = self._election.due_at - time.monotonic() if self._election else _STANDBY_SECONDS
+                if self._election and seconds <= 0:
+                    self._stand_for(self._election)
+                elif not self.is_elected() or timer.wait_seconds > seconds:
+                    self._wait(seconds)
+                elif not self._wait(timer.wait_seconds):
                     self._run_task(timer)
-                    if timer.task.calls_service:
+                    if timer.task.calls_service or self._borrow_until > 0:
                         self._disconnect()
                 for runner in self._isolated:
                     runner._log_stall()
         finally:
             self._disconnect()
+
+    def _stand_for(self, election: "Election") -> None:
+        """A worker on standby sees outages too, so it needs no new grace period when it takes over."""
+        if self._is_disconnected and election.is_elected:  # Don't keep a lease without doing the work.
+            election.due_at = time.monotonic() + _STANDBY_SECONDS
+            return
+        try:
+            election.renew()
+        except Exception as error:
+            election.due_at = time.monotonic() + _STANDBY_SECONDS
+            # If the statement itself fails, it may fail for every worker.
+            election.is_elected |= not (isinstance(error, psycopg.OperationalError) or is_read_only(error))
+            if not (election.is_elected or self._stopping.is_set()):
+                self._wait_for_database(error)
+            return
+        if not election.is_elected:
+            self._disconnect()
+            self._begin_grace()
+            self._mark_connected()
 
     def _log_stall(self) -> None:
         is_stalled = self.liveness_failure() is not None
@@ -231,7 +269,7 @@ class MaintenanceRunner:
         except Exception as error:  # One failing task must not stop the others.
             if self._stopping.is_set():
                 return
-            is_lost = not self._has_made_room and (self._gateway is None or self._gateway.connection.closed)
+            is_lost = self._gateway is not None and self._gateway.connection.closed
             if is_lost or is_read_only(error):
                 self._wait_for_database(error)
             else:
@@ -295,23 +333,43 @@ class MaintenanceRunner:
 
     def _connect(self) -> Gateway:
         if self._gateway is None or self._gateway.connection.closed:
-            is_planned, self._has_made_room = self._has_made_room and not self._is_disconnected, False
-            self._gateway = open_gateway(self._alias, self._role, lock_timeout=_LOCK_TIMEOUT)
+            self._disconnect()
+            self._gateway = self._open()
             require_primary(self._gateway.connection)
-            if not is_planned:
-                self._work_check = WorkCheck()
-                outage_seconds = time.monotonic() - self._succeeded_at
-                self._grace.restart(is_after_outage=self._is_disconnected and outage_seconds > self._grace.seconds)
+            self._begin_grace()
         return self._gateway
 
+    def _open(self) -> Gateway:
+        """On a full server, borrow the worker's shared connection for each task. Otherwise nobody could take over."""
+        session = self._election.worker.session if self._election else None
+        if session and time.monotonic() < self._borrow_until:
+            return self._connection.enter_context(session.connections.borrow())
+        try:
+            gateway = open_gateway(self._alias, self._role, lock_timeout=_LOCK_TIMEOUT)
+        except psycopg.OperationalError as error:
+            if not (session and is_out_of_connections(error)):
+                raise
+            self._borrow_until = time.monotonic() + _BORROW_SECONDS
+            return self._open()
+        self._borrow_until = -math.inf
+        self._connection.callback(gateway.connection.close)
+        return gateway
+
+    def _begin_grace(self) -> None:
+        if self._is_disconnected or self._succeeded_at == -math.inf:
+            self._work_check = WorkCheck()
+            outage_seconds = time.monotonic() - self._succeeded_at
+            self._grace.restart(is_after_outage=self._is_disconnected and outage_seconds > self._grace.seconds)
+
     def _make_room(self) -> None:
-        self._disconnect()
-        self._has_made_room = True
+        """Reconnecting means planning every statement again, so only disconnect if connections may be scarce."""
+        is_scarce = self._borrow_until > 0 or any(timer.failures for timer in self._timers)
+        if self._election and (is_scarce or self._election.worker.options.max_connections):
+            self._disconnect()
 
     def _disconnect(self) -> None:
-        if self._gateway is not None:
-            self._gateway.connection.close()
-            self._gateway = None
+        self._gateway = None
+        self._connection.close()
 
     def _wait_for_database(self, error: Exception) -> None:
         self._disconnect()

@@ -15,7 +15,6 @@ from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.maintenance.base import MaintenanceTask
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.management.base import PrintableCommand
-from django_pgbroker.management.startup.checks import check_database
 from django_pgbroker.management.startup.health import (
     HealthAddress,
     add_health_arguments,
@@ -24,6 +23,7 @@ from django_pgbroker.management.startup.health import (
 )
 from django_pgbroker.metrics.exporter import Exporter
 from django_pgbroker.runtime.stopping import Stopping
+from django_pgbroker.service.checks import check_database
 
 
 class MaintenanceCommand(PrintableCommand):

@@ -43,6 +43,8 @@ class Worker(models.Model):
     full_executors = models.JSONField(null=True, blank=True)
     is_celery = models.BooleanField(db_default=False)
     at_most_once_type_ids = IdentifierList(null=True, blank=True)
+    maintenance_group = models.BigIntegerField(null=True, blank=True)
+    maintains_until = UTCDateTimeField(null=True, blank=True)
 
     objects = BrokerManager.from_queryset(WorkerQuerySet)()
 

@@ -1,21 +1,21 @@
 """Receive notifications with ``LISTEN``. They only reduce latency, because workers also poll."""
 
-import os
 import select
+import socket
 import threading
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
+from contextlib import suppress
 
-import psycopg
 from psycopg.pq import PGnotify
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import Settings
 from django_pgbroker.runtime.clocks import BackoffTimer
-from django_pgbroker.runtime.connections import open_gateway, require_primary
+from django_pgbroker.runtime.connections import require_primary
 from django_pgbroker.runtime.pooled_gateway import pooler_of
 from django_pgbroker.runtime.poolers import Pooler
+from django_pgbroker.runtime.shared_connection import SharedConnection
 from django_pgbroker.store.gateway import Gateway
 
 #: The payload is a queue's name, a cancellation or ``BREAKERS_CHANGED``.
@@ -36,9 +36,6 @@ POLLING_ADVICE = (
 #: How often to check an idle connection. A half-open connection never raises an error by itself.
 _PROBE_SECONDS = 10.0
 
-#: With the client's grace period, a check can take twice this long. So a dead connection is found in about 20 seconds.
-_PROBE_TIMEOUT = "5s"
-
 
 def cancel_payload(job_id: int) -> str:
     """Return the payload that asks a worker to cancel a running job."""
@@ -51,77 +48,58 @@ def read_cancel(payload: str | None) -> int | None:
     return int(number) if number.isascii() and number.isdigit() else None
 
 
-class Listener(threading.Thread):
-    """A thread that listens on its own connection and reconnects after any error.
+class Listener(SharedConnection):
+    """A shared connection with a thread that listens on it. It can be borrowed even if a pooler prevents listening."""
 
-    Other threads can ``borrow()`` the connection for short statements, even if a pooler keeps it from listening.
-
-    Args:
-        name: Shown in ``pg_stat_activity``.
-        wake: Called with each payload, and with ``None`` after connecting, when notifications may have been missed. It
-            is also called in the threads that borrow the connection.
-    """
-
-    def __init__(self, alias: str, name: str, wake: Callable[[str | None], None], channel: str = CHANNEL) -> None:
-        super().__init__(name="pgbroker-listener", daemon=True)
-        self.alias = alias
-        self._label = f"listener {name}"
-        self._wake = wake
-        self._channel = channel
-        self._stopped = threading.Event()
-        self._stop_reader, self._stop_writer = os.pipe()
+    def __init__(self, alias: str, name: str, timeout: str = "5s") -> None:
+        super().__init__(alias, f"listener {name}", timeout)
+        self.thread = threading.Thread(target=self._run, name="pgbroker-listener", daemon=True)
+        self._receivers: dict[str, Callable[[str | None], None]] = {}
+        #: The channels that the current connection has been set up for.
+        self._channels: set[str] = set()
+        self._waker: socket.socket | None = None
         self._backoff = BackoffTimer()
-        self._is_lost = False
+        self._is_lost = self._has_advised = False
         #: Whether the latest connection can't listen, because it shares its session.
         self.is_pooled = False
         self._connected_at = 0.0
-        self._lock = threading.Lock()
-        self._gateway: Gateway | None = None
+
+    def listen(self, channel: str, wake: Callable[[str | None], None]) -> None:
+        """Call ``wake`` with each payload, and with ``None`` if some may have been missed. Borrowers call it too."""
+        self._receivers = {**self._receivers, channel: wake}
+        if self._waker is None:
+            self._waker, self._wakeups = socket.socketpair()
+            self.thread.start()
+        self._wake_thread()
 
     def stop(self) -> None:
-        """Stop the thread immediately, unless it is connecting."""
-        if not self._stopped.is_set():
-            # Write before setting the flag. Afterwards, the thread may close the pipe and its descriptor may be reused.
-            os.write(self._stop_writer, b".")
-            self._stopped.set()
+        super().stop()
+        self._wake_thread()
 
-    @contextmanager
-    def borrow(self) -> Iterator[Gateway]:
-        """Use the connection exclusively. It is opened if necessary, and closed after a database error."""
-        with self._lock:
-            if self._stopped.is_set():
-                raise psycopg.OperationalError("The listener has stopped.")
-            try:
-                yield self._gateway or self._connect()
-            except psycopg.Error:
-                self._disconnect()
-                raise
+    def _wake_thread(self) -> None:
+        if self._waker:
+            with suppress(OSError):
+                self._waker.send(b".", socket.MSG_DONTWAIT)
 
-    def run(self) -> None:
-        try:
+    def _run(self) -> None:
+        assert self._waker is not None
+        with self._waker, self._wakeups:
             while not self._stopped.is_set():
-                self._listen_until_error()
-        finally:
-            with self._lock:
-                self._disconnect()
-            os.close(self._stop_reader)
-            os.close(self._stop_writer)
-
-    def _listen_until_error(self) -> None:
-        try:
-            self._listen()
-        except Exception as error:
-            if not (self._is_lost or self.is_pooled or self._stopped.is_set()):
-                telemetry.warning(
-                    "listener.lost", f"Lost the LISTEN connection. Polling until it is restored. Error: {error}".strip()
-                )
-            self._is_lost = True
-            self._stopped.wait(self._backoff.next_seconds())
+                try:
+                    self._listen()
+                except Exception as error:
+                    if not (self._is_lost or self.is_pooled or self._stopped.is_set()):
+                        message = f"Lost the LISTEN connection. Polling until it is restored. Error: {error}"
+                        telemetry.warning("listener.lost", message.strip())
+                    self._is_lost = True
+                    self._stopped.wait(self._backoff.next_seconds())
 
     def _listen(self) -> None:
         is_readable = True
         while not self._stopped.is_set():
             with self.borrow() as gateway:
+                for channel in self._receivers.keys() - self._channels:
+                    self._subscribe(gateway, channel)
                 pgconn = gateway.connection.pgconn
                 pgconn.consume_input()
                 while notify := pgconn.notifies():
@@ -135,45 +113,57 @@ class Listener(threading.Thread):
             is_readable = self._wait(fileno)
 
     def _connect(self) -> Gateway:
-        self._gateway = open_gateway(self.alias, self._label, statement_timeout=_PROBE_TIMEOUT)
-        connection, was_pooled = self._gateway.connection, self.is_pooled
-        self.is_pooled, self._connected_at = pooler_of(self._gateway).shares_sessions, time.monotonic()
+        gateway = super()._connect()
+        self.is_pooled, self._connected_at = pooler_of(gateway).shares_sessions, time.monotonic()
+        self._channels.clear()
         # Notifications can also arrive during a statement. psycopg's own handling of those differs between versions.
-        connection.pgconn.notify_handler = self._receive
-        require_primary(connection)
-        if not self.is_pooled:
-            connection.execute(f"listen {self._channel}", prepare=False)
-        elif not was_pooled and self._channel == CHANNEL:
-            telemetry.info("listener.none", POLLING_ADVICE)
-        self._backoff.reset()
-        if (self._is_lost or was_pooled) and not self.is_pooled:
-            telemetry.info("listener.back", "LISTEN connection restored.")
-        self._is_lost = False
-        self._wake(None)
-        return self._gateway
+        gateway.connection.pgconn.notify_handler = self._receive
+        require_primary(gateway.connection)
+        self._wake_thread()
+        return gateway
 
-    def _disconnect(self) -> None:
-        if self._gateway is not None:
-            self._gateway.connection.close()
-            self._gateway = None
+    def _subscribe(self, gateway: Gateway, channel: str) -> None:
+        if not self.is_pooled:
+            gateway.connection.execute(f"listen {channel}", prepare=False)
+            if self._is_lost or self._has_advised:
+                telemetry.info("listener.back", "LISTEN connection restored.")
+        elif not self._has_advised and CHANNEL in self._receivers:
+            telemetry.info("listener.none", POLLING_ADVICE)
+        self._is_lost, self._has_advised = False, self.is_pooled
+        self._backoff.reset()
+        self._channels.add(channel)
+        self._receivers[channel](None)
 
     def _receive(self, notify: PGnotify) -> None:
-        self._wake(notify.extra.decode(errors="replace"))
+        if wake := self._receivers.get(notify.relname.decode(errors="replace")):
+            wake(notify.extra.decode(errors="replace"))
 
     def _wait(self, connection_fileno: int) -> bool:
-        """Wait for data from the server or a stop request. Return ``False`` on timeout."""
+        """Wait for data from the server or from another thread. Return ``False`` on timeout."""
         poll = select.poll()
         poll.register(connection_fileno, select.POLLIN)
-        poll.register(self._stop_reader, select.POLLIN)
-        return bool(poll.poll(_PROBE_SECONDS * 1000))
+        poll.register(self._wakeups, select.POLLIN)
+        if self._wakeups.fileno() in (ready := dict(poll.poll(_PROBE_SECONDS * 1000))):
+            self._wakeups.recv(1024)
+        return bool(ready)
 
 
-def make_listener(settings: Settings, alias: str, name: str, wake: Callable[[str | None], None]) -> Listener | None:
-    """Return an unstarted listener for a database, or ``None`` if ``LISTEN`` is disabled or unavailable."""
-    if not settings.listen:
-        return None
-    listening_alias = settings.listening_alias(alias)
-    if listening_alias is None:
-        telemetry.info("listener.none", POLLING_ADVICE)
-        return None
-    return Listener(listening_alias, name, wake)
+class Background:
+    """A shared connection, which is also the listener unless ``LISTEN`` is off or has its own alias."""
+
+    def __init__(self, settings: Settings, alias: str, name: str, role: str, timeout: str = "5s") -> None:
+        listening = settings.listening_alias(alias) if settings.listen else None
+        self.listener = Listener(listening, name, timeout) if listening else None
+        self.shared = self.listener if self.listener and listening == alias else SharedConnection(alias, role, timeout)
+        self.borrow = self.shared.borrow
+
+    def close(self, timeout_seconds: float = 0.0) -> None:
+        self.shared.stop()
+        if self.listener:
+            self.listener.stop()
+            if self.listener.thread.is_alive():
+                self.listener.thread.join(timeout_seconds)
+
+
+#: By alias, the connections of a worker in this process. Other threads use them instead of opening their own.
+worker_connections: dict[str, Background] = {}

@@ -1,33 +1,30 @@
 """Send ``NOTIFY`` to wake workers, outside the caller's transaction.
 
-A NOTIFY inside the transaction would serialize all commits in the database, and one after each commit would cost a
-round trip. So they use a separate connection, at a limited rate, and only a background thread waits for the server. If
-one is lost, workers find the job at their next poll.
-
-Where connections are scarce, ``share_connections()`` avoids that separate connection. An enqueue outside a transaction
-usually doesn't need it either: see ``operations/enqueue/notifying.py``.
+A NOTIFY inside the transaction would serialize all commits in the database, so the caller sends it after the commit.
+That costs a round trip. A process that enqueues very often leaves it to a thread, which sends at a limited rate, on a
+worker's shared connection or on its own. If a notification is lost, workers find the job at their next poll.
 """
 
 import atexit
 import os
 import threading
 import time
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import psycopg
 from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.utils.connection import ConnectionDoesNotExist
 from psycopg.pq import TransactionStatus
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.runtime.connections import IDLE_SECONDS, open_stateless_gateway
-from django_pgbroker.runtime.django_connections import transaction_status
 from django_pgbroker.runtime.django_internals import are_tests_running, commit_callbacks, savepoint_ids
-from django_pgbroker.runtime.listener import BREAKERS_CHANGED, CHANNEL, Listener
+from django_pgbroker.runtime.interruptions import finish_interrupted_statement
+from django_pgbroker.runtime.listener import BREAKERS_CHANGED, CHANNEL, worker_connections
 from django_pgbroker.store.gateway import CallerGateway, Gateway, read_results
 from django_pgbroker.store.queues import send_notifications
 
@@ -35,6 +32,8 @@ from django_pgbroker.store.queues import send_notifications
 #: is always notified. Each notification costs a transaction here, and two in every worker that listens.
 WINDOW_SECONDS = 0.03
 BURST = 4
+#: Callers notify on their own connections until the process is this many notifications ahead of one per window.
+DIRECT_BURST = 100
 #: The thread closes its connections after ``IDLE_SECONDS``. In tests, they would block the final DROP DATABASE.
 IDLE_SECONDS_IN_TESTS = 0.5
 _PAUSE_AFTER_ERROR_SECONDS = 1.0
@@ -63,10 +62,7 @@ class Notifier:
         self._waiting: set[Notification] = set()
         #: When each queue's allowance is a full burst again.
         self._refilled_at: dict[Notification, float] = {}
-        #: Used by the thread while ``_is_sending`` is set, and otherwise by the holder of the lock.
-        self._gateways: dict[Database, Gateway] = {}
-        #: A notification that its caller sent. The thread reads the response.
-        self._unconfirmed: Notification | None = None
+        self._quiet_at = 0.0
         self._is_running = False
         self._is_sending = False
         self._is_closing = False
@@ -76,32 +72,23 @@ class Notifier:
         if notification in self._waiting and self._is_running:
             return
         with self._changed:
-            if not self._send_now(notification):
-                self._waiting.add(notification)
+            self._waiting.add(notification)
             if not self._is_running:
                 threading.Thread(target=self._run, name="pgbroker-announcer", daemon=True).start()
                 self._is_running = True
             self._changed.notify_all()
 
-    def _send_now(self, notification: Notification) -> bool:
-        """Send from the caller's thread if the connection is free. A busy caller would keep the GIL from the thread."""
-        gateway, now = self._gateways.get(notification.database), time.monotonic()
-        if gateway is None or self._is_sending or self._due_at(notification) > now:
-            return False
-        if notification.database.alias in _listeners:
-            return False
-        self._is_sending, self._unconfirmed = True, notification
-        self._changed.notify_all()
-        self._record_sent(notification, now)
-        with suppress(psycopg.Error):  # The thread finds no response, and sends it again.
-            send_notifications(gateway, CHANNEL, [notification.queue])
-        return True
+    def is_quiet(self) -> bool:
+        """Count a notification, and return whether they are rare. A count that is lost in a race doesn't matter."""
+        now = time.monotonic()
+        self._quiet_at = _spend(self._quiet_at, now, DIRECT_BURST + BURST)
+        return self._quiet_at <= now + DIRECT_BURST * WINDOW_SECONDS
 
     def _due_at(self, notification: Notification) -> float:
         return self._refilled_at.get(notification, 0.0) - (BURST - 1) * WINDOW_SECONDS
 
     def _record_sent(self, notification: Notification, now: float) -> None:
-        self._refilled_at[notification] = max(self._refilled_at.get(notification, now), now) + WINDOW_SECONDS
+        self._refilled_at[notification] = _spend(self._refilled_at.get(notification, now), now, BURST)
 
     def may_send(self, notification: Notification) -> bool:
         return notification not in self._waiting and self._due_at(notification) <= time.monotonic()
@@ -128,40 +115,25 @@ class Notifier:
             return is_closed
 
     def _run(self) -> None:
-        gateways = self._gateways
+        gateways: dict[Database, Gateway] = {}
         should_exit = False
         while not should_exit:
             due = self._take_due()
             try:
-                if not self._confirm():
-                    _send(due, gateways)
+                _send(due, gateways)
             except Exception as error:
-                telemetry.debug(
-                    "notify.failed",
-                    f"Could not notify workers. They will find the jobs by polling. Error: {error}".strip(),
-                )
+                _log_failure(error)
                 _close(gateways)
                 time.sleep(_PAUSE_AFTER_ERROR_SECONDS)
             if not due:
                 _close(gateways)
             should_exit = self._finish(due)
 
-    def _confirm(self) -> bool:
-        """Return whether the caller has sent the due notification, and the server has accepted it."""
-        notification, self._unconfirmed = self._unconfirmed, None
-        if notification is None:
-            return False
-        with suppress(psycopg.Error):
-            if read_results(self._gateways[notification.database].connection):
-                return True
-        self._gateways.pop(notification.database).connection.close()
-        return False
-
     def _take_due(self) -> list[Notification]:
         """Wait for notifications that are due and return them. Return an empty list after the idle time."""
         with self._changed:
             idle_at = time.monotonic() + find_idle_seconds()
-            while self._unconfirmed is None:
+            while True:
                 now = time.monotonic()
                 idle_at = now if self._is_closing else idle_at
                 due_at = {notification: self._due_at(notification) for notification in self._waiting}
@@ -175,7 +147,6 @@ class Notifier:
                     self._is_sending = True
                     return []
                 self._changed.wait(min(due_at.values(), default=idle_at) - now)
-            return [self._unconfirmed]
 
     def _finish(self, sent: list[Notification]) -> bool:
         """Mark ``sent`` as done. Return whether the thread should exit because it was idle and still is."""
@@ -189,17 +160,27 @@ class Notifier:
             return should_exit
 
 
+def _spend(refilled_at: float, now: float, burst: int) -> float:
+    return min(max(refilled_at, now) + WINDOW_SECONDS, now + burst * WINDOW_SECONDS)
+
+
 def notify_workers(alias: str, queue: str, connection: BaseDatabaseWrapper | None = None) -> None:
-    """Notify a queue on the notifier's connection. Never blocks or raises. Passing ``connection`` saves a lookup."""
+    """Notify a queue, on the caller's ``connection`` if that is worth a round trip. A failure is only logged."""
     try:
-        if not (_shares_connections and alias not in _listeners and _notify_directly(connections[alias], queue)):
-            _notifier.add(Notification(_identify(alias, connection), queue))
-    except Exception as error:
-        telemetry.debug(
-            "notify.failed",
-            f"Could not notify workers. They will find the jobs by polling. Error: {error}".strip(),
-            queue=queue,
-        )
+        notification = Notification(_identify(alias, connection), queue)
+        is_scarce = _shares_connections and alias not in worker_connections
+        is_direct = connection is not None and (_notifier.is_quiet() or is_scarce or _notifier.may_send(notification))
+        if connection is not None and is_direct and _notify_directly(connection, queue):
+            _notifier.record(notification)
+        else:
+            _notifier.add(notification)
+    except (ConnectionDoesNotExist, RuntimeError) as error:  # A thread can't always be started.
+        _log_failure(error, queue=queue)
+
+
+def _log_failure(error: Exception, **fields: Any) -> None:
+    message = f"Could not notify workers. They will find the jobs by polling. Error: {error}"
+    telemetry.debug("notify.failed", message.strip(), **fields)
 
 
 def may_notify(gateway: CallerGateway, queue: str) -> bool:
@@ -214,27 +195,20 @@ def record_notification(gateway: CallerGateway, queue: str) -> None:
 
 
 def share_connections() -> None:
-    """From now on, notify on the caller's Django connection if it is idle. That costs the caller a round trip."""
+    """From now on, let callers notify on their own connections at any rate, because connections are scarce."""
     global _shares_connections  # noqa: PLW0603
     _shares_connections = True
 
 
-@contextmanager
-def notifying_through(listener: Listener) -> Iterator[None]:
-    """During the block, send the notifications of the listener's database on its connection."""
-    _listeners[listener.alias] = listener
-    close_notifier(_FLUSH_SECONDS)  # Maintenance or a request may already have opened its connection.
-    try:
-        yield
-    finally:
-        flush_notifications()
-        _listeners.pop(listener.alias, None)
-
-
 def _notify_directly(wrapper: BaseDatabaseWrapper, queue: str) -> bool:
-    if transaction_status(wrapper) != TransactionStatus.IDLE or not wrapper.connection.autocommit:
+    if wrapper.connection is None or wrapper.connection.pgconn.transaction_status != TransactionStatus.IDLE:
         return False
-    _notify(Gateway(wrapper.connection), [queue])
+    try:
+        _notify(Gateway(wrapper.connection), [queue])
+    except psycopg.Error:
+        return False
+    finally:
+        finish_interrupted_statement(wrapper)
     return True
 
 
@@ -248,7 +222,7 @@ def notify_on_commit(alias: str, queue: str, connection: BaseDatabaseWrapper | N
     if connection.in_atomic_block:
         hook = _CommitCallback(alias, queue)
         if not _is_registered(connection, hook):
-            transaction.on_commit(hook, using=alias, robust=True)
+            transaction.on_commit(hook, using=alias)
     elif connection.autocommit and connection.connection.pgconn.transaction_status == TransactionStatus.IDLE:
         notify_workers(alias, queue, connection)
 
@@ -268,7 +242,7 @@ class _CommitCallback:
     queue: str
 
     def __call__(self) -> None:
-        notify_workers(self.alias, self.queue)
+        notify_workers(self.alias, self.queue, connections[self.alias])
 
 
 def _is_registered(connection: BaseDatabaseWrapper, hook: _CommitCallback) -> bool:
@@ -306,10 +280,10 @@ def _identify(alias: str, connection: BaseDatabaseWrapper | None = None) -> Data
 def _send(due: list[Notification], gateways: dict[Database, Gateway]) -> None:
     for database in {notification.database for notification in due}:
         queues = [notification.queue for notification in due if notification.database == database]
-        if listener := _listeners.get(database.alias):
+        if shared := worker_connections.get(database.alias):
             if own := gateways.pop(database, None):
                 own.connection.close()
-            with listener.borrow() as gateway:
+            with shared.borrow() as gateway:
                 _notify(gateway, queues)
             continue
         if database in gateways:
@@ -339,11 +313,10 @@ def _reset_after_fork() -> None:
     """Replace the notifier in a forked child, which has no notifier thread and must not use its parent's sockets."""
     global _notifier  # noqa: PLW0603
     _notifier = Notifier()
-    _listeners.clear()
+    worker_connections.clear()
 
 
 _notifier = Notifier()
-_listeners: dict[str, Listener] = {}
 _shares_connections = False
 if hasattr(os, "register_at_fork"):  # Windows cannot fork.
     os.register_at_fork(after_in_child=_reset_after_fork)

@@ -144,9 +144,9 @@ def _decide_loss(job: ExpiredLease, spread_seconds: float, quarantine_after: int
     """Use the retry policy that the job was enqueued with, or else that of its type if this process knows it."""
     if job.has_succeeded:
         return AttemptResult(job.id, job.lease_token, Outcome.COMPLETED, JobState.COMPLETED, reason=LOST_AFTER_SUCCESS)
-    if job.is_start_certain and not job.has_begun:
-        return AttemptResult(job.id, job.lease_token, Outcome.RELEASED, JobState.PENDING)
     job_type = registry.find(job.job_type)
+    if job.is_start_certain and not job.has_begun and (job_type is None or job_type.at_most_once):
+        return AttemptResult(job.id, job.lease_token, Outcome.RELEASED, JobState.PENDING)
     if job_type is not None and job_type.at_most_once:
         return decide_lost_for_good(job.id, job.lease_token, job.job_type)
     policy = choose_retry_policy(job_type, job.headers)

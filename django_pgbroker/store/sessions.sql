@@ -75,7 +75,7 @@ with frozen as materialized (
     select pid, application_name
     from pg_stat_activity
     where datname = current_database()
-      and application_name ~ '^pgbroker (worker|heartbeat|maintenance|scheduler|announcer)( |$)'
+      and application_name ~ '^pgbroker (worker|listener|heartbeat|maintenance|scheduler|announcer)( |$)'
       and xact_start is not null
       and wait_event_type = 'Client'
       and state_change < clock_timestamp() - %(seconds)s::float8 * interval '1 second'

@@ -101,6 +101,14 @@ def record_heartbeat(
     )
 
 
+def try_maintenance_lease(
+    gateway: Gateway, worker_id: int, group: int, count: int, seconds: float
+) -> tuple[bool, float]:
+    """Return whether the worker is one of ``count`` to run maintenance, and when to ask again (within ``seconds``)."""
+    params = {"worker_id": worker_id, "group": group, "count": count, "seconds": float(seconds)}
+    return gateway.fetch_one("try_maintenance_lease", params)
+
+
 def _read_suspensions(found: Mapping[str, list[int]]) -> Suspensions:
     names = ("types", "queues", "probes", "quarantined", "muted")
     return Suspensions(*(frozenset(found[name]) for name in names))

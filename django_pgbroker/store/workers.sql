@@ -99,6 +99,48 @@ returning drain_requested_at is not null, stop_requested_at is not null, extract
     );
 
 
+-- name: try_maintenance_lease
+-- purpose: get, renew or give up a worker's lease on running the maintenance tasks
+-- params:  worker_id bigint, group bigint, count bigint (the leases per group), seconds float8 (the longest interval)
+-- returns: whether to run the tasks, the seconds until the next call
+-- moves:
+-- locks:   the worker's row, skipped if it is locked
+-- index:   worker_live, worker_pkey
+-- Workers that ask at the same time can all get a lease. At the next call, only the oldest workers keep theirs.
+-- Before a schedule with a short grace period is due, the interval shrinks, so that a takeover doesn't miss its run.
+with holder as materialized (
+    select id
+    from pgbroker.worker
+    where stopped_at is null and maintenance_group = %(group)s::bigint
+      and maintains_until between pgbroker.clock() and pgbroker.clock() + 4 * %(seconds)s::float8 * interval '1 second'
+),
+soon as materialized (
+    select (definition ->> 'grace')::float8 as grace
+    from pgbroker.schedule
+    where is_enabled and removed_at is null and jsonb_typeof(definition -> 'grace') = 'number'
+      and wake_at between pgbroker.clock() - interval '15 seconds' and pgbroker.clock() + interval '15 seconds'
+    order by wake_at
+    limit 200
+),
+answer as materialized (
+    select count(*) < %(count)s::bigint as is_elected,
+        least(%(seconds)s::float8, (select min(grace) / 8 from soon where grace >= 1)) as seconds
+    from holder
+    where id < %(worker_id)s::bigint or %(worker_id)s::bigint not in (select id from holder)
+),
+stored as (
+    update pgbroker.worker
+    set maintenance_group = %(group)s::bigint,
+        maintains_until = (select pgbroker.clock() + 3 * seconds * interval '1 second' from answer where is_elected)
+    where id = (
+        select id from pgbroker.worker
+        where id = %(worker_id)s::bigint and (maintains_until is not null or (select is_elected from answer))
+        for no key update skip locked
+    )
+)
+select is_elected, seconds from answer;
+
+
 -- name: mark_worker_stopped
 -- purpose: mark a worker as stopped
 -- params:  worker_id bigint, registration text, reason text

@@ -20,6 +20,6 @@ These modules handle interruptions and failures:
 - ``watchdog`` acts when leases cannot be renewed or the main loop is stuck.
 - ``shutdown`` drains and recycles the worker.
 
-Around the worker are ``options``, the ``connection_budget``, the ``health`` endpoints, the ``supervisor`` of several
-worker processes, and ``single_run``, which runs one job for debugging.
+Around the worker are ``options``, its ``connections`` and their ``connection_budget``, the ``health`` endpoints, the
+``supervisor`` of several worker processes, and ``single_run``, which runs one job for debugging.
 """

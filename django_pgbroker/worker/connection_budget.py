@@ -12,16 +12,11 @@ from django_pgbroker.registry import registry
 from django_pgbroker.runtime.poolers import Pooler
 from django_pgbroker.runtime.shared_sessions import read_limits
 from django_pgbroker.store.sessions import ConnectionLimit
+from django_pgbroker.worker.connections import WorkerConnections
 from django_pgbroker.worker.handlers.events import has_outcome_callbacks
 from django_pgbroker.worker.options import WorkerOptions
 
-#: Every worker process has one connection each for poll cycles, heartbeats and sending notifications.
-_BASE_CONNECTIONS = 3
-
-#: With ``max_connections``, heartbeats and notifications use the listener's connection.
-_SHARED_CONNECTIONS = 2
-
-#: This many processes of a supervisor run maintenance tasks, so that the tasks survive one crash.
+#: This many workers run the maintenance tasks of a database, so that one crash doesn't interrupt them.
 MAINTENANCE_PROCESSES = 2
 
 #: Web processes and commands need this many connections, or half of a smaller limit.
@@ -43,14 +38,12 @@ class Budget:
 
     needed: int
     limits: Sequence[ConnectionLimit] = ()
-    #: How many of them the workers do without if the server has none left.
-    optional: int = 0
     pooler: Pooler = Pooler.NONE
 
     def check(self) -> None:
         """Raise ``ConfigurationError`` if more connections are needed than a limit allows."""
         lowest = min(self.limits, key=lambda limit: limit.allowed, default=None)
-        if lowest is None or self.needed - self.optional <= lowest.allowed:
+        if lowest is None or self.needed <= lowest.allowed:
             return
         raise ConfigurationError(
             f"The workers need up to {self.needed:,} connections, but {_describe(lowest)} allows "
@@ -96,8 +89,7 @@ def make_budget(
     else:
         needed = processes * (options.max_connections - options.spare_connections)
     pooler, limits = read_limits(options.database) if query_limits else (Pooler.NONE, ())
-    optional = processes * options.start_connections
-    return Budget(needed + optional, limits, optional, pooler)
+    return Budget(needed, limits, pooler)
 
 
 def fit_connections(options: WorkerOptions, *, with_maintenance: bool, with_metrics: bool = False) -> WorkerOptions:
@@ -127,7 +119,6 @@ def shrink_pools(
         with_metrics
         + has_outcome_callbacks(registry.all() if with_maintenance else map(registry.get, options.job_type_names()))
         + (with_maintenance and settings.payload_storage is not None)
-        - (_SHARED_CONNECTIONS if options.can_share_listener else 0)
     )
     sizes = _size_pools(options)
     while (needed := others + _count(options, sizes, 1, with_maintenance=with_maintenance)) > limit:
@@ -146,33 +137,11 @@ def shrink_pools(
 
 
 def _count(options: WorkerOptions, sizes: Mapping[ExecutorKind, int], processes: int, *, with_maintenance: bool) -> int:
-    return count_connections(
-        sizes.get(ExecutorKind.THREAD, 0) + sizes.get(ExecutorKind.ASYNC, 0),
-        processes,
-        children=sizes.get(ExecutorKind.PROCESS, 0),
-        has_listener=options.can_share_listener,
-        has_maintenance=with_maintenance,
-        pool=connections[options.database].settings_dict["OPTIONS"].get("pool"),
-    )
-
-
-def count_connections(
-    concurrency: int,
-    processes: int = 1,
-    *,
-    children: int = 0,
-    has_listener: bool,
-    has_maintenance: bool,
-    pool: Mapping[str, Any] | bool | None = None,
-) -> int:
-    """Return the maximum number of connections that ``processes`` workers open to the jobs database.
-
-    ``concurrency`` (threads that run handlers) and ``children`` are per worker. ``pool`` is the alias's
-    ``OPTIONS["pool"]``.
-    """
-    for_handlers = _count_handler_connections(concurrency, pool) + children * _count_handler_connections(1, pool)
-    per_process = _BASE_CONNECTIONS + has_listener + for_handlers
-    return processes * per_process + (min(processes, MAINTENANCE_PROCESSES) if has_maintenance else 0)
+    pool = connections[options.database].settings_dict["OPTIONS"].get("pool")
+    children = sizes.get(ExecutorKind.PROCESS, 0)
+    per_process = WorkerConnections(options).count + children * _count_handler_connections(1, pool)
+    per_process += _count_handler_connections(sum(sizes.values()) - children, pool)
+    return processes * per_process + (min(processes, MAINTENANCE_PROCESSES) if with_maintenance else 0)
 
 
 def _size_pools(options: WorkerOptions) -> dict[ExecutorKind, int]:

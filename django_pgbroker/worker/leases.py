@@ -4,17 +4,14 @@ import math
 import random
 import threading
 import time
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from typing import Protocol
-
-import psycopg
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.records import ControlCommands
 from django_pgbroker.runtime.clocks import AwakeClock, BackoffTimer
-from django_pgbroker.runtime.connections import IDLE_SECONDS, is_out_of_connections, open_gateway
-from django_pgbroker.runtime.listener import Listener
+from django_pgbroker.runtime.connections import is_out_of_connections
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.leases import renew_leases
 from django_pgbroker.store.workers import record_heartbeat
@@ -52,12 +49,10 @@ class LeaseOwner(Protocol):
 
 
 class LeaseKeeper:
-    """Renew all leases and update the worker's row at every heartbeat, in its own thread and connection.
+    """Renew all leases and update the worker's row at every heartbeat, in its own thread.
 
     A failed heartbeat is retried long before a lease can expire. ``on_heartbeat`` receives the number of running
     handlers and whether the worker is draining.
-
-    It uses the listener's connection instead while the worker is idle, has ``max_connections``, or can't get another.
     """
 
     def __init__(
@@ -75,10 +70,6 @@ class LeaseKeeper:
         self.awake_clock = AwakeClock(max_step=2 * self.check_seconds)
         self._stopped = threading.Event()
         self._wakeup = threading.Event()
-        self._lock = threading.Lock()
-        self._gateway: Gateway | None = None
-        self._listener: Listener | None = None
-        self._busy_at = time.monotonic()
         self._failures = 0
         self._renewed_at = time.monotonic()
         self._tried_since: float | None = None
@@ -146,8 +137,7 @@ class LeaseKeeper:
         self._outage_at = time.monotonic()
         self._refused_since = None
 
-    def start(self, owner: LeaseOwner, listener: Listener | None = None) -> None:
-        self._listener = listener
+    def start(self, owner: LeaseOwner) -> None:
         self._thread = threading.Thread(target=self._run, args=(owner,), name="pgbroker-lease-keeper", daemon=True)
         keep_running(self._thread).start()
 
@@ -162,19 +152,14 @@ class LeaseKeeper:
         """Send a heartbeat without waiting for the interval."""
         self._wakeup.set()
 
-    @contextmanager
-    def borrow(self) -> Iterator[Gateway]:
-        """Use the heartbeat's connection exclusively, from any thread. It is closed after a database error."""
-        with self._lock:
-            try:
-                with self._choose_connection() as gateway:
-                    yield gateway
-            except psycopg.Error:
-                self._disconnect()
-                raise
+    def renew_on(self, gateway: Gateway, owner: LeaseOwner) -> None:
+        """Send a heartbeat on another connection if one is due, because the server refuses the shared one."""
+        if (now := time.monotonic()) - self._renewed_at > self._heartbeat_seconds / 2:
+            self._send_heartbeat(owner, nullcontext(gateway))
+            self._renewed_at, self._tried_since = now, None
 
     def _run(self, owner: LeaseOwner) -> None:
-        wait = 0.0
+        wait, margin = 0.0, self._overdue_seconds - self._heartbeat_seconds
         while True:
             self._wakeup.wait(wait)
             # Cleared first, so that a call to request_heartbeat() during a heartbeat causes another one.
@@ -184,40 +169,19 @@ class LeaseKeeper:
             started = time.monotonic()
             self._tried_since = self.awake_clock() if self._tried_since is None else self._tried_since
             try:
-                self._send_heartbeat(owner)
+                self._send_heartbeat(owner, self._session.connections.borrow(within=margin / 2))
             except Exception as error:
                 self._fail(error)
                 wait = self._backoff.next_seconds()
             else:
                 self._succeed(started)
                 wait = max(0.0, self._next_interval() - (time.monotonic() - started))
-        with self._lock:
-            self._disconnect()
 
     def _next_interval(self) -> float:
         return self._heartbeat_seconds * (1 - _JITTER * random.random())  # noqa: S311 - jitter, not a secret
 
-    def _choose_connection(self) -> AbstractContextManager[Gateway]:
-        options = self._session.options
-        if not self._state.in_flight.is_empty:
-            self._busy_at = time.monotonic()
-        if self._listener and (options.max_connections or time.monotonic() - self._busy_at > IDLE_SECONDS):
-            self._disconnect()
-            return self._listener.borrow()
-        if self._gateway is None:
-            timeout = f"{max(1000, int(self._heartbeat_seconds * 1000))}ms"
-            try:
-                self._gateway = open_gateway(
-                    options.database, f"heartbeat {options.name}", statement_timeout=timeout, lock_timeout=timeout
-                )
-            except psycopg.OperationalError as error:
-                if self._listener and is_out_of_connections(error):
-                    return self._listener.borrow()
-                raise
-        return nullcontext(self._gateway)
-
-    def _send_heartbeat(self, owner: LeaseOwner) -> None:
-        with self.borrow() as gateway:
+    def _send_heartbeat(self, owner: LeaseOwner, connection: AbstractContextManager[Gateway]) -> None:
+        with connection as gateway:
             self._renew(gateway, owner)
             running, is_draining = len(owner.running_ids()), self._state.stopping.drain.is_set()
             commands = record_heartbeat(
@@ -269,8 +233,3 @@ class LeaseKeeper:
         self.lacks_connection = is_out_of_connections(error)
         if self._failures == 1:
             telemetry.warning("lease.renewal_failed", f"Could not renew leases. Retrying. Error: {error}".strip())
-
-    def _disconnect(self) -> None:
-        if self._gateway is not None:
-            self._gateway.connection.close()
-            self._gateway = None

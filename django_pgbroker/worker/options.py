@@ -10,7 +10,7 @@ from typing import ClassVar
 
 from django_pgbroker.conf import Settings, get_settings
 from django_pgbroker.domain.errors import InvalidOption
-from django_pgbroker.domain.executor_kinds import MAX_START_CONNECTIONS, ExecutorKind, choose_executor
+from django_pgbroker.domain.executor_kinds import ExecutorKind, choose_executor
 from django_pgbroker.domain.formatting import counted
 from django_pgbroker.domain.names import OUTBOX_QUEUE, check_queue_name, is_delivery, suggest
 from django_pgbroker.registry import JobType, registry
@@ -68,7 +68,7 @@ class WorkerOptions:
         max_jobs: Exit after running this many jobs.
         max_memory_mb: Exit when resident memory exceeds this many MiB.
         max_hung: Exit when this many abandoned handlers are still running. Defaults to half of ``concurrency``.
-        max_connections: Share internal connections. ``connection_budget.fit_connections()`` also sizes the pools.
+        max_connections: The limit for which ``connection_budget.fit_connections()`` sizes the pools.
         spare_connections: How many of ``max_connections`` the pools leave unused.
         has_run_checks: Whether this process ran the system checks. Child processes then import the same modules.
         name: A label. A worker is identified by its row, which is new at every start.
@@ -159,14 +159,6 @@ class WorkerOptions:
     def capacity(self) -> int:
         return sum(map(self.capacity_of, self.kinds))
 
-    @property
-    def start_connections(self) -> int:
-        """How many child processes may open a second connection, to record the starts of at-most-once jobs."""
-        if self.max_connections or self.is_celery or ExecutorKind.PROCESS not in self.kinds:
-            return 0
-        is_needed = any(registry.get(name).at_most_once for name in self.job_type_names())
-        return min(self.child_processes, MAX_START_CONNECTIONS) if is_needed else 0
-
     def describe_capacity(self) -> str:
         """Return text such as ``10 slots, 100 tasks, 2 child processes``."""
         return ", ".join(counted(self.capacity_of(kind), *_CAPACITY_UNITS[kind]) for kind in self.kinds)
@@ -197,11 +189,6 @@ class WorkerOptions:
         if self.max_connections is None or kind is ExecutorKind.ASYNC:
             return MAX_CAPACITY[kind]
         return min(self.capacity_of(kind) + self.spare_connections, MAX_CAPACITY[kind])
-
-    @property
-    def can_share_listener(self) -> bool:
-        """Whether the worker has a ``LISTEN`` connection that can also run its other statements."""
-        return self.settings.listen and self.settings.listening_alias(self.database) == self.database
 
     def job_type_names(self) -> list[str]:
         """Return the names and aliases of the job types to run."""

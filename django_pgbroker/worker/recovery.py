@@ -9,13 +9,13 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.runtime.clocks import BackoffTimer
-from django_pgbroker.runtime.connections import describe_error
+from django_pgbroker.runtime.connections import describe_error, is_out_of_connections
 from django_pgbroker.store.job_locks import find_existing
 from django_pgbroker.store.leases import find_claims_of_worker, find_recorded_claims
 from django_pgbroker.worker.cycle import run_cycle
 from django_pgbroker.worker.session import Session
 
-#: How often a continuing outage is logged.
+#: How often a continuing outage is logged. A lack of connections is logged once.
 _REPEAT_SECONDS = 60.0
 
 #: When to check again after reconnecting through a pooler. PgBouncer can hold a transaction for two minutes
@@ -30,27 +30,34 @@ class Outage:
         self.is_active = False
         self._backoff = BackoffTimer()
         self._logged_at = 0.0
+        #: Whether a poll cycle is running on the shared connection. That doesn't end the outage.
+        self.is_borrowing = False
+        self._is_full = False
 
     def record(self, error: Exception) -> None:
-        now = time.monotonic()
-        if not self.is_active or now - self._logged_at >= _REPEAT_SECONDS:
-            self._logged_at = now
-            _log(error)
+        now, is_full = time.monotonic(), is_out_of_connections(error)
+        if is_full or not self.is_active or now - self._logged_at >= _REPEAT_SECONDS:
+            if not (is_full and self._is_full):
+                _log(error)
+            self._logged_at, self._is_full = now, is_full
         self.is_active = True
 
     def next_wait_seconds(self) -> float:
         return self._backoff.next_seconds()
 
     def end(self) -> None:
+        if self.is_borrowing:
+            return
         if self.is_active:
             telemetry.info("worker.database_back", "Database connection restored.")
-            self.is_active = False
+            self.is_active = self._is_full = False
         self._backoff.reset()
 
 
 def _log(error: Exception) -> None:
     sqlstate = error.sqlstate if isinstance(error, psycopg.Error) else None
-    message = f"Could not poll the database. Retrying. Error: {describe_error(error)}"
+    action = "Taking no jobs until a connection is free" if is_out_of_connections(error) else "Retrying"
+    message = f"Could not poll the database. {action}. Error: {describe_error(error)}"
     telemetry.warning("worker.database_lost", message, **({"sqlstate": sqlstate} if sqlstate else {}))
 
 

@@ -4,10 +4,11 @@ import os
 import socket
 import sys
 from collections.abc import Callable, Container, Iterable, Mapping
-from dataclasses import dataclass, field
+from contextlib import nullcontext
+from dataclasses import InitVar, dataclass, field
 from uuid import uuid4
 
-from django.db import connections
+from django.db import OperationalError, connections
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.errors import ConfigurationError
@@ -17,7 +18,6 @@ from django_pgbroker.domain.names import OUTBOX_PREFIX
 from django_pgbroker.domain.version import __version__
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.clocks import DatabaseClock
-from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.runtime.declarations import list_declared_breakers, sync_limits
 from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
 from django_pgbroker.runtime.names import declare_names
@@ -39,15 +39,10 @@ from django_pgbroker.store.workers import (
     terminate_backend,
 )
 from django_pgbroker.tenancy import all_tenants
+from django_pgbroker.worker.connections import WorkerConnections
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.options import WorkerOptions
-
-#: Statements take milliseconds. After this timeout the poll cycle is retried.
-_STATEMENT_TIMEOUT = "10s"
-
-#: Releases the row locks of a process that froze during a poll cycle, on servers that have this setting.
-_TRANSACTION_TIMEOUT = "20s"
 
 _EXIT_TIMEOUT_SECONDS = 3.0
 
@@ -71,8 +66,10 @@ class Session:
     register: Callable[[Gateway], tuple[int, float]] | None = None
     #: Queues to serve once they exist, because their tasks used to be in the default queue.
     implied_queues: frozenset[str] = frozenset()
+    opened: InitVar[WorkerConnections | None] = None
 
-    def __post_init__(self) -> None:
+    def __post_init__(self, opened: WorkerConnections | None) -> None:
+        self.connections = opened or WorkerConnections(self.options)
         self._has_unrecorded_queues = False
         #: The IDs of the job types that child processes can't run, each with the cause. Any thread can replace it.
         self.missing_in_children: Mapping[int, str] = {}
@@ -96,7 +93,7 @@ class Session:
         """
         lost_process_id = self.process_id
         self.close()
-        self.gateway = _open(self.options)
+        self.gateway = self.connections.open()
         self.process_id = self.gateway.process_id
         if lost_process_id is not None:
             terminate_backend(self.gateway, lost_process_id)
@@ -147,7 +144,12 @@ class Session:
 
     def change_options(self, options: WorkerOptions) -> None:
         """Serve other queues and more job types, with new pollers. The names of earlier queues stay known."""
-        _declare(options)
+        try:
+            _declare(options)
+        except OperationalError:  # On a full server, workers would wait for a third connection forever.
+            self.close()
+            _declare(options)
+            self.reconnect()
         queue_ids = find_queue_ids(self.gateway, options.named_queues)
         job_types = _find_job_types(self.gateway, options)
         self.options = options
@@ -264,7 +266,7 @@ class Session:
         self.gateway.connection.close()
 
 
-def open_session(options: WorkerOptions) -> Session:
+def open_session(options: WorkerOptions, opened: WorkerConnections | None = None) -> Session:
     """Connect, create the queue and job type rows, and register the worker.
 
     Raises ``ConfigurationError`` if the options conflict with the settings.
@@ -272,7 +274,8 @@ def open_session(options: WorkerOptions) -> Session:
     _check_queues(options)
     require_worker_access(CallerGateway(options.database))
     implied = _declare(options)
-    gateway = _open(options)
+    with opened.borrow() if opened else nullcontext():  # A worker needs both of its connections before it registers.
+        gateway = (opened or WorkerConnections(options)).open()
     if (pooler := pooler_of(gateway)) is not Pooler.NONE:
         telemetry.info("worker.pooler_found", pooler.description, pooler=pooler.value)
     queue_ids = (
@@ -311,7 +314,9 @@ def open_session(options: WorkerOptions) -> Session:
     wake_known_jobs(gateway, _WAKE_BATCH)
     count = len(directory.job_types)
     telemetry.info("worker.started", "Worker started.", worker=worker_id, name=options.name, job_types=count)
-    return Session(options, gateway, worker_id, directory, pollers, clock, breakers, registration, register, implied)
+    return Session(
+        options, gateway, worker_id, directory, pollers, clock, breakers, registration, register, implied, opened
+    )
 
 
 def _declare(options: WorkerOptions) -> frozenset[str]:
@@ -367,15 +372,6 @@ def _make_pollers(
             types_of.items(), key=lambda each: (kinds.index(each[0][1]), options.position_of(each[0][0]), each[0][2])
         )
     ]  # fmt: skip
-
-
-def _open(options: WorkerOptions) -> Gateway:
-    return open_gateway(
-        options.database,
-        f"worker {options.name}",
-        statement_timeout=_STATEMENT_TIMEOUT,
-        transaction_timeout=_TRANSACTION_TIMEOUT,
-    )
 
 
 def _check_queues(options: WorkerOptions) -> None:

@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Callable, Container, Iterable, Sequence
-from contextlib import ExitStack
+from contextlib import suppress
 
 import django.db
 import psycopg
@@ -10,16 +10,17 @@ import psycopg
 from django_pgbroker import telemetry
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome, OutcomeCause
+from django_pgbroker.runtime.connections import is_out_of_connections
 from django_pgbroker.runtime.forks import protect_forks
 from django_pgbroker.runtime.lifecycle import WorkerEvent, worker_event
-from django_pgbroker.runtime.listener import make_listener
 from django_pgbroker.runtime.network_timeouts import add_network_timeouts
-from django_pgbroker.runtime.notifier import notify_workers, notifying_through
+from django_pgbroker.runtime.notifier import notify_workers
 from django_pgbroker.runtime.signal_sender import SignalCall, flush_signals, send_later
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.store.errors import is_read_only
 from django_pgbroker.worker.breakers import BreakerReporter
 from django_pgbroker.worker.claims import release_waiting
+from django_pgbroker.worker.connections import WorkerConnections
 from django_pgbroker.worker.control import Controller, WorkerLink
 from django_pgbroker.worker.cycle import CycleReport, PollResult, run_cycle_safely
 from django_pgbroker.worker.fetching.fetcher import Dispatcher
@@ -94,16 +95,17 @@ class Worker:
             options.name, self.stopping.drain.is_set, lambda: self._outage.is_active, self._state.has_unsaved_results
         )
         self.claim_stats = self._state.claim_stats
-        self._session: Session | None = None
-        self._sharing = ExitStack()
+        self.session: Session | None = None
         self._has_announced_drain = False
         #: The number of handlers still running when ``run`` returned. Their jobs were released.
         self.left_running = 0
         #: Whether an operator asked the worker to exit. Set when ``run`` returns.
         self.is_stopped_by_operator = False
 
-    def run(self) -> int:
+    def run(self, on_ready: Callable[[], None] | None = None, on_exit: Callable[[], None] = lambda: None) -> int:
         """Run until stopped, or until the queues are empty if ``until_empty`` is set.
+
+        Other threads can borrow the session's shared connection from ``on_ready`` until ``on_exit``.
 
         Returns:
             The exit status: 0, ``RECYCLED``, ``LEASES_NOT_KEPT``, or 1 if the worker was aborted or could not
@@ -122,9 +124,12 @@ class Worker:
         _announce(WorkerEvent.READY)
         with self._watchdog:
             try:
+                if on_ready:
+                    on_ready()
                 while not self._is_done(session):
                     self._work_once(session)
             finally:
+                on_exit()
                 self._finish(session)
         if self._keeper.has_given_up:
             return LEASES_NOT_KEPT
@@ -141,9 +146,11 @@ class Worker:
 
     def _open_session(self) -> Session | None:
         while not self.stopping.drain.is_set():
+            opened = WorkerConnections(self.options)
             try:
-                return open_session(self.options)
-            except (psycopg.Error, django.db.Error) as error:
+                return open_session(self.options, opened)
+            except Exception as error:
+                opened.close()  # Waiting workers that each kept one connection could starve each other.
                 if not (isinstance(error, _CONNECTION_ERRORS) or is_read_only(error)):
                     raise
                 self._wait_for_database(error)
@@ -151,8 +158,8 @@ class Worker:
 
     def _start(self, session: Session) -> None:
         """Create the components that need a session, and start their threads and child processes."""
-        options, settings, state = self.options, self.options.settings, self._state
-        self._session, self._directory = session, session.directory
+        settings, state = self.options.settings, self._state
+        self.session, self._directory = session, session.directory
         state.attach(session.directory)
         self._keeper = keeper = LeaseKeeper(session, state, self._after_heartbeat)
         link = WorkerLink(session, state, keeper)
@@ -165,7 +172,7 @@ class Worker:
             add_log_line=state.logs.add,
         )
         self._starts = starts = StartRecorder(
-            keeper.borrow, settings.lease_seconds, state.in_flight.find, state.stops.find
+            session.connections.borrow, settings.lease_seconds, state.in_flight.find, state.stops.find
         )
         self._pools = pools = make_pools(
             session, state, link, executor, self._may_begin, starts=starts, make_process_pool=self._make_process_pool
@@ -195,20 +202,15 @@ class Worker:
         )
         self._watchdog = Watchdog(keeper, pools, state, self.health, self._on_expiry)
         self._drain = Drain(session, state, pools, keeper)
-        self._listener = make_listener(settings, options.database, options.name, self._controller.on_notification)
         self.health.attach(session.worker_id, keeper, pools.running_ids)
 
         protect_forks()
         check_pooled_connections()
         pools.start()
         keep_running(self._timeouts).start()
-        shared = self._listener if options.can_share_listener else None
-        if shared and options.max_connections:
-            self._sharing.enter_context(notifying_through(shared))
-        keeper.start(self._controller, shared)
+        session.connections.start(self._controller.on_notification)
+        keeper.start(self._controller)
         starts.start()
-        if self._listener:
-            self._listener.start()
 
     def _after_heartbeat(self, running: int, is_draining: bool) -> None:
         self._on_heartbeat(running, is_draining)
@@ -241,10 +243,7 @@ class Worker:
             if isinstance(pool, ProcessPool):
                 pool.wait_for_exits(self.stopping.abort.is_set)
         worker_event.send_robust(None, event=WorkerEvent.STOPPED)
-        self._sharing.close()
-        if self._listener:
-            self._listener.stop()
-            self._listener.join(timeout)
+        session.connections.close(timeout)
         telemetry.info("worker.stopped", "Worker stopped.", worker=session.worker_id)
 
     def _is_done(self, session: Session) -> bool:
@@ -285,6 +284,9 @@ class Worker:
                 self._dispatch_claims()
                 self._suspects.release_waiting()
                 self._drain.step(is_busy=self._pacer.is_busy)
+            if self._keeper.lacks_connection and not self._state.in_flight.is_empty:
+                release_waiting(self._pools, self._state.in_flight)
+                self._keeper.renew_on(session.gateway, self._controller)
             if self._keeper.should_give_up(is_running=bool(self._pools.running_ids())):
                 self.stopping.request_drain()
             self._state.logs.save(session.gateway)
@@ -383,7 +385,7 @@ class Worker:
 
     def _may_claim(self) -> bool:
         is_exiting = self.stopping.drain.is_set() or self._recycler.is_exhausted
-        can_renew = not (self._keeper.is_renewal_overdue or self._keeper.lacks_connection)
+        can_renew = not (self._keeper.is_renewal_overdue or self._keeper.lacks_connection or self._outage.is_borrowing)
         return can_renew and not (is_exiting or self._suspects.is_exclusive)
 
     def _advance_suspects(self, session: Session) -> None:
@@ -479,8 +481,8 @@ class Worker:
 
     def _check_stopping(self) -> None:
         """Keep a hanging poll cycle from outlasting the drain. Called in a signal handler or by the lease keeper."""
-        if self._session:
-            self._session.shorten_timeout()
+        if self.session:
+            self.session.shorten_timeout()
         self._state.inbox.wake()
 
     # -------------------------------------------------------------------------------------------- recovery
@@ -510,8 +512,21 @@ class Worker:
             self._late_commits.expect(session)
         except psycopg.Error as again:
             self._outage.record(again)
+            if is_out_of_connections(again):
+                self._return_jobs(session)
             if self._drain.is_over:
                 self._drain.abandon_claims("the database is unavailable")
+
+    def _return_jobs(self, session: Session) -> None:
+        """Record outcomes and release waiting jobs on the shared connection, whose heartbeats would keep them here."""
+        in_flight, lost = self._state.in_flight, session.gateway
+        self._outage.is_borrowing = True
+        with suppress(psycopg.Error), session.connections.borrow() as session.gateway:
+            in_flight.forget(recover_commit(session, in_flight.claims, in_flight.results))
+            self._suspects.release_waiting()
+            release_waiting(self._pools, in_flight)
+            self._run_cycle(session)
+        session.gateway, self._outage.is_borrowing = lost, False
 
     def _wait_for_database(self, error: Exception) -> None:
         """Back off, but keep accepting outcomes and wake on a signal."""

@@ -25,7 +25,7 @@ def bench(request):
     """A long benchmark that is already running. The default is ``churn``."""
     process = start_bench(getattr(request, "param", "churn"), "--seconds", "300")
     try:
-        wait_until(lambda: count_sessions(process.pid, "heartbeat") == 1, "its worker is there", seconds=60)
+        wait_until(lambda: count_sessions(process.pid, "listener") == 1, "its worker is there", seconds=60)
         yield process
     finally:
         for process_id in processes_of_session(process.pid):

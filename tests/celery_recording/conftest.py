@@ -19,9 +19,8 @@ def recording(app, settings):
 def recorder(app, echo, recording):
     """A recorder in this process, without threads."""
     recorder = Recorder(app, "w@test", [], None)
-    recorder.writers["default"] = writer = Writer("default", "w@test", lambda: None)
+    recorder.writers["default"] = Writer("default", "w@test", lambda: None)
     yield recorder
-    writer.disconnect()
     redrive.consumed_queues.clear()
 
 

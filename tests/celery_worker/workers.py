@@ -29,7 +29,7 @@ def disconnect_relay():
     relay = get_relay()
 
     def is_disconnected():
-        if not (relay._listener or relay._gateway):
+        if not relay._connection:
             return True
         relay._close_at = 0.0
         relay._calls.put(None)

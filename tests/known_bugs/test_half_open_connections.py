@@ -20,10 +20,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.oldest]
 @pytest.mark.extended
 def test_listener_detects_a_half_open_connection_and_reconnects(proxy, proxied_alias, rows, monkeypatch):
     monkeypatch.setattr(listener, "_PROBE_SECONDS", 0.2)
-    monkeypatch.setattr(listener, "_PROBE_TIMEOUT", "2s")
     notifications = SimpleQueue()
-    thread = Listener(proxied_alias, "ears", notifications.put)
-    thread.start()
+    ears = Listener(proxied_alias, "ears", "2s")
+    ears.listen(listener.CHANNEL, notifications.put)
     try:
         assert notifications.get(timeout=60) is None
         [held] = proxy.withhold_responses("listener ears")
@@ -33,9 +32,9 @@ def test_listener_detects_a_half_open_connection_and_reconnects(proxy, proxied_a
         rows.run("select pg_notify('pgbroker_wake', 'heard')")
         assert notifications.get(timeout=60) == "heard"
     finally:
-        thread.stop()
-        thread.join(60)
-    assert not thread.is_alive()
+        ears.stop()
+        ears.thread.join(60)
+    assert not ears.thread.is_alive()
 
 
 def test_statement_on_a_half_open_connection_times_out(proxy, proxied_alias):
@@ -58,7 +57,7 @@ def test_heartbeat_reconnects_and_keeps_its_leases(tracker, proxy):
     with start_through(proxy, HEARTBEAT_SECONDS=1, LEASE_SECONDS=30) as worker:
         handle = tracker.enqueue(jobs.gated, gate="open")
         wait_until(lambda: tracker.count("begun"), "it runs")
-        assert proxy.withhold_responses("heartbeat")
+        assert proxy.withhold_responses("listener")
         wait_until(lambda: worker.has_logged("lease.renewal_failed"), "the silence is noticed")
         wait_until(lambda: worker.has_logged("lease.renewal_resumed"), "the leases are kept again")
         tracker.open("open")

@@ -69,7 +69,7 @@ def test_minute_without_a_listener_causes_no_busy_polling(tracker, rows):
     worker = ManageProcess(("pgbroker_worker", "--concurrency", "1", "--no-maintenance"), DEFAULT_TIMINGS, database)
     try:
         worker.wait_until_ready()
-        wait_until(lambda: backend(rows, "heartbeat") and backend(rows, "listener"), "all its connections are open")
+        wait_until(lambda: backend(rows, "listener"), "all its connections are open")
         rows.run("alter role pgbroker_minute connection limit 0")
         cut(rows, "listener")
         wait_until(lambda: worker.has_logged("listener.lost"), "it cannot listen")

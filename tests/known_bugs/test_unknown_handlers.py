@@ -101,7 +101,7 @@ ALLOWED_USES = {
     "lazy.py": {"import_module", "import_string"},  # a path in the package's own source
     "jobs.py": {"import_string"},  # the same
     "operations/declared_job.py": {"import_string"},  # the same
-    "management/startup/checks.py": {"import_module"},  # the package itself
+    "service/checks.py": {"import_module"},  # the package itself
     "plugins.py": {"import_string"},  # middleware and functions in PGBROKER
     "runtime/encryption.py": {"import_module"},  # cryptography
     "runtime/discovery.py": {"import_module"},  # PGBROKER["JOB_MODULES"]

@@ -12,12 +12,12 @@ from django.core.management.sql import emit_post_migrate_signal
 from django_pgbroker import create_schedule, job, sync_schedules
 from django_pgbroker.checks import check_settings
 from django_pgbroker.in_process.runner import InProcessWorkers
-from django_pgbroker.management.startup import report
 from django_pgbroker.models import Schedule
 from django_pgbroker.operations.schedules import working_copy
 from django_pgbroker.operations.schedules.health import lacks_scheduler
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.connections import open_connection
+from django_pgbroker.service import report
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
 from tests import factories
 from tests.maintenance.waiting import wait_until

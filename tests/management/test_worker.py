@@ -31,7 +31,7 @@ def test_until_empty_runs_all_jobs_and_prints_a_banner(broker_database, capsys):
     run("--queues", "default,mail:5", "--concurrency", "3")
     assert [handle.result() for handle in handles] == ["done"] * 5
     first, *_, last = capsys.readouterr().out.splitlines()
-    assert mentions(first, 3, "default", 1, "mail", 5, 8, "SIGTERM")
+    assert mentions(first, 3, "default", 1, "mail", 5, 6, "SIGTERM")
     assert mentions(last, "stopped")
 
 
@@ -120,7 +120,7 @@ def test_too_few_free_connections_is_a_warning(rows, narrow_role):
     database = {**database_of_this_run(), "USER": narrow_role}
     with psycopg.connect(rows.gateway.connection.info.dsn, user=narrow_role):
         worker = ManageProcess(
-            ("pgbroker_worker", "--concurrency", "1", "--no-maintenance", "--until-empty"), {}, database
+            ("pgbroker_worker", "--concurrency", "3", "--no-maintenance", "--until-empty"), {}, database
         )
         assert worker.wait(60) == 0, worker.output
     banner_and_warning = [line for line in worker.lines if mentions(line, narrow_role, 5)]

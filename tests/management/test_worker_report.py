@@ -10,8 +10,8 @@ from django.core.management import call_command
 
 from django_pgbroker import JobState, job, pause_queue, sync_schedules, telemetry
 from django_pgbroker.domain.names import INTERNAL_JOB_TYPES
-from django_pgbroker.management.startup import report
 from django_pgbroker.registry import registry
+from django_pgbroker.service import report
 from tests import factories
 from tests.messages import mentions
 

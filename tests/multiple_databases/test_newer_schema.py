@@ -4,8 +4,8 @@ import pytest
 from django.core.management import call_command
 from django.db import ProgrammingError, connections
 
-from django_pgbroker.management.startup import checks
 from django_pgbroker.migrations._schema_version import read_version, write_version
+from django_pgbroker.service import checks
 
 
 @pytest.fixture

@@ -12,11 +12,11 @@ from django_pgbroker.backend.handler import report_failure
 from django_pgbroker.checks import check_settings
 from django_pgbroker.conf import read_settings
 from django_pgbroker.domain.queue_settings import id_range_of
-from django_pgbroker.management.startup.checks import check_database
 from django_pgbroker.management.startup.processes import divide_queues
 from django_pgbroker.models import Job, Queue, Schedule
 from django_pgbroker.operations.setup.installation import prepare_database
 from django_pgbroker.registry import registry
+from django_pgbroker.service.checks import check_database
 from django_pgbroker.signals import job_cancelled, job_dead
 from django_pgbroker.store.metrics import read_cluster
 from django_pgbroker.testing import assert_enqueued, assert_not_enqueued, freeze_clock, reset_broker, run_jobs

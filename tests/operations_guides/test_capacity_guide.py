@@ -56,5 +56,5 @@ def test_the_worksheet_predicts_a_real_run(deploy, argument_bytes):
     site.wait_for_progress()
     stop(*site.producers)
     others = "select count(*) - 1 from pg_stat_activity where backend_type = 'client backend'"
-    wait_until(lambda: 4 < site.db.one(others) <= planned["connections_per_worker"], "only the worker is connected")
+    wait_until(lambda: 2 < site.db.one(others) - 1 <= planned["connections_per_worker"], "only the worker is connected")
     site.assert_undisturbed()

@@ -73,7 +73,7 @@ def test_a_busy_pool_never_passes_for_session_mode(bouncer):
     with ExitStack() as cleanup, routed_through(bouncer):
         for thread in [threading.Thread(target=keep_busy) for _ in range(3)]:
             thread.start()
-            cleanup.callback(thread.join)
+            cleanup.callback(thread.thread.join)
         cleanup.callback(done.set)
         for _ in range(10):
             poolers._found.clear()
@@ -97,15 +97,15 @@ def test_session_mode_keeps_notifications_and_session_locks(start_bouncer):
     received = SimpleQueue()
     with routed_through(start_bouncer(6, mode="session")):
         assert not is_shared(connections["default"])
-        thread = listener.Listener("default", "test", received.put)
-        thread.start()
+        ears = listener.Listener("default", "test")
+        ears.listen(listener.CHANNEL, received.put)
         try:
             assert received.get(timeout=60) is None
             run_sql(f"notify {listener.CHANNEL}, 'mail'")
             assert received.get(timeout=60) == "mail"
         finally:
-            thread.stop()
-            thread.join(60)
+            ears.stop()
+            ears.thread.join(60)
         reindex("default", print)
 
 
@@ -115,17 +115,17 @@ def test_a_full_pool_is_in_doubt_until_it_has_room(start_bouncer, monkeypatch):
     monkeypatch.setattr(poolers, "_REPEAT_WAIT_SECONDS", 0.1)
     monkeypatch.setattr(listener, "_PROBE_SECONDS", 0.1)
     with routed_through(bouncer):
-        thread = listener.Listener("default", "test", lambda _: None)
+        ears = listener.Listener("default", "test")
         try:
             with bouncer.connect() as other:
                 other.execute("select 1")
-                thread.start()
-                wait_until(lambda: thread.is_pooled, "it only polls")
-            wait_until(lambda: not thread.is_pooled, "it listens")
+                ears.listen(listener.CHANNEL, lambda _: None)
+                wait_until(lambda: ears.is_pooled, "it only polls")
+            wait_until(lambda: not ears.is_pooled, "it listens")
             assert find_pooler() is Pooler.SESSION  # The pool is full again.
         finally:
-            thread.stop()
-            thread.join(60)
+            ears.stop()
+            ears.thread.join(60)
 
 
 def test_djangos_connections_wait_for_a_full_pool_only_once(start_bouncer, monkeypatch):

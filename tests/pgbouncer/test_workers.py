@@ -94,8 +94,8 @@ def test_worker_without_listener_logs_once_and_polls(bouncer, start, tracker, ro
         wait_until(lambda handle=handle: handle.status() is JobState.COMPLETED, "it polls")
     wait_until(lambda: worker.has_logged("listener.none"), "it has tested the pooler")
     assert (worker.output.count("listener.none"), worker.output.count("pooler=transaction")) == (1, 1)
-    listening = "select count(*) from pg_stat_activity where datname = current_database() and query ilike 'listen%%'"
-    assert rows.one(listening) == 0
+    with bouncer.connect() as client:
+        assert client.execute("select pg_listening_channels()").fetchall() == []
     assert_not_logged([worker], *FAULTS)
 
 

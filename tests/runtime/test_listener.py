@@ -27,14 +27,14 @@ def received():
 
 @contextmanager
 def listening(received) -> Iterator[Listener]:
-    listener = Listener("default", "ears", received.put)
-    listener.start()
+    listener = Listener("default", "ears")
+    listener.listen(CHANNEL, received.put)
     try:
         yield listener
     finally:
         listener.stop()
-        listener.join(60)
-        assert not listener.is_alive()
+        listener.thread.join(60)
+        assert not listener.thread.is_alive()
 
 
 def events(caplog):

@@ -4,7 +4,7 @@ import os
 import subprocess
 import sys
 import time
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from types import SimpleNamespace
 
 import pytest
@@ -69,6 +69,7 @@ def listener(broker_database, monkeypatch):
     # An earlier test may have left notifications for a removed alias, which would fail the whole batch.
     assert close_notifier(60)
     monkeypatch.setattr(notifier._notifier, "_refilled_at", {})
+    monkeypatch.setattr(notifier._notifier, "_quiet_at", 0.0)
     connection.ensure_connection()
     with open_connection("default", "test listener") as own:
         yield WakeListener(own)
@@ -115,12 +116,26 @@ def test_savepoint_rollback_sends_no_notification(listener):
     assert listener.receive_all() == []
 
 
-def test_no_notify_is_sent_in_the_callers_transaction(listener):
-    with transaction.atomic():
-        work.enqueue()
-    [after_commit] = listener.own.notifies(timeout=60, stop_after=1)
+@pytest.mark.parametrize("block", [transaction.atomic, nullcontext])
+@pytest.mark.parametrize("call", [work.enqueue, lambda: work.enqueue_many([{}, {}])], ids=["one", "many"])
+def test_a_burst_needs_no_second_connection(listener, monkeypatch, block, call):
+    monkeypatch.setattr(notifier, "open_stateless_gateway", None)
+    for _ in range(20):
+        with block():
+            call()
 
-    assert after_commit.pid != connection.connection.info.backend_pid
+    assert listener.receive_all() == ["default"] * 20
+
+
+def test_an_interruption_of_the_notification_reaches_the_caller(listener, monkeypatch):
+    def interrupt(_connection):
+        raise Rollback
+
+    monkeypatch.setattr(notifier, "read_results", interrupt)
+    with pytest.raises(Rollback), transaction.atomic():
+        handle = work.enqueue()
+
+    assert handle.status().label == "pending"
 
 
 @pytest.mark.parametrize("tenancy", [False, True])
@@ -173,7 +188,6 @@ def test_only_one_insert_at_a_time_notifies(listener):
         [received] = listener.own.notifies(timeout=60, stop_after=1)
 
     assert received.payload == "default"
-    assert received.pid != connection.connection.info.backend_pid
 
 
 def test_inserts_share_the_rate_limit_and_a_quiet_queue_does_not_wait(listener, monkeypatch):
@@ -181,6 +195,7 @@ def test_inserts_share_the_rate_limit_and_a_quiet_queue_does_not_wait(listener, 
     with monkeypatch.context() as patch:
         patch.setattr(notifier, "WINDOW_SECONDS", 1 / 32)
         patch.setattr(notifier, "time", clock)
+        patch.setattr(notifier, "DIRECT_BURST", 0)
         for _ in range(BURST + 5):
             work.enqueue()
         assert notifier.is_notification_waiting("default", "default")
@@ -203,19 +218,6 @@ def test_notifications_after_a_burst_are_coalesced(listener, monkeypatch):
         assert listener.receive(2 * WINDOW_SECONDS) is None
 
     assert listener.receive_all() == ["default"]
-
-
-def test_caller_sends_without_the_thread_once_connected(listener, monkeypatch):
-    monkeypatch.setattr(notifier, "IDLE_SECONDS_IN_TESTS", 60)
-    notify_workers("default", "first")
-    assert listener.receive_all() == ["first"]
-
-    with notifier._notifier._changed:  # The thread can't run while this is held.
-        notify_workers("default", "it's second")
-        assert listener.receive() == "it's second"
-
-    assert listener.receive_all() == []
-    assert close_notifier(60)
 
 
 def test_each_queue_gets_its_own_notification(listener):

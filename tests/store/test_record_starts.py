@@ -201,3 +201,11 @@ def test_a_job_that_is_reclaimed_first_does_not_start(gateway, other_gateway, jo
 
     assert record_starts(gateway, [claim], [], 600) == set()
     assert job_rows.live(claim.id)["started_at"] is None
+
+
+def test_a_task_that_may_repeat_is_a_suspect_even_without_a_recorded_start(gateway, job_rows, prefetch, declare):
+    declare("shop.send_receipt")(lambda order_id: None)
+    claim = prefetch()
+
+    assert reclaim(gateway, job_rows, claim) == {claim.id: JobState.PENDING}
+    assert job_rows.rows.one("select outcome from pgbroker.execution") == Outcome.LOST

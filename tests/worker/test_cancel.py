@@ -64,10 +64,9 @@ def test_cancel_reaches_handler_before_next_heartbeat(declare, start, gate, sett
         stopped.set()
 
     handle = patient.enqueue()
-    start()
+    worker = start().worker
     gate.wait_until_arrived()
-    listening = "select count(*) from pg_stat_activity where datname = current_database() and query like 'listen %%'"
-    wait_until(lambda: rows.one(listening), "it listens")
+    wait_until(lambda: worker.session.connections.listener._channels, "it listens")
     gate.open()
     handle.cancel(actor="ada")
     wait_until(stopped.is_set, "the handler is notified before the next heartbeat")

@@ -1,4 +1,4 @@
-"""A child process commits the start of each at-most-once job, on its own connection or on Django's."""
+"""A child process commits the start of each at-most-once job, on Django's connection."""
 
 from unittest.mock import Mock
 
@@ -9,10 +9,7 @@ from django.db import connection
 from django_pgbroker.conf import get_settings
 from django_pgbroker.models import Job
 from django_pgbroker.store.claim import claim_jobs
-from django_pgbroker.store.sessions import ConnectionLimit
-from django_pgbroker.worker.connection_budget import Budget, make_budget
 from django_pgbroker.worker.handlers.link import Directory
-from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from django_pgbroker.worker.pools.process import starts
 from django_pgbroker.worker.pools.process.spawner import make_child_config
 from tests.store.jobs import completed
@@ -28,12 +25,9 @@ def claims(declare, gateway):
     )
 
 
-@pytest.fixture(params=[True, False], ids=["own connection", "Django's connection"])
-def recorder(request):
-    config = make_child_config(Directory({}, {}), get_settings(), connects_for_starts=request.param)
-    recorder = starts.ChildStarts(config)
-    yield recorder
-    recorder.close()
+@pytest.fixture
+def recorder():
+    return starts.ChildStarts(make_child_config(Directory({}, {}), get_settings()))
 
 
 def read(claim):
@@ -58,38 +52,11 @@ def test_a_job_whose_lease_was_lost_does_not_start(claims, recorder, rows):
 
 def test_a_closed_connection_is_replaced(claims, recorder, rows):
     assert recorder.record(claims[0])
-    used = recorder._gateway.connection if recorder._gateway else connection.connection
-    rows.run("select pg_terminate_backend(%s::int, 10000)", used.info.backend_pid)
+    rows.run("select pg_terminate_backend(%s::int, 10000)", connection.connection.info.backend_pid)
     assert recorder.record(claims[1])
-
-
-def test_a_server_without_free_connections_does_not_stop_the_jobs(claims, recorder, monkeypatch):
-    monkeypatch.setattr(starts, "open_gateway", Mock(side_effect=psycopg.OperationalError("too many connections")))
-    assert recorder.record(claims[0])
 
 
 def test_a_job_does_not_start_during_an_outage(claims, recorder, monkeypatch, caplog):
     monkeypatch.setattr(starts, "record_starts", Mock(side_effect=psycopg.OperationalError("the server is gone")))
     assert not recorder.record(claims[0])
     assert "worker.starts_not_recorded" in caplog.text
-
-
-@pytest.mark.parametrize(
-    ("at_most_once", "options", "optional"),
-    [
-        (True, {"child_processes": 2}, 2),
-        (True, {"child_processes": 30}, 4),
-        (True, {"child_processes": 2, "max_connections": 20}, 0),
-        (False, {"child_processes": 2}, 0),
-    ],
-)
-def test_the_budget_counts_the_second_connections(declare, at_most_once, options, optional):
-    declare("tests.once", executor="process", at_most_once=at_most_once)(lambda: None)
-    options = WorkerOptions(parse_queues("default"), types=("tests.once",), **options)
-    assert make_budget(options, with_maintenance=False, query_limits=False).optional == optional
-
-
-def test_optional_connections_do_not_keep_a_worker_from_starting():
-    budget = Budget(22, [ConnectionLimit("server", "", 20, 0)], optional=2)
-    budget.check()
-    assert budget.warning()

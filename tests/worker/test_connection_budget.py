@@ -1,5 +1,7 @@
 """Test the connection budget: how many connections workers need and whether the server allows that many."""
 
+from unittest import mock
+
 import pytest
 from django.db import connections
 
@@ -7,7 +9,7 @@ from django_pgbroker.domain.errors import ConfigurationError, InvalidOption
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.sessions import ConnectionLimit, find_connection_limits
-from django_pgbroker.worker.connection_budget import Budget, count_connections, fit_connections, make_budget
+from django_pgbroker.worker.connection_budget import Budget, fit_connections, make_budget
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from tests.messages import mentioning, mentions, numbers_in
 
@@ -16,20 +18,34 @@ ROLE = ConnectionLimit("role", "shop", allowed=20, used=3)
 DATABASE = ConnectionLimit("database", "shop_db", allowed=50, used=45)
 
 
+@pytest.fixture
+def count_connections(broker_database, declare, settings):
+    declare("tests.thread")(lambda: None)
+    declare("tests.process", executor="process")(lambda: None)
+
+    def count(slots, processes=1, *, children=0, has_listener, has_maintenance, pool):
+        settings.PGBROKER = {"LISTEN": has_listener}
+        types = ("tests.thread",) * bool(slots) + ("tests.process",) * bool(children)
+        options = WorkerOptions(parse_queues("default"), slots or 1, child_processes=children or 1, types=types)
+        with mock.patch.dict(connections["default"].settings_dict["OPTIONS"], pool=pool):
+            return make_budget(options, processes, with_maintenance=has_maintenance, query_limits=False).needed
+
+    return count
+
+
 @pytest.mark.parametrize(
     ("concurrency", "processes", "has_listener", "has_maintenance", "needed"),
     [
-        # Per process: 3 (polling, heartbeats, notifications), LISTEN, and one per slot. Only the first two processes
-        # run maintenance.
-        (10, 1, True, True, 3 + 1 + 1 + 10),
-        (10, 1, False, True, 3 + 1 + 10),
-        (10, 1, True, False, 3 + 1 + 10),
-        (10, 3, True, True, 3 * (3 + 1 + 10) + 2),
-        (1, 64, False, False, 64 * (3 + 1)),
+        # Two per process and one per slot. Only two processes run maintenance.
+        (10, 1, True, True, 2 + 1 + 10),
+        (10, 1, False, True, 2 + 1 + 10),
+        (10, 1, True, False, 2 + 10),
+        (10, 3, True, True, 3 * (2 + 10) + 2),
+        (1, 64, False, False, 64 * (2 + 1)),
     ],
 )
 def test_connection_count_includes_process_overhead_and_slots(
-    concurrency, processes, has_listener, has_maintenance, needed
+    count_connections, *, concurrency, processes, has_listener, has_maintenance, needed
 ):
     counted = count_connections(
         concurrency, processes, has_listener=has_listener, has_maintenance=has_maintenance, pool=None
@@ -50,17 +66,17 @@ def test_connection_count_includes_process_overhead_and_slots(
         ({"timeout": 5}, 10, 4),
     ],
 )
-def test_connection_pool_bounds_handler_connections(pool, concurrency, handlers):
-    assert count_connections(concurrency, has_listener=True, has_maintenance=False, pool=pool) == 4 + handlers
+def test_connection_pool_bounds_handler_connections(count_connections, pool, concurrency, handlers):
+    assert count_connections(concurrency, has_listener=True, has_maintenance=False, pool=pool) == 2 + handlers
 
 
 @pytest.mark.parametrize(
     ("pool", "slots", "children", "handlers"),
     [(None, 10, 4, 14), (None, 0, 4, 4), ({"min_size": 2, "max_size": 6}, 10, 4, 6 + 4 * 2), (True, 0, 2, 2 * 4)],
 )
-def test_each_child_process_has_its_own_connection_or_pool(pool, slots, children, handlers):
+def test_each_child_process_has_its_own_connection_or_pool(count_connections, pool, slots, children, handlers):
     counted = count_connections(slots, children=children, has_listener=False, has_maintenance=False, pool=pool)
-    assert counted == 3 + handlers
+    assert counted == 2 + handlers
 
 
 def test_unused_executors_are_not_counted(broker_database, declare, settings):
@@ -83,7 +99,7 @@ def test_unused_executors_are_not_counted(broker_database, declare, settings):
             child_processes=4,
             types=tuple(f"tests.{each}" for each in names),
         )
-        return make_budget(options, with_maintenance=False, query_limits=False).needed - 4, set(
+        return make_budget(options, with_maintenance=False, query_limits=False).needed - 2, set(
             numbers_in(options.describe_capacity())
         )
 
@@ -144,12 +160,12 @@ def test_limit_shrinks_the_largest_pool_first(fit, limit, sizes):
     assert make_budget(options, 3, with_maintenance=False, query_limits=False).needed == 3 * (2 + sum(sizes))
 
 
-def test_limit_reserves_connections_for_hooks_metrics_and_unshared_statements(fit, settings):
+def test_limit_reserves_connections_for_hooks_and_metrics(fit, settings):
     assert fit(8, "thread").concurrency == 6
     assert fit(8, "hook").concurrency == 5
     assert fit(8, "thread", with_metrics=True).concurrency == 5
     settings.PGBROKER = {"LISTEN": False}
-    assert fit(8, "thread").concurrency == 5
+    assert fit(8, "thread").concurrency == 6
 
 
 def test_limit_below_the_minimum_is_rejected_with_the_minimum(fit):
@@ -191,6 +207,6 @@ def test_find_connection_limits_returns_server_limit_and_usage(broker_database, 
 def test_limits_are_not_queried_behind_a_pooler(broker_database, django_assert_num_queries):
     options = WorkerOptions(parse_queues("default"), 10, types=("documents.*",))
     with django_assert_num_queries(0):
-        assert make_budget(options, with_maintenance=True, query_limits=False) == Budget(15)
+        assert make_budget(options, with_maintenance=True, query_limits=False) == Budget(13)
     with django_assert_num_queries(1):
         assert make_budget(options, with_maintenance=True).limits

@@ -2,6 +2,8 @@
 
 import asyncio
 import threading
+from collections import Counter
+from contextlib import nullcontext
 from datetime import timedelta
 from secrets import token_hex
 
@@ -12,10 +14,10 @@ from django.db.backends.postgresql.base import DatabaseWrapper
 
 from django_pgbroker import Discard
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.management.startup.maintenance import MaintainedWorker
 from django_pgbroker.models import Execution, Job, Queue, Worker
 from django_pgbroker.runtime import notifier
-from django_pgbroker.worker import leases
+from django_pgbroker.service.assembly import WorkerService
+from django_pgbroker.worker import recovery
 from django_pgbroker.worker.connection_budget import fit_connections
 from django_pgbroker.worker.handlers import hygiene, postponing
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
@@ -32,7 +34,7 @@ class Opened:
     """Counts the connections of all other threads. The server's own count lags behind a disconnect."""
 
     def __init__(self):
-        self.peak = 0
+        self.peak = self.refusals = 0
         #: The application names that the server has no connection for.
         self.refused = ()
         #: The connections that were open whenever the scheduler connected.
@@ -48,6 +50,7 @@ class Opened:
             return connect(wrapper, params)
         name = [*params.get("application_name", "").split(), "handler", "handler"][1]
         if name in self.refused:
+            self.refusals += 1
             raise psycopg.OperationalError('connection failed: FATAL:  too many connections for role "shop"')
         if name == "handler" and threading.current_thread().name == "pgbroker-maintenance":
             self.beside_scheduler.update(self.names)
@@ -72,10 +75,11 @@ def start_maintained(opened, gate):
 
     def start(**more):
         options = WorkerOptions(parse_queues("default"), types=("tests.*",), **more)
-        worker = RunningWorker(fit_connections(options, with_maintenance=True))
-        started.append((worker, threading.Thread(target=MaintainedWorker(worker).run, daemon=True)))
+        service = WorkerService(RunningWorker(fit_connections(options, with_maintenance=True)))
+        started.append((service.worker, threading.Thread(target=service.run, args=[nullcontext()], daemon=True)))
         started[-1][1].start()
-        wait_until(lambda: {"listener", "maintenance"} <= set(opened.names), "the worker has connected")
+        wait_until(lambda: service.runner.readiness_failure() is None, "the worker has connected")
+        return service
 
     yield start
     gate.open()
@@ -93,8 +97,7 @@ def wait_for_heartbeat():
 def test_idle_worker_falls_to_three_connections_and_still_runs_jobs(
     declare, opened, start_maintained, gate, monkeypatch
 ):
-    for module in (hygiene, leases):
-        monkeypatch.setattr(module, "IDLE_SECONDS", 0.2)
+    monkeypatch.setattr(hygiene, "IDLE_SECONDS", 0.2)
 
     @declare()
     def in_a_thread():
@@ -111,7 +114,7 @@ def test_idle_worker_falls_to_three_connections_and_still_runs_jobs(
         in_a_thread.enqueue_many([{}] * 3)
         on_a_loop.enqueue()
         gate.wait_until_arrived(3)
-        wait_until(lambda: opened.peak >= 8, "each thread has a connection")
+        wait_until(lambda: opened.peak >= 7, "each thread has a connection")
         gate.open()
         wait_until(lambda: not Job.objects.exists(), "the jobs finish")
         wait_until(lambda: opened.names == ["listener", "maintenance", "worker"], "three connections are left")
@@ -167,31 +170,93 @@ def test_shared_connection_still_delivers_notifications(declare, opened, start_m
     assert opened.peak <= 4
 
 
-def test_leases_are_renewed_when_the_heartbeat_gets_no_connection(declare, opened, start, gate):
-    opened.refused = ("heartbeat",)
-    handle = declare("tests.gated")(gate.wait).enqueue()
+def cut(rows, role):
+    rows.run(
+        "select pg_terminate_backend(pid, 60000) from pg_stat_activity"
+        " where datname = current_database() and application_name like %s",
+        f"pgbroker {role} %",
+    )
+
+
+def wait_for_renewal():
+    running = Job.objects.filter(state=JobState.RUNNING)
+    expires_at = running.get().lease_expires_at
+    wait_until(lambda: running.get().lease_expires_at > expires_at, "the lease is renewed")
+
+
+@pytest.mark.parametrize("role", ["worker", "listener"])
+def test_new_worker_without_both_connections_keeps_none_and_logs_once(
+    declare, opened, start, caplog, monkeypatch, *, role
+):
+    monkeypatch.setattr(recovery, "_REPEAT_SECONDS", 0)
+    opened.refused = (role,)
+    handle = declare("tests.quick", max_attempts=1)(lambda: None).enqueue()
     start()
+    wait_until(lambda: opened.refusals >= 3 and not opened.names, "it has tried three times")
+    assert (handle.status(), Worker.objects.count()) == (JobState.PENDING, 0)
+    assert caplog.text.count("worker.database_lost") == 1
+    opened.refused = ()
+    wait_until(lambda: handle.status() is JobState.COMPLETED, "the job completes")
+
+
+@pytest.mark.parametrize("role", ["worker", "listener"])
+def test_worker_that_loses_a_connection_finishes_its_job_and_takes_no_other(
+    declare, opened, start, gate, rows, *, role
+):
+    gated = declare("tests.gated", max_attempts=1)(gate.wait)
+    first = gated.enqueue()
+    worker = start(concurrency=2).worker
     gate.wait_until_arrived()
-    expires_at = Job.objects.get().lease_expires_at
-    wait_until(lambda: Job.objects.get().lease_expires_at > expires_at, "the lease is renewed")
+    opened.refused = (role,)
+    cut(rows, role)
+    wait_until(lambda: opened.refusals and (role == "worker" or worker._keeper.lacks_connection), "it is refused")
+    wait_for_renewal()
+    second = gated.enqueue()
+    gate.open()
+    wait_until(lambda: first.status() is JobState.COMPLETED, "the outcome is recorded")
+    assert second.status() is JobState.PENDING
+    opened.refused = ()
+    wait_until(lambda: second.status() is JobState.COMPLETED, "the next job completes")
+
+
+def test_slow_statement_on_the_shared_connection_yields_to_a_renewal(declare, opened, start, gate, settings):
+    settings.PGBROKER = {**QUICK, "LEASE_SECONDS": 8}
+    handle = declare("tests.gated", max_attempts=1)(gate.wait).enqueue()
+    worker = start().worker
+    gate.wait_until_arrived()
+    with worker.session.connections.borrow() as gateway:
+        gateway.connection.execute(
+            "set statement_timeout = 0; set client_connection_check_interval = 100", prepare=False
+        )
+        gateway.set_response_timeout(60)
+        with pytest.raises(psycopg.OperationalError):
+            gateway.connection.execute("select pg_sleep(30)")
+    wait_for_renewal()
     gate.open()
     wait_until(lambda: handle.status() is JobState.COMPLETED, "the job completes")
 
 
-def test_worker_that_cannot_renew_leases_waits_instead_of_claiming(declare, opened, start, caplog):
-    opened.refused = ("heartbeat", "listener")
-    quick = declare("tests.quick", max_attempts=1)(lambda: None)
-    worker = start().worker
-    wait_until(lambda: "lease.renewal_failed" in caplog.text, "a heartbeat fails")
-    asked, may_claim = [], worker._may_claim
-    worker._may_claim = lambda: asked.append(True) or may_claim()
-    wait_until(lambda: worker._state.inbox.wake() or asked, "the poll cycle from before the failure has ended")
-    handle = quick.enqueue()
-    failures = worker._keeper._failures
-    wait_until(lambda: worker._keeper._failures > failures + 3, "more heartbeats fail")
-    assert handle.status() is JobState.PENDING
-    opened.refused = ()
-    wait_until(lambda: handle.status() is JobState.COMPLETED, "the job completes")
+def test_maintenance_runs_on_the_shared_connection_of_a_full_server(declare, opened, start_maintained, rows):
+    opened.refused = ("maintenance",)
+    declare("tests.quick")(lambda: None)
+    schedules = Schedules(rows)
+    at = schedules.now.replace(microsecond=0) + timedelta(seconds=1)
+    schedules.add("once", at, job="tests.quick", at=at)
+    start_maintained()
+    wait_until(Execution.objects.exists, "the scheduled job has run")
+    assert opened.refusals
+
+
+def test_two_workers_run_maintenance_and_another_takes_over(declare, opened, start_maintained):
+    declare("tests.quick")(lambda: None)
+    services = [start_maintained() for _ in range(4)]
+    wait_until(lambda: Counter(opened.names) == {"worker": 4, "listener": 4, "maintenance": 2}, "two are elected")
+    for service in services[:2]:
+        service.worker.stopping.request_drain()
+    wait_until(lambda: Counter(opened.names) == {"worker": 2, "listener": 2, "maintenance": 2}, "the others take over")
+    declare("tests.new", on_dead=lambda failure: None)(lambda: None)
+    start_maintained()
+    wait_until(lambda: opened.names.count("maintenance") == 3, "a worker with other job types runs it too")
 
 
 @pytest.fixture

@@ -3,6 +3,7 @@
 import logging
 import os
 import socket
+from contextlib import nullcontext
 from unittest.mock import Mock
 
 import pytest
@@ -85,7 +86,8 @@ def test_lease_keeper_reports_token_of_lost_claim(declare, gateway, other_gatewa
     [new] = claim_jobs(other_gateway, **wanted)
     state = WorkerState(Stopping())
     state.in_flight.add([old])
-    keeper = LeaseKeeper(Mock(options=WorkerOptions(parse_queues("default")), worker_id=1), state)
+    shared = Mock(borrow=lambda within: nullcontext(gateway))
+    keeper = LeaseKeeper(Mock(options=WorkerOptions(parse_queues("default")), worker_id=1, connections=shared), state)
     keeper.start(
         Mock(
             capacity=1, running_ids=set, mark_lost=lambda *claim: reported.append(claim), mark_cancelled=reported.append
@@ -116,7 +118,7 @@ def test_cycle_continuing_on_server_after_disconnect_leaks_no_claims(declare, st
             enqueue(range(4))
             wait_until_cycle_is_blocked(rows)
             enqueue(range(4, 12))
-            with socket.socket(fileno=os.dup(worker._session.gateway.connection.fileno())) as cut:
+            with socket.socket(fileno=os.dup(worker.session.gateway.connection.fileno())) as cut:
                 cut.shutdown(socket.SHUT_RDWR)
             wait_until(lambda: "worker.database_lost" in events(caplog), "the worker has noticed")
             wait_until_cycle_is_blocked(rows)

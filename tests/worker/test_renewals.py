@@ -48,12 +48,12 @@ def break_renewals(rows, monkeypatch):
     params = DatabaseWrapper.get_connection_params
 
     def fail_for_the_keeper(wrapper):
-        if threading.current_thread().name == "pgbroker-lease-keeper":
+        if threading.current_thread().name in ("pgbroker-lease-keeper", "pgbroker-listener"):
             raise RuntimeError("no connection for the keeper")
         return params(wrapper)
 
     def break_renewals():
-        wait_until(lambda: rows.one(HEARTBEAT), "the heartbeat is connected")
+        wait_until(lambda: rows.one("select count(clock_skew_seconds) from pgbroker.worker"), "the first heartbeat")
         monkeypatch.setattr(DatabaseWrapper, "get_connection_params", fail_for_the_keeper)
         rows.run(f"select pg_terminate_backend(pid, 5000) from ({HEARTBEAT}) as victim")
 

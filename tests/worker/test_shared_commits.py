@@ -68,7 +68,8 @@ def test_success_shares_a_commit_with_the_next_claim_and_is_saved_by_a_drain(dec
         wait_until_delayed(running)
 
     assert running.drain() == 0
-    assert cycles == [(0, 0), (0, 1), (1, 1), (1, 1), (1, 0)]
+    assert cycles[:4] == [(0, 0), (0, 1), (1, 1), (1, 1)]
+    assert set(cycles[4:]) == {(1, 0)}  # It is repeated if the drain's heartbeat has locked the job.
     assert ArchivedJob.objects.filter(state=JobState.COMPLETED).count() == 3
 
 

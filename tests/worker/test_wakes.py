@@ -20,7 +20,7 @@ def noop(declare, settings, quick_settings):
 def notify(monkeypatch):
     """Take the place of the listener, so that the test decides when a notification arrives."""
     callbacks = []
-    monkeypatch.setattr(worker, "make_listener", lambda settings, alias, name, wake: callbacks.append(wake))
+    monkeypatch.setattr(worker.WorkerConnections, "start", lambda _self, wake: callbacks.append(wake))
     return lambda: callbacks[0]("default")
 
 

@@ -31,11 +31,11 @@ __all__ = ["long_leases"]
 @contextmanager
 def outage(rows, worker):
     """Terminate the worker's connections and make new connections read-only."""
-    wait_until(lambda: worker.worker._keeper._gateway, "the heartbeat is connected")
+    wait_until(lambda: worker.worker.session, "the worker is connected")
     with database_setting(rows, "default_transaction_read_only = on"):
         rows.run(
             "select pg_terminate_backend(pid, 5000) from pg_stat_activity"
-            " where datname = current_database() and application_name ~ '^pgbroker (worker|heartbeat) '"
+            " where datname = current_database() and application_name ~ '^pgbroker (worker|listener) '"
         )
         wait_until(worker.worker.health.is_database_down, "the worker notices")
         yield
@@ -169,7 +169,7 @@ def test_a_worker_that_waits_for_a_connection_is_not_stuck(start, rows, gate, mo
 @pytest.mark.slow
 def test_a_worker_that_is_asked_to_stop_late_in_an_outage_exits(declare, start, gate, rows, settings):
     settings.PGBROKER = {**settings.PGBROKER, "DRAIN_SECONDS": 0.5}
-    refuse = mock.patch("django_pgbroker.worker.session.open_gateway", side_effect=psycopg.OperationalError)
+    refuse = mock.patch("django_pgbroker.worker.connections.open_gateway", side_effect=psycopg.OperationalError)
 
     @declare()
     def short():

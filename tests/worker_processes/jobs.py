@@ -168,7 +168,7 @@ def disconnect_worker():
     wait_for_gate("outage")
     execute(
         "select pg_terminate_backend(pid, 30000) from pg_stat_activity"
-        " where datname = current_database() and application_name ~ '^pgbroker (worker|heartbeat) '"
+        " where datname = current_database() and application_name ~ '^pgbroker (worker|listener) '"
     )
     return "kept"
 

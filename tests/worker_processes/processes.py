@@ -138,8 +138,9 @@ class ManageProcess:
             cursor.execute(
                 # Also stay clear of a heartbeat: a worker frozen during one counts it as failed, and exits.
                 "select count(*) from pg_stat_activity where application_name like %s and (state <> 'idle'"
-                " or application_name ~ 'heartbeat' and now() - state_change not between '0.15 s' and '0.3 s')",
-                [f"pgbroker %:{self.pid}"],
+                " or now() - (select max(heartbeat_at) from pgbroker.worker where process_id = %s)"
+                " not between '0.15 s' and '0.3 s')",
+                [f"pgbroker %:{self.pid}", self.pid],
             )
             is_at_rest = cursor.fetchone() == (0,)
         if not is_at_rest:

@@ -19,8 +19,12 @@ COLUMNS = {
     "wal": "WAL bytes/job",
     "open": "Open transaction: jobs/s",
     "open_wait": "Open transaction: median wait (ms)",
+    "fleet": "20 workers: connections",
+    "fleet_transactions": "20 workers: transactions/job",
+    "fleet_wait": "20 workers: median wait (ms)",
 }
 LOWER_IS_BETTER = ("pickup", "trips", "atomic_trips", "chain_trips", "idle", "wal", "open_wait")
+LOWER_IS_BETTER += ("fleet", "fleet_transactions", "fleet_wait")
 SUBJECTS = ("pgbroker", "pgbroker-failures", "pgbroker-large")
 BASELINES = ("graphile", "graphile-large", "pgqueuer", "procrastinate")
 

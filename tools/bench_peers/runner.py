@@ -47,7 +47,9 @@ class Runner:
                 with self.recording_errors(name, "setup"):
                     self.install(name, stack)
             for index in range(self.rounds):
-                self.run_round(index, [kind for kind in kinds if kind not in {"idle", "open"}])
+                self.run_round(index, [kind for kind in kinds if kind not in {"idle", "open", "fleet"}])
+            if "fleet" in kinds:
+                self.run_round(0, ["fleet"])
             if "idle" in kinds:
                 self.measure_idle()
             if "open" in kinds:

@@ -28,6 +28,10 @@ class System:
     settings: dict[str, Any] = field(default_factory=dict)
     job_options: dict[str, Any] = field(default_factory=dict)
 
+    @property
+    def runs_fleet(self) -> bool:
+        return self.label in ("django_pgbroker", "PgQueuer", "Procrastinate")
+
     def missing_programs(self) -> list[str]:
         return [program for program in self.programs if not shutil.which(program)]
 

@@ -1,11 +1,11 @@
-"""The measurements. Every system is timed by this code, with one worker process and a fresh database."""
+"""The measurements. Every system is timed by this code, in a fresh database. Only the fleet has several workers."""
 
 import json
 import statistics
 import time
 import timeit
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from tempfile import NamedTemporaryFile
 
@@ -29,6 +29,9 @@ PICKUP_WARMUP_JOBS = 12
 # A distant worker needs this long to finish with the previous job.
 DISTANT_GAP_SECONDS = (0.3, 0.32)
 CHAINS = 20
+FLEET = {"threads": 4, "concurrency": 4, "rate": 20, "handler_seconds": 0.05}
+FLEET_WORKERS = 20
+FLEET_SECONDS = 30
 
 type Sample = dict[str, float | list[float]]
 
@@ -47,6 +50,8 @@ class Trial:
         if kind == "pickup":
             latencies = self.pickup(self.scaled(PICKUP_JOBS))
             return {"pickup": statistics.median(latencies), "pickup_samples": latencies}
+        if kind == "fleet":
+            return replace(self, overrides={**FLEET}).fleet() if self.system.runs_fleet else {}
         if kind == "trips":
             return self.round_trips() if self.system.unfinished else {}
         return self.drain(kind, self.scaled(self.system.jobs[kind])) if kind in self.system.jobs else {}
@@ -151,6 +156,30 @@ class Trial:
                 sample["atomic_trips"] = pickup("atomic")
                 sample["chain_trips"] = 1 / trial("chain").enqueue("single", "noop", CHAINS) / seconds
         return sample
+
+    def fleet(self) -> Sample:
+        """Count the connections of many workers and one producer under a light load. Handlers use no connection."""
+        statistic = "SELECT {} FROM pg_stat_database WHERE datname = current_database()".format
+        count, peak = int(FLEET["rate"] * FLEET_SECONDS), 0
+        with NamedTemporaryFile("r") as job_log, ExitStack() as stack:
+            workers = []
+            for _ in range(FLEET_WORKERS):
+                workers.append(stack.enter_context(self.start("work", "open", 0, job_log=job_log.name)))
+                time.sleep(1)
+            time.sleep(15)
+            before = self.database.value(statistic("xact_commit"))
+            with self.start("steady", "open", count) as producer:
+                start = producer.expect("started")
+                for _ in range(FLEET_SECONDS):
+                    time.sleep(1)
+                    peak = max(peak, self.database.value(statistic("numbackends - 1")))
+                producer.expect("enqueued")
+            transactions = self.database.value(statistic("xact_commit")) - before
+            wait_until(lambda: self.is_drained(count), "The jobs did not finish")
+            for worker in workers:
+                worker.check_running()
+            wait = summarize_last_quarter(map(json.loads, job_log), start, FLEET_SECONDS)["open_wait"]
+        return {"fleet": peak, "fleet_transactions": transactions / count, "fleet_wait": wait}
 
     def open_transaction(self, seconds: int) -> dict[str, float]:
         """Run a steady load while another transaction keeps PostgreSQL from removing dead rows."""

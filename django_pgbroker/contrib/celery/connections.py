@@ -129,6 +129,13 @@ def run_in_background[T](function: Callable[[], T]) -> T:
     return future.result()
 
 
+def run_outside_transaction[T](function: Callable[[], T]) -> T:
+    """Like ``run_in_background()``, but use this thread's connections if they are open and idle."""
+    wrappers = [connections[alias] for alias in get_settings().databases]
+    is_idle = all(each.connection is not None and not has_open_transaction(each) for each in wrappers)
+    return _call(function) if is_idle and not _is_in_event_loop() else run_in_background(function)
+
+
 def _is_in_event_loop() -> bool:
     try:
         asyncio.get_running_loop()

@@ -10,7 +10,7 @@ from typing import Any
 
 from celery import signals
 
-from django_pgbroker.contrib.celery.connections import run_in_background
+from django_pgbroker.contrib.celery.connections import run_outside_transaction
 from django_pgbroker.contrib.celery.consumer.link import Finished
 from django_pgbroker.contrib.celery.job_types import NO_RETRY_REASON
 from django_pgbroker.contrib.celery.messages import TaskMessage
@@ -53,7 +53,7 @@ class _RunningTask:
         """Keep a retry that can be the job's next attempt."""
         is_first, self.has_successor = not self.has_successor, True
         if is_first and is_next_attempt(self.claim, self.options, self.request.retries, message):
-            self.retry, self.is_saved = message, save_retry(self.claim, message, run_in_background)
+            self.retry, self.is_saved = message, save_retry(self.claim, message, run_outside_transaction)
         return self.retry is message
 
 

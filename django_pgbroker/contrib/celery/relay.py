@@ -1,4 +1,4 @@
-"""Send and receive control commands, replies and events, in a thread with its own connection.
+"""Send and receive control commands, replies and events, in a thread.
 
 They are never part of a caller's transaction. A message that nobody has subscribed to isn't stored.
 """
@@ -11,7 +11,6 @@ import time
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future, wait
-from contextlib import AbstractContextManager, nullcontext
 from functools import cache
 from queue import Empty, SimpleQueue
 from typing import Any
@@ -22,8 +21,8 @@ import psycopg
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.connections import BrokerConnectionError
-from django_pgbroker.runtime.connections import describe_error, open_gateway
-from django_pgbroker.runtime.listener import Listener
+from django_pgbroker.runtime.connections import describe_error
+from django_pgbroker.runtime.listener import Background, worker_connections
 from django_pgbroker.runtime.notifier import find_idle_seconds
 from django_pgbroker.store import celery_messages as store
 from django_pgbroker.store.celery_messages import Broadcast, Subscription
@@ -51,8 +50,8 @@ class Relay:
         self._subscriptions: dict[str, tuple[Subscription, Receiver]] = {}
         self._calls: SimpleQueue[tuple[Future[Any], Callable[[Gateway], Any]] | None] = SimpleQueue()
         self._unsent: deque[Broadcast] = deque(maxlen=_MAX_UNSENT)
-        self._gateway: Gateway | None = None
-        self._listener: Listener | None = None
+        self._connection: Background | None = None
+        self._own: Background | None = None
         self._is_notified = self._is_failing = False
         self._send_at = self._renew_at = 0.0
         self._close_at = math.inf
@@ -125,7 +124,7 @@ class Relay:
 
     @property
     def _is_listening(self) -> bool:
-        return self._listener is not None and not self._listener.is_pooled
+        return bool(self._connection and self._connection.listener and not self._connection.listener.is_pooled)
 
     def _seconds_to_wait(self) -> float | None:
         now = time.monotonic()
@@ -161,36 +160,27 @@ class Relay:
 
     def _use_connection[T](self, function: Callable[[Gateway], T]) -> T:
         self._close_at = time.monotonic() + find_idle_seconds()
-        try:
-            with self._connect() as gateway:
-                result = function(gateway)
-        except psycopg.Error:
-            self._close_gateway()
-            raise
+        with self._connect().borrow() as gateway:
+            result = function(gateway)
         self._is_failing = False
         return result
 
-    def _connect(self) -> AbstractContextManager[Gateway]:
-        """Use the ``LISTEN`` connection for statements too, unless it has an alias of its own."""
+    def _connect(self) -> Background:
+        """Use the connection of this process's worker while there is one."""
         settings = get_settings()
-        if self._listener is None and settings.listen and (alias := settings.listening_alias(settings.database)):
-            self._listener = Listener(alias, "celery", self._notify, self._subscriber)
-            self._listener.start()
-        if self._listener and self._listener.alias == settings.database:
-            return self._listener.borrow()
-        self._gateway = self._gateway or open_gateway(settings.database, "celery", statement_timeout="5s")
-        return nullcontext(self._gateway)
-
-    def _close_gateway(self) -> None:
-        if self._gateway:
-            self._gateway.connection.close()
-        self._gateway = None
+        if (connection := worker_connections.get(settings.database)) is None:
+            connection = self._own = self._own or Background(settings, settings.database, "celery", "celery")
+        elif self._own:
+            self._disconnect()
+        if connection is not self._connection and connection.listener:
+            connection.listener.listen(self._subscriber, self._notify)
+        self._connection = connection
+        return connection
 
     def _disconnect(self) -> None:
-        self._close_gateway()
-        if self._listener:
-            self._listener.stop()
-        self._listener, self._close_at = None, math.inf
+        if self._own:
+            self._own.close()
+        self._own, self._connection, self._close_at = None, None, math.inf
 
 
 def get_relay() -> Relay:

@@ -31,7 +31,8 @@ from django_pgbroker.operations.databases import list_open_transactions, open_ca
 from django_pgbroker.operations.queries.tags import jobs_for
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.names import create_missing_tenant
-from django_pgbroker.store.gateway import CallerGateway, Gateway, autocommit
+from django_pgbroker.runtime.shared_connection import Borrow
+from django_pgbroker.store.gateway import CallerGateway, autocommit
 from django_pgbroker.store.job_locks import LockedJob
 from django_pgbroker.store.revocations import add_revocations, find_revocations, has_revocation
 from django_pgbroker.tenancy import ALL_TENANTS, NO_TENANT, Scope, Scoped, current_tenant, scope_of_job, unless_active
@@ -64,7 +65,7 @@ _refreshing = threading.Lock()
 _is_celerys_command = ContextVar("pgbroker_celery_command", default=False)
 
 
-def is_revoked(message: TaskMessage, claim: ClaimedJob, connect: Callable[[], Gateway] | None = None) -> bool:
+def is_revoked(message: TaskMessage, claim: ClaimedJob, connect: Borrow | None = None) -> bool:
     """Return whether a task's ID or one of its stamps is revoked. ``connect`` can save one of Django's connections."""
     settings = get_settings()
     if settings.inline:
@@ -95,9 +96,10 @@ def _read_revocations(
     return cache.keys
 
 
-def _query[T](connect: Callable[[], Gateway] | None, statement: Callable[..., T], *args: object) -> T:
+def _query[T](connect: Borrow | None, statement: Callable[..., T], *args: object) -> T:
     if connect:
-        return statement(connect(), *args)
+        with connect() as gateway:
+            return statement(gateway, *args)
 
     def run() -> T:
         gateway = CallerGateway(get_settings().database)

@@ -4,7 +4,7 @@ from contextlib import AbstractContextManager
 
 from django_pgbroker.maintenance.registry import SCHEDULER_TASKS
 from django_pgbroker.management.maintenance_command import MaintenanceCommand
-from django_pgbroker.management.startup.report import checking_schedules
+from django_pgbroker.service.report import checking_schedules
 
 
 class Command(MaintenanceCommand):

@@ -18,18 +18,17 @@ from django.db import Error, connections
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.formatting import counted
+from django_pgbroker.maintenance.registry import ALL_TASKS
+from django_pgbroker.maintenance.tables import Reindexer, SkippedReindexer
 from django_pgbroker.management.base import PrintableCommand
-from django_pgbroker.management.startup.checks import check_connections, check_database, load_lazy_modules
 from django_pgbroker.management.startup.health import (
     HealthAddress,
     add_health_arguments,
     read_health_address,
     serving_health,
 )
-from django_pgbroker.management.startup.maintenance import REINDEX_CONNECTIONS, MaintainedWorker
 from django_pgbroker.management.startup.processes import divide_queues, find_newest_waiting, own_command_line, set_title
 from django_pgbroker.management.startup.reloading import DRAIN_SECONDS, ReloadingSupervisor
-from django_pgbroker.management.startup.report import checking_setup, report_job_types
 from django_pgbroker.metrics.exporter import Exporter
 from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.runtime.listener import POLLING_ADVICE
@@ -37,7 +36,10 @@ from django_pgbroker.runtime.notifier import flush_notifications
 from django_pgbroker.runtime.poolers import Pooler
 from django_pgbroker.runtime.stopping import exit_after, ignore_signals
 from django_pgbroker.runtime.tracing import exit_delay, flush_spans
-from django_pgbroker.worker.connection_budget import MAINTENANCE_PROCESSES, fit_connections
+from django_pgbroker.service.assembly import WorkerService
+from django_pgbroker.service.checks import check_connections, check_database, load_lazy_modules
+from django_pgbroker.service.report import checking_setup, report_job_types
+from django_pgbroker.worker.connection_budget import fit_connections
 from django_pgbroker.worker.handlers.job_log import job_log
 from django_pgbroker.worker.leases import LEASES_NOT_KEPT
 from django_pgbroker.worker.options import WorkerOptions, count_children, parse_patterns
@@ -47,6 +49,9 @@ from django_pgbroker.worker.worker import Worker
 
 #: How long flushing logs may take. An abandoned handler may hold a logging lock.
 _FLUSH_SECONDS = 5.0
+
+#: An index rebuild opens this many connections.
+_REINDEX_CONNECTIONS = 2
 
 
 class ProcessPosition(NamedTuple):
@@ -183,8 +188,7 @@ class Command(PrintableCommand):
             self._is_verbose = options["verbosity"] >= 2
             if process:
                 # Processes are assigned to the databases round-robin.
-                rank, index = divmod(process.number - 1, len(workers))
-                workers, no_maintenance = [workers[index]], no_maintenance or rank >= MAINTENANCE_PROCESSES
+                workers = [workers[(process.number - 1) % len(workers)]]
             for each in workers:
                 check_database(each.database)
             if process:
@@ -222,7 +226,8 @@ class Command(PrintableCommand):
         )
         # A declared pooler is no news, and scripts may read this output.
         if budget.pooler is not Pooler.NONE and not options.settings.is_pooled(options.database):
-            only_polls = budget.pooler is Pooler.TRANSACTION and options.can_share_listener
+            listens_here = options.settings.listening_alias(options.database) == options.database
+            only_polls = budget.pooler is Pooler.TRANSACTION and options.settings.listen and listens_here
             self.stdout.write(budget.pooler.description + (f" {POLLING_ADVICE}" if only_polls else ""))
         self.stdout.flush()
         if warning := budget.warning():
@@ -285,21 +290,20 @@ class Command(PrintableCommand):
 
         load_lazy_modules()
         worker = Worker(options, on_heartbeat=update_title, on_expiry=lambda: os._exit(LEASES_NOT_KEPT))
+        can_reindex = options.max_connections is None or options.spare_connections >= _REINDEX_CONNECTIONS
+        tasks = [SkippedReindexer if task is Reindexer and not can_reindex else task for task in ALL_TASKS]
+        service = WorkerService(worker, tasks if with_maintenance else ())
         if position:
             follow_control_pipe(position.control_pipe, worker.stopping)
-        can_reindex = options.max_connections is None or options.spare_connections >= REINDEX_CONNECTIONS
-        maintained = MaintainedWorker(worker, with_maintenance=with_maintenance, can_reindex=can_reindex)
-        exporter = Exporter(options.database, elects=True, claims=worker.claim_stats, runner=maintained.runner)
+        exporter = Exporter(options.database, elects=True, claims=worker.claim_stats, runner=service.runner)
         # A supervised worker ignores a second signal: one Ctrl-C can arrive as a signal and as a control command.
         with (
             serving_health(self._health, worker.health, exporter, self.stdout),
             worker.stopping.on_signals(escalates=position is None),
-            self._reporting([options], connections.close_all, with_maintenance=with_maintenance)
-            if reports
-            else nullcontext(),
             job_log.enabled() if self._is_verbose else nullcontext(),
         ):
-            status = maintained.run()
+            report = partial(self._reporting, [options], connections.close_all, with_maintenance=with_maintenance)
+            status = service.run(report() if reports else nullcontext())
             self.stdout.write(f"pgbroker worker {options.name} stopped.")
         if position and worker.is_stopped_by_operator:
             status = STOPPED_BY_OPERATOR

@@ -72,11 +72,10 @@ def clean_up_connections(error: BaseException | None = None, *, closes_all: bool
     return left_open
 
 
-def wait_for_work[T](queue: SimpleQueue[T], idle_since: float, on_idle: Callable[[], None] = lambda: None) -> T:
+def wait_for_work[T](queue: SimpleQueue[T], idle_since: float) -> T:
     """Return the next item. Close this thread's connections once ``IDLE_SECONDS`` have passed since ``idle_since``."""
     with suppress(Empty):
         return queue.get(timeout=max(idle_since + IDLE_SECONDS - time.monotonic(), 0.0))
-    on_idle()
     _close_connections()
     _cleanup_thread.close_connections()
     return queue.get()

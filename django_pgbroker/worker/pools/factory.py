@@ -87,7 +87,6 @@ def make_pools(
                         settings,
                         shares_connections=bool(options.max_connections),
                         runs_checks=options.has_run_checks,
-                        connects_for_starts=bool(options.start_connections),
                     ),
                     session.directory,
                     state.heartbeats,

@@ -7,7 +7,6 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
-from contextlib import AbstractContextManager
 from queue import SimpleQueue
 
 from django_pgbroker import telemetry
@@ -15,7 +14,7 @@ from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.runtime.connections import describe_error
-from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.runtime.shared_connection import Borrow
 from django_pgbroker.store.leases import record_starts
 from django_pgbroker.worker.handlers.executor import microseconds_since
 
@@ -53,7 +52,7 @@ class StartRecorder:
 
     def __init__(
         self,
-        borrow: Callable[[], AbstractContextManager[Gateway]],
+        borrow: Borrow,
         lease_seconds: float,
         find_claim: Callable[[int], ClaimedJob | None],
         find_stop: Callable[[int], Stop | None],

@@ -30,7 +30,6 @@ def fork(worker: Any, label: str, links: list[Link], make: Callable[..., Any]) -
         # These often reach the whole process group. The leases must be renewed until Celery's worker has stopped.
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT, signal.SIGHUP):
             signal.signal(number, lambda _number, _frame: None)
-        gc.freeze()  # Collecting the inherited objects would copy the memory that they share with the worker.
         if detect_environment() == "gevent":  # Greenlets continue in a fork, unless it gets a new hub and new sockets.
             sys.modules["gevent"].get_hub().destroy(destroy_loop=True)
         sys.setswitchinterval(_SWITCH_SECONDS)
@@ -41,6 +40,7 @@ def fork(worker: Any, label: str, links: list[Link], make: Callable[..., Any]) -
         register_imported_tasks(worker.app)
         make(*(Link(socket.socket(fileno=os.dup(each.fileno()))) for each in links)).run()
 
+    gc.freeze()  # A collection, here or in any fork, would copy the memory of the objects that they share.
     process = billiard.get_context("fork").Process(target=main, name="pgbroker")
     process.start()
     for link in links:

@@ -33,10 +33,9 @@ from django_pgbroker.domain.failures.no_retry import forbid_retry, refuse_repeat
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.domain.stops import Stop, StopKind
-from django_pgbroker.runtime.connections import IDLE_SECONDS, describe_error, open_gateway
+from django_pgbroker.runtime.connections import describe_error, open_stateless_gateway
 from django_pgbroker.runtime.payloads import load_arguments
 from django_pgbroker.store.errors import BrokerUnavailable
-from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.leases import record_starts
 from django_pgbroker.store.progress import CURSOR, find_steps, record_step
 from django_pgbroker.tenancy import Scoped, scope_of_job
@@ -60,7 +59,8 @@ class CeleryPool:
     """A ``Pool`` whose handlers run in Celery's worker. One thread of the sidecar does its work.
 
     A job's start is committed before Celery gets it, together with the success of the job whose slot it takes. So after
-    a crash, no task that has started looks as if it hadn't, and at most one task per slot is in doubt.
+    a crash, no task that has started looks as if it hadn't, and at most one task per slot is in doubt. Tasks with
+    ``acks_late`` may run twice, so they skip that commit.
     """
 
     kind = ExecutorKind.PROCESS
@@ -93,8 +93,8 @@ class CeleryPool:
         self._results: list[AttemptResult] = []
         #: The latest successes whose slots no recorded start has taken yet.
         self._succeeded: list[ClaimedJob] = []
-        self._gateway: Gateway | None = None
-        self._used_at = self._report_at = 0.0
+        self._borrow = session.connections.borrow
+        self._report_at = 0.0
         #: Whether a task has failed with what may be a refused login. The next tasks wait until a login succeeds.
         self._is_login_in_doubt = False
         self._is_failing = self._is_closed = self._has_worker_exited = False
@@ -148,15 +148,15 @@ class CeleryPool:
             try:
                 self._listen(min(wait_seconds, _COLLECT_SECONDS) if self._results else wait_seconds)
                 if (now := time.monotonic()) >= check_at:
-                    self._check(now)
+                    self._check()
                     check_at = now + _CHECK_SECONDS
                 self._save_retries()
                 wait_seconds = _CHECK_SECONDS if self._fill_slots() else _BUSY_SECONDS
+                self._is_failing = False
             except Exception as error:
                 self._fail(error)
             # Last, or the poll cycle could lock these jobs before their success is recorded.
             self._report(time.monotonic())
-        self._disconnect()
 
     def _listen(self, wait_seconds: float) -> None:
         """Never block on the link. Celery's worker may itself be waiting to send."""
@@ -196,12 +196,10 @@ class CeleryPool:
             result = self._decide_loss(claim) if claim.lease_token in started else release(claim)
             self._finish(Finished(result, is_reported=False))
 
-    def _check(self, now: float) -> None:
+    def _check(self) -> None:
         for token in list(self._running):
             if self._state.in_flight.is_lost(token):
                 self._terminate(Terminate(token, signal.SIGKILL, is_revoked=False))
-        if now - self._used_at > IDLE_SECONDS:
-            self._disconnect()
 
     def _terminate(self, message: Terminate) -> None:
         self._link.send(message)
@@ -215,20 +213,7 @@ class CeleryPool:
             message = f"Could not pass tasks to Celery's worker. Retrying. Error: {describe_error(error)}"
             telemetry.warning("celery.delivery_failed", message, exc_info=None if is_outage else error)
         self._is_failing = True
-        self._disconnect()
         time.sleep(_CHECK_SECONDS)
-
-    def _connect(self) -> Gateway:
-        self._used_at = time.monotonic()
-        if self._gateway is None:
-            self._gateway = open_gateway(self._options.database, f"tasks {self._options.name}", statement_timeout="5s")
-            self._is_failing = False
-        return self._gateway
-
-    def _disconnect(self) -> None:
-        if self._gateway is not None:
-            self._gateway.connection.close()
-            self._gateway = None
 
     # -------------------------------------------------------------------------------------------- starting tasks
 
@@ -239,14 +224,13 @@ class CeleryPool:
             return True
         try:
             if self._is_login_in_doubt:
-                self._disconnect()
-                self._connect()
+                open_stateless_gateway(self._options.database, "probe").connection.close()
                 self._is_login_in_doubt = False
             loaded = [each for claim in claims.copy() if (each := self._load(claim, claims))]
-            unrecorded = [claim for claim in claims if not claim.has_begun]
-            if unrecorded:
-                lease_seconds = self._options.settings.lease_seconds
-                recorded = record_starts(self._connect(), unrecorded, self._succeeded, lease_seconds)
+            prefetched = [claim for claim in claims if not claim.has_begun]
+            if prefetched and (self._succeeded or any(map(self._is_at_most_once, prefetched))):
+                with self._borrow() as gateway:
+                    recorded = record_starts(gateway, prefetched, self._succeeded, self._options.settings.lease_seconds)
                 self._succeeded = []
                 loaded = [each for each in loaded if each.claim.has_begun or each.claim.id in recorded]
             for delivery in loaded:
@@ -278,7 +262,7 @@ class CeleryPool:
                 arguments = load_arguments(job_type, claim.arguments or "", claim.version, claim.tenant_name)
                 message = read_attempt(claim, arguments, lambda: self._read_cursor(claim))
                 with Scoped(scope_of_job(claim.tenant_name)):
-                    revoked = is_revoked(message, claim, self._connect)
+                    revoked = is_revoked(message, claim, self._borrow)
                 return Deliver(claim._replace(arguments=None, headers=None), message, revoked)
             except (psycopg.Error, BrokerUnavailable):
                 raise
@@ -290,12 +274,16 @@ class CeleryPool:
         return None
 
     def _read_cursor(self, claim: ClaimedJob) -> Any:
-        return json.loads(find_steps(self._connect(), claim.id).get(CURSOR, "null"))
+        with self._borrow() as gateway:
+            return json.loads(find_steps(gateway, claim.id).get(CURSOR, "null"))
+
+    def _is_at_most_once(self, claim: ClaimedJob) -> bool:
+        return self._directory.job_types[claim.job_type_id].at_most_once
 
     def _track(self, claim: ClaimedJob) -> None:
         self._delivered.add(claim.lease_token)
         # Celery enforces the time limit. No other worker repeats an at-most-once task, so an outage needn't stop it.
-        at_most_once = self._directory.job_types[claim.job_type_id].at_most_once
+        at_most_once = self._is_at_most_once(claim)
         self._running[claim.lease_token] = Running(claim._replace(timeout_seconds=None), time.monotonic(), at_most_once)
 
     # -------------------------------------------------------------------------------------------- outcomes
@@ -310,7 +298,8 @@ class CeleryPool:
         if result.outcome is not Outcome.COMPLETED or claim.key_ids:
             self._report_at = 0.0
         if result.outcome is Outcome.COMPLETED:
-            self._succeeded = [*self._succeeded, claim][-self.capacity :]
+            if self._is_at_most_once(claim):
+                self._succeeded = [*self._succeeded, claim][-self.capacity :]
         elif result.outcome is not Outcome.RELEASED:
             if not finished.is_reported and result.outcome is not Outcome.SNOOZED:
                 result = forbid_retry(result, self._directory.job_types[claim.job_type_id])
@@ -334,6 +323,7 @@ class CeleryPool:
         """Save each retry's message before its outcome. In an outage, both wait."""
         while self._retries:
             claim, cursor, result = self._retries[0]
-            record_step(self._connect(), claim.id, claim.lease_token, CURSOR, cursor)
+            with self._borrow() as gateway:
+                record_step(gateway, claim.id, claim.lease_token, CURSOR, cursor)
             self._retries.popleft()
             self._results.append(result)

@@ -42,14 +42,13 @@ from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.limits.rules import MAX_RATE, RateLimit
 from django_pgbroker.domain.names import OUTBOX_QUEUE, find_route, is_built_in, is_delivery
-from django_pgbroker.management.startup.checks import check_database
-from django_pgbroker.management.startup.maintenance import MaintainedWorker
-from django_pgbroker.management.startup.report import checking_schedules
 from django_pgbroker.models import Worker as WorkerRow
 from django_pgbroker.operations.limits.actions import reset_limit, set_limit
 from django_pgbroker.registry import JobType, registry
+from django_pgbroker.runtime.listener import worker_connections
 from django_pgbroker.runtime.notifier import flush_notifications
 from django_pgbroker.runtime.stopping import exit_after
+from django_pgbroker.service.assembly import WorkerService
 from django_pgbroker.store.celery_messages import Subscription
 from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.worker.options import MAX_SLOTS, QueueShare, WorkerOptions
@@ -92,10 +91,6 @@ class SidecarOptions(WorkerOptions):
     def list_weights(self, queues: Iterable[str]) -> dict[str, int]:
         """Leave out a queue that is only served for the built-in jobs, because its tasks still need a worker."""
         return {name: 1 for name in self.named_queues if name in self.task_queues or name == OUTBOX_QUEUE}
-
-
-def log_sync(line: str) -> None:
-    telemetry.info("schedule.synced", line)
 
 
 def _is_own(job_type: str) -> bool:
@@ -160,9 +155,7 @@ class Sidecar:
     def _run_worker(self, worker: Worker) -> None:
         status = 1
         try:
-            check_database(worker.options.database)
-            with checking_schedules(worker.options.database, log_sync):
-                status = MaintainedWorker(worker).run()
+            status = WorkerService(worker).run()
         except Exception as error:
             telemetry.error("worker.start_failed", f"Can't consume from pgbroker://. {error}", exc_info=error)
         finally:
@@ -171,7 +164,10 @@ class Sidecar:
             self._statuses.put(status)
 
     def _subscribe(self) -> None:
-        """Receive control commands, as soon as the database is available."""
+        """Receive control commands, as soon as the worker has its connections."""
+        while get_settings().database not in worker_connections:
+            if self._has_worker_exited.wait(0.05):
+                return
         queue = self._app.control.mailbox.get_queue(self._node)
         subscription = Subscription(queue.name, queue.exchange.name, "")
         while self._app.conf.worker_enable_remote_control and not self._has_worker_exited.is_set():
@@ -227,9 +223,10 @@ def _watch_queues(celery_queues: frozenset[str]) -> None:
         log_renamed_queue(name)
     while True:
         try:
-            with suppress(Error, PgbrokerError):
-                if not collect_tasks(celery_queues):
-                    return
+            if not collect_tasks(celery_queues):
+                return
+        except (Error, PgbrokerError) as error:
+            telemetry.warning("celery.delivery_failed", f"Could not look for tasks in other queues. Retrying. {error}")
         finally:
             connections.close_all()
         time.sleep(_COLLECT_SECONDS)

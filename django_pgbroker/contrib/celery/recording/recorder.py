@@ -6,8 +6,8 @@ import signal
 import threading
 import time
 from collections import Counter
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, ClassVar
@@ -17,7 +17,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.conf.declarations import MAX_ATTEMPTS
 from django_pgbroker.contrib.celery.brokers import TENANT_HEADER
 from django_pgbroker.contrib.celery.consumer.link import Consuming, Link
-from django_pgbroker.contrib.celery.consumer.sidecar import SidecarOptions, log_sync, make_options
+from django_pgbroker.contrib.celery.consumer.sidecar import SidecarOptions, make_options
 from django_pgbroker.contrib.celery.job_types import NO_RETRY_REASON, list_options
 from django_pgbroker.contrib.celery.messages import TaskMessage
 from django_pgbroker.contrib.celery.names import job_type_name
@@ -32,11 +32,10 @@ from django_pgbroker.domain.records import AttemptResult
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.typed.serialization import encode_result
 from django_pgbroker.in_process.runner import DRAIN_SECONDS, STOP_SECONDS, InProcessWorkers
-from django_pgbroker.management.startup.maintenance import MaintainedWorker
-from django_pgbroker.management.startup.report import checking_schedules
 from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.network_timeouts import add_network_timeouts
 from django_pgbroker.runtime.stopping import exit_after
+from django_pgbroker.service.report import checking_schedules
 from django_pgbroker.store.recorded_tasks import FinishedTask
 from django_pgbroker.worker.options import WorkerOptions
 from django_pgbroker.worker.worker import Worker
@@ -91,15 +90,14 @@ class _Workers(InProcessWorkers):
 
     def choose_options(self, alias: str) -> WorkerOptions:
         options = make_options(self._name, alias, Consuming(frozenset(consumed_queues), self._tasks), _Options)
-        settings = replace(get_settings(), drain_seconds=DRAIN_SECONDS)
-        # Any limit makes the worker share its internal connections.
-        return replace(options, settings=settings, max_connections=2 * options.concurrency)
+        return replace(options, settings=replace(get_settings(), drain_seconds=DRAIN_SECONDS))
 
-    def run_worker(self, worker: Worker) -> None:
+    @contextmanager
+    def reporting(self, worker: Worker) -> Iterator[None]:
         load_default_name()
         worker.change_options(self.choose_options(worker.options.database))  # In case serve() has just missed it.
-        with checking_schedules(worker.options.database, log_sync):
-            MaintainedWorker(worker).run()
+        with checking_schedules(worker.options.database):
+            yield
         if worker.is_stopped_by_operator and os.getppid() == self._celery_process_id:
             os.kill(self._celery_process_id, signal.SIGTERM)
 

@@ -3,7 +3,8 @@
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from uuid import uuid4
 
 import psycopg
@@ -11,7 +12,8 @@ import psycopg
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.contrib.celery.recording.buffer import Buffer
-from django_pgbroker.runtime.connections import IDLE_SECONDS, describe_error, open_gateway
+from django_pgbroker.runtime.connections import describe_error, open_gateway
+from django_pgbroker.runtime.listener import worker_connections
 from django_pgbroker.runtime.names import ageing_of
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.names import Names, add_names
@@ -30,48 +32,52 @@ class Writer(threading.Thread):
         self._alias = alias
         self._node = node
         self._find_worker_id = find_worker_id
+        self._failures = 0
         self._key = uuid4()
         self._batches: deque[Batch] = deque()
-        self._gateway: Gateway | None = None
-        self._used_at = 0.0
 
     def run(self) -> None:
-        is_failing = False
         while True:
             is_closing = self.closing.wait(0 if self.buffer.has_full_batch else INTERVAL_SECONDS)
             try:
                 if not self.write() and is_closing:
-                    return self.disconnect()
-                is_failing = False
+                    return
+                self._failures = 0
             except Exception as error:
-                if not is_failing:
+                if not self._failures:
                     message = f"Could not record outcomes. Tasks keep running. Retrying. Error: {describe_error(error)}"
                     unexpected = None if isinstance(error, psycopg.Error) else error
                     telemetry.warning("celery.recording_failed", message, exc_info=unexpected)
-                is_failing = True
-                self.disconnect()
+                self._failures += 1
                 time.sleep(INTERVAL_SECONDS)
 
     def write(self) -> bool:
         """Store the batch that failed, or else the next one. Return whether there was any."""
         if not self._batches:
             if (batch := self.buffer.take()) is None:
-                if time.monotonic() - self._used_at > IDLE_SECONDS:
-                    self.disconnect()
                 return False
             self._batches.append(batch)
         while self._batches:
             try:
-                self._store(self._batches[0])
+                with self._connect() as gateway:
+                    self._store(gateway, self._batches[0])
             except psycopg.DataError as error:
                 self._batches.extend(_split(self._batches.popleft(), error))
             else:
                 self._batches.popleft()
         return True
 
-    def _store(self, batch: Batch) -> None:
-        self._used_at = time.monotonic()
-        self._gateway = gateway = self._gateway or open_gateway(self._alias, f"recorder {self._node}")
+    @contextmanager
+    def _connect(self) -> Iterator[Gateway]:
+        """Use the worker's connection, except for every second retry: the batch may be too slow for its timeout."""
+        if (shared := worker_connections.get(self._alias)) and self._failures % 2 == 0 and not self.closing.is_set():
+            with shared.borrow() as gateway:
+                yield gateway
+        else:
+            with (gateway := open_gateway(self._alias, f"recorder {self._node}")).connection:
+                yield gateway
+
+    def _store(self, gateway: Gateway, batch: Batch) -> None:
         specs = [row.job.spec for row in batch.rows]
         names = batch.counts.names | {(spec.queue, spec.job_type) for spec in specs}
         queues = {queue: ageing_of(queue, get_settings()) for queue, _ in names}
@@ -83,11 +89,6 @@ class Writer(threading.Thread):
     def count_unwritten(self) -> int:
         """Empty the buffer, because the process is about to exit."""
         return sum(batch.records for batch in [*self._batches.copy(), *iter(self.buffer.take, None)])
-
-    def disconnect(self) -> None:
-        gateway, self._gateway = self._gateway, None
-        if gateway:
-            gateway.connection.close()
 
 
 def _split(batch: Batch, error: psycopg.DataError) -> list[Batch]:

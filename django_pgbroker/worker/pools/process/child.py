@@ -212,7 +212,6 @@ class Child:
             keep_running(threading.Thread(target=self._watch_debugger, name="pgbroker-debugger", daemon=True)).start()
         self._send(pack_object(Frame.READY, missing))
         self._work(config)
-        self._starts.close()
         connections.close_all()
         # The replacement can start now. The worker closes its end, and the reader then limits the rest of this process.
         with suppress(OSError):
@@ -270,7 +269,7 @@ class Child:
             try:
                 claim = self._waiting.popleft()
             except IndexError:
-                if wait_for_work(self._wakeups, time.monotonic(), on_idle=self._starts.close):
+                if wait_for_work(self._wakeups, time.monotonic()):
                     continue
                 return
             self._is_in_job = True

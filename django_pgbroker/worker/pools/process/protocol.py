@@ -69,7 +69,6 @@ class ChildConfig(NamedTuple):
     imports_urlconf: bool = False
     exit_seconds: float = 10.0
     lease_seconds: float = 60.0
-    connects_for_starts: bool = False
 
 
 def pack(frame: Frame, content: bytes = b"") -> bytes:

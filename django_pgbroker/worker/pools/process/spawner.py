@@ -17,7 +17,6 @@ from django.db import connections
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import Settings
-from django_pgbroker.domain.executor_kinds import MAX_START_CONNECTIONS
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.stops import Stop
@@ -71,7 +70,6 @@ class ChildProcess:
     """
 
     def __init__(self, config: ChildConfig) -> None:
-        self.connects_for_starts = config.connects_for_starts
         #: Unfinished claims in start order. The code that removes one is responsible for its outcome.
         self.held: dict[int, ClaimedJob] = {}
         self.is_ready = False
@@ -242,17 +240,13 @@ class ProcessSpawner:
     def replenish(self) -> None:
         while len(self.children) < self.capacity and time.monotonic() >= self._start_at:
             try:
-                child = ChildProcess(self._make_config())
+                child = ChildProcess(self._config)
             except OSError as error:
                 self._record_failure(str(error))
                 return
             self.children.append(child)
             telemetry.debug("child.started", "Starting a child process.", pid=child.process.pid)
             self._on_start(child)
-
-    def _make_config(self) -> ChildConfig:
-        is_full = sum(child.connects_for_starts for child in self.children) >= MAX_START_CONNECTIONS
-        return self._config._replace(connects_for_starts=False) if is_full else self._config
 
     def mark_ready(self, child: ChildProcess, missing: Mapping[int, str]) -> None:
         child.is_ready, child.missing = True, missing
@@ -351,7 +345,6 @@ def make_child_config(
     *,
     shares_connections: bool = False,
     runs_checks: bool = False,
-    connects_for_starts: bool = False,
 ) -> ChildConfig:
     """Return the configuration for this process's children. They need a settings module to set up Django."""
     return ChildConfig(
@@ -373,7 +366,6 @@ def make_child_config(
         shares_connections=shares_connections,
         runs_checks=runs_checks,
         lease_seconds=settings.lease_seconds,
-        connects_for_starts=connects_for_starts,
         imports_urlconf=str(getattr(django_settings, "ROOT_URLCONF", "")) in sys.modules,
     )
 

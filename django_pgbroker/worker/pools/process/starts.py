@@ -5,8 +5,8 @@ from contextlib import suppress
 
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import Outcome
-from django_pgbroker.runtime.connections import describe_error, is_out_of_connections, open_gateway
-from django_pgbroker.store.gateway import CallerGateway, Gateway, autocommit
+from django_pgbroker.runtime.connections import describe_error
+from django_pgbroker.store.gateway import CallerGateway, autocommit
 from django_pgbroker.store.leases import record_starts
 from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.worker.handlers.hygiene import clean_up_connections, drop_dead_connections
@@ -18,15 +18,10 @@ _RETRY_SECONDS = 0.02
 
 
 class ChildStarts:
-    """Record each start with the success of the previous job.
-
-    A connection of its own is faster, because it prepares the statement. Without one, this uses Django's.
-    """
+    """Record each start with the success of the previous job, on the Django connection that handlers use."""
 
     def __init__(self, config: ChildConfig) -> None:
         self._config = config
-        self._may_connect = config.connects_for_starts
-        self._gateway: Gateway | None = None
         self._succeeded: list[ClaimedJob] = []
         self._log = FailureLog()
 
@@ -47,25 +42,12 @@ class ChildStarts:
     def add_result(self, claim: ClaimedJob, result: AttemptResult) -> None:
         self._succeeded = [claim] if result.outcome is Outcome.COMPLETED else []
 
-    def close(self) -> None:
-        self._succeeded = []
-        if self._gateway is not None:
-            self._gateway.connection.close()
-            self._gateway = None
-        self._may_connect = self._config.connects_for_starts
-
     def _commit(self, claim: ClaimedJob) -> bool:
-        arguments = ([claim], self._succeeded, self._config.lease_seconds)
         try:
-            if self._may_connect:
-                self._gateway = self._gateway or open_gateway(self._config.database, "starts", statement_timeout="10s")
-                return claim.id in record_starts(self._gateway, *arguments)
             drop_dead_connections()
             gateway = CallerGateway(self._config.database)
             with all_tenants(), autocommit(gateway.connection):
-                return claim.id in record_starts(gateway, *arguments)
+                return claim.id in record_starts(gateway, [claim], self._succeeded, self._config.lease_seconds)
         except Exception as error:
-            self.close()
             clean_up_connections(error)
-            self._may_connect = self._may_connect and not is_out_of_connections(error)
             raise

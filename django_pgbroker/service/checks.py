@@ -33,10 +33,10 @@ def check_database(alias: str, role: str = "worker") -> None:
         require_installed(alias)
         _check_migrations(alias)
         require_id_range(alias)
-    except PgbrokerError as error:
-        raise CommandError(str(error)) from error
     except (OperationalError, InterfaceError):
         return
+    except PgbrokerError as error:
+        raise CommandError(str(error)) from error
     except Error as error:
         raise CommandError(f"Cannot use database {alias!r}: {error}".strip()) from error
     finally:

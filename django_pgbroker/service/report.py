@@ -85,9 +85,13 @@ def checking_setup(
         yield
 
 
+def _log_sync(line: str) -> None:
+    telemetry.info("schedule.synced", line)
+
+
 @contextmanager
 def checking_schedules(
-    database: str, write: Writer, *, is_brief: bool = False, runs_jobs: bool = True
+    database: str, write: Writer = _log_sync, *, is_brief: bool = False, runs_jobs: bool = True
 ) -> Iterator[None]:
     """Like ``checking_setup()``, for the other processes that run schedules. ``is_brief`` if one exits by itself."""
     _sync_if_debugging([database], connections.close_all, write)

@@ -1,0 +1,1 @@
+"""Assemble a worker, for the command, the web server, the sidecar and the recorder."""

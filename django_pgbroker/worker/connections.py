@@ -1,0 +1,45 @@
+"""The connections that a worker keeps: one for poll cycles, and one that all its other threads share."""
+
+from collections.abc import Callable
+
+from django_pgbroker import telemetry
+from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.listener import CHANNEL, POLLING_ADVICE, Background, worker_connections
+from django_pgbroker.runtime.notifier import close_notifier, flush_notifications
+from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.worker.options import WorkerOptions
+
+
+class WorkerConnections(Background):
+    """Nothing connects until ``open()``, so the connection budget can count an unused instance."""
+
+    def __init__(self, options: WorkerOptions) -> None:
+        timeout = f"{min(max(options.settings.heartbeat_seconds, 1), 10) * 1000:.0f}ms"
+        super().__init__(options.settings, options.database, options.name, f"heartbeat {options.name}", timeout)
+        self._options = options
+        self._poll: Gateway | None = None
+        self.count = 1 + len({self.shared, self.listener} - {None})
+
+    def open(self) -> Gateway:
+        """Return a new connection for poll cycles."""
+        name, alias = self._options.name, self._options.database
+        # Statements take milliseconds. The second timeout releases the row locks of a process that freezes.
+        self._poll = open_gateway(alias, f"worker {name}", statement_timeout="10s", transaction_timeout="20s")
+        return self._poll
+
+    def start(self, on_notification: Callable[[str | None], None]) -> None:
+        """Listen, and offer the shared connection to the rest of this process."""
+        if self.listener:
+            self.listener.listen(CHANNEL, on_notification)
+        elif self._options.settings.listen:
+            telemetry.info("listener.none", POLLING_ADVICE)
+        worker_connections[self._options.database] = self
+        close_notifier(1.0)  # A request may already have opened its connection.
+
+    def close(self, timeout_seconds: float = 0.0) -> None:
+        if worker_connections.get(self._options.database) is self:
+            flush_notifications()
+            worker_connections.pop(self._options.database, None)
+        if self._poll:
+            self._poll.connection.close()
+        super().close(timeout_seconds)
