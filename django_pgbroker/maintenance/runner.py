@@ -16,7 +16,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.maintenance.base import GracePeriod, MaintenanceTask, TickResult
 from django_pgbroker.maintenance.timing import TaskTimer, WorkCheck
 from django_pgbroker.runtime.clocks import BackoffTimer
-from django_pgbroker.runtime.connections import is_out_of_connections, open_gateway, require_primary
+from django_pgbroker.runtime.connections import open_gateway, require_primary
 from django_pgbroker.runtime.notifier import notify_breakers, notify_workers
 from django_pgbroker.runtime.tracing import untraced
 from django_pgbroker.store.errors import is_read_only
@@ -340,14 +340,14 @@ class MaintenanceRunner:
         return self._gateway
 
     def _open(self) -> Gateway:
-        """On a full server, borrow the worker's shared connection for each task. Otherwise nobody could take over."""
+        """If the server refuses a connection, borrow the worker's for each task. Otherwise nobody could take over."""
         session = self._election.worker.session if self._election else None
         if session and time.monotonic() < self._borrow_until:
             return self._connection.enter_context(session.connections.borrow())
         try:
             gateway = open_gateway(self._alias, self._role, lock_timeout=_LOCK_TIMEOUT)
-        except psycopg.OperationalError as error:
-            if not (session and is_out_of_connections(error)):
+        except psycopg.OperationalError:
+            if not session:
                 raise
             self._borrow_until = time.monotonic() + _BORROW_SECONDS
             return self._open()

@@ -106,7 +106,10 @@ def try_maintenance_lease(
 ) -> tuple[bool, float]:
     """Return whether the worker is one of ``count`` to run maintenance, and when to ask again (within ``seconds``)."""
     params = {"worker_id": worker_id, "group": group, "count": count, "seconds": float(seconds)}
-    return gateway.fetch_one("try_maintenance_lease", params)
+    with gateway.pipelined_transaction():
+        gateway.send("limit_lock_wait")
+        answer = gateway.send("try_maintenance_lease", params)
+    return answer.fetchall()[0]
 
 
 def _read_suspensions(found: Mapping[str, list[int]]) -> Suspensions:

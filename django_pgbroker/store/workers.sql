@@ -99,6 +99,16 @@ returning drain_requested_at is not null, stop_requested_at is not null, extract
     );
 
 
+-- name: limit_lock_wait
+-- purpose: keep a locked table from occupying a worker's shared connection
+-- params:
+-- returns: the new value
+-- moves:
+-- locks:   none
+-- index:
+select set_config('lock_timeout', '200ms', true);
+
+
 -- name: try_maintenance_lease
 -- purpose: get, renew or give up a worker's lease on running the maintenance tasks
 -- params:  worker_id bigint, group bigint, count bigint (the leases per group), seconds float8 (the longest interval)

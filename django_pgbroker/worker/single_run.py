@@ -89,6 +89,7 @@ class SingleRun:
             with suppress(psycopg.Error):
                 session.end(reason)
             session.close()
+            session.connections.close()
 
     def _check_job(self) -> ManualRunStatus:
         """Reject a job that cannot run, before registering a worker."""

@@ -9,7 +9,7 @@ from itertools import pairwise
 
 import pytest
 
-from django_pgbroker import JobState, enqueue
+from django_pgbroker import JobState
 from django_pgbroker.models import Execution, ScheduleRun, Worker
 from django_pgbroker.models.clock import Clock
 from tests.compatibility.release import RELEASES, ROOT, Shop, extract_release
@@ -17,9 +17,10 @@ from tests.fixtures.schedules import Schedules
 from tests.maintenance.connections import rows
 from tests.maintenance.waiting import wait_until
 from tests.pgbouncer.conftest import start_bouncer
+from tests.worker.handlers import declare
 from tests.worker_processes.processes import database_of_this_run
 
-__all__ = ["rows", "start_bouncer"]
+__all__ = ["declare", "rows", "start_bouncer"]
 
 pytestmark = pytest.mark.drill
 
@@ -43,7 +44,7 @@ if os.environ["EXTRA"]:
 
 @pytest.mark.parametrize("setup", ["direct", "pgbouncer", "0.4.0", "other job types"])
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP], ids=["kill", "freeze"])
-def test_jobs_return_and_no_scheduled_run_is_lost(rows, start_bouncer, tmp_path, setup, fault):
+def test_jobs_return_and_no_scheduled_run_is_lost(rows, start_bouncer, tmp_path, declare, *, setup, fault):
     (tmp_path / "fleet").mkdir()
     for name, text in {"settings.py": SETTINGS, "fleet/__init__.py": "", "fleet/jobs.py": JOBS}.items():
         (tmp_path / name).write_text(text)
@@ -79,7 +80,7 @@ def test_jobs_return_and_no_scheduled_run_is_lost(rows, start_bouncer, tmp_path,
         add_schedule("usual", 60)
         if setup == "direct":
             add_schedule("strict", 30 if fault == signal.SIGSTOP else 4)  # A frozen scheduler can hold its lock.
-        handle = enqueue("long", queue="long")
+        handle = declare("long", queue="long")(lambda: None).enqueue()
         wait_until(lambda: handle.status() is JobState.RUNNING and ScheduleRun.objects.exists(), "the fleet works")
         assert holders.count() == 2 + bool(extra)
         assert {victims[0].pid, victims[1].pid} <= set(holders.all())
