@@ -5,6 +5,7 @@ from contextlib import closing
 from secrets import token_hex
 
 import pytest
+from django.db import connection
 
 from django_pgbroker import JobState
 from tests.celery_worker.workers import final_state
@@ -55,3 +56,20 @@ def test_tasks_wait_after_one_has_failed_to_log_in(site):
         assert worker.wait() == 0
     finally:
         run_sql(f"reassign owned by {user} to current_user; drop role {user}")
+
+
+def test_three_workers_keep_two_connections_each_and_two_for_maintenance(site):
+    database = {**database_of_this_run(), "OPTIONS": {"application_name": "django site"}}
+    for _ in range(3):
+        site.start(database=database)
+    site.call("add", 1, 1)
+    roles = """
+        select array_agg(split_part(application_name, ' ', 2) order by application_name) from pg_stat_activity
+        where datname = current_database() and (application_name like '%@%' or application_name = 'django site')
+    """
+    wait_until(
+        lambda: (
+            connection.cursor().execute(roles).fetchone()[0] == ["listener"] * 3 + ["maintenance"] * 2 + ["worker"] * 3
+        ),
+        "eight are left",
+    )

@@ -61,7 +61,7 @@ def test_banner_describes_the_processes(start):
     assert supervisor.wait(60) == 0
     first = supervisor.lines[0]
     # Each process has connections for polling, heartbeat, notifier, LISTEN and three slots. Two also run maintenance.
-    assert mentions(first, 2, 3, "a", "b", 16)
+    assert mentions(first, 2, 3, "a", "b", 12)
     assert sum(mentions(line, 3, "a", "b", "connections") for line in supervisor.lines) == 1
 
 

@@ -110,7 +110,7 @@ def narrow_role(rows):
 @pytest.mark.parametrize("processes", [(), ("--processes", "2")])
 def test_exceeding_the_roles_connection_limit_is_rejected_before_startup(rows, narrow_role, processes):
     database = {**database_of_this_run(), "USER": narrow_role}
-    worker = ManageProcess(("pgbroker_worker", "--concurrency", "2", *processes), {}, database)
+    worker = ManageProcess(("pgbroker_worker", "--concurrency", "3", *processes), {}, database)
     assert worker.wait(60) == 1
     assert mentions(worker.output, narrow_role, 5, "--processes", "--concurrency")
     assert rows.one("select count(*) from pgbroker.worker") == 0

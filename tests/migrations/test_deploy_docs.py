@@ -73,7 +73,7 @@ def test_role_with_direct_grants_can_enqueue_and_work_without_maintenance(shop: 
     assert "permission denied for schema pgbroker" in output
 
 
-@pytest.mark.parametrize(("options", "count"), [((), 4), (("--no-maintenance",), 3)])
+@pytest.mark.parametrize(("options", "count"), [((), 3), (("--no-maintenance",), 2)])
 def test_new_worker_opens_its_own_connections_and_exits_cleanly_on_sigterm(
     shop: Project, options: tuple[str, ...], count: int
 ) -> None:

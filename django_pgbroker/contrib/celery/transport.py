@@ -225,7 +225,8 @@ class _DeclaredQueue:
 
     @cached_property
     def message_count(self) -> int:
-        return int(_count_waiting(self.queue))
+        """A worker reads this for its control queue, which must not cost its main process a connection."""
+        return 0 if str(self.queue).endswith(".pidbox") else int(_count_waiting(self.queue))
 
     def __getitem__(self, index: int) -> Any:
         return getattr(self, queue_declare_ok_t._fields[index])
