@@ -16,7 +16,15 @@ from tests.fixtures.worker_logs import watch
 MANAGE = settings.BASE_DIR / "manage.py"
 
 #: What the demo's worker logs about broken source files and the busy catalogue.
-SOURCE_ERRORS = ("job.dead", "TokenError", "SyntaxError", "IndentationError", "UnicodeDecodeError", "CatalogueBusy")
+SOURCE_ERRORS = (
+    "job.dead",
+    "LookupError",
+    "TokenError",
+    "SyntaxError",
+    "IndentationError",
+    "UnicodeDecodeError",
+    "CatalogueBusy",
+)
 
 
 def eventually(condition: Callable[[], bool], what: str, seconds: float = 60) -> None:

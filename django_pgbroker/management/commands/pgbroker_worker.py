@@ -305,10 +305,10 @@ class Command(PrintableCommand):
             report = partial(self._reporting, [options], connections.close_all, with_maintenance=with_maintenance)
             status = service.run(report() if reports else nullcontext())
             self.stdout.write(f"pgbroker worker {options.name} stopped.")
-        if position and worker.is_stopped_by_operator:
-            status = STOPPED_BY_OPERATOR
-        if worker.left_running:
-            self._exit_immediately(status)
+            if position and worker.is_stopped_by_operator:
+                status = STOPPED_BY_OPERATOR
+            if worker.left_running:  # Inside the block, so that a late signal can't change the exit status.
+                self._exit_immediately(status)
         return status
 
     def _exit_immediately(self, status: int) -> NoReturn:

@@ -11,7 +11,7 @@ from tests.fixtures.server import embedded_binaries
 #: Taken from the working tree: the package, this drill, and the fixtures that must follow the package's internals.
 CURRENT = """
 django_pgbroker pytest_pgbroker tests/compatibility tests/fixtures tests/maintenance/connections.py
-tests/worker/workers.py
+tests/worker/workers.py tests/celery_recording/conftest.py
 """
 
 #: These test the repository, the schema or internals, even where they import nothing private.
@@ -20,6 +20,14 @@ bench compatibility demo deploy dev_environment domain migrations private_names 
 known_bugs/test_b052_unknown_handlers.py row_level_security/test_policy_plans.py test_architecture.py
 admin/test_translation.py
 test_lazy_loading.py test_links.py test_logging_docs.py test_reference.py test_requirements.py test_startup.py
+"""
+
+#: These name a private file, or look for a connection that only sends heartbeats or only listens.
+INTERNAL_TESTS = """
+known_bugs/test_unknown_handlers.py::test_package_never_evaluates_stored_text
+known_bugs/test_half_open_connections.py::test_heartbeat_reconnects_and_keeps_its_leases
+worker/test_cancel.py::test_cancel_reaches_handler_before_next_heartbeat
+worker_processes/test_cut_connections.py::test_worker_polls_without_a_busy_loop_until_it_can_listen_again
 """
 
 #: These would take the drill beyond ten minutes, or time out on a busy machine.
@@ -47,6 +55,7 @@ def main():
         *(sys.executable, "-m", "pytest", "-n", "auto", "--maxprocesses=4", "-m", "not drill", "-rfEs"),
         *("-p", f"{__package__}.plugin", f"--release={options.release}", f"--postgres-bin={embedded_binaries()}"),
         *(f"--ignore=tests/{each}" for each in (INTERNAL + TOO_SLOW).split()),
+        *(f"--deselect=tests/{each}" for each in INTERNAL_TESTS.split()),
     ]
     return subprocess.run([*command, *others], cwd=folder, check=False).returncode
 

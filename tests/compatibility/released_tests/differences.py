@@ -5,6 +5,10 @@ A listed test must fail. Don't list one for any other reason: repair the package
 
 DIFFERENCES = {
     "0.4.0": {
+        "A worker took two connections more than it needs, and its budget counted them.": [
+            "management/test_worker.py::test_until_empty_runs_all_jobs_and_prints_a_banner",
+            "management/test_worker.py::test_too_few_free_connections_is_a_warning",
+        ],
         "A misspelled argument passed through a decorator, and the job became a dead letter.": [
             "worker/test_declarations.py::test_a_call_is_treated_alike_with_and_without_the_source_of_the_decorator",
         ],

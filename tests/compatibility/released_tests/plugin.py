@@ -74,7 +74,7 @@ def exists(path):
 def stand_in(path, value):
     """Replace a private name that has been removed, so that the other tests of a file can still be imported."""
     parent, _, name = path.rpartition(".")
-    if parent != PACKAGE and not exists(parent):
+    if parent != PACKAGE and (not exists(parent) or isinstance(pkgutil.resolve_name(parent), mock.Mock)):
         sys.modules[parent] = ModuleType(parent)
         stand_in(parent, sys.modules[parent])
     setattr(pkgutil.resolve_name(parent), name, value)
