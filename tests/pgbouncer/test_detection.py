@@ -73,7 +73,7 @@ def test_a_busy_pool_never_passes_for_session_mode(bouncer):
     with ExitStack() as cleanup, routed_through(bouncer):
         for thread in [threading.Thread(target=keep_busy) for _ in range(3)]:
             thread.start()
-            cleanup.callback(thread.thread.join)
+            cleanup.callback(thread.join)
         cleanup.callback(done.set)
         for _ in range(10):
             poolers._found.clear()
