@@ -206,10 +206,14 @@ class MaintenanceRunner:
             election.renew()
         except Exception as error:
             election.due_at = time.monotonic() + _STANDBY_SECONDS
-            # If the statement itself fails, it may fail for every worker.
-            election.is_elected |= not (isinstance(error, psycopg.OperationalError) or is_read_only(error))
-            if not (election.is_elected or self._stopping.is_set()):
+            if election.is_elected or self._stopping.is_set():
+                return
+            if isinstance(error, psycopg.OperationalError) or is_read_only(error):
                 self._wait_for_database(error)
+            else:  # The statement may fail for every worker.
+                election.is_elected = True
+                message = f"Could not get a maintenance lease. Running the tasks anyway. Error: {_first_line(error)}"
+                telemetry.warning("maintenance.election_failed", message)
             return
         if not election.is_elected:
             self._disconnect()
@@ -343,7 +347,7 @@ class MaintenanceRunner:
         """If the server refuses a connection, borrow the worker's for each task. Otherwise nobody could take over."""
         session = self._election.worker.session if self._election else None
         if session and time.monotonic() < self._borrow_until:
-            return self._connection.enter_context(session.connections.borrow())
+            return self._connection.enter_context(session.connections.shared.borrow())
         try:
             gateway = open_gateway(self._alias, self._role, lock_timeout=_LOCK_TIMEOUT)
         except psycopg.OperationalError:

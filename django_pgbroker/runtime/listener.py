@@ -5,7 +5,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 
 from psycopg.pq import PGnotify
 
@@ -155,7 +155,9 @@ class Background:
         listening = settings.listening_alias(alias) if settings.listen else None
         self.listener = Listener(listening, name, timeout) if listening else None
         self.shared = self.listener if self.listener and listening == alias else SharedConnection(alias, role, timeout)
-        self.borrow = self.shared.borrow
+
+    def borrow(self) -> AbstractContextManager[Gateway]:
+        return self.shared.borrow()
 
     def close(self, timeout_seconds: float = 0.0) -> None:
         self.shared.stop()

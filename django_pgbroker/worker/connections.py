@@ -1,13 +1,21 @@
 """The connections that a worker keeps: one for poll cycles, and one that all its other threads share."""
 
-from collections.abc import Callable
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+
+import psycopg
 
 from django_pgbroker import telemetry
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.connections import is_out_of_connections, open_gateway
 from django_pgbroker.runtime.listener import CHANNEL, POLLING_ADVICE, Background, worker_connections
 from django_pgbroker.runtime.notifier import close_notifier, flush_notifications
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.worker.options import WorkerOptions
+
+#: How long to use the poll connection after the server has refused the shared one, and how long to wait for it.
+_FALLBACK_SECONDS = 1.0
 
 
 class WorkerConnections(Background):
@@ -18,6 +26,10 @@ class WorkerConnections(Background):
         super().__init__(options.settings, options.database, options.name, f"heartbeat {options.name}", timeout)
         self._options = options
         self._poll: Gateway | None = None
+        #: The main thread holds the first, except in ``idle()``. The second keeps it from overtaking a borrower.
+        self._polling, self._turnstile = threading.Lock(), threading.Lock()
+        self._polling.acquire()
+        self._refused_until = 0.0
         self.count = 1 + len({self.shared, self.listener} - {None})
 
     def open(self) -> Gateway:
@@ -26,6 +38,36 @@ class WorkerConnections(Background):
         # Statements take milliseconds. The second timeout releases the row locks of a process that freezes.
         self._poll = open_gateway(alias, f"worker {name}", statement_timeout="10s", transaction_timeout="20s")
         return self._poll
+
+    @contextmanager
+    def borrow(self, *, within: float | None = None) -> Iterator[Gateway]:
+        """Use the shared connection. If it was lost and the server is full, use the poll connection between cycles."""
+        with ExitStack() as stack:
+            gateway = self._borrow_poll(stack) if time.monotonic() < self._refused_until else None
+            try:
+                gateway = gateway or stack.enter_context(self.shared.borrow(within=within))
+            except psycopg.OperationalError as error:
+                if not (is_out_of_connections(error) and (gateway := self._borrow_poll(stack))):
+                    raise
+                self._refused_until = time.monotonic() + _FALLBACK_SECONDS
+            yield gateway
+
+    def _borrow_poll(self, stack: ExitStack) -> Gateway | None:
+        with self._turnstile:
+            if not self._poll or self._poll.connection.closed or not self._polling.acquire(timeout=_FALLBACK_SECONDS):
+                return None
+        stack.callback(self._polling.release)
+        return self._poll
+
+    @contextmanager
+    def idle(self) -> Iterator[None]:
+        """Let other threads borrow the poll connection while the main thread waits."""
+        self._polling.release()
+        try:
+            yield
+        finally:
+            with self._turnstile:
+                self._polling.acquire()
 
     def start(self, on_notification: Callable[[str | None], None]) -> None:
         """Listen, and offer the shared connection to the rest of this process."""

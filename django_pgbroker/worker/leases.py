@@ -5,7 +5,6 @@ import random
 import threading
 import time
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
 from typing import Protocol
 
 from django_pgbroker import telemetry
@@ -152,14 +151,8 @@ class LeaseKeeper:
         """Send a heartbeat without waiting for the interval."""
         self._wakeup.set()
 
-    def renew_on(self, gateway: Gateway, owner: LeaseOwner) -> None:
-        """Send a heartbeat on another connection if one is due, because the server refuses the shared one."""
-        if (now := time.monotonic()) - self._renewed_at > self._heartbeat_seconds / 2:
-            self._send_heartbeat(owner, nullcontext(gateway))
-            self._renewed_at, self._tried_since = now, None
-
     def _run(self, owner: LeaseOwner) -> None:
-        wait, margin = 0.0, self._overdue_seconds - self._heartbeat_seconds
+        wait = 0.0
         while True:
             self._wakeup.wait(wait)
             # Cleared first, so that a call to request_heartbeat() during a heartbeat causes another one.
@@ -169,7 +162,7 @@ class LeaseKeeper:
             started = time.monotonic()
             self._tried_since = self.awake_clock() if self._tried_since is None else self._tried_since
             try:
-                self._send_heartbeat(owner, self._session.connections.borrow(within=margin / 2))
+                self._send_heartbeat(owner)
             except Exception as error:
                 self._fail(error)
                 wait = self._backoff.next_seconds()
@@ -180,8 +173,9 @@ class LeaseKeeper:
     def _next_interval(self) -> float:
         return self._heartbeat_seconds * (1 - _JITTER * random.random())  # noqa: S311 - jitter, not a secret
 
-    def _send_heartbeat(self, owner: LeaseOwner, connection: AbstractContextManager[Gateway]) -> None:
-        with connection as gateway:
+    def _send_heartbeat(self, owner: LeaseOwner) -> None:
+        margin = self._overdue_seconds - self._heartbeat_seconds
+        with self._session.connections.borrow(within=margin / 2) as gateway:
             self._renew(gateway, owner)
             running, is_draining = len(owner.running_ids()), self._state.stopping.drain.is_set()
             commands = record_heartbeat(

@@ -36,9 +36,9 @@ class Outage:
 
     def record(self, error: Exception) -> None:
         now, is_full = time.monotonic(), is_out_of_connections(error)
-        if is_full or not self.is_active or now - self._logged_at >= _REPEAT_SECONDS:
-            if not (is_full and self._is_full):
-                _log(error)
+        is_due = not self.is_active or now - self._logged_at >= _REPEAT_SECONDS
+        if (is_full and not self._is_full) or (is_due and not is_full):
+            _log(error)
             self._logged_at, self._is_full = now, is_full
         self.is_active = True
 

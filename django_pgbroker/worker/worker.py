@@ -269,9 +269,10 @@ class Worker:
     def _work_once(self, session: Session) -> None:
         self.health.record_iteration()
         deadlines = (self._run_groups.seconds_left, self._drain.seconds_left or None)
-        results, wakes = self._pacer.wait(
-            has_claims=bool(self._found), may_claim=self._may_claim(), deadlines=deadlines
-        )
+        with session.connections.idle():
+            results, wakes = self._pacer.wait(
+                has_claims=bool(self._found), may_claim=self._may_claim(), deadlines=deadlines
+            )
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         self._controller.apply_commands()
         for wake in wakes:
@@ -284,9 +285,6 @@ class Worker:
                 self._dispatch_claims()
                 self._suspects.release_waiting()
                 self._drain.step(is_busy=self._pacer.is_busy)
-            if self._keeper.lacks_connection and not self._state.in_flight.is_empty:
-                release_waiting(self._pools, self._state.in_flight)
-                self._keeper.renew_on(session.gateway, self._controller)
             if self._keeper.should_give_up(is_running=bool(self._pools.running_ids())):
                 self.stopping.request_drain()
             self._state.logs.save(session.gateway)
@@ -521,7 +519,7 @@ class Worker:
         """Record outcomes and release waiting jobs on the shared connection, whose heartbeats would keep them here."""
         in_flight, lost = self._state.in_flight, session.gateway
         self._outage.is_borrowing = True
-        with suppress(psycopg.Error), session.connections.borrow() as session.gateway:
+        with suppress(psycopg.Error), session.connections.shared.borrow() as session.gateway:
             in_flight.forget(recover_commit(session, in_flight.claims, in_flight.results))
             self._suspects.release_waiting()
             release_waiting(self._pools, in_flight)

@@ -58,6 +58,27 @@ def test_tasks_wait_after_one_has_failed_to_log_in(site):
         run_sql(f"reassign owned by {user} to current_user; drop role {user}")
 
 
+@pytest.mark.expects_errors("OperationalError")
+def test_tasks_keep_running_on_a_full_server_after_the_shared_connection_is_lost(site):
+    user, password = f"pgbroker_{token_hex(6)}", token_hex(8)
+    run_sql(f"create role {user} login password '{password}' in role current_user")
+    try:
+        worker = site.start(database={**database_of_this_run(), "USER": user, "PASSWORD": password})
+        site.call("add", 1, 1)
+        run_sql(f"alter role {user} connection limit 0")
+        run_sql(f"""
+            select pg_terminate_backend(pid, 60000) from pg_stat_activity
+            where usename = '{user}' and starts_with(application_name, 'pgbroker listener')
+        """)
+        assert final_state(site.send("query", "select 1")) is JobState.DEAD
+        results = [site.send("add", 1, number) for number in range(20)]
+        assert {final_state(each) for each in results} == {JobState.COMPLETED}
+        worker.send(signal.SIGTERM)
+        assert worker.wait() == 0
+    finally:
+        run_sql(f"reassign owned by {user} to current_user; drop role {user}")
+
+
 def test_three_workers_keep_two_connections_each_and_two_for_maintenance(site):
     database = {**database_of_this_run(), "OPTIONS": {"application_name": "django site"}}
     for _ in range(3):

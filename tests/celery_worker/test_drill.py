@@ -138,7 +138,10 @@ def test_kills_and_restarts_lose_no_task_and_leave_no_process(server, site, caps
     assert broker.redrive_jobs([job.id for job in dead.values()], actor="test").changed == len(dead)
     drill.wait_until(lambda: not Job.objects.exists(), "the dead letters have run")
     assert set(drill.count("end")) == set(drill.tasks)
-    assert not ArchivedJob.objects.exclude(state=JobState.COMPLETED).exists()
+    # A task that was killed just after retry() continues in a new job.
+    for job in ArchivedJob.objects.exclude(state=JobState.COMPLETED):
+        successor = max(jobs_for(f"celery:{job.arguments['task_id']}"), key=lambda each: each.id)
+        assert (job.state, successor.status()) == (JobState.CANCELLED, JobState.COMPLETED)
 
     for worker in drill.workers:
         worker.send(signal.SIGTERM)

@@ -183,7 +183,7 @@ CASES: dict[str, Case] = {
     "B060": Case(
         "a listener error causes a busy loop",
         (
-            "worker_processes/test_cut_connections.py::test_worker_waits_without_a_busy_loop_until_it_can_listen_again",
+            "worker_processes/test_cut_connections.py::test_worker_polls_without_a_busy_loop_until_it_can_listen_again",
             "known_bugs/test_long_outages.py::test_minute_without_a_listener_causes_no_busy_polling",
         ),
     ),

@@ -6,6 +6,7 @@ from collections import Counter
 from contextlib import nullcontext
 from datetime import timedelta
 from secrets import token_hex
+from unittest.mock import Mock
 
 import psycopg
 import pytest
@@ -199,17 +200,35 @@ def test_new_worker_without_both_connections_keeps_none_and_logs_once(
     wait_until(lambda: handle.status() is JobState.COMPLETED, "the job completes")
 
 
-@pytest.mark.parametrize("role", ["worker", "listener"])
-def test_worker_that_loses_a_connection_finishes_its_job_and_takes_no_other(
-    declare, opened, start, gate, rows, *, role
-):
+def test_worker_that_loses_its_shared_connection_continues_on_the_other(declare, opened, start, gate, rows, *, caplog):
+    calls = []
+    once = declare("tests.once", at_most_once=True)(lambda number: calls.append(number))  # noqa: PLW0108
+    first = declare("tests.gated", max_attempts=1)(gate.wait).enqueue()
+    start(concurrency=4)
+    gate.wait_until_arrived()
+    opened.refused = ("listener",)
+    cut(rows, "listener")
+    wait_until(lambda: opened.refusals, "it is refused")
+    wait_for_renewal()
+    # Their starts are recorded by another thread, which races with the poll cycles and the heartbeats.
+    once.enqueue_many([{"number": number} for number in range(300)])
+    wait_until(lambda: Job.objects.count() == 1, "the other jobs finish")
+    gate.open()
+    wait_until(lambda: first.status() is JobState.COMPLETED, "the first job completes")
+    assert sorted(calls) == list(range(300))
+    assert (caplog.text.count("listener.lost"), caplog.text.count("worker.database_lost")) == (1, 0)
+    opened.refused = ()
+    wait_until(lambda: "listener" in opened.names, "it listens again")
+
+
+def test_worker_that_loses_its_poll_connection_finishes_its_job_and_takes_no_other(declare, opened, start, gate, rows):
     gated = declare("tests.gated", max_attempts=1)(gate.wait)
     first = gated.enqueue()
-    worker = start(concurrency=2).worker
+    start(concurrency=2)
     gate.wait_until_arrived()
-    opened.refused = (role,)
-    cut(rows, role)
-    wait_until(lambda: opened.refusals and (role == "worker" or worker._keeper.lacks_connection), "it is refused")
+    opened.refused = ("worker",)
+    cut(rows, "worker")
+    wait_until(lambda: opened.refusals, "it is refused")
     wait_for_renewal()
     second = gated.enqueue()
     gate.open()
@@ -245,6 +264,18 @@ def test_maintenance_runs_on_the_shared_connection_of_a_full_server(declare, ope
     start_maintained()
     wait_until(Execution.objects.exists, "the scheduled job has run")
     assert opened.refusals
+
+
+def test_worker_whose_election_fails_says_so_and_runs_maintenance(
+    declare, opened, start_maintained, caplog, monkeypatch
+):
+    refused = Mock(side_effect=psycopg.errors.InsufficientPrivilege("permission denied"))
+    monkeypatch.setattr("django_pgbroker.maintenance.election.try_maintenance_lease", refused)
+    declare("tests.quick")(lambda: None)
+    start_maintained()
+    wait_until(lambda: refused.call_count > 1, "it has tried again")
+    assert "maintenance" in opened.names
+    assert caplog.text.count("maintenance.election_failed") == 1
 
 
 def test_two_workers_run_maintenance_and_another_takes_over(declare, opened, start_maintained):

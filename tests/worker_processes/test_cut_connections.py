@@ -78,7 +78,7 @@ def cpu_seconds(pid):
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def test_worker_waits_without_a_busy_loop_until_it_can_listen_again(tracker, rows):
+def test_worker_polls_without_a_busy_loop_until_it_can_listen_again(tracker, rows):
     rows.run("create role pgbroker_scenario login in role current_user")
     worker = ManageProcess(
         ("pgbroker_worker", "--concurrency", "1", "--no-maintenance"),
@@ -92,19 +92,19 @@ def test_worker_waits_without_a_busy_loop_until_it_can_listen_again(tracker, row
         wait_until(lambda: backend(rows, "listener"), "its threads have connected")
         rows.run("alter role pgbroker_scenario connection limit 0")
         cut(rows, "listener")
-        wait_until(lambda: worker.has_logged("lease.renewal_failed"), "it cannot reconnect")
+        wait_until(lambda: worker.has_logged("listener.lost"), "it cannot listen")
 
         # A busy loop uses a whole core. Load on the machine can only lower the share measured here.
         began, spent = time.monotonic(), cpu_seconds(worker.pid)
-        handle = tracker.enqueue(jobs.quick)
-        time.sleep(1.5)
+        for _ in range(6):
+            handle = tracker.enqueue(jobs.quick)
+            wait_until(lambda handle=handle: handle.status() is JobState.COMPLETED, "it polls")
         assert cpu_seconds(worker.pid) - spent < 0.5 * (time.monotonic() - began) + 0.1
         assert backend(rows, "listener") is None
         assert worker.output.count("listener.lost") == 1
 
         rows.run("alter role pgbroker_scenario connection limit -1")
         wait_until(lambda: backend(rows, "listener"), "it listens again")
-        wait_until(lambda: handle.status() is JobState.COMPLETED, "it runs jobs again")
         worker.send(signal.SIGTERM)
         assert worker.wait() == 0
     finally:

@@ -33,7 +33,7 @@ from django_pgbroker.domain.failures.no_retry import forbid_retry, refuse_repeat
 from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.domain.stops import Stop, StopKind
-from django_pgbroker.runtime.connections import describe_error, open_stateless_gateway
+from django_pgbroker.runtime.connections import describe_error, is_out_of_connections, open_stateless_gateway
 from django_pgbroker.runtime.payloads import load_arguments
 from django_pgbroker.store.errors import BrokerUnavailable
 from django_pgbroker.store.leases import record_starts
@@ -152,7 +152,6 @@ class CeleryPool:
                     check_at = now + _CHECK_SECONDS
                 self._save_retries()
                 wait_seconds = _CHECK_SECONDS if self._fill_slots() else _BUSY_SECONDS
-                self._is_failing = False
             except Exception as error:
                 self._fail(error)
             # Last, or the poll cycle could lock these jobs before their success is recorded.
@@ -224,8 +223,7 @@ class CeleryPool:
             return True
         try:
             if self._is_login_in_doubt:
-                open_stateless_gateway(self._options.database, "probe").connection.close()
-                self._is_login_in_doubt = False
+                self._test_login()
             loaded = [each for claim in claims.copy() if (each := self._load(claim, claims))]
             prefetched = [claim for claim in claims if not claim.has_begun]
             if prefetched and (self._succeeded or any(map(self._is_at_most_once, prefetched))):
@@ -236,10 +234,19 @@ class CeleryPool:
             for delivery in loaded:
                 self._track(delivery.claim)
             self._link.send(*loaded)
+            self._is_failing = False
         finally:
             refused = [claim for claim in claims if claim.lease_token not in self._delivered]
             self._backlog.extendleft(reversed(refused))
         return not refused
+
+    def _test_login(self) -> None:
+        try:
+            open_stateless_gateway(self._options.database, "probe").connection.close()
+        except psycopg.OperationalError as error:
+            if not is_out_of_connections(error):  # The next task may have a connection, or need none.
+                raise
+        self._is_login_in_doubt = False
 
     def _take_claims(self) -> list[ClaimedJob]:
         claims: list[ClaimedJob] = []
