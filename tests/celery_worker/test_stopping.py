@@ -65,6 +65,38 @@ def test_only_a_task_with_acks_late_runs_again(site, victim):
 
 
 @pytest.mark.extended
+def test_tasks_that_were_offered_behind_a_slow_one_return_to_their_queue(site):
+    with transaction.atomic():
+        for number in range(400):
+            site.send("work_late", number, 0, ignore_result=True)
+            if number == 299:
+                slow = site.send("wait_late", "slow")
+    site.start("-c 1")
+    site.wait_for("slow")
+    waiting = Job.objects.filter(state=JobState.PENDING, attempt=0)
+    wait_until(lambda: (ArchivedJob.objects.count(), waiting.count()) == (300, 100), "only the slow task is held")
+    broker.cancel_jobs(job_of(slow).id, actor="test")
+    assert final_state(slow) is JobState.CANCELLED
+    wait_until(lambda: not Job.objects.exists(), "the others have run")
+    assert sorted(int(each[4:]) for each in site.records if each.startswith("end ")) == list(range(400))
+
+
+@pytest.mark.extended
+def test_a_warm_shutdown_among_short_tasks_repeats_and_keeps_none(site):
+    with transaction.atomic():
+        for number in range(1500):
+            site.send("work_late" if number % 50 else "work", number, 0, ignore_result=True)
+    for goal in (250, 750, 1500):
+        worker = site.start("-c 2")
+        wait_until(lambda goal=goal: ArchivedJob.objects.count() >= goal, "it is busy")
+        worker.send(signal.SIGTERM)
+        assert worker.wait() == 0
+        assert not Job.objects.exclude(state=JobState.PENDING, attempt=0).exists()
+    assert sorted(int(each[4:]) for each in site.records if each.startswith("end ")) == list(range(1500))
+    assert ArchivedJob.objects.filter(state=JobState.COMPLETED).count() == 1500
+
+
+@pytest.mark.extended
 @pytest.mark.expects_errors("job.dead")
 def test_a_crash_leaves_at_most_one_task_per_slot_in_doubt(site):
     tasks, kills, slots = 3000, 3, 4

@@ -1,5 +1,6 @@
 """Pass one job to Celery's worker, and turn what happens to it into the job's outcome."""
 
+import time
 from collections.abc import Callable
 from typing import Any
 
@@ -36,6 +37,7 @@ class Delivery:
         self._eta = self._task.headers.get("eta")
         self._settled: tuple[bool, bool] | None = None
         self._is_arriving = False
+        self._begun_at = time.monotonic()
 
     def hand_over(self, channel: Any, callback: Callable[[Any], object]) -> None:
         task = self._task
@@ -105,4 +107,5 @@ class Delivery:
             result = result._replace(next_state=JobState.DEAD)
         if self.request and not finished.is_reported:
             worker_state.task_ready(self.request)
+        result = result._replace(run_microseconds=int((time.monotonic() - self._begun_at) * 1e6))
         self._on_finish(self, finished._replace(result=result))

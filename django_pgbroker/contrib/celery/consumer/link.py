@@ -15,6 +15,9 @@ from django_pgbroker.domain.states import JobState, Outcome
 _HEADER = struct.Struct("<I")
 _READ_BYTES = 65_536
 
+#: The most offers that wait for a slot. The worker reports when a third are left, so that one message has many tasks.
+MAX_OFFERS = 12
+
 
 class Link:
     """One end of the socket. Any thread can send, and so can a signal handler."""
@@ -114,6 +117,12 @@ class Capacity(NamedTuple):
     """How many tasks the worker can hold."""
 
     tasks: int
+    takes_offers: bool = False
+
+
+class OfferResult(NamedTuple):
+    lease_token: int
+    is_accepted: bool
 
 
 class Finished(NamedTuple):
@@ -153,6 +162,13 @@ class Deliver(NamedTuple):
     claim: ClaimedJob
     message: TaskMessage
     is_revoked: bool
+
+
+class Offer(NamedTuple):
+    """A task to run if a success frees a slot before the monotonic time ``expires_at``."""
+
+    task: Deliver
+    expires_at: float
 
 
 class Terminate(NamedTuple):

@@ -14,11 +14,14 @@ from django.db import OperationalError
 
 from django_pgbroker import telemetry
 from django_pgbroker.contrib.celery.consumer.link import (
+    MAX_OFFERS,
     Capacity,
     Closed,
     Deliver,
     Finished,
     Link,
+    Offer,
+    OfferResult,
     Ready,
     Resize,
     Terminate,
@@ -54,13 +57,16 @@ _COLLECT_SECONDS = 0.05
 #: The pause before a locked job is tried again. A heartbeat locks all jobs for about this long.
 _BUSY_SECONDS = 0.005
 
+#: How long an offer lasts. Only a task that was shorter than this leads to one.
+_OFFER_SECONDS = 0.03
+
 
 class CeleryPool:
     """A ``Pool`` whose handlers run in Celery's worker. One thread of the sidecar does its work.
 
     A job's start is committed before Celery gets it, together with the success of the job whose slot it takes. So after
     a crash, no task that has started looks as if it hadn't, and at most one task per slot is in doubt. Tasks with
-    ``acks_late`` may run twice, so they skip that commit.
+    ``acks_late`` may run twice, so they skip that commit. Short ones are also offered before their slot is free.
     """
 
     kind = ExecutorKind.PROCESS
@@ -89,12 +95,15 @@ class CeleryPool:
         self._running: dict[int, Running] = {}
         #: The fencing tokens of the jobs that occupy a slot, including abandoned ones.
         self._delivered: set[int] = set()
+        #: By fencing token, the jobs that Celery's worker has neither accepted nor declined yet.
+        self._offered: dict[int, ClaimedJob] = {}
+        self._max_offers = self._short_successes = 0
         self._retries: deque[tuple[ClaimedJob, str, AttemptResult]] = deque()
         self._results: list[AttemptResult] = []
         #: The latest successes whose slots no recorded start has taken yet.
         self._succeeded: list[ClaimedJob] = []
         self._borrow = session.connections.borrow
-        self._report_at = 0.0
+        self._report_at = self._offers_expire_at = 0.0
         #: Whether a task has failed with what may be a refused login. The next tasks wait until a login succeeds.
         self._is_login_in_doubt = False
         self._is_failing = self._is_closed = self._has_worker_exited = False
@@ -146,12 +155,13 @@ class CeleryPool:
         wait_seconds, check_at = _CHECK_SECONDS, 0.0
         while not self._is_closed:
             try:
-                self._listen(min(wait_seconds, _COLLECT_SECONDS) if self._results else wait_seconds)
+                self._listen(min(wait_seconds, _COLLECT_SECONDS) if self._results or self._offered else wait_seconds)
                 if (now := time.monotonic()) >= check_at:
                     self._check()
                     check_at = now + _CHECK_SECONDS
                 self._save_retries()
                 wait_seconds = _CHECK_SECONDS if self._fill_slots() else _BUSY_SECONDS
+                self._offer()
             except Exception as error:
                 self._fail(error)
             # Last, or the poll cycle could lock these jobs before their success is recorded.
@@ -181,8 +191,13 @@ class CeleryPool:
         match message:
             case Finished():
                 self._finish(message)
+            case OfferResult(lease_token, is_accepted=True):
+                self._track(self._offered.pop(lease_token))
+            case OfferResult(lease_token) if lease_token in self._offered:
+                self._backlog.appendleft(self._offered.pop(lease_token))
+                self._short_successes = 0
             case Capacity():
-                self.capacity = message.tasks
+                self.capacity, self._max_offers = message.tasks, MAX_OFFERS if message.takes_offers else 0
                 self._state.inbox.wake()
             case Terminate():
                 self._terminate(message)
@@ -191,6 +206,8 @@ class CeleryPool:
 
     def _close(self, started: set[int]) -> None:
         self._has_worker_exited = True
+        self._results += map(release, self._offered.values())
+        self._offered.clear()
         for claim, *_ in self.running():
             result = self._decide_loss(claim) if claim.lease_token in started else release(claim)
             self._finish(Finished(result, is_reported=False))
@@ -218,7 +235,7 @@ class CeleryPool:
 
     def _fill_slots(self) -> bool:
         """Deliver a job for each free slot. Return ``False`` if some were locked, and have to wait."""
-        claims = self._take_claims()
+        claims = self._take_claims(self.capacity)
         if not claims:
             return True
         try:
@@ -248,12 +265,32 @@ class CeleryPool:
                 raise
         self._is_login_in_doubt = False
 
-    def _take_claims(self) -> list[ClaimedJob]:
+    def _offer(self) -> None:
+        """Save each slot the wait for this thread between two short tasks."""
+        if self._offered and time.monotonic() > self._offers_expire_at:
+            self._link.send(None)  # Any message makes the worker decline the expired offers.
+        if not self._short_successes or self._succeeded or self._is_login_in_doubt:
+            return
+        claims = self._take_claims(self.capacity + self._short_successes, is_offer=True)
+        try:
+            for claim in claims.copy():
+                if task := self._load(claim, claims):
+                    self._offered[claim.lease_token] = claims.pop(0)
+                    self._offers_expire_at = time.monotonic() + _OFFER_SECONDS
+                    self._link.put(Offer(task, self._offers_expire_at))
+        finally:
+            self._backlog.extendleft(reversed(claims))
+            self._link.flush()
+
+    def _take_claims(self, limit: int, *, is_offer: bool = False) -> list[ClaimedJob]:
         claims: list[ClaimedJob] = []
-        while self._backlog and len(claims) + len(self._delivered) < self.capacity:
+        while self._backlog and len(claims) + len(self._delivered) + len(self._offered) < limit:
             try:
                 claim = self._backlog.popleft()
             except IndexError:
+                break
+            if is_offer and (claim.has_begun or claim.key_ids or self._is_at_most_once(claim)):
+                self._backlog.appendleft(claim)
                 break
             if self._has_worker_exited or not self._may_begin(claim) or self._job_link.find_stop(claim.lease_token):
                 self._results.append(release(claim))
@@ -301,7 +338,10 @@ class CeleryPool:
         if (running := self._running.pop(result.lease_token, None)) is None:
             return
         claim = running.claim
-        result = result._replace(run_microseconds=int((time.monotonic() - running.begun_at) * 1_000_000))
+        if not result.run_microseconds:
+            result = result._replace(run_microseconds=int((time.monotonic() - running.begun_at) * 1_000_000))
+        is_short = result.outcome is Outcome.COMPLETED and result.run_microseconds < _OFFER_SECONDS * 1e6
+        self._short_successes = min(self._short_successes + 1, self._max_offers) if is_short else 0
         if result.outcome is not Outcome.COMPLETED or claim.key_ids:
             self._report_at = 0.0
         if result.outcome is Outcome.COMPLETED:

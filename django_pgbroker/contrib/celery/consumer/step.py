@@ -82,6 +82,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         self._command_receiver: Callable[[str], Any] | None = None
         self._commands: deque[str] = deque()
         self._deliveries: dict[str, Delivery] = {}
+        self._offers: deque[tuple[Link, messages.Offer]] = deque()
         #: The tags of the tasks that wait inside Celery without taking a slot, as for a batch.
         self._waiting: set[str] = set()
         #: Each task's rate limit, as the sidecar knows it.
@@ -130,12 +131,13 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         for link in self._links:
             hub.add_reader(link.fileno(), self._read, link)
             if worker.pool.uses_semaphore:  # The pool prefork, which reports its tasks in this loop.
-                hub.on_tick.add(link.flush)
+                hub.on_tick.add(lambda link=link: len(self._offers) > messages.MAX_OFFERS / 3 or link.flush())
                 self._is_flushed_by_loop = True
 
     def close(self, worker: Any) -> None:
         """Celery's event loop has ended, but its tasks can run for much longer, and can still be cancelled."""
         is_prefork, self._is_closing, self._is_flushed_by_loop = self._is_flushed_by_loop, True, False
+        self._answer_offers()
         for link in self._links:
             link.flush()
         self._control.send(messages.Draining())
@@ -219,6 +221,8 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
             match message:
                 case messages.Deliver():
                     self._deliver(link, message)
+                case messages.Offer():
+                    self._offers.append((link, message))
                 case messages.Terminate():
                     self._terminate(link, message)
                 case messages.Command():
@@ -232,6 +236,19 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
                     self._has_sidecar_stopped = True
                     if not self._is_closing:
                         raise WorkerShutdown(0)
+        self._answer_offers()
+
+    def _answer_offers(self, *, may_accept: bool = True) -> None:
+        while self._offers:
+            if not (may_accept and self._is_flushed_by_loop and time.monotonic() < self._offers[0][1].expires_at):
+                link, offer = self._offers.pop()  # Each goes to the front of the backlog, so this keeps their order.
+                link.send(messages.OfferResult(offer.task.claim.lease_token, is_accepted=False))
+            elif len(self._deliveries) < self._capacity:
+                link, offer = self._offers.popleft()
+                link.put(messages.OfferResult(offer.task.claim.lease_token, is_accepted=True))
+                self._deliver(link, offer.task)
+            else:
+                return
 
     def _run_commands(self) -> None:
         """Commands can arrive before Celery listens for them."""
@@ -307,6 +324,8 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
             self._waiting.discard(delivery.tag)
             self._update_capacity()
             (delivery.link.put if self._is_flushed_by_loop else delivery.link.send)(finished)
+            if self._is_flushed_by_loop:
+                self._answer_offers(may_accept=finished.result.outcome is Outcome.COMPLETED)
 
     def _update(self) -> None:
         """Pass on what a control command, or the start of the worker, may have changed."""
@@ -335,7 +354,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         if capacity != self._capacity:
             self._capacity = capacity
             for link in self._links[1:]:
-                link.send(messages.Capacity(capacity))
+                link.send(messages.Capacity(capacity, takes_offers=self._is_flushed_by_loop))
 
     # -------------------------------------------------------------------------------------------- Celery's signals
 
