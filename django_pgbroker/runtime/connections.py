@@ -23,6 +23,9 @@ from django_pgbroker.store.sessions import FROZEN_SECONDS
 #: A connection that is only needed for jobs is closed after this idle time. Reconnecting takes milliseconds.
 IDLE_SECONDS = 30.0
 
+#: The default size of psycopg's pool.
+POOL_SIZE = 4
+
 #: PostgreSQL keeps 63 bytes of an application name.
 _NAME_LIMIT = 63
 

@@ -7,6 +7,7 @@ from typing import Any
 from django.db import connections
 from django.db.backends.postgresql.base import DatabaseWrapper
 
+from django_pgbroker.runtime.connections import POOL_SIZE
 from django_pgbroker.runtime.django_internals import connection_pools
 
 #: Connections that a fork inherited. Kept so that no destructor closes the parent's session.
@@ -24,6 +25,15 @@ def close_pools() -> None:
     for wrapper in connections.all(initialized_only=True):
         if wrapper.connection is None and wrapper.alias in connection_pools(wrapper):
             wrapper.close_pool()  # type: ignore[attr-defined]
+
+
+def keep_pools_empty() -> None:
+    """In a fork that rarely uses Django's connections, make its pools close those that are idle."""
+    for alias, database in connections.settings.items():
+        if (pool := database["OPTIONS"].get("pool")) and connections[alias].vendor == "postgresql":
+            sizes = pool if isinstance(pool, dict) else {}
+            most = sizes.get("max_size") or sizes.get("min_size") or POOL_SIZE
+            database["OPTIONS"]["pool"] = {**sizes, "min_size": 0, "max_size": most, "max_idle": 2.0}
 
 
 def _detach_inherited_connections() -> None:

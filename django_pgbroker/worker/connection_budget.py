@@ -9,6 +9,7 @@ from django.db import connections
 from django_pgbroker.domain.errors import ConfigurationError, InvalidOption
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.connections import POOL_SIZE
 from django_pgbroker.runtime.poolers import Pooler
 from django_pgbroker.runtime.shared_sessions import read_limits
 from django_pgbroker.store.sessions import ConnectionLimit
@@ -21,9 +22,6 @@ MAINTENANCE_PROCESSES = 2
 
 #: Web processes and commands need this many connections, or half of a smaller limit.
 _HEADROOM = 10
-
-#: The default size of psycopg's pool.
-_POOL_SIZE = 4
 
 _HOW_TO_RAISE = {
     "server": "raise the server's max_connections",
@@ -156,7 +154,7 @@ def _count_handler_connections(concurrency: int, pool: Mapping[str, Any] | bool 
     if not pool or not concurrency:
         return concurrency
     sizes = pool if isinstance(pool, Mapping) else {}
-    lowest: int = sizes.get("min_size", _POOL_SIZE)
+    lowest: int = sizes.get("min_size", POOL_SIZE)
     highest: int = sizes.get("max_size") or lowest
     return max(lowest, min(concurrency, highest))
 

@@ -8,6 +8,7 @@ import pytest
 from django.db import connection
 
 from django_pgbroker import JobState
+from django_pgbroker.models import Worker
 from tests.celery_worker.workers import final_state
 from tests.fault_injection.proxy import Proxy
 from tests.maintenance.waiting import wait_until
@@ -58,29 +59,46 @@ def test_tasks_wait_after_one_has_failed_to_log_in(site):
         run_sql(f"reassign owned by {user} to current_user; drop role {user}")
 
 
-@pytest.mark.expects_errors("OperationalError")
-def test_tasks_keep_running_on_a_full_server_after_the_shared_connection_is_lost(site):
+@pytest.fixture
+def limited(site):
+    """The settings of a role that connection limits apply to."""
     user, password = f"pgbroker_{token_hex(6)}", token_hex(8)
     run_sql(f"create role {user} login password '{password}' in role current_user")
-    try:
-        worker = site.start(database={**database_of_this_run(), "USER": user, "PASSWORD": password})
-        site.call("add", 1, 1)
-        run_sql(f"alter role {user} connection limit 0")
-        run_sql(f"""
-            select pg_terminate_backend(pid, 60000) from pg_stat_activity
-            where usename = '{user}' and starts_with(application_name, 'pgbroker listener')
-        """)
-        assert final_state(site.send("query", "select 1")) is JobState.DEAD
-        results = [site.send("add", 1, number) for number in range(20)]
-        assert {final_state(each) for each in results} == {JobState.COMPLETED}
+    yield {**database_of_this_run(), "USER": user, "PASSWORD": password}
+    for worker in site.workers:
         worker.send(signal.SIGTERM)
-        assert worker.wait() == 0
-    finally:
-        run_sql(f"reassign owned by {user} to current_user; drop role {user}")
+    statuses = {worker.wait() for worker in site.workers}
+    run_sql(f"reassign owned by {user} to current_user; drop role {user}")
+    assert statuses == {0}
 
 
-def test_three_workers_keep_two_connections_each_and_two_for_maintenance(site):
-    database = {**database_of_this_run(), "OPTIONS": {"application_name": "django site"}}
+@pytest.mark.expects_errors("OperationalError")
+def test_tasks_keep_running_on_a_full_server_after_the_shared_connection_is_lost(site, limited):
+    site.start(database=limited)
+    site.call("add", 1, 1)
+    run_sql(f"alter role {limited['USER']} connection limit 0")
+    run_sql(f"""
+        select pg_terminate_backend(pid, 60000) from pg_stat_activity
+        where usename = '{limited["USER"]}' and starts_with(application_name, 'pgbroker listener')
+    """)
+    assert final_state(site.send("query", "select 1")) is JobState.DEAD
+    results = [site.send("add", 1, number) for number in range(20)]
+    assert {final_state(each) for each in results} == {JobState.COMPLETED}
+
+
+def test_a_task_on_our_worker_says_that_it_waits_for_a_connection(site, limited):
+    worker = site.run("pgbroker_worker", "--child-processes", "1", program=("manage.py",), database=limited)
+    wait_until(Worker.objects.exists, "it has connected")
+    run_sql(f"alter role {limited['USER']} connection limit 0")
+    result = site.send("add", 1, 1)
+    wait_until(lambda: worker.has_logged("job.connection_unavailable"), "it says why the task waits")
+    run_sql(f"alter role {limited['USER']} connection limit -1")
+    assert final_state(result) is JobState.COMPLETED
+
+
+@pytest.mark.parametrize("options", [{}, {"pool": True}], ids=["plain", "pool"])
+def test_three_workers_keep_two_connections_each_and_two_for_maintenance(site, options):
+    database = {**database_of_this_run(), "OPTIONS": {"application_name": "django site", **options}}
     for _ in range(3):
         site.start(database=database)
     site.call("add", 1, 1)

@@ -35,6 +35,7 @@ from django_pgbroker.domain.stops import JobStopped
 from django_pgbroker.operations.databases import list_open_transactions
 from django_pgbroker.store.errors import BrokerUnavailable
 from django_pgbroker.worker.handlers.context import JobContext
+from django_pgbroker.worker.handlers.postponing import DatabaseNeeded
 
 
 def run_task(ctx: JobContext, task: Any, arguments: Mapping[str, str]) -> str | None:
@@ -105,7 +106,7 @@ def _receive(ctx: JobContext, task: Any, message: TaskMessage) -> Any:
     try:
         is_cancelled = is_revoked(message, ctx._claim)
     except BrokerUnavailable as error:
-        raise Snooze(5, "could not check whether the task was revoked") from error
+        raise DatabaseNeeded(5, "could not check whether the task was revoked") from error
     # The job option ``expires`` runs no code, so the result would stay PENDING and a chord would wait forever.
     is_expired = request.expires is not None and request.expires < datetime.now(UTC)
     if is_cancelled or is_expired:

@@ -54,7 +54,13 @@ from django_pgbroker.worker.handlers.hygiene import (
 from django_pgbroker.worker.handlers.interruption import Region
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, JobLink
 from django_pgbroker.worker.handlers.middleware import load_chain
-from django_pgbroker.worker.handlers.postponing import ConnectionWaits, KeyMissing, KeyWaits, pause_seconds
+from django_pgbroker.worker.handlers.postponing import (
+    ConnectionWaits,
+    DatabaseNeeded,
+    KeyMissing,
+    KeyWaits,
+    pause_seconds,
+)
 from django_pgbroker.worker.handlers.steps import StepStore
 
 
@@ -342,9 +348,10 @@ class Executor:
                 return error.result
             if type(error) is KeyMissing:
                 return self._key_waits.postpone(self._directory.identify(claim), claim, str(error))
-            may_repeat = may_repeat or asks_for_retry(error, job_type.error_rules)
+            cause = (error.__cause__ or error) if type(error) is DatabaseNeeded else error
+            may_repeat = may_repeat or cause is not error or asks_for_retry(error, job_type.error_rules)
             if may_repeat and (
-                postponed := self._connection_waits.postpone(self._directory.identify(claim), claim, error)
+                postponed := self._connection_waits.postpone(self._directory.identify(claim), claim, cause)
             ):
                 return postponed
             self._connection_waits.note(error)

@@ -9,6 +9,7 @@ from django.db import connections
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.attempt_results import REASON_LIMIT
+from django_pgbroker.domain.directives import Snooze
 from django_pgbroker.domain.failures.tracebacks import walk_leaves
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.payload import sanitise_text
@@ -31,6 +32,10 @@ _LOG_INTERVAL_SECONDS = 60.0
 
 class KeyMissing(Exception):
     """The job's own arguments cannot be decrypted. An ``EncryptionKeyUnavailable`` from its handler is a failure."""
+
+
+class DatabaseNeeded(Snooze):
+    """A query before the project's code failed. If its ``__cause__`` is a refusal, even an at-most-once job waits."""
 
 
 class KeyWaits:
