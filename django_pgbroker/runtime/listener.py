@@ -4,6 +4,7 @@ import select
 import socket
 import threading
 import time
+from collections import deque
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
 
@@ -36,6 +37,11 @@ POLLING_ADVICE = (
 #: How often to check an idle connection. A half-open connection never raises an error by itself.
 _PROBE_SECONDS = 10.0
 
+#: Each response to a borrower wakes the thread. After this many borrowers within this time, it pauses for as long,
+#: because their statements receive the notifications too.
+_BUSY_BORROWERS = 5
+_BUSY_SECONDS = 0.03
+
 
 def cancel_payload(job_id: int) -> str:
     """Return the payload that asks a worker to cancel a running job."""
@@ -63,6 +69,11 @@ class Listener(SharedConnection):
         #: Whether the latest connection can't listen, because it shares its session.
         self.is_pooled = False
         self._connected_at = 0.0
+        self._borrowed_at = deque([0.0], maxlen=_BUSY_BORROWERS)
+
+    def borrow(self, *, within: float | None = None) -> AbstractContextManager[Gateway]:  # type: ignore[override]
+        self._borrowed_at.append(time.monotonic())
+        return super().borrow(within=within)
 
     def listen(self, channel: str, wake: Callable[[str | None], None]) -> None:
         """Call ``wake`` with each payload, and with ``None`` if some may have been missed. Borrowers call it too."""
@@ -97,7 +108,7 @@ class Listener(SharedConnection):
     def _listen(self) -> None:
         is_readable = True
         while not self._stopped.is_set():
-            with self.borrow() as gateway:
+            with super().borrow() as gateway:
                 for channel in self._receivers.keys() - self._channels:
                     self._subscribe(gateway, channel)
                 pgconn = gateway.connection.pgconn
@@ -110,6 +121,8 @@ class Listener(SharedConnection):
                     self._disconnect()  # Test the pooler again.
                     continue
                 fileno = pgconn.socket
+            if time.monotonic() - self._borrowed_at[0] < _BUSY_SECONDS:
+                self._stopped.wait(_BUSY_SECONDS)
             is_readable = self._wait(fileno)
 
     def _connect(self) -> Gateway:

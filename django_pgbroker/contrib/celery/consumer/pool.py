@@ -271,6 +271,8 @@ class CeleryPool:
             self._link.send(None)  # Any message makes the worker decline the expired offers.
         if not self._short_successes or self._succeeded or self._is_login_in_doubt:
             return
+        if any(self._must_report_promptly(each.claim) for each in self.running()):  # Offers delay all reports.
+            return
         claims = self._take_claims(self.capacity + self._short_successes, is_offer=True)
         try:
             for claim in claims.copy():
@@ -289,7 +291,7 @@ class CeleryPool:
                 claim = self._backlog.popleft()
             except IndexError:
                 break
-            if is_offer and (claim.has_begun or claim.key_ids or self._is_at_most_once(claim)):
+            if is_offer and (claim.has_begun or self._must_report_promptly(claim)):
                 self._backlog.appendleft(claim)
                 break
             if self._has_worker_exited or not self._may_begin(claim) or self._job_link.find_stop(claim.lease_token):
@@ -324,6 +326,9 @@ class CeleryPool:
     def _is_at_most_once(self, claim: ClaimedJob) -> bool:
         return self._directory.job_types[claim.job_type_id].at_most_once
 
+    def _must_report_promptly(self, claim: ClaimedJob) -> bool:
+        return bool(claim.key_ids) or self._is_at_most_once(claim)
+
     def _track(self, claim: ClaimedJob) -> None:
         self._delivered.add(claim.lease_token)
         # Celery enforces the time limit. No other worker repeats an at-most-once task, so an outage needn't stop it.
@@ -341,6 +346,7 @@ class CeleryPool:
         if not result.run_microseconds:
             result = result._replace(run_microseconds=int((time.monotonic() - running.begun_at) * 1_000_000))
         is_short = result.outcome is Outcome.COMPLETED and result.run_microseconds < _OFFER_SECONDS * 1e6
+        is_short = is_short and not self._must_report_promptly(claim)
         self._short_successes = min(self._short_successes + 1, self._max_offers) if is_short else 0
         if result.outcome is not Outcome.COMPLETED or claim.key_ids:
             self._report_at = 0.0

@@ -131,15 +131,19 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         for link in self._links:
             hub.add_reader(link.fileno(), self._read, link)
             if worker.pool.uses_semaphore:  # The pool prefork, which reports its tasks in this loop.
-                hub.on_tick.add(lambda link=link: len(self._offers) > messages.MAX_OFFERS / 3 or link.flush())
+                hub.on_tick.add(self._flush_links)
                 self._is_flushed_by_loop = True
+
+    def _flush_links(self) -> None:
+        if len(self._offers) <= messages.MAX_OFFERS / 3:
+            for link in self._links:
+                link.flush()
 
     def close(self, worker: Any) -> None:
         """Celery's event loop has ended, but its tasks can run for much longer, and can still be cancelled."""
         is_prefork, self._is_closing, self._is_flushed_by_loop = self._is_flushed_by_loop, True, False
         self._answer_offers()
-        for link in self._links:
-            link.flush()
+        self._flush_links()
         self._control.send(messages.Draining())
         # Celery is about to forget the tasks that no child has accepted yet, although the children would run them.
         deadline = time.monotonic() + (_ACCEPT_SECONDS if is_prefork and not worker_state.should_terminate else 0)
@@ -354,7 +358,7 @@ class JobConsumer(bootsteps.StartStopStep):  # type: ignore[misc]
         if capacity != self._capacity:
             self._capacity = capacity
             for link in self._links[1:]:
-                link.send(messages.Capacity(capacity, takes_offers=self._is_flushed_by_loop))
+                link.send(messages.Capacity(capacity, takes_offers=worker.pool.uses_semaphore))
 
     # -------------------------------------------------------------------------------------------- Celery's signals
 
