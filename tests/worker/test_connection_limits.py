@@ -5,6 +5,7 @@ import threading
 from collections import Counter
 from contextlib import nullcontext
 from datetime import timedelta
+from queue import SimpleQueue
 from secrets import token_hex
 from unittest.mock import Mock
 
@@ -17,6 +18,7 @@ from django_pgbroker import Discard
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Execution, Job, Queue, Worker
 from django_pgbroker.runtime import notifier
+from django_pgbroker.runtime.listener import Listener
 from django_pgbroker.service.assembly import WorkerService
 from django_pgbroker.worker import recovery
 from django_pgbroker.worker.connection_budget import fit_connections
@@ -253,6 +255,21 @@ def test_slow_statement_on_the_shared_connection_yields_to_a_renewal(declare, op
     wait_for_renewal()
     gate.open()
     wait_until(lambda: handle.status() is JobState.COMPLETED, "the job completes")
+
+
+def test_notifications_arrive_during_and_after_heavy_use_of_the_shared_connection(opened, rows):
+    listener, received = Listener("default", "busy"), SimpleQueue()
+    listener.listen("busy", received.put)
+    try:
+        assert received.get(timeout=60) is None
+        for number in range(50):
+            with listener.borrow() as gateway:
+                gateway.connection.execute("select 1")
+            rows.run("select pg_notify('busy', %s)", str(number))
+        assert [int(received.get(timeout=60)) for _ in range(50)] == list(range(50))
+    finally:
+        listener.stop()
+        listener.thread.join(60)
 
 
 def test_maintenance_runs_on_the_shared_connection_of_a_full_server(declare, opened, start_maintained, rows):
