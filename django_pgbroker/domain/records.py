@@ -60,7 +60,6 @@ class PollStatus(NamedTuple):
         token_seconds: The time until a rate limit lets another job of the queue start.
         parked, without_slot, busy_keys: Counts of the reasons why jobs were not admitted.
         first_orders: The first ``claim_order`` that the claim found, by tenant ID. The key ``"0"`` is for all others.
-        due_seconds: The time until the next scheduled job is due, if the poll asked for it.
     """
 
     is_fair: bool
@@ -72,7 +71,6 @@ class PollStatus(NamedTuple):
     parked_type_ids: frozenset[int] = frozenset()
     claim_seconds: float = 0.0
     first_orders: dict[str, float | None] | None = None
-    due_seconds: float | None = None
 
 
 class ErrorRecord(NamedTuple):

@@ -45,6 +45,7 @@ class Worker(models.Model):
     at_most_once_type_ids = IdentifierList(null=True, blank=True)
     maintenance_group = models.BigIntegerField(null=True, blank=True)
     maintains_until = UTCDateTimeField(null=True, blank=True)
+    wake_groups = IdentifierList(null=True, blank=True)
 
     objects = BrokerManager.from_queryset(WorkerQuerySet)()
 

@@ -122,7 +122,7 @@ class Notifier:
             try:
                 _send(due, gateways)
             except Exception as error:
-                _log_failure(error)
+                log_failure(error)
                 _close(gateways)
                 time.sleep(_PAUSE_AFTER_ERROR_SECONDS)
             if not due:
@@ -175,10 +175,10 @@ def notify_workers(alias: str, queue: str, connection: BaseDatabaseWrapper | Non
         else:
             _notifier.add(notification)
     except (ConnectionDoesNotExist, RuntimeError) as error:  # A thread can't always be started.
-        _log_failure(error, queue=queue)
+        log_failure(error, queue=queue)
 
 
-def _log_failure(error: Exception, **fields: Any) -> None:
+def log_failure(error: Exception, **fields: Any) -> None:
     message = f"Could not notify workers. They will find the jobs by polling. Error: {error}"
     telemetry.debug("notify.failed", message.strip(), **fields)
 

@@ -20,7 +20,7 @@ gate as materialized (
 -- name: claim_only_job
 -- purpose: lease a queue's job if this worker can take no other, and no scheduled job is about to be due
 -- params:  queue_id bigint, job_type_ids bigint[], lease_seconds float8, worker_id bigint, registration text,
---          versions bigint[], most_suspicion bigint (all as for claim_jobs), due_from float8 (as for read_poll_status),
+--          versions bigint[], most_suspicion bigint (all as for claim_jobs), due_from float8 (an epoch time),
 --          due_seconds float8 (how far to look ahead)
 -- returns: a ClaimedJob, or no row
 -- moves:   pending -> running

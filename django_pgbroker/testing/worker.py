@@ -166,7 +166,6 @@ class InlineWorker:
                 is_woken=False,
                 admits=True,
                 fair_turn=poller.limits.next_turn(),
-                reads_status=True,
             )
             [found] = run_cycle(self._session, (), [poll]).found
             assert found.status is not None

@@ -2,7 +2,8 @@
 
 One job passes through these modules. The main loop in ``worker`` drives all but step 4.
 
-1. ``pacing`` decides when to poll, and ``fetching`` which queues to poll and how many jobs to claim.
+1. ``pacing`` decides when to poll, and ``fetching`` which queues to poll and how many jobs to claim. Among
+   several workers, ``waking`` chooses one for each notification.
 2. ``cycle`` claims the job in a poll cycle, one short transaction on the connection that ``session`` holds.
 3. ``claims`` tracks it as in flight, and ``leases`` renews its lease from then on.
 4. One of the ``pools`` (threads, asyncio or child processes) starts it. ``handlers.executor`` calls the handler and

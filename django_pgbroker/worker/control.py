@@ -19,6 +19,7 @@ from django_pgbroker.worker.session import Session
 from django_pgbroker.worker.stacks import StackRecorder
 from django_pgbroker.worker.state import WorkerState
 from django_pgbroker.worker.timeouts import TimeoutMonitor
+from django_pgbroker.worker.waking.coordinator import Coordinator
 
 _LEASE_LOST = Stop(StopKind.LOST, "lease lost")
 _STALLED = Stop(StopKind.TIMED_OUT, "heartbeat timeout exceeded")
@@ -43,6 +44,7 @@ class Controller:
         dispatcher: Dispatcher,
         timeouts: TimeoutMonitor,
         stacks: StackRecorder,
+        coordinator: Coordinator,
     ) -> None:
         self._session = session
         self._state = state
@@ -51,6 +53,7 @@ class Controller:
         self._dispatcher = dispatcher
         self._timeouts = timeouts
         self._stacks = stacks
+        self._coordinator = coordinator
         self._requested: tuple[int | None, frozenset[str]] = (None, frozenset())
         self._size: int | None = None
         self._paused: frozenset[str] = frozenset()
@@ -76,7 +79,7 @@ class Controller:
             return
         job_id = read_cancel(payload)
         if job_id is None:
-            self._state.inbox.wake(payload)
+            self._coordinator.on_notification(payload)
         elif self._state.in_flight.find(job_id):
             self._keeper.request_heartbeat()
 

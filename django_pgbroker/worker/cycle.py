@@ -69,7 +69,7 @@ class PollResult:
             self._promotion = send_promote_jobs(
                 gateway,
                 poller.queue_id,
-                poll.batch,
+                poll.batch + poll.spare,
                 poll.promote_lower_bound,
                 poller.retry_share,
                 claim_lower_bound=poll.lower_bound,
@@ -106,8 +106,8 @@ class PollResult:
             self._claims.append(self._admission.claims)
             if poller.batches_sequences:
                 self._claims.append(send_claim_followers(gateway, claim_params(**options), poller.chunk))
-        if poll.reads_status:
-            self._status = send_read_poll_status(gateway, poller.queue_id, poll.due_lower_bound, is_bounded=is_slow)
+        if not (poll.shortcut or poll.is_prefetch):
+            self._status = send_read_poll_status(gateway, poller.queue_id, is_bounded=is_slow)
 
     def __len__(self) -> int:
         return sum(cursor.rowcount for cursor in self._claims)

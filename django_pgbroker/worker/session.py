@@ -41,6 +41,7 @@ from django_pgbroker.store.workers import (
 from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.worker.connections import WorkerConnections
 from django_pgbroker.worker.fetching.poller import QueuePoller
+from django_pgbroker.worker.fetching.schedule import Share
 from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.options import WorkerOptions
 
@@ -231,13 +232,13 @@ class Session:
         for poller in self.pollers:
             if poller.queue_id in queue_ids and poller.limits.has_seen_limited_jobs:
                 poller.limits.expect_limited_jobs(now)
-                poller.next_poll_at = now
+                poller.schedule.set_claim(now)
 
-    def expect_dependents(self, queues: Container[str], now: float) -> None:
+    def expect_dependents(self, queues: Container[str], jobs: int, now: float) -> None:
         """Poll these queues now, so that the poll cycle that unblocks jobs also claims them."""
         for poller in self.pollers:
             if poller.name in queues:
-                poller.next_poll_at = now
+                poller.schedule.expect_share(Share(jobs), now)
 
     def has_unfinished_work(self) -> bool:
         """Return whether a queue has jobs that this worker could run, now or later."""

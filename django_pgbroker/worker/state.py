@@ -23,9 +23,10 @@ _UNFINISHED = (Outcome.RELEASED, Outcome.INTERRUPTED)
 
 
 class Wake(NamedTuple):
-    """A request to poll one queue, or all queues."""
+    """A request to poll one queue, or all queues. Without ``polls``, it only wakes the main thread."""
 
     queue: str | None = None
+    polls: bool = True
 
 
 class Inbox:

@@ -45,6 +45,7 @@ from django_pgbroker.worker.stacks import StackRecorder
 from django_pgbroker.worker.state import CYCLE_LIMIT, Wake, WorkerState
 from django_pgbroker.worker.suspects import Suspects
 from django_pgbroker.worker.timeouts import TimeoutMonitor
+from django_pgbroker.worker.waking.coordinator import Coordinator
 from django_pgbroker.worker.watchdog import Watchdog
 
 _CONNECTION_ERRORS = (
@@ -194,8 +195,16 @@ class Worker:
             is_stalled=state.heartbeats.is_stalled,
             record_stacks=stacks.record,
         )
+        self._coordinator = Coordinator(session, state.inbox)
         self._controller = Controller(
-            session, state, keeper, pools=pools, dispatcher=self._dispatcher, timeouts=self._timeouts, stacks=stacks
+            session,
+            state,
+            keeper,
+            pools=pools,
+            dispatcher=self._dispatcher,
+            timeouts=self._timeouts,
+            stacks=stacks,
+            coordinator=self._coordinator,
         )
         self._breaker_reporter = BreakerReporter(
             session, state.breakers, pools, state.in_flight, keeper.request_heartbeat
@@ -209,6 +218,7 @@ class Worker:
         pools.start()
         keep_running(self._timeouts).start()
         session.connections.start(self._controller.on_notification)
+        self._coordinator.start()
         keeper.start(self._controller)
         starts.start()
 
@@ -235,6 +245,7 @@ class Worker:
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         try:
             self._state.logs.save(session.gateway, is_last=True)
+            self._coordinator.update_groups(is_leaving=True)
             session.end("aborted" if self.stopping.abort.is_set() else "stopped")
         except psycopg.Error:
             session.close()
@@ -268,7 +279,7 @@ class Worker:
 
     def _work_once(self, session: Session) -> None:
         self.health.record_iteration()
-        deadlines = (self._run_groups.seconds_left, self._drain.seconds_left or None)
+        deadlines = (self._run_groups.seconds_left, self._drain.seconds_left or None, self._coordinator.seconds_left)
         with session.connections.idle():
             results, wakes = self._pacer.wait(
                 has_claims=bool(self._found), may_claim=self._may_claim(), deadlines=deadlines
@@ -276,7 +287,8 @@ class Worker:
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         self._controller.apply_commands()
         for wake in wakes:
-            self._wake(session, wake, is_notified=wake.queue is not None)
+            if wake.polls:
+                self._wake(session, wake, is_notified=wake.queue is not None)
         self._dispatcher.measure(results)
         try:
             # The drain comes first, because the next statements keep raising during an outage.
@@ -293,7 +305,9 @@ class Worker:
             if self._is_queue_check_due(session, wakes):
                 self._add_new_queues(session)
             session.record_queues()
+            self._coordinator.update_groups(is_leaving=self.stopping.drain.is_set())
             self._run_cycle(session)
+            self._exchange_messages()
             self._advance_suspects(session)
             self._update_groups(session)
             self._check_recycling()
@@ -321,7 +335,7 @@ class Worker:
             return False
         known = session.directory.queues.values()
         is_late = time.monotonic() - self._queues_checked_at >= self.options.settings.poll_max_seconds
-        return is_late or any(wake.queue not in known and session.accepts(wake.queue) for wake in wakes)
+        return is_late or any(wake.polls and wake.queue not in known and session.accepts(wake.queue) for wake in wakes)
 
     def _add_new_queues(self, session: Session) -> bool:
         """Look for new queues, as for ``--queues '*'``, and return whether there are any."""
@@ -343,7 +357,7 @@ class Worker:
             holders = self._state.in_flight.key_holders(results)
             session.expect_limited_jobs({claim.queue_id for claim in holders}, time.monotonic())
             if results or self._state.in_flight.has_recorded:
-                session.expect_dependents(self._pacer.unblocked_queues, time.monotonic())
+                session.expect_dependents(self._pacer.unblocked_queues, max(len(results), 1), time.monotonic())
             polls = self._plan_polls()
             if not (results or polls or reports or holders or self._pacer.is_count_due):
                 return
@@ -376,10 +390,20 @@ class Worker:
             self._dispatch_claims()
 
     def _plan_polls(self) -> list[Poll]:
+        self._exchange_messages()
         if not self._may_claim():
             return []
+        if self._found and self._dispatcher.plan_checks(self._found, time.monotonic()):
+            self._dispatch_claims()  # The pollers must learn the results in order.
+        if pollers := self._dispatcher.plan_checks(self._found, time.monotonic()):
+            self._coordinator.check(pollers)
+            self._outage.end()
+            self.health.record_cycle()
         polls = self._dispatcher.plan(self._found, time.monotonic())
         return [self._suspects.restrict(poll) for poll in polls]
+
+    def _exchange_messages(self) -> None:
+        self._coordinator.exchange(lambda: self._dispatcher.free_pools(self._found) if self._may_claim() else ())
 
     def _may_claim(self) -> bool:
         is_exiting = self.stopping.drain.is_set() or self._recycler.is_exhausted
@@ -401,7 +425,7 @@ class Worker:
         self._pacer.record_cycle(report)
         self.health.record_cycle()
         now = time.monotonic()
-        woken = set(report.woken_queues)
+        settings, woken, retried = self.options.settings, set(report.woken_queues), set()
         finished = [*self._state.in_flight.end_cycle(report.acknowledged), *recorded]
         self._breaker_reporter.record_finished(finished, report.acknowledged.stale)
         # The server is idle until the next cycle, so most of the steps below skip plain successes.
@@ -425,6 +449,10 @@ class Worker:
                 session.expect(claim.queue_id, now + result.delay_seconds)
             if result.next_state is JobState.PENDING:
                 woken.add(session.directory.queues[claim.queue_id])
+            elif result.next_state is JobState.SCHEDULED and result.delay_seconds < 2 * settings.poll_max_seconds:
+                retried.add(session.directory.queues[claim.queue_id])
+        for name in retried if settings.listen else ():  # This worker may be full or gone when they are due.
+            notify_workers(self.options.database, name)
         # Polls run last in their transaction, so they have already seen the jobs that this cycle released.
         self._wake_queues(session, woken, skip={each.poll.poller for each in report.found if each.poll.covers_queue})
         self._wake_queues(session, {name for each in report.found for name in each.woken_queues})

@@ -26,7 +26,7 @@ def test_the_overdue_poll_of_a_full_pool_does_not_wake_the_worker(full, seconds)
     kinds = list(POLL_AT)
     pollers = [QueuePoller("default", 1, 1, 0.01, 5.0) for _ in kinds]
     for poller, kind in zip(pollers, kinds, strict=True):
-        poller.kind, poller.next_poll_at = kind, POLL_AT[kind]
+        poller.kind, poller.schedule.claim_at = kind, POLL_AT[kind]
     options = Mock(capacity_of=lambda _: 1, position_of=lambda _: 0, kind_of=lambda job_type, _: job_type.kind)
     directory = Mock(job_types={number: Mock(kind=kind) for number, kind in enumerate(kinds)}, chunks={})
     session = Mock(options=options, directory=directory, kinds=kinds, pollers=pollers)

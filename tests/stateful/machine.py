@@ -26,10 +26,12 @@ from django_pgbroker.domain.records import AttemptResult, ClaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.validation import TimeSpec
 from django_pgbroker.operations.actions import jobs
+from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.leases import find_claims_of_worker, reclaim_jobs, renew_leases
 from django_pgbroker.store.queues import pause_queue, resume_queue
 from django_pgbroker.store.waiting_jobs import NO_LOWER_BOUND, expire_jobs, promote_jobs
+from django_pgbroker.store.waking import check_queues
 from django_pgbroker.worker.cycle import PollResult, run_cycle
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from django_pgbroker.worker.fetching.shortcuts import Shortcut
@@ -177,6 +179,15 @@ class Histories(RuleBasedStateMachine):
     def take_shortcut(self, worker: int, endings: Outcomes, queue: str, shortcut: Shortcut) -> None:
         """A shortcut is safe in any state: it claims nothing, or jobs that a general poll could have claimed."""
         self._run_cycle(worker, endings, [(queue, 5, 5, False)], JOB_TYPES, shortcut=shortcut, admits=False)
+
+    @rule(worker=workers, queue=st.sampled_from(list(QUEUES)), types=known_types)
+    def check_and_claim(self, worker: int, queue: str, types: tuple[str, ...]) -> None:
+        """A check misses no job that a claim then finds."""
+        type_ids = array_of_integers(self.broker.job_types[name] for name in types)
+        wanted = self.broker.queues[queue], type_ids, array_of_integers([1] * len(types))
+        [check], before = check_queues(self.broker.sessions[worker].gateway, [wanted]), len(self.claims[worker])
+        self._run_cycle(worker, [], [(queue, 5, 5, True)], types)
+        assert len(self.claims[worker]) - before <= check.pending + check.due or check.token_seconds is not None
 
     def _run_cycle(self, worker: int, outcomes: Outcomes, polls: Polls, types: tuple[str, ...], **changes) -> None:
         session = self.broker.sessions[worker]

@@ -103,3 +103,16 @@ def test_plans_cached_on_empty_table_stay_efficient_when_it_fills(broker_databas
     finally:
         environment.close()
         early.connection.close()
+
+
+def test_a_check_uses_its_indexes_and_reads_only_the_jobs_that_it_counts(environment):
+    job_rows = environment.tables.job_rows
+    environment.work.params["check_queues"] = {
+        "queue_ids": f"{{{job_rows.queue}}}", "type_lists": "{1}", "job_type_lists": f'{{"{{{job_rows.job_type}}}"}}',
+        "version_lists": '{"{9}"}', "most": BATCH,
+    }  # fmt: skip
+    plan = environment.explain(environment.internal, "check_queues", "generic")
+
+    assert not plan.read_whole, plan.text
+    assert set(statement("check_queues").header["index"].split(", ")) <= plan.indexes, plan.text
+    assert BATCH <= plan.rows["job"] <= 2 * BATCH + 1, plan.text

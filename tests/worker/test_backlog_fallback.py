@@ -14,7 +14,7 @@ from tests.worker.claims import make_claim
 
 def poll(poller, now, found=100, begin=0, **columns):
     planned = poller.poll(100, now, begin)
-    status = PollStatus(is_fair=False, limited=0, token_seconds=None) if planned.reads_status else None
+    status = PollStatus(is_fair=False, limited=0, token_seconds=None) if not planned.is_prefetch else None
     poller.learn(planned, [make_claim(**columns)] * found, None, now, status)
     return planned
 

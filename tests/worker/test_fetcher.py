@@ -125,12 +125,13 @@ def test_only_due_queues_share_capacity():
     idle.learn(idle.poll(4, now=0.0), [], Promotion(0, None), now=0.0)
     assert idle.next_poll_at > 0
     assert batches(make_fetcher(busy, idle), now=0.0) == {"busy": 4}
+    idle.wake(60.0)
     assert batches(make_fetcher(busy, idle), now=60.0) == {"busy": 2, "idle": 2}
 
 
 def test_next_poll_time_is_that_of_earliest_queue():
     first, second = poller("first"), poller("second")
-    first.next_poll_at, second.next_poll_at = 12.0, 10.5
+    first.schedule.claim_at, second.schedule.claim_at = 12.0, 10.5
     made = make_fetcher(first, second)
     assert made.seconds_to_next_poll(10.0) == 0.5
     assert made.seconds_to_next_poll(11.0) == 0.0
@@ -261,15 +262,6 @@ def test_strict_order_never_waits_for_a_permit(is_strict):
     [first] = made.plan(0, 0.0)
     first.poller.learn(first, [make_claim()] * 100, None, 0.0)
     assert [poll.needs_permit for poll in made.plan(0, 0.0)] == [not is_strict]
-
-
-def test_prefetch_survives_one_slow_job_but_not_two():
-    made = make_fetcher()
-    made.measure(500, 0.01)
-    made.measure(1, 0.5)
-    assert made.target == 104
-    made.measure(1, 0.5)
-    assert made.target < 10
 
 
 @pytest.mark.parametrize(("handler_seconds", "backlog", "lasts"), [(0.01, 17, True), (0.01, 15, False), (60, 3, False)])

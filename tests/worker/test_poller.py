@@ -124,19 +124,6 @@ def test_due_time_received_during_poll_is_kept(poller):
     assert poller.next_poll_at > 100.001
 
 
-@pytest.mark.parametrize(("due_seconds", "promotes_at"), [(-3.0, 101.0), (0.01, 101.01)])
-def test_a_woken_poll_only_checks_for_scheduled_jobs(poller, due_seconds, promotes_at):
-    poll(poller, 100.0, promotion=Promotion(0, None))
-    poller.wake(101.0)
-    woken = poller.poll(10, 101.0)
-    assert (woken.promote_lower_bound, woken.due_lower_bound, woken.reads_status) == (None, NO_LOWER_BOUND, True)
-
-    poller.learn(woken, [claim()], None, 101.0, PollStatus(False, 0, None, due_seconds=due_seconds))
-
-    assert poller.next_poll_at <= promotes_at
-    assert poller.poll(10, promotes_at).promote_lower_bound == NO_LOWER_BOUND
-
-
 def test_expected_due_time_shortens_wait(poller):
     for _ in range(12):
         poll(poller, 100.0, promotion=Promotion(0, None))
@@ -315,57 +302,6 @@ def test_finding_jobs_marks_queue_not_empty(poller):
     assert poller.is_empty
     poll(poller, 100.1, found=1)
     assert not poller.is_empty
-
-
-def test_no_due_time_is_set_without_scheduled_jobs(poller):
-    poll(poller, 100.0, promotion=Promotion(0, None))
-    assert poller._next_due_at == math.inf
-
-
-def wake_and_find_nothing(poller, times, now=100.0):
-    for _ in range(times):
-        poller.wake(now)
-        poll(poller, now)
-
-
-def pauses_after_a_wake(poller, now=100.0):
-    """Return the delay until the next poll for each of 200 wakes."""
-    pauses = []
-    for _ in range(200):
-        poller.next_poll_at = now + 5.0
-        poller._is_woken = False
-        poller.wake(now)
-        pauses.append(poller.next_poll_at - now)
-    return pauses
-
-
-def test_wakes_that_find_nothing_add_jitter_to_avoid_thundering_herd(poller):
-    assert set(pauses_after_a_wake(poller)) == {0.0}
-    wake_and_find_nothing(poller, 4)
-    pauses = pauses_after_a_wake(poller)
-    assert 0 <= min(pauses) < 0.002
-    assert 0.004 < max(pauses) <= 0.008
-    wake_and_find_nothing(poller, 20)
-    assert 0.2 < max(pauses_after_a_wake(poller)) <= 0.25
-
-
-def test_wakes_that_find_jobs_remove_jitter(poller):
-    wake_and_find_nothing(poller, 20)
-    for _ in range(9):
-        poller._is_idle = True
-        poller.wake(100.0)
-        poll(poller, 100.0, found=1)
-    assert set(pauses_after_a_wake(poller)) == {0.0}
-
-
-def test_repeated_wakes_do_not_move_poll_earlier(poller):
-    wake_and_find_nothing(poller, 20)
-    poller.next_poll_at = 105.0
-    poller.wake(100.0)
-    first = poller.next_poll_at
-    for _ in range(100):
-        poller.wake(100.0)
-    assert poller.next_poll_at == first
 
 
 def test_promotion_resumes_near_last_one_with_full_scan_every_ten_seconds(poller):

@@ -61,23 +61,16 @@ def read_woken(cursor: psycopg.Cursor[Any], claimed_ids: Callable[[], set[int]] 
     return {queue: jobs for queue, jobs, ids in cursor.fetchall() if not (ids and claimed_ids().issuperset(ids))}
 
 
-def send_read_poll_status(
-    gateway: Gateway, queue_id: int, due_from: float | None = None, *, is_bounded: bool = False
-) -> psycopg.Cursor[Any]:
+def send_read_poll_status(gateway: Gateway, queue_id: int, *, is_bounded: bool = False) -> psycopg.Cursor[Any]:
     """Ask how to poll the queue next. Call this after a claim and its admission, if it has one."""
-    return gateway.send("read_poll_status", {"queue_id": queue_id, "due_from": due_from, "is_bounded": is_bounded})
+    return gateway.send("read_poll_status", {"queue_id": queue_id, "is_bounded": is_bounded})
 
 
 def read_poll_status(cursor: psycopg.Cursor[Any], admission: Admission | None) -> PollStatus:
     """Return the result of ``send_read_poll_status()``."""
-    [(is_fair, limited, token_seconds, not_admitted, claim_seconds, first_orders, due_seconds)] = cursor.fetchall()
+    [(is_fair, limited, token_seconds, not_admitted, claim_seconds, first_orders)] = cursor.fetchall()
     status = PollStatus(
-        bool(is_fair),
-        limited or 0,
-        token_seconds,
-        claim_seconds=claim_seconds,
-        first_orders=first_orders,
-        due_seconds=due_seconds,
+        bool(is_fair), limited or 0, token_seconds, claim_seconds=claim_seconds, first_orders=first_orders
     )
     if admission is None:
         return status

@@ -303,14 +303,14 @@ group by queue_id;
 
 -- name: read_poll_status
 -- purpose: read the data that a worker needs to plan its next poll of a queue, after a claim in the same transaction
--- params:  queue_id bigint, is_bounded boolean (see timers_from), due_from float8 (an epoch time, or null)
+-- params:  queue_id bigint, is_bounded boolean (see timers_from)
 -- returns: whether the queue is fair, how many jobs the claim handed over, the seconds until a token is due for one of the
 --          queue's jobs (or null), and an array from admit_jobs: how many jobs were parked, how many need a free slot,
 --          and the job types of the parked ones; the seconds that the claim took, and the first claim_order that it
---          found (see lease_candidates); the seconds until the first scheduled job from due_from is due (or null)
+--          found (see lease_candidates)
 -- moves:
 -- locks:   none
--- index:   limit_key_due, job_due
+-- index:   limit_key_due
 select
     (select is_fair from pgbroker.queue where id = %(queue_id)s::bigint),
     cardinality({{ passed('pgbroker.limited_jobs', bigint[]) }}),
@@ -323,8 +323,7 @@ select
     ),
     {{ passed('pgbroker.not_admitted', bigint[]) }},
     coalesce(({{ passed('pgbroker.claim_seconds', float8[]) }})[1], 0),
-    {{ passed('pgbroker.first_orders', jsonb) }},
-    {{ seconds_to_next_due }};
+    {{ passed('pgbroker.first_orders', jsonb) }};
 
 
 -- name: find_awaited_keys

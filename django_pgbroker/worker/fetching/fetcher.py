@@ -65,7 +65,6 @@ class Fetcher:
         self._is_strict = is_strict
         self._position = 0
         self._handler_seconds: float | None = None
-        self._last_sample = (0.0, 0.0)
         self._time_factor = 1.0
 
     @property
@@ -113,11 +112,6 @@ class Fetcher:
 
     def measure(self, calls: float, run_seconds: float) -> None:
         """Update the mean handler time from ``calls`` calls that took ``run_seconds`` in total."""
-        last_calls, last_seconds = self._last_sample
-        self._last_sample = calls, run_seconds
-        if calls <= self._concurrency and last_calls >= max(_RELIABLE_CALLS, 2 * self._concurrency):
-            # The slowest jobs of a batch finish last. On their own, they would misrepresent it.
-            calls, run_seconds = calls + last_calls, run_seconds + last_seconds
         newest = max(run_seconds / calls, _MIN_SECONDS)
         known = newest if self._handler_seconds is None else self._handler_seconds
         self._handler_seconds = known + max(_SMOOTHING, min(calls / _RELIABLE_CALLS, 1)) * (newest - known)
@@ -132,7 +126,7 @@ class Fetcher:
 
     def forget_rate(self) -> None:
         """Stop prefetching until handler time has been measured again."""
-        self._handler_seconds, self._last_sample = None, (0.0, 0.0)
+        self._handler_seconds = None
 
     def has_room(self, held: int) -> bool:
         """Return whether a claim is worth a statement: a slot is free, or a quarter of the target is unfilled.
@@ -174,7 +168,7 @@ class Fetcher:
     def _next_in_order(self, now: float) -> list[QueuePoller]:
         """Return the next queue in strict order. Earlier queues are polled again first, even if they are not due."""
         pollers = self.open_pollers
-        due = [position for position, poller in enumerate(pollers) if poller.next_poll_at <= now]
+        due = [position for position, poller in enumerate(pollers) if poller.needs_claim(now)]
         if not due:
             return []
         # Start a new round if an earlier queue is due again: it filled its batch, or it was woken.
@@ -183,13 +177,13 @@ class Fetcher:
         return [pollers[position]]
 
     def _share(self, room: int, free: int, now: float) -> list[Poll]:
-        due = [poller for poller in self.open_pollers if poller.next_poll_at <= now]
+        due = [poller for poller in self.open_pollers if poller.needs_claim(now)]
         shares = share_by_weight(room, [poller.weight for poller in due])
         polls = []
         for poller, share in zip(due, shares, strict=True):
             if share:
                 polls.append(poller.poll(share, now, begin=min(share, free)))
-                free -= min(share, free)
+                free -= polls[-1].begin // poller.chunk
         return polls
 
 
@@ -311,6 +305,19 @@ class Dispatcher:
 
     def seconds_to_stall(self, now: float) -> float:
         return max(0.0, min(feeder.seconds_to_stall(now) for feeder in self._feeders.values()))
+
+    def free_pools(self, found: Sequence[PollResult]) -> set[ExecutorKind]:
+        return {feeder.pool.kind for feeder, held in self._count_held(found) if held < feeder.pool.capacity}
+
+    def plan_checks(self, found: Sequence[PollResult], now: float) -> dict[QueuePoller, int]:
+        """Return the pollers to check now, each with the number of slots that its pool has filled."""
+        if not any(poller.needs_check(now) for poller in self._session.pollers):
+            return {}
+        pools = [(feeder.fetcher, held) for feeder, held in self._count_held(found) if feeder.fetcher.has_room(held)]
+        pollers = {
+            p: held for fetcher, held in pools for p in fetcher.open_pollers if p.needs_check(now, may_be_early=True)
+        }
+        return pollers if any(poller.needs_check(now) for poller in pollers) else {}
 
     def plan(self, found: Sequence[PollResult], now: float) -> list[Poll]:
         counts = self._count_held(found)

@@ -1,8 +1,9 @@
-"""Decide when to poll one queue next, and with which statements."""
+"""Choose the statements for each claim from one queue. Its ``PollSchedule`` decides when to poll."""
 
 import math
-import random
 from collections.abc import Iterable
+from dataclasses import KW_ONLY, InitVar, dataclass
+from enum import Enum, auto
 from typing import NamedTuple
 
 from django_pgbroker.domain.executor_kinds import ExecutorKind
@@ -12,8 +13,10 @@ from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.claim import ANY_SUSPICION, NO_LOWER_BOUND, FairTurn
 from django_pgbroker.store.claim_bounds import SkippedJobs
 from django_pgbroker.store.waiting_jobs import NO_BUDGET
+from django_pgbroker.store.waking import MAX_COUNTED, QueueCheck
 from django_pgbroker.worker.fetching.bounds import ClaimBounds, Reach, Start
 from django_pgbroker.worker.fetching.limit_mode import LimitMode
+from django_pgbroker.worker.fetching.schedule import PollSchedule, Share
 from django_pgbroker.worker.fetching.shortcuts import LOOKAHEAD_SECONDS, SUCCESSOR_SECONDS, Shortcut, Shortcuts
 
 #: Scheduled jobs are promoted at least this often.
@@ -23,12 +26,11 @@ _PROMOTE_SECONDS = 1.0
 _PROMOTE_MARGIN_SECONDS = 1.0
 _PROMOTE_HEAD_SECONDS = 10.0
 
-#: After a wake that found nothing, the random delay doubles within this range.
-_FIRST_SPREAD_SECONDS = 0.001
-_MAX_SPREAD_SECONDS = 0.25
+#: A slower check is followed by a claim, which finds out whether the queue needs a lower bound.
+_SLOW_CHECK_SECONDS = 0.01
 
-#: A notification shortens the poll interval only to this. The next job will probably be notified too.
-_NOTIFIED_SECONDS = 1.0
+#: Stands for more jobs than a check counts.
+_BACKLOG = 10**9
 
 #: The cost of locking one job. Subtracted, so that a large batch does not count as slow.
 _SECONDS_PER_JOB = 0.00002
@@ -71,15 +73,17 @@ class Poll(NamedTuple):
     admits: bool = False
     scan: int = 0
     fair_turn: FairTurn | None = None
-    reads_status: bool = False
     skipped_type_ids: frozenset[int] = frozenset()
     needs_permit: bool = False
     is_prefetch: bool = False
     #: Whether ``begin`` counts slots that are still busy. See ``Fetcher.can_claim_early()``.
     is_early: bool = False
-    #: If set, the status reports the next scheduled job from this time.
+    #: A shortcut looks for scheduled jobs from this time.
     due_lower_bound: float | None = None
     shortcut: Shortcut | None = None
+    #: If set, the poll leaves jobs for other workers, and promotes ``spare`` more than it claims.
+    share: Share | None = None
+    spare: int = 0
 
     @property
     def lower_bound(self) -> float:
@@ -96,135 +100,171 @@ class Poll(NamedTuple):
     @property
     def covers_queue(self) -> bool:
         """Whether the poll can find any due job: it looks for scheduled jobs and claims without a lower bound."""
-        looks_for_due = self.promote_lower_bound is not None or self.due_lower_bound is not None
-        return self.start.is_head and looks_for_due and not self.shortcut
+        return self.start.is_head and self.promote_lower_bound is not None and not self.share
 
 
+class Batch(Enum):
+    """How much of its batch the last claim filled."""
+
+    EMPTY = auto()
+    SHORT = auto()
+    FULL = auto()
+
+
+@dataclass
+class Promotions:
+    """When a queue's scheduled jobs must be promoted, and from which lower bound. ``reached`` is an epoch time."""
+
+    due_at: float = 0.0
+    checked_at: float = 0.0
+    head_at: float = -math.inf
+    reached: float = NO_LOWER_BOUND
+    #: The earliest due time that was announced since the last poll began. That poll's result may not include it.
+    expected_at: float = math.inf
+
+    def expect(self, due_at: float) -> None:
+        self.due_at, self.expected_at = min(self.due_at, due_at), min(self.expected_at, due_at)
+
+    def choose_bound(self, now: float, *, may_read_head: bool) -> float:
+        if now - self.head_at < (_PROMOTE_HEAD_SECONDS if may_read_head else math.inf):
+            return self.reached - _PROMOTE_MARGIN_SECONDS
+        self.head_at = now
+        return NO_LOWER_BOUND
+
+    def learn(self, due_seconds: float | None, now: float) -> None:
+        self.checked_at, self.due_at = (
+            now,
+            min(self.expected_at, math.inf if due_seconds is None else now + due_seconds),
+        )
+
+    def expect_overdue(self) -> None:
+        self.head_at, self.due_at = -math.inf, 0.0
+
+
+@dataclass(eq=False)
 class QueuePoller:
-    """The polling state of one queue, for the job types of one pool. Times are monotonic seconds.
+    """The claims from one queue, for the job types of one pool. Times are monotonic seconds.
 
     ``job_type_ids`` and their ``versions`` are PostgreSQL array literals. ``retry_share`` limits the share of retries
     in a promotion while new jobs wait. ``chunk`` is the number of jobs per handler call. With
     ``batches_sequences``, the handler can take consecutive jobs of a sequence in one call.
     """
 
-    def __init__(
-        self,
-        name: str,
-        weight: int,
-        queue_id: int,
-        poll_min_seconds: float,
-        poll_max_seconds: float,
-        *,
-        kind: ExecutorKind = ExecutorKind.THREAD,
-        job_type_ids: str = "{}",
-        versions: str = "{}",
-        retry_share: float = NO_BUDGET,
-        chunk: int = 1,
-        is_fair: bool = False,
-        batches_sequences: bool = False,
-    ) -> None:
-        self.name = name
-        self.weight = weight
-        self.queue_id = queue_id
-        self.kind = kind
-        self.job_type_ids = job_type_ids
-        self.versions = versions
-        self.retry_share = retry_share
-        self.chunk = chunk
-        self.batches_sequences = batches_sequences
-        self.is_empty = False
-        #: Whether an operator paused the queue on this worker.
-        self.is_paused = False
-        self.needs_free_slot = False
-        self.next_poll_at = 0.0
+    name: str
+    weight: int
+    queue_id: int
+    poll_min_seconds: InitVar[float]
+    poll_max_seconds: InitVar[float]
+    _: KW_ONLY
+    kind: ExecutorKind = ExecutorKind.THREAD
+    job_type_ids: str = "{}"
+    versions: str = "{}"
+    retry_share: float = NO_BUDGET
+    chunk: int = 1
+    is_fair: InitVar[bool] = False
+    batches_sequences: bool = False
+
+    def __post_init__(self, poll_min_seconds: float, poll_max_seconds: float, is_fair: bool) -> None:
+        self.schedule = PollSchedule(poll_min_seconds, poll_max_seconds)
         self.limits = LimitMode(is_fair=is_fair)
         self.bounds = ClaimBounds()
-        self._shortcuts = Shortcuts()
-        self._was_short = True
-        self._prefetch_from = self._prefetch_until = -math.inf
-        self._poll_min = poll_min_seconds
-        self._poll_max = poll_max_seconds
-        self._pause = poll_min_seconds
-        self._polled_at = -math.inf
-        self._is_idle = True
-        self._is_woken = False
-        self._may_have_older_jobs = False
-        self._spread = 0.0
+        self._promotions = Promotions()
+        self.shortcuts = Shortcuts()
         self._refusals = BackoffTimer(_FIRST_REFUSED_SECONDS, _MAX_REFUSED_SECONDS)
-        self._ignores_wakes = False
-        self._next_due_at = 0.0
-        #: The earliest due time announced since the last poll began. That poll's result may not include it.
-        self._expected_at = math.inf
-        self._promoted_at = 0.0
-        self._promoted_to = NO_LOWER_BOUND
-        self._promote_head_at = -math.inf
+        self._last = Batch.EMPTY
+        self._prefetch_from = self._prefetch_until = -math.inf
+        self._may_have_older_jobs = self.is_empty = self.needs_free_slot = False
+        #: Whether an operator paused the queue on this worker.
+        self.is_paused = False
+
+    @property
+    def next_poll_at(self) -> float:
+        return self.schedule.next_poll_at
 
     def wake(self, now: float, *, is_notified: bool = False) -> None:
-        """Poll soon: at once, or after a random delay if other workers keep claiming the jobs first."""
-        # Draw once. The minimum of a draw per wake would be close to zero.
-        if not self._ignores_wakes and (not self._is_woken or not self._spread):
-            self.next_poll_at = min(self.next_poll_at, now + self._spread * random.random())  # noqa: S311 - no secret
-        self._pause = min(self._pause, max(self._poll_min, _NOTIFIED_SECONDS)) if is_notified else self._poll_min
-        self._is_woken = self._may_have_older_jobs = True
+        self.schedule.wake(now, is_notified=is_notified)
 
     def resume(self, now: float) -> None:
         self.is_paused = False
-        self.next_poll_at = now
+        self.schedule.set_claim(now)
         self.wake(now)
 
     def expect(self, due_at: float) -> None:
-        """Poll at ``due_at``, when a job becomes due."""
-        self._expected_at = min(self._expected_at, due_at)
-        self._next_due_at = min(self._next_due_at, due_at)
-        if not self._ignores_wakes:
-            self.next_poll_at = min(self.next_poll_at, due_at)
+        """Record that a job becomes due at this time."""
+        self._promotions.expect(due_at)
+        self.schedule.expect(due_at)
+
+    def needs_check(self, now: float, *, may_be_early: bool = False) -> bool:
+        """Return whether the next poll is a check. If the head is slow, a bounded claim replaces it."""
+        is_due = self.schedule.needs_check(now, may_be_early=may_be_early)
+        return is_due and not (self.bounds.is_slow or self._can_guess(now))
+
+    def needs_claim(self, now: float) -> bool:
+        return self.next_poll_at <= now and not self.needs_check(now)
+
+    def _can_guess(self, now: float) -> bool:
+        """Return whether a responder can skip its check, because ``claim_only_job`` will probably succeed."""
+        is_single = self.schedule.expects_one_job and self.shortcuts.expects_one_job and not self.limits.admits(now)
+        return is_single and self._allows_shortcut(now + LOOKAHEAD_SECONDS)
+
+    def _allows_shortcut(self, until: float) -> bool:
+        return until < self._promotions.due_at and not (self.bounds.is_slow or self.limits.awaits_token)
 
     def poll(self, room: int, now: float, begin: int | None = None) -> Poll:
-        """Return a poll for ``room`` handler calls, of which ``begin`` (by default all) have a free slot."""
-        batch = room * self.chunk
-        begin = batch if begin is None else begin * self.chunk
-        is_woken, may_have_older_jobs = self._is_woken, self._may_have_older_jobs
-        self._is_woken = self._may_have_older_jobs = False
-        self._expected_at = math.inf
-        shortcut = self._shortcuts.choose(now, is_woken=is_woken, admits=self.limits.admits(now))
-        if shortcut and begin and now < self._next_due_at and not (self.bounds.is_slow or self.limits.awaits_token):
-            due_from = self._promoted_to - _PROMOTE_MARGIN_SECONDS
-            return Poll(self, batch, begin, Start(), None, is_woken, due_lower_bound=due_from, shortcut=shortcut)
-        start = self.bounds.choose(now, is_idle=self._is_idle, may_have_older_jobs=may_have_older_jobs)
-        # After a wake, the status reports the next scheduled job. A promotion would delay the claim.
-        only_checks_due = is_woken and self._was_short and now < self._next_due_at
-        is_promotion_due = is_woken or now >= min(self._next_due_at, self._promoted_at + _PROMOTE_SECONDS)
-        due_lower_bound = self._choose_promote_bound(now) if is_promotion_due else None
-        admits, fair_turn, skipped = self.limits.admits(now), self.limits.next_turn(), self.limits.take_skipped_types()
-        is_backlog = batch >= _LARGE_BATCH and not (admits or fair_turn or self._was_short)
+        """Return a claim for up to ``room`` handler calls, of which ``begin`` (by default all) have a free slot."""
+        promotions, admits, is_guess = self._promotions, self.limits.admits(now), self._can_guess(now) and begin != 0
+        is_woken = self.schedule.is_woken
+        may_have_older_jobs = is_woken or self._may_have_older_jobs
+        self._may_have_older_jobs = False
+        promotions.expected_at = math.inf
+        share = self.schedule.begin_claim(now, is_guess=is_guess)
+        batch = min(room, share.jobs if share else room) * self.chunk
+        begin = batch if begin is None else min(begin * self.chunk, batch)
+        poll = Poll(self, batch, begin, Start(), None, is_woken, share=share, spare=room * self.chunk - batch)
+        shortcut = None if share and not is_guess else self.shortcuts.choose(now, is_woken=is_woken, admits=admits)
+        if shortcut and begin and self._allows_shortcut(now):
+            return poll._replace(due_lower_bound=promotions.reached - _PROMOTE_MARGIN_SECONDS, shortcut=shortcut)
+        start = self.bounds.choose(now, is_idle=self._last is Batch.EMPTY, may_have_older_jobs=may_have_older_jobs)
+        is_promotion_due = is_woken or now >= min(promotions.due_at, promotions.checked_at + _PROMOTE_SECONDS)
+        # A sweep also finds overdue jobs.
+        bound = promotions.choose_bound(now, may_read_head=not self.bounds.uses_sweeps) if is_promotion_due else None
+        fair_turn, skipped = self.limits.next_turn(), self.limits.take_skipped_types()
+        is_backlog = self._last is Batch.FULL and batch >= _LARGE_BATCH and not (admits or fair_turn or share)
         can_prefetch = self._prefetch_from <= now < self._prefetch_until and start.job_ids == "{}" and not start.search
         is_prefetch = is_backlog and begin == 0 and can_prefetch
-        # If the last poll filled its batch, it left no job for the admission statement, so the status can be skipped.
-        needs_status = bool(admits or fair_turn or self._was_short or is_promotion_due or is_backlog)
-        return Poll(
-            self,
-            batch,
-            begin,
-            start,
-            None if only_checks_due else due_lower_bound,
-            is_woken,
+        return poll._replace(
+            start=start,
+            promote_lower_bound=bound,
             admits=admits,
             scan=batch if skipped else self.limits.scan(batch),
             fair_turn=fair_turn,
             skipped_type_ids=skipped,
-            reads_status=needs_status and not is_prefetch,
             needs_permit=is_backlog,
             is_prefetch=is_prefetch,
-            due_lower_bound=due_lower_bound if only_checks_due else None,
         )
 
-    def _choose_promote_bound(self, now: float) -> float:
-        # A sweep also finds overdue jobs.
-        if now - self._promote_head_at < (math.inf if self.bounds.uses_sweeps else _PROMOTE_HEAD_SECONDS):
-            return self._promoted_to - _PROMOTE_MARGIN_SECONDS
-        self._promote_head_at = now
-        return NO_LOWER_BOUND
+    def learn_check(self, check: QueueCheck, now: float, *, held: int = 0, jitter: float = 0.5) -> None:
+        """Record the result of a check. The keyword arguments are those of ``PollSchedule.learn_check()``."""
+        token_at = math.inf if check.token_seconds is None else now + check.token_seconds
+        count = max(check.pending + check.due, token_at <= now)
+        self._promotions.expected_at = math.inf
+        self._promotions.learn(check.due_seconds, now)
+        due_at = min(self._promotions.due_at, token_at if token_at > now else math.inf)
+        if check.due:
+            self._promotions.expect_overdue()
+        if token_at <= now or (count and self.limits.has_seen_limited_jobs):
+            self.limits.expect_limited_jobs(now)
+        if self.schedule.expects_one_job:
+            self.shortcuts.learn_wake(has_found_one=check.pending == count == 1)
+        self.is_empty = not count
+        since = min(now - (check.waited_seconds or 0.0), token_at)
+        jobs = _BACKLOG if count >= MAX_COUNTED else math.ceil(count / self.chunk)
+        self.schedule.learn_check(jobs, since, now, held=held, jitter=jitter)
+        self.schedule.expect(due_at)
+        if not count:
+            self._last = Batch.EMPTY
+            if check.seconds > _SLOW_CHECK_SECONDS:
+                self.schedule.plan_claim(now)
 
     def learn(
         self,
@@ -234,86 +274,82 @@ class QueuePoller:
         now: float,
         status: PollStatus | None = None,
     ) -> None:
-        """Schedule the next poll from the result of this one, and from the requests that arrived since it began."""
-        self._ignores_wakes = False
+        """Record the result of a claim, and schedule the next poll."""
+        schedule, promotions = self.schedule, self._promotions
         self._refusals.reset()
-        found_nothing = not claims
         if promotion is not None:
             self._learn_promotion(poll, promotion, now)
-            found_nothing = found_nothing and not promotion.moved
-        elif status and poll.due_lower_bound is not None:
-            self._learn_promotion(poll, Promotion(0, status.due_seconds), now)
-            if self._next_due_at <= now and poll.due_lower_bound == NO_LOWER_BOUND:
-                self._promote_head_at = -math.inf
         self._learn_bounds(poll, claims, status)
         if claims:
             self.needs_free_slot = claims[0].left_behind > 0
-        if poll.is_woken and self._is_idle:
-            self._spread = self._next_spread(found_nothing=found_nothing)
-        self._is_idle = not claims
+        is_full = len(claims) >= poll.batch
+        self._last = Batch.FULL if is_full and not poll.share else Batch.SHORT if claims else Batch.EMPTY
         self.is_empty = not claims and (poll.start.is_head or self.bounds.uses_sweeps)
-        self._plan_next_poll(poll, len(claims), now)
-        self._was_short = len(claims) < poll.batch
-        if poll.is_prefetch and self._was_short:
-            self.is_empty, self.next_poll_at, self._prefetch_from = False, now, now + _GENERAL_CLAIM_SECONDS
-        if status is not None:
-            self._prefetch_until = now + _GENERAL_CLAIM_SECONDS
-            self._learn_status(poll, claims, status, now)
-        self.expect(self._expected_at)
-        if self._is_woken:
-            self._is_woken = False  # wake() schedules a poll only for the first wake.
-            self.wake(now, is_notified=True)  # Any other wake has already reset the interval.
+        must_repeat, token_at = self._learn_status(poll, claims, status, now) if status else (False, math.inf)
+        must_repeat |= promotions.due_at <= now
+        if poll.is_prefetch and not is_full:
+            self.is_empty, must_repeat, self._prefetch_from = False, True, now + _GENERAL_CLAIM_SECONDS
+        found = math.ceil(len(claims) / self.chunk) if poll.share else len(claims)
+        schedule.learn_claim(poll.share, found, now, was_woken=poll.is_woken, is_full=is_full, must_repeat=must_repeat)
+        if promotions.due_at > now:
+            schedule.expect(promotions.due_at)
+        # The worker that got the last token also waits for the next, which is more exact than a shared timer.
+        (schedule.plan_claim if claims else schedule.expect)(token_at)
+        if status and status.busy_keys:
+            schedule.plan_claim(now + schedule.min_seconds)
+        if not poll.start.is_head:
+            schedule.plan_claim(self.bounds.next_check_at)
 
     def plan_shortcuts(
         self, poll: Poll, found: int, status: PollStatus | None, now: float, *, has_only_successors: bool
     ) -> None:
         """Call this after ``learn()``, with the number of claimed jobs."""
         if poll.is_woken:
-            self._shortcuts.learn_wake(has_found_one=found == 1 and not (status and status.limited))
-        is_waiting = (
-            self.next_poll_at <= now or self._is_woken or self.limits.awaits_token or not status or status.busy_keys
-        )
+            self.shortcuts.learn_wake(has_found_one=found == 1 and not (status and status.limited))
+        is_waiting = self.next_poll_at <= now or self.limits.awaits_token or not status or status.busy_keys
         has_no_other_work = has_only_successors and not (is_waiting or self.batches_sequences or self.bounds.is_slow)
-        if self._shortcuts.learn_successors(now, has_no_other_work=has_no_other_work):
+        if self.shortcuts.learn_successors(now, has_no_other_work=has_no_other_work):
             self._await_successors(now)
 
     def learn_shortcut(self, poll: Poll, claims: list[ClaimedJob], now: float, *, is_hit: bool) -> None:
         """Like ``learn()``, for a poll with a ``shortcut``."""
         if not is_hit:
-            self._shortcuts.learn_miss(now)
-            self._is_woken |= poll.is_woken
-            self.is_empty, self.next_poll_at = False, now
+            self.shortcuts.learn_miss(now)
+            self.is_empty = False
+            if poll.is_woken:
+                self.wake(now, is_notified=True)
+            if not poll.share:
+                self.schedule.plan_claim(now)
         elif poll.shortcut is Shortcut.SUCCESSORS:
             self._await_successors(now)
         else:
             self.learn(poll, claims, None, now)
-            self.expect(now + LOOKAHEAD_SECONDS)
+            if not poll.share:  # Otherwise a standby check comes sooner.
+                self.expect(now + LOOKAHEAD_SECONDS)
 
     def _await_successors(self, now: float) -> None:
         """Set the timer for a general poll. The acknowledgement of a job with a key causes a poll before that."""
-        self.next_poll_at = (
-            now if self._is_woken else min(now + min(SUCCESSOR_SECONDS, self._poll_max), self._next_due_at)
+        self.schedule.end_claim(
+            min(now + SUCCESSOR_SECONDS, now + self.schedule.max_seconds, self._promotions.due_at), now
         )
 
     def back_off(self, poll: Poll, promotion: Promotion | None, now: float) -> None:
         """Wait after a poll that got no permit. Wakes don't shorten the wait, because other workers are claiming."""
         if promotion is not None:
             self._learn_promotion(poll, promotion, now)
-        self._ignores_wakes = True
-        self.next_poll_at = now + self._refusals.next_seconds()
+        self.schedule.set_claim(now + self._refusals.next_seconds())
 
     def yield_to_backlog(self, pollers: Iterable["QueuePoller"], claim_seconds: float, now: float) -> None:
         """Wait after a slow poll that found nothing, if the queue is full of jobs for another of the ``pollers``."""
-        is_wasted = self._is_idle and claim_seconds > _SLOW_SEARCH_SECONDS
-        if is_wasted and any(other.queue_id == self.queue_id and not other._was_short for other in pollers):
-            self._ignores_wakes = True
-            self.next_poll_at = now + min(claim_seconds / _SEARCH_SHARE, self._poll_max)
+        is_wasted = self._last is Batch.EMPTY and claim_seconds > _SLOW_SEARCH_SECONDS
+        if is_wasted and any(other.queue_id == self.queue_id and other._last is Batch.FULL for other in pollers):
+            self.schedule.set_claim(now + min(claim_seconds / _SEARCH_SHARE, self.schedule.max_seconds))
 
     def learn_search(self, skipped: SkippedJobs) -> None:
         """Record the result of a poll's search below the lower bound."""
         self.bounds.learn_search(skipped)
         if skipped.has_overdue:
-            self._promote_head_at, self._next_due_at = -math.inf, 0.0
+            self._promotions.expect_overdue()
 
     def _learn_bounds(self, poll: Poll, claims: list[ClaimedJob], status: PollStatus | None) -> None:
         if poll.skipped_type_ids:
@@ -331,46 +367,22 @@ class QueuePoller:
             seconds *= 2  # Use bounds sooner: without prefetching, every slot waits for each claim.
         self.bounds.learn(poll.start, Reach(orders, found, seconds, is_urgent=bool(claims) and claims[-1].priority > 0))
 
-    def _learn_status(self, poll: Poll, claims: list[ClaimedJob], status: PollStatus, now: float) -> None:
+    def _learn_status(self, poll: Poll, claims: list[ClaimedJob], status: PollStatus, now: float) -> tuple[bool, float]:
+        """Return whether to claim again although the batch was short, and when a rate limit has its next token."""
+        self._prefetch_until = now + _GENERAL_CLAIM_SECONDS
         token_at = self.limits.learn(status, claims, now, has_skipped=bool(poll.skipped_type_ids))
         if token_at <= now and poll.admits and self.bounds.is_slow:
             token_at = now + _TIMER_SECONDS
-        self.next_poll_at = min(self.next_poll_at, token_at)
         self.needs_free_slot = self.needs_free_slot or status.without_slot > 0
         is_wrong_poll = status.is_fair != bool(poll.fair_turn) or (status.limited and not poll.admits)
         # A fair claim doesn't fill its batch when a tenant has fewer jobs than its share.
         # Jobs without a slot are claimed as soon as one is free. Until then, needs_free_slot prevents polls.
-        if is_wrong_poll or self.limits.is_parking or status.without_slot or (status.is_fair and claims):
-            self.next_poll_at = now
-        elif status.busy_keys:
-            self._pause = self._poll_min
-            self.next_poll_at = min(self.next_poll_at, now + self._poll_min)
+        has_more = is_wrong_poll or self.limits.is_parking or status.without_slot or (status.is_fair and claims)
+        return bool(has_more), token_at
 
     def _learn_promotion(self, poll: Poll, promotion: Promotion, now: float) -> None:
-        self._promoted_at = now
-        due_in = promotion.next_due_seconds
-        self._next_due_at = (
-            now if promotion.moved + promotion.postponed >= poll.batch else math.inf if due_in is None else now + due_in
-        )
+        has_more = promotion.moved + promotion.postponed >= poll.batch + poll.spare
+        self._promotions.learn(0.0 if has_more else promotion.next_due_seconds, now)
         if promotion.moved:
             self._may_have_older_jobs = True
-            self._promoted_to = max(self._promoted_to, promotion.promoted_to or NO_LOWER_BOUND)
-
-    def _next_spread(self, *, found_nothing: bool) -> float:
-        if found_nothing:
-            return min(max(self._spread * 2, _FIRST_SPREAD_SECONDS), _MAX_SPREAD_SECONDS)
-        return self._spread / 2 if self._spread > _FIRST_SPREAD_SECONDS else 0.0
-
-    def _plan_next_poll(self, poll: Poll, found: int, now: float) -> None:
-        # Frequent polls pay only if jobs come without a notification, or faster than one per poll.
-        if found and (not poll.is_woken or found * self._poll_min > now - self._polled_at):
-            self._pause = self._poll_min
-        self._polled_at = now
-        if found >= poll.batch:
-            self.next_poll_at = now
-            return
-        jitter = 0.75 + random.random() / 2  # noqa: S311 - against herds, not a secret
-        self.next_poll_at = min(now + self._pause * jitter, self._next_due_at)
-        self._pause = min(self._pause * 2, self._poll_max)
-        if not poll.start.is_head:
-            self.next_poll_at = min(self.next_poll_at, self.bounds.next_check_at)
+            self._promotions.reached = max(self._promotions.reached, promotion.promoted_to or NO_LOWER_BOUND)

@@ -1,0 +1,1 @@
+"""Tests of how several workers share notifications and bursts."""
