@@ -10,9 +10,9 @@
 -- locks:   none
 -- index:   job_claim, job_due, limit_key_due
 -- It may count jobs that a limit or a circuit breaker blocks, but must not miss any. So a queue with more jobs than it
--- reads counts as full, whatever their types.
+-- reads counts as full, whatever their types. A read-only server reports a job, because workers detect it by a failed claim.
 select
-    pending.jobs,
+    greatest(pending.jobs, current_setting('transaction_read_only')::boolean::int),
     due.jobs,
     date_part('epoch', pgbroker.clock() - least(pending.since, due.since)),
     (
@@ -29,7 +29,7 @@ select
         order by wake_at
         limit 1
     ),
-    date_part('epoch', clock_timestamp() - statement_timestamp())
+    date_part('epoch', clock_timestamp() - pgbroker.clock())
 from unnest(%(queue_ids)s::bigint[], %(type_lists)s::bigint[]) with ordinality as wanted (id, list, position)
 cross join lateral (
     select case when count(*) = %(most)s::bigint then count(*) else count(since) end as jobs, min(since) as since

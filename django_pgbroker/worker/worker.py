@@ -397,7 +397,6 @@ class Worker:
             self._dispatch_claims()  # The pollers must learn the results in order.
         if pollers := self._dispatcher.plan_checks(self._found, time.monotonic()):
             self._coordinator.check(pollers)
-            self._outage.end()
             self.health.record_cycle()
         polls = self._dispatcher.plan(self._found, time.monotonic())
         return [self._suspects.restrict(poll) for poll in polls]
@@ -524,6 +523,8 @@ class Worker:
         self._keeper.record_outage()
         self._wait_for_database(error)
         self._wake(session, Wake())  # Notifications were discarded during the wait.
+        for poller in session.pollers:
+            poller.schedule.plan_claim(time.monotonic())  # A check would not end the outage.
         if self._drain.is_long_over:
             self._drain.abandon_claims("database queries are failing")
             return

@@ -85,7 +85,7 @@ def write_configuration(directory: ServerDirectory) -> None:
         "listen_addresses = ''\n"
         f"port = {PORT}\n"
         f"unix_socket_directories = '\"{sockets}\"'\n"
-        "max_connections = 300\n"
+        "max_connections = 200\n"
         "shared_preload_libraries = 'pg_stat_statements'\n"
     )
     path.chmod(0o644)

@@ -6,6 +6,7 @@ from collections import Counter
 
 import pytest
 
+from django_pgbroker.worker.fetching.fetcher import Fetcher
 from tests.waking.simulation import POLL_MAX, Fleet
 
 
@@ -176,3 +177,13 @@ def test_no_job_waits_a_second_beside_a_free_slot(seed):
         fleet.run(1)
     assert not any(fleet.waiting)
     assert fleet.needless_wait < 1
+
+
+def test_strict_order_outranks_an_even_share():
+    fleet = Fleet(2, queues=2)
+    first, second = fleet.workers
+    first.fetcher, second.is_frozen = Fetcher(first.pollers, 4, 0, is_strict=True), True
+    for queue in (0, 1, 1):
+        fleet.enqueue(4, queue=queue, seconds=60)
+    fleet.run(1)
+    assert [job.queue for job in fleet.jobs if job.worker] == [0] * 4

@@ -51,3 +51,8 @@ def test_workers_that_join_at_once_do_not_wait_and_find_each_other_next_time(gat
         assert join_wake_groups(gateway, second, None, [1]) == {1: (second,)}
         assert join_wake_groups(gateway, first, None, [1]) == {}
     assert join_wake_groups(gateway, first, None, [1]) == {1: (first, second)}
+
+
+def test_a_read_only_server_reports_a_job_so_that_a_claim_fails(gateway, job_rows):
+    gateway.connection.execute("set default_transaction_read_only = on")
+    assert check_queues(gateway, [(job_rows.queue, "{0}", "{1}")])[0].pending == 1

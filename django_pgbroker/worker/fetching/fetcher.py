@@ -174,6 +174,8 @@ class Fetcher:
         # Start a new round if an earlier queue is due again: it filled its batch, or it was woken.
         position = self._position if self._position <= due[0] else 0
         self._position = position + 1 if position < due[-1] else 0
+        if position in due[:-1]:  # Claiming only a share would leave slots for the later queue.
+            pollers[position].schedule.plan_claim(now)
         return [pollers[position]]
 
     def _share(self, room: int, free: int, now: float) -> list[Poll]:

@@ -171,7 +171,7 @@ class QueuePoller:
         self._promotions = Promotions()
         self.shortcuts = Shortcuts()
         self._refusals = BackoffTimer(_FIRST_REFUSED_SECONDS, _MAX_REFUSED_SECONDS)
-        self._last = Batch.EMPTY
+        self.last_batch = Batch.EMPTY
         self._prefetch_from = self._prefetch_until = -math.inf
         self._may_have_older_jobs = self.is_empty = self.needs_free_slot = False
         #: Whether an operator paused the queue on this worker.
@@ -224,12 +224,12 @@ class QueuePoller:
         shortcut = None if share and not is_guess else self.shortcuts.choose(now, is_woken=is_woken, admits=admits)
         if shortcut and begin and self._allows_shortcut(now):
             return poll._replace(due_lower_bound=promotions.reached - _PROMOTE_MARGIN_SECONDS, shortcut=shortcut)
-        start = self.bounds.choose(now, is_idle=self._last is Batch.EMPTY, may_have_older_jobs=may_have_older_jobs)
+        start = self.bounds.choose(now, is_idle=self.last_batch is Batch.EMPTY, may_have_older_jobs=may_have_older_jobs)
         is_promotion_due = is_woken or now >= min(promotions.due_at, promotions.checked_at + _PROMOTE_SECONDS)
         # A sweep also finds overdue jobs.
         bound = promotions.choose_bound(now, may_read_head=not self.bounds.uses_sweeps) if is_promotion_due else None
         fair_turn, skipped = self.limits.next_turn(), self.limits.take_skipped_types()
-        is_backlog = self._last is Batch.FULL and batch >= _LARGE_BATCH and not (admits or fair_turn or share)
+        is_backlog = self.last_batch is Batch.FULL and batch >= _LARGE_BATCH and not (admits or fair_turn or share)
         can_prefetch = self._prefetch_from <= now < self._prefetch_until and start.job_ids == "{}" and not start.search
         is_prefetch = is_backlog and begin == 0 and can_prefetch
         return poll._replace(
@@ -262,7 +262,7 @@ class QueuePoller:
         self.schedule.learn_check(jobs, since, now, held=held, jitter=jitter)
         self.schedule.expect(due_at)
         if not count:
-            self._last = Batch.EMPTY
+            self.last_batch = Batch.EMPTY
             if check.seconds > _SLOW_CHECK_SECONDS:
                 self.schedule.plan_claim(now)
 
@@ -283,7 +283,7 @@ class QueuePoller:
         if claims:
             self.needs_free_slot = claims[0].left_behind > 0
         is_full = len(claims) >= poll.batch
-        self._last = Batch.FULL if is_full and not poll.share else Batch.SHORT if claims else Batch.EMPTY
+        self.last_batch = Batch.FULL if is_full and not poll.share else Batch.SHORT if claims else Batch.EMPTY
         self.is_empty = not claims and (poll.start.is_head or self.bounds.uses_sweeps)
         must_repeat, token_at = self._learn_status(poll, claims, status, now) if status else (False, math.inf)
         must_repeat |= promotions.due_at <= now
@@ -341,8 +341,8 @@ class QueuePoller:
 
     def yield_to_backlog(self, pollers: Iterable["QueuePoller"], claim_seconds: float, now: float) -> None:
         """Wait after a slow poll that found nothing, if the queue is full of jobs for another of the ``pollers``."""
-        is_wasted = self._last is Batch.EMPTY and claim_seconds > _SLOW_SEARCH_SECONDS
-        if is_wasted and any(other.queue_id == self.queue_id and other._last is Batch.FULL for other in pollers):
+        is_wasted = self.last_batch is Batch.EMPTY and claim_seconds > _SLOW_SEARCH_SECONDS
+        if is_wasted and any(other.queue_id == self.queue_id and other.last_batch is Batch.FULL for other in pollers):
             self.schedule.set_claim(now + min(claim_seconds / _SEARCH_SHARE, self.schedule.max_seconds))
 
     def learn_search(self, skipped: SkippedJobs) -> None:
