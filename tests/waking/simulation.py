@@ -116,13 +116,13 @@ class Worker:
             return
         rotation, now = self.member.rotation, self.fleet.now
         if isinstance(message, Message):
-            calls = rotation.receive(message, now)
+            assignments = rotation.receive(message, now)
             if message[:2] == (Kind.GONE, self.number):
                 self._wake(self.join)
-        elif not (calls := rotation.notify(message, now)):
+        elif not (assignments := rotation.notify(message, now)):
             self._wake(partial(self.pollers[int(message)].wake, now, is_notified=True))
-        self.member.calls.extend(calls)
-        if any(call.state is not State.STANDBY for call in calls):
+        self.member.assignments.extend(assignments)
+        if any(each.state is not State.STANDBY for each in assignments):
             self._wake(lambda: None)
 
     def _wake(self, action):

@@ -197,12 +197,12 @@ class QueuePoller:
     def needs_check(self, now: float, *, may_be_early: bool = False) -> bool:
         """Return whether the next poll is a check. If the head is slow, a bounded claim replaces it."""
         is_due = self.schedule.needs_check(now, may_be_early=may_be_early)
-        return is_due and not (self.bounds.is_slow or self._can_guess(now))
+        return is_due and not (self.bounds.is_slow or self._can_skip_check(now))
 
     def needs_claim(self, now: float) -> bool:
         return self.next_poll_at <= now and not self.needs_check(now)
 
-    def _can_guess(self, now: float) -> bool:
+    def _can_skip_check(self, now: float) -> bool:
         """Return whether a responder can skip its check, because ``claim_only_job`` will probably succeed."""
         is_single = self.schedule.expects_one_job and self.shortcuts.expects_one_job and not self.limits.admits(now)
         return is_single and self._allows_shortcut(now + LOOKAHEAD_SECONDS)
@@ -212,16 +212,20 @@ class QueuePoller:
 
     def poll(self, room: int, now: float, begin: int | None = None) -> Poll:
         """Return a claim for up to ``room`` handler calls, of which ``begin`` (by default all) have a free slot."""
-        promotions, admits, is_guess = self._promotions, self.limits.admits(now), self._can_guess(now) and begin != 0
+        promotions, admits, skips_check = (
+            self._promotions,
+            self.limits.admits(now),
+            self._can_skip_check(now) and begin != 0,
+        )
         is_woken = self.schedule.is_woken
         may_have_older_jobs = is_woken or self._may_have_older_jobs
         self._may_have_older_jobs = False
         promotions.expected_at = math.inf
-        share = self.schedule.begin_claim(now, is_guess=is_guess)
+        share = self.schedule.begin_claim(now, skips_check=skips_check)
         batch = min(room, share.jobs if share else room) * self.chunk
         begin = batch if begin is None else min(begin * self.chunk, batch)
         poll = Poll(self, batch, begin, Start(), None, is_woken, share=share, spare=room * self.chunk - batch)
-        shortcut = None if share and not is_guess else self.shortcuts.choose(now, is_woken=is_woken, admits=admits)
+        shortcut = None if share and not skips_check else self.shortcuts.choose(now, is_woken=is_woken, admits=admits)
         if shortcut and begin and self._allows_shortcut(now):
             return poll._replace(due_lower_bound=promotions.reached - _PROMOTE_MARGIN_SECONDS, shortcut=shortcut)
         start = self.bounds.choose(now, is_idle=self.last_batch is Batch.EMPTY, may_have_older_jobs=may_have_older_jobs)

@@ -70,8 +70,8 @@ class PollSchedule:
         if jobs:
             self.plan_claim(now)
 
-    def begin_claim(self, now: float, *, is_guess: bool = False) -> Share | None:
-        """Return the share to claim, or ``None`` for all the jobs that fit. A guess claims one job without a check."""
+    def begin_claim(self, now: float, *, skips_check: bool = False) -> Share | None:
+        """Return the share to claim, or ``None`` for all the jobs that fit."""
         self.is_woken, self._check_at = False, math.inf
         return None
 

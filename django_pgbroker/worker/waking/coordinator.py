@@ -17,7 +17,7 @@ from django_pgbroker.worker.fetching.poller import QueuePoller
 from django_pgbroker.worker.session import Session
 from django_pgbroker.worker.state import Inbox, Wake
 from django_pgbroker.worker.waking.member import Member
-from django_pgbroker.worker.waking.rotation import Call, Kind, Message
+from django_pgbroker.worker.waking.rotation import Assignment, Kind, Message
 from django_pgbroker.worker.waking.schedule import STANDBY_SECONDS, State
 
 #: Earlier releases would read a message on the main channel as a queue's name.
@@ -43,8 +43,8 @@ class Coordinator:
     def on_notification(self, queue: str | None) -> None:
         if queue is None:
             self.member.rotation.reset({})  # It has missed notifications, so it has to join again.
-        if calls := self.member.rotation.notify(queue, time.monotonic()):
-            self._deliver(calls)
+        if assignments := self.member.rotation.notify(queue, time.monotonic()):
+            self._deliver(assignments)
         else:
             self._inbox.wake(queue)
 
@@ -59,11 +59,11 @@ class Coordinator:
             if message.kind in (Kind.MEMBERS, Kind.GONE):
                 self._inbox.put(Wake(polls=False))
 
-    def _deliver(self, calls: Sequence[Call]) -> None:
+    def _deliver(self, assignments: Sequence[Assignment]) -> None:
         """On standby, the main thread sleeps on. ``seconds_left`` wakes it in time for its check."""
-        self.member.calls.extend(calls)
-        if any(call.state is not State.STANDBY for call in calls):
-            self._inbox.put(Wake(calls[0].group.queue, polls=False))
+        self.member.assignments.extend(assignments)
+        if any(each.state is not State.STANDBY for each in assignments):
+            self._inbox.put(Wake(assignments[0].group.queue, polls=False))
 
     @property
     def seconds_left(self) -> float | None:

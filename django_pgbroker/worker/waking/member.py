@@ -10,7 +10,7 @@ from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from django_pgbroker.worker.fetching.schedule import PollSchedule
 from django_pgbroker.worker.fetching.shortcuts import Shortcuts
-from django_pgbroker.worker.waking.rotation import Call, Group, Kind, Message, Rotation
+from django_pgbroker.worker.waking.rotation import Assignment, Group, Kind, Message, Rotation
 from django_pgbroker.worker.waking.schedule import GRACE_SECONDS, SharedSchedule, State
 
 _POOLS = list(ExecutorKind)
@@ -24,11 +24,11 @@ def find_group(poller: QueuePoller) -> Group:
 
 
 class Member:
-    """One worker in its groups. The listener adds to ``calls``, and the main thread does the rest."""
+    """One worker in its groups. The listener adds to ``assignments``, and the main thread does the rest."""
 
     def __init__(self, worker_id: int) -> None:
         self.rotation = Rotation(worker_id)
-        self.calls: deque[Call] = deque()
+        self.assignments: deque[Assignment] = deque()
         self.groups: dict[QueuePoller, Group] = {}
         #: The pollers that have other workers in their group.
         self.shared: dict[QueuePoller, SharedSchedule] = {}
@@ -63,8 +63,8 @@ class Member:
         """Give the pollers everything that has arrived."""
         if (members := self.rotation.members) is not self._members:
             self._regroup(members, now)
-        while self.calls:
-            group, state, at, jobs, timer_seconds = self.calls.popleft()
+        while self.assignments:
+            group, state, at, jobs, timer_seconds = self.assignments.popleft()
             if not (poller := self._pollers.get(group)):
                 continue
             if poller not in self.shared or (state is State.RESPONDING and jobs):
@@ -72,7 +72,7 @@ class Member:
             elif timer_seconds:
                 self.shared[poller].set_timer(at + timer_seconds, at, is_own=state is State.RESPONDING)
             else:
-                self.shared[poller].call(state, at, jobs)
+                self.shared[poller].assign(state, at, jobs)
         for schedule in self.shared.values():
             schedule.advance(now)
 
@@ -84,8 +84,8 @@ class Member:
             group = self.groups[poller]
             # A planned claim means a backlog or a rate limit's next token, which the others may not know of.
             has_plans = schedule.claim_at < math.inf and group.pool not in self._full
-            if poller.kind not in free_pools and (schedule.is_called or has_plans):
-                schedule.resign()
+            if poller.kind not in free_pools and (schedule.is_assigned or has_plans):
+                schedule.clear_role()
                 full.add(group.pool)
                 messages.append(Message(Kind.RESPOND, me, group.id))
             if schedule.next_poll_at <= now:

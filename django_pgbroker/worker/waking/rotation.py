@@ -60,7 +60,7 @@ class Group(NamedTuple):
     pool: int
 
 
-class Call(NamedTuple):
+class Assignment(NamedTuple):
     """This worker's role for a notification that arrived ``at`` a time, or for the timer that it sets."""
 
     group: Group
@@ -96,23 +96,25 @@ class Rotation:
         start = bisect_right(members, worker_id)
         return (each for each in members[start:] + members[:start] if (each, group.pool) not in self.full)
 
-    def notify(self, queue: str | None, now: float) -> list[Call]:
-        """Apply a notification of new jobs. Return no calls if the worker has the queue to itself."""
+    def notify(self, queue: str | None, now: float) -> list[Assignment]:
+        """Apply a notification of new jobs. Return no assignments if the worker has the queue to itself."""
         groups = [each for each in self.groups.values() if each.queue == queue]
         if not any(map(self.is_shared, groups)):
             return []
-        calls, positions = [], {}
+        assignments, positions = [], {}
         for group in groups:
             responder: int | None = self.worker_id
             if self.is_shared(group):
                 key = self.members[group], group.pool
                 responder = next(self._following(group, self._positions.get(key, 0)), None)
                 positions[key] = responder or 0
-            calls.append(Call(group, self._assign(group, responder, now), now, jobs=int(responder == self.worker_id)))
+            assignments.append(
+                Assignment(group, self._assign(group, responder, now), now, jobs=int(responder == self.worker_id))
+            )
         self._positions |= positions
-        return calls
+        return assignments
 
-    def receive(self, message: Message, now: float) -> list[Call]:
+    def receive(self, message: Message, now: float) -> list[Assignment]:
         """Apply a message from any worker, including this one."""
         kind, sender, subject, numbers = message
         group, number = self.groups.get(subject), numbers[0] if numbers else 0
@@ -127,13 +129,13 @@ class Rotation:
                 self.full -= {(sender, subject)}
             case Kind.RESPOND if group and group in self.members:
                 responder, seconds = next(self._following(group, sender), sender if number else None), number / 1000
-                return [Call(group, self._assign(group, responder, now + seconds), now, timer_seconds=seconds)]
+                return [Assignment(group, self._assign(group, responder, now + seconds), now, timer_seconds=seconds)]
             case Kind.HELP if group and group in self.members:
                 helpers = list(islice((each for each in self._following(group, sender) if each != sender), number))
                 if self.worker_id not in helpers:
-                    return [Call(group, State.STANDBY if helpers else State.COMPETING, now)]
+                    return [Assignment(group, State.STANDBY if helpers else State.COMPETING, now)]
                 jobs = math.ceil((number - helpers.index(self.worker_id)) / len(helpers))
-                return [Call(group, State.HELPING, now, jobs)]
+                return [Assignment(group, State.HELPING, now, jobs)]
         return []
 
     def reset(self, members: Mapping[Group, tuple[int, ...]]) -> None:

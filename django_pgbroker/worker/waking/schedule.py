@@ -71,7 +71,7 @@ class SharedSchedule(PollSchedule):
         self._due_at = self._timer_at = self.responds_at = math.inf
 
     @property
-    def is_called(self) -> bool:
+    def is_assigned(self) -> bool:
         """Whether the other workers rely on this one to poll."""
         return self.state >= State.HELPING
 
@@ -96,11 +96,11 @@ class SharedSchedule(PollSchedule):
         workers, so splitting each batch again would only add claims.
         """
         is_stream = is_notified and self._usual_jobs > 1 and self.state is State.STANDBY
-        self.call(State.RESPONDING, now, self._share.jobs + 1)
+        self.assign(State.RESPONDING, now, self._share.jobs + 1)
         if is_stream and self._mean_gap < _STREAM_SECONDS:
             self.state, self._share = State.CLAIMING, Share(_BURST_FACTOR * self._usual_jobs, None)
 
-    def call(self, state: State, now: float, jobs: int = 0) -> None:
+    def assign(self, state: State, now: float, jobs: int = 0) -> None:
         """Record a notification that gives this worker a role."""
         self._mean_gap += _SMOOTHING * (min(abs(now - self._notified_at), NOTIFIED_SECONDS) - self._mean_gap)
         self._notified_at, self._follows_at = now, math.inf
@@ -128,7 +128,7 @@ class SharedSchedule(PollSchedule):
     def advance(self, now: float) -> None:
         """Fire the timers that are due."""
         if self._timer_at <= now:
-            self.call(State.RESPONDING if self.responds_at <= now else State.STANDBY, self._timer_at)
+            self.assign(State.RESPONDING if self.responds_at <= now else State.STANDBY, self._timer_at)
             self._timer_at = self.responds_at = math.inf
         if self._follows_at <= now:
             self._follows_at = math.inf
@@ -139,7 +139,7 @@ class SharedSchedule(PollSchedule):
         self._timer_at = self.responds_at
         self._stand_by(now)
 
-    def resign(self) -> None:
+    def clear_role(self) -> None:
         self.state, self._share, self.is_woken = State.STANDBY, Share(0), False
 
     def _stand_by(self, since: float) -> None:
@@ -149,7 +149,7 @@ class SharedSchedule(PollSchedule):
 
     def learn_check(self, jobs: int, since: float, now: float, *, held: int, jitter: float) -> None:
         state, assigned = self.state, self._share.jobs
-        self.resign()
+        self.clear_role()
         self._plan_check(now, jitter)
         if state is State.RESPONDING:
             self._usual_jobs, self._follows_at = jobs, math.inf
@@ -169,9 +169,9 @@ class SharedSchedule(PollSchedule):
             self.expect_share(Share(min(max(even, assigned, 1), jobs), jobs, state is State.STANDBY), now)
         self._check_at = min(self._check_at, self._left_at + GRACE_SECONDS)
 
-    def begin_claim(self, now: float, *, is_guess: bool = False) -> Share | None:
-        share = self._share if self.claim_at > now and (is_guess or self.state is State.CLAIMING) else None
-        self.resign()
+    def begin_claim(self, now: float, *, skips_check: bool = False) -> Share | None:
+        share = self._share if self.claim_at > now and (skips_check or self.state is State.CLAIMING) else None
+        self.clear_role()
         if not share and self._check_at <= now:
             self._plan_check(now, random.random())  # noqa: S311 - no secret
             if self._is_notified(now):  # Unlike the check that it replaces, this claim may skip scheduled jobs.
@@ -186,7 +186,7 @@ class SharedSchedule(PollSchedule):
         elif share.total is None:
             self._usual_jobs = max(found, self._usual_jobs - 1, 1)
             if is_full or must_repeat:
-                self.call(State.RESPONDING, now)
+                self.assign(State.RESPONDING, now)
             elif found > 1:  # Follow the stream until the next notification, which is for another worker.
                 self._follows_at = now + self.min_seconds
         elif found < share.jobs and must_repeat and self.state is State.STANDBY:
@@ -210,7 +210,7 @@ class SharedSchedule(PollSchedule):
         if jobs:
             self._left_at = min(self._left_at, now)
             self._check_at = min(self._check_at, self._left_at + GRACE_SECONDS)
-        if self.claim_at > now and not self.is_called:  # Otherwise the next poll may still change the due time.
+        if self.claim_at > now and not self.is_assigned:  # Otherwise the next poll may still change the due time.
             due_at, self._due_at = max(self._due_at, now + _TIMER_SECONDS), math.inf
             if due_at < self._timer_at - _TIMER_SECONDS:
                 self.set_timer(due_at, now, is_own=True)  # The message moves it to the next worker.
