@@ -42,6 +42,8 @@ class Fleet:
         self.jobs, self.counts = [], Counter()
         #: The longest that a job has waited while a healthy worker that can run it had a free slot.
         self.needless_wait = 0.0
+        #: Whether each queue starts with more jobs of an unknown type than a check reads.
+        self.hides_jobs = False
         self.workers = [Worker(self, number, slots, types(number)) for number in range(1, workers + 1)]
         for worker in {each.types: each for each in self.workers}.values():
             worker.join()
@@ -175,7 +177,8 @@ class Worker:
         fleet.counts["checks"] += 1
         for pending, due, seconds in map(self._read, pollers):
             waited = max((fleet.now - job.due_at for job in pending + due), default=None)
-            checks.append(QueueCheck(min(len(pending), MAX_COUNTED), len(due), waited, seconds))
+            check = QueueCheck(min(len(pending), MAX_COUNTED), len(due), waited, seconds)
+            checks.append(check._replace(pending=MAX_COUNTED, waited_seconds=None) if fleet.hides_jobs else check)
         yield random.uniform(0.0005, 0.002)
         for poller, check in zip(pollers, checks, strict=True):
             poller.learn_check(check, fleet.now, held=self.held, jitter=jitter)

@@ -70,12 +70,13 @@ def test_jobs_from_a_loop_are_shared(rate):
     assert max(largest) <= 6
 
 
-def test_the_batches_of_a_stream_are_not_split_but_a_burst_in_it_is():
+@pytest.mark.parametrize("earlier_burst", [0, 500, 1500])
+def test_the_batches_of_a_stream_are_not_split_but_a_burst_in_it_is(earlier_burst):
     fleet = Fleet(10, slots=50)
     for step in range(200):
         if step == 100:
             fleet.counts.clear()
-        fleet.enqueue(5, seconds=0.001)
+        fleet.enqueue(5 + earlier_burst * (40 <= step < 50), seconds=0.001)
         fleet.run(0.03)
     assert fleet.counts["claims"] <= 2 * 100
     assert fleet.counts["messages"] == 0
@@ -142,6 +143,35 @@ def test_workers_without_the_job_type_cause_no_delay():
     fleet.run(1)
     assert longest_wait(fleet) < 0.1
     assert fleet.counts["claims"] <= 2 * 100
+
+
+def test_workers_that_each_have_their_own_job_type_do_not_claim_for_the_others():
+    fleet = Fleet(20, types=lambda number: (number,))
+    for _ in range(200):
+        fleet.produce(1, 20, type_id=random.randint(1, 20))
+    fleet.run(1)
+    assert longest_wait(fleet) < 0.1
+    assert fleet.counts["claims"] <= 2 * 200
+
+
+def test_a_single_worker_skips_the_check_again_when_the_jobs_are_its_own():
+    fleet = Fleet(1)
+    for type_id in [2] * 10 + [1] * 3:
+        fleet.run(0.1)
+        fleet.enqueue(type_id=type_id)
+    fleet.counts.clear()
+    fleet.run(0.1)
+    assert (fleet.counts["claims"], fleet.counts["checks"]) == (1, 0)
+
+
+def test_a_job_behind_a_backlog_of_other_types_starts_within_a_second():
+    fleet = Fleet(20)
+    fleet.hides_jobs = True
+    for worker in fleet.workers[:-1]:
+        worker.is_frozen = True
+    fleet.produce(15, 5)
+    fleet.run(2)
+    assert longest_wait(fleet) < 1
 
 
 @pytest.mark.parametrize("workers", [1, 2, 20])

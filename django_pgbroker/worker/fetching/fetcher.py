@@ -46,8 +46,8 @@ _RELIABLE_CALLS = 100
 #: The lower bound of handler time, which accounts for the worker's own overhead.
 _MIN_SECONDS = 0.00001
 
-#: A backlog that has not moved for this long is released.
-_STALL_SECONDS = 1.0
+#: A backlog that has not moved for this long is released, in time for another worker to start it within a second.
+_STALL_SECONDS = 0.8
 
 
 class Fetcher:

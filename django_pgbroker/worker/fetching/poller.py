@@ -261,7 +261,9 @@ class QueuePoller:
         if self.schedule.expects_one_job:
             self.shortcuts.learn_wake(has_found_one=check.pending == count == 1)
         self.is_empty = not count
-        since = min(now - (check.waited_seconds or 0.0), token_at)
+        # A job behind a backlog of other types has no known age, and may be old.
+        is_hidden = check.pending and check.waited_seconds is None
+        since = -math.inf if is_hidden else min(now - (check.waited_seconds or 0.0), token_at)
         jobs = _BACKLOG if count >= MAX_COUNTED else math.ceil(count / self.chunk)
         self.schedule.learn_check(jobs, since, now, held=held, jitter=jitter)
         self.schedule.expect(due_at)

@@ -11,6 +11,9 @@ from typing import NamedTuple
 #: For this long after a notification, new jobs are assumed to be notified too, so frequent polls would gain nothing.
 NOTIFIED_SECONDS = 1.0
 
+#: Once this many more notifications were for other workers' jobs than for its own, a worker checks before it claims.
+_EMPTY_WAKES = 3
+
 
 class Share(NamedTuple):
     """Claim ``jobs``, and pass on the rest of ``total`` (``None``: not counted). ``is_late``: nobody responded."""
@@ -28,6 +31,7 @@ class PollSchedule:
         self.claim_at, self._check_at = 0.0, math.inf
         #: Whether jobs were announced since the last poll began, which may not have seen them.
         self.is_woken = False
+        self._empty_wakes = 0
         self._claimed_at = self._backs_off_until = -math.inf
 
     @property
@@ -52,7 +56,10 @@ class PollSchedule:
         self.claim_at = self._backs_off_until = at
 
     def wake(self, now: float, *, is_notified: bool) -> None:
-        self.plan_claim(now)
+        if is_notified and self._empty_wakes >= _EMPTY_WAKES:
+            self._check_at = now
+        else:
+            self.plan_claim(now)
         self.is_woken = True
         self.interval = max(self.min_seconds, min(self.interval, NOTIFIED_SECONDS if is_notified else 0))
 
@@ -69,6 +76,8 @@ class PollSchedule:
         self._plan_check(now, jitter)
         if jobs:
             self.plan_claim(now)
+        elif self.is_woken:
+            self.is_woken, self._empty_wakes = False, _EMPTY_WAKES + 1
 
     def begin_claim(self, now: float, *, skips_check: bool = False) -> Share | None:
         """Return the share to claim, or ``None`` for all the jobs that fit."""
@@ -83,6 +92,8 @@ class PollSchedule:
         is_stream = found * self.min_seconds > now - self._claimed_at
         if is_stream or (found and not was_woken):
             self.interval = self.min_seconds
+        if was_woken:
+            self._empty_wakes = max(self._empty_wakes - 1, 0) if found else min(self._empty_wakes + 1, _EMPTY_WAKES)
         self._claimed_at = now
         self._plan_check(now, random.random())  # noqa: S311 - no secret
         self.end_claim(now if is_full or must_repeat else self._check_at if is_stream else math.inf, now)

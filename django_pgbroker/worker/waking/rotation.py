@@ -71,7 +71,10 @@ class Assignment(NamedTuple):
 
 
 class Rotation:
-    """Only the listener changes the members and the full pools. It replaces them, so that any thread can read them."""
+    """The listener replaces the members and the full pools instead of changing them, so that any thread can read them.
+
+    The main thread may also replace the members with none, at any time.
+    """
 
     def __init__(self, worker_id: int) -> None:
         self.worker_id = worker_id
@@ -105,7 +108,7 @@ class Rotation:
         for group in groups:
             responder: int | None = self.worker_id
             if self.is_shared(group):
-                key = self.members[group], group.pool
+                key = self.members.get(group, ()), group.pool
                 responder = next(self._following(group, self._positions.get(key, 0)), None)
                 positions[key] = responder or 0
             assignments.append(

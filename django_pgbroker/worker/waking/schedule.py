@@ -24,6 +24,7 @@ _SMOOTHING = 0.15
 
 #: In a stream, this multiple of the usual number of jobs counts as a burst, which is shared.
 _BURST_FACTOR = 3
+_MAX_USUAL_JOBS = 100
 
 
 class State(IntEnum):
@@ -152,7 +153,7 @@ class SharedSchedule(PollSchedule):
         self.clear_role()
         self._plan_check(now, jitter)
         if state is State.RESPONDING:
-            self._usual_jobs, self._follows_at = jobs, math.inf
+            self._usual_jobs, self._follows_at = min(jobs, _MAX_USUAL_JOBS), math.inf
         if not jobs or since > self._left_at:
             self._left_at = math.inf
         if not jobs:
@@ -184,7 +185,7 @@ class SharedSchedule(PollSchedule):
         if share is None:
             self.end_claim(now if is_full or must_repeat else math.inf, now)
         elif share.total is None:
-            self._usual_jobs = max(found, self._usual_jobs - 1, 1)
+            self._usual_jobs = max(found, self._usual_jobs * 3 // 4, 1)
             if is_full or must_repeat:
                 self.assign(State.RESPONDING, now)
             elif found > 1:  # Follow the stream until the next notification, which is for another worker.
