@@ -44,6 +44,7 @@ class Fleet:
         self.needless_wait = 0.0
         #: Whether each queue starts with more jobs of an unknown type than a check reads.
         self.hides_jobs = False
+        self.claim_seconds = 0.0
         self.workers = [Worker(self, number, slots, types(number)) for number in range(1, workers + 1)]
         for worker in {each.types: each for each in self.workers}.values():
             worker.join()
@@ -205,8 +206,9 @@ class Worker:
         if poll.shortcut:
             poller.learn_shortcut(poll, [CLAIM] * len(jobs), fleet.now, is_hit=bool(jobs))
         else:
-            status = PollStatus(False, 0, None)
-            poller.learn(poll, [CLAIM] * len(jobs), promotion, fleet.now, status)
+            status = PollStatus(False, 0, None, claim_seconds=fleet.claim_seconds)
+            claims = [CLAIM._replace(claim_seconds=fleet.claim_seconds)] * len(jobs)
+            poller.learn(poll, claims, promotion, fleet.now, status)
             poller.plan_shortcuts(poll, len(jobs), status, fleet.now, has_only_successors=False)
 
     def _finish(self, job):

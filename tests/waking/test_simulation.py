@@ -38,6 +38,14 @@ def test_a_job_costs_at_most_two_claims_and_starts_at_once(workers, queues, opti
     assert longest_wait(fleet) < 0.1
 
 
+def test_a_busy_server_is_not_mistaken_for_a_slow_index():
+    fleet = Fleet(20, queues=5)
+    fleet.claim_seconds = 0.005
+    fleet.produce(300, 20, retry_seconds=0.5)
+    fleet.run(4)
+    assert fleet.counts["claims"] <= 1.2 * len(fleet.jobs)
+
+
 def test_single_jobs_are_spread_evenly_without_messages():
     fleet = Fleet(4, queues=5)
     for _ in range(12):

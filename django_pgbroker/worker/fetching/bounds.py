@@ -206,6 +206,11 @@ class ClaimBounds:
             for tenant, order in orders.items():
                 self._claimed_to[tenant] = max(self._claimed_to.get(tenant, order), order)
 
+    def learn_check(self, seconds: float) -> None:
+        """A check reads the head too. If it is fast, then any slow claims before it only met a busy server."""
+        if seconds < _SLOW_SECONDS / 3:
+            self._costs.clear()
+
     def _skip_to(self, present: float | None) -> None:
         """After an empty poll, skip the entries that other pollers have left. New urgent jobs sort before them."""
         if present is not None and not self._follows_urgent_jobs:

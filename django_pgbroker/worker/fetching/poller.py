@@ -260,6 +260,7 @@ class QueuePoller:
             self.limits.expect_limited_jobs(now)
         if self.schedule.expects_one_job:
             self.shortcuts.learn_wake(has_found_one=check.pending == count == 1)
+        self.bounds.learn_check(check.seconds)
         self.is_empty = not count
         # A job behind a backlog of other types has no known age, and may be old.
         is_hidden = check.pending and check.waited_seconds is None
